@@ -1,8 +1,10 @@
 /** Options of `PostgresSaver` and their validation. */
+
 import type { Sql } from "postgres";
+import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
 import { invalid, type OptionNames } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
-import { checkSchema } from "./connection/url.ts";
+import { checkZoneName } from "../../src/run/ids.ts";
 
 /** Options for `PostgresSaver`. */
 export interface PostgresSaverOptions {
@@ -89,16 +91,8 @@ export function checkOptions(options: Resolved): void {
   if (!Number.isInteger(statementTimeoutMs) || statementTimeoutMs < 0) {
     throw invalid("statementTimeoutMs", `must be a non-negative integer, got ${statementTimeoutMs}`);
   }
-  if (zone !== "" && !/^[a-z][a-z0-9-]{0,31}$/.test(zone))
-    throw invalid(
-      "zone",
-      `"${zone}" is not a zone name. Use up to 32 lowercase letters, digits and hyphens, starting with a letter.`,
-    );
-  if (!/^[A-Za-z0-9._-]{0,64}$/.test(region))
-    throw invalid(
-      "region",
-      `"${region}" is not a region name. Use up to 64 letters, digits, dots, underscores and hyphens.`,
-    );
+  if (zone !== "") checkZoneName("zone", zone);
+  if (region !== "") parseRegion(region);
 }
 
 /** The options after applying URL parameters and defaults. */
@@ -109,4 +103,14 @@ interface Resolved extends Pick<PostgresSaverOptions, "url" | "sql" | "shareConn
   readonly lanes?: number;
   readonly zone: string | undefined;
   readonly region: string | undefined;
+}
+
+/** Throws `InvalidArgument` unless the name is safe to embed in SQL, since a schema cannot be a parameter. */
+function checkSchema(schema: string): void {
+  if (!/^[a-z_][a-z0-9_]{0,62}$/.test(schema) || schema.startsWith("pg_")) {
+    throw invalid(
+      "schema",
+      "must be 1 to 63 lowercase letters, digits or underscores, and must not start with a digit or pg_",
+    );
+  }
 }

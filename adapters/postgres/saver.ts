@@ -1,27 +1,26 @@
 /** Every atomic operation of the Postgres saver is a single SQL statement, and concurrent writes are batched. */
 
-import {
-  type CheckpointQuery,
-  type Claim,
-  type ClaimRequest,
-  type Commit,
-  type CommitsQuery,
-  checkpointQueryMax,
-  type ExpireRequest,
-  type NamespaceQuery,
-  type Opener,
-  type PruneRequest,
-  type Releases,
-  type RenewRequest,
-  type RenewResult,
-  type Saver,
-  type StoredCheckpoint,
-  type StoredCommit,
-  type StoreIdentity,
-  type TaskWritesRequest,
-  type ThreadHead,
-  type ThreadsQuery,
-  type WriteResult,
+import type {
+  CheckpointQuery,
+  Claim,
+  ClaimRequest,
+  Commit,
+  CommitsQuery,
+  ExpireRequest,
+  NamespaceQuery,
+  Opener,
+  PruneRequest,
+  Releases,
+  RenewRequest,
+  RenewResult,
+  Saver,
+  StoredCheckpoint,
+  StoredCommit,
+  StoreIdentity,
+  TaskWritesRequest,
+  ThreadHead,
+  ThreadsQuery,
+  WriteResult,
 } from "../../src/checkpoint/saver.ts";
 import type { SearchIndex } from "../../src/checkpoint/search-index-interface.ts";
 import { checkLimit } from "../../src/checkpoint/store-errors.ts";
@@ -44,18 +43,16 @@ import { driverOptions } from "./connection/driver-options.ts";
 import type { NotificationListener } from "./connection/notification-listener.ts";
 import { Client, responseMarginMs } from "./connection/retrying-client.ts";
 import { parseUrl, urlFromEnv } from "./connection/url.ts";
-import { deleteThread, expire } from "./operations/delete-thread.ts";
+import { commits, get, head, list, namespaces, threads } from "./operations/checkpoint-reads.ts";
+import { deleteThread, expire, touch } from "./operations/delete-thread.ts";
 import { deleteDocument, getDocument, listDocuments, putDocument } from "./operations/documents.ts";
-import { commits, deleteRun, prune, threads, touch } from "./operations/history-maintenance.ts";
 import { beat, members, removeMember } from "./operations/member-heartbeats.ts";
+import { deleteRun, prune } from "./operations/prune.ts";
 import { renew } from "./operations/renew-leases.ts";
 import { admit, getRun, listRuns, updateRun } from "./operations/runs.ts";
 import { createSearchIndex } from "./operations/search.ts";
 import { checkOptions, names, type PostgresSaverOptions } from "./options.ts";
-import { checkText } from "./sql/array-literals.ts";
-import { toCheckpoints } from "./sql/checkpoints.ts";
-import { nameRow, toHead } from "./sql/rows.ts";
-import { headFields } from "./sql/statements.ts";
+import { checkTexts } from "./sql/validate-values.ts";
 import { PostgresStore } from "./store-setup.ts";
 
 const defaultSchema = "agentmatic";
@@ -273,39 +270,20 @@ export class PostgresSaver implements Saver {
     return this.#batches.commits.add(entry);
   }
 
-  async head(threadId: string): Promise<ThreadHead | undefined> {
-    await this.#store.checkIds({ threadId });
-    const [row] = await this.#store.client.run(this.#store.statements.head, [threadId]);
-    return row && toHead(nameRow(headFields, row));
+  head(threadId: string): Promise<ThreadHead | undefined> {
+    return head(this.#store, threadId);
   }
 
-  async get(threadId: string, ns: string, checkpointId?: string): Promise<StoredCheckpoint | undefined> {
-    await this.#store.checkIds({ threadId });
-    checkTexts({ ns, checkpointId: checkpointId ?? "" });
-    const { client, statements } = this.#store;
-    const named = checkpointId !== undefined;
-    const statement = named ? statements.getNamed : ns === "" ? statements.getCurrent : statements.getLatest;
-    const rows = await client.run(statement, named ? [threadId, ns, checkpointId] : [threadId, ns]);
-    return toCheckpoints(threadId, ns, rows)[0];
+  get(threadId: string, ns: string, checkpointId?: string): Promise<StoredCheckpoint | undefined> {
+    return get(this.#store, threadId, ns, checkpointId);
   }
 
-  async list({ threadId, ns = "", before, runId, limit }: CheckpointQuery): Promise<readonly StoredCheckpoint[]> {
-    await this.#store.checkIds({ threadId });
-    checkLimit(limit, checkpointQueryMax);
-    checkTexts({ ns, before: before ?? "", runId: runId ?? "" });
-    const parameters = [threadId, ns, before ?? null, limit, runId ?? null];
-    const { client, statements } = this.#store;
-    const rows = await client.run(ns === "" ? statements.listRoot : statements.listCalled, parameters);
-    return toCheckpoints(threadId, ns, rows);
+  list(query: CheckpointQuery): Promise<readonly StoredCheckpoint[]> {
+    return list(this.#store, query);
   }
 
-  async namespaces({ threadId, afterSeq, after, limit }: NamespaceQuery): Promise<readonly string[]> {
-    await this.#store.checkIds({ threadId });
-    checkLimit(limit, checkpointQueryMax);
-    checkText("after", after ?? "");
-    const { client, statements } = this.#store;
-    const rows = await client.run(statements.namespaces, [threadId, afterSeq, limit, after ?? null]);
-    return rows.map(([ns]) => String(ns));
+  namespaces(query: NamespaceQuery): Promise<readonly string[]> {
+    return namespaces(this.#store, query);
   }
 
   deleteThread(threadId: string, withRunId?: string): Promise<void> {
@@ -347,8 +325,4 @@ async function settle(work: () => Promise<WriteResult>): Promise<WriteResult> {
   } catch (thrown) {
     return { ok: false, error: AgentmaticError.from(thrown) };
   }
-}
-
-function checkTexts(texts: Readonly<Record<string, string>>): void {
-  for (const [field, text] of Object.entries(texts)) checkText(field, text);
 }

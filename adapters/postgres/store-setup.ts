@@ -1,4 +1,4 @@
-/** Sets up the schema and verifies the store's identity before any read or write. */
+/** Holds the state shared by all operations, and creates and verifies the store's identity. */
 
 import type { StoreIdentity } from "../../src/checkpoint/saver.ts";
 import { checkStoredRegion } from "../../src/checkpoint/validate-store-region.ts";

@@ -7,7 +7,8 @@ import { fromEnvironment, parseUrl, type RedisConfig } from "./connection/config
 import { RestTransport } from "./connection/rest-transport.ts";
 import { TcpTransport } from "./connection/tcp-transport.ts";
 import type { Durability } from "./durability-check.ts";
-import { ScriptedSaver, type ScriptedSaverOptions, storeOptionNames } from "./lua-saver-base.ts";
+import { ScriptedSaver } from "./lua-saver-base.ts";
+import { type ScriptedSaverOptions, storeOptionNames } from "./options.ts";
 
 export type { Durability } from "./durability-check.ts";
 

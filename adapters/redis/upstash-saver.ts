@@ -2,7 +2,8 @@ import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { environment } from "../host/config/environment.ts";
 import { unquote } from "../host/config/unquote.ts";
 import { RestTransport } from "./connection/rest-transport.ts";
-import { ScriptedSaver, type ScriptedSaverOptions, storeOptionNames } from "./lua-saver-base.ts";
+import { ScriptedSaver } from "./lua-saver-base.ts";
+import { type ScriptedSaverOptions, storeOptionNames } from "./options.ts";
 
 /** Options for `UpstashSaver`. */
 export interface UpstashSaverOptions extends ScriptedSaverOptions {

@@ -1,2 +1,3 @@
 export type { Repaired, RepairRequest } from "./operations/repair.ts";
-export { S3Saver, type S3SaverOptions } from "./saver.ts";
+export type { S3SaverOptions } from "./options.ts";
+export { S3Saver } from "./saver.ts";

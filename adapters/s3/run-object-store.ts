@@ -24,6 +24,7 @@ export interface LoadedRunObject extends RunObject {
   readonly etag: string;
 }
 
+const maxWriteAttempts = 8;
 const maxCacheBytes = 8 * 1024 * 1024;
 /** The estimated size of a cached object without its input. */
 const overheadBytes = 1_024;
@@ -98,7 +99,7 @@ export class RunObjectStore {
 
   async #saveFinalState({ run }: EndEntry): Promise<void> {
     let found = this.cached(run.runId);
-    for (let tries = 0; tries < maxAttempts; tries++) {
+    for (let tries = 0; tries < maxWriteAttempts; tries++) {
       if (found?.token !== run.token) found = await this.read(run.runId);
       if (!found || found.token !== run.token || found.gone || found.end) return;
       const { etag: _, ...object } = found;
@@ -110,7 +111,7 @@ export class RunObjectStore {
 
   /** Replaces the run object with a tombstone if its token still matches. */
   async writeTombstone({ runId, token }: { readonly runId: string; readonly token: string }): Promise<void> {
-    for (let tries = 0; tries < maxAttempts; tries++) {
+    for (let tries = 0; tries < maxWriteAttempts; tries++) {
       const found = await this.read(runId);
       if (!found || found.token !== token || found.gone) return;
       if (await this.write(toTombstone(found), found)) return;
@@ -128,8 +129,6 @@ export class RunObjectStore {
   }
 }
 
-const maxAttempts = 8;
-
 /** A tombstone outlives erasure, so it keeps only listed fields. Readers need just the IDs, token and generation. */
 function toTombstone({ spec, token, life }: RunObject): RunObject {
   const { runId, threadId, kind, graph, maxSteps, maxAttempts, createdAtMs } = spec;
@@ -142,13 +141,13 @@ function toTombstone({ spec, token, life }: RunObject): RunObject {
   };
 }
 
-function copySpec(spec: RunSpec): RunSpec {
+export function copySpec(spec: RunSpec): RunSpec {
   return { ...spec, input: spec.input.slice() };
 }
 
 function contentionError(runId: string): AgentmaticError {
   return new AgentmaticError(
     "Unavailable",
-    `Could not write run ${runId}: it changed concurrently ${maxAttempts} times. Retry later.`,
+    `Could not write run ${runId}: it changed concurrently ${maxWriteAttempts} times. Retry later.`,
   );
 }

@@ -1,6 +1,4 @@
 /** Each thread's head object is the source of truth and references the rest of its data (see head/). */
-import type { S3Client } from "@aws-sdk/client-s3";
-import { validateDeltas } from "../../src/checkpoint/deltas/channel-commit-references.ts";
 import { checkPrune } from "../../src/checkpoint/prune-plan.ts";
 import {
   type CheckpointQuery,
@@ -24,11 +22,10 @@ import {
   threadQueryMax,
   type WriteResult,
 } from "../../src/checkpoint/saver.ts";
-import { checkSizes } from "../../src/checkpoint/size-limits.ts";
 import { checkLimit } from "../../src/checkpoint/store-errors.ts";
 import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
-import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../src/errors.ts";
-import { type Ports, systemPorts } from "../../src/ports.ts";
+import { AgentmaticError, invalid } from "../../src/errors.ts";
+import { systemPorts } from "../../src/ports.ts";
 import type { RunRecord, RunState } from "../../src/run/record.ts";
 import {
   type DocumentPut,
@@ -45,68 +42,22 @@ import {
 } from "../../src/run/store/run-store-interface.ts";
 import { environment } from "../host/config/environment.ts";
 import { BucketClient } from "./connection/bucket-client.ts";
-import { checkBucket, checkEndpoint, checkPrefix, endpointOf, fromEnvironment, parseUrl } from "./connection/config.ts";
-import { appendCommit, appendWrites, renewLease, touchThread } from "./head/head-changes.ts";
-import { prepareCommit, prepareWrites } from "./history/payloads.ts";
+import { endpointOf, fromEnvironment, parseUrl } from "./connection/config.ts";
+import { renewLease, touchThread } from "./head/head-changes.ts";
 import { S3Keys } from "./keys.ts";
 import { commits, get, list, namespaces } from "./operations/checkpoint-reads.ts";
+import { commit, putWrites } from "./operations/checkpoint-writes.ts";
+import { deleteThread, expire } from "./operations/delete-thread.ts";
 import { S3Documents } from "./operations/documents.ts";
-import { listRuns, threads } from "./operations/list-runs-and-threads.ts";
+import { listRuns } from "./operations/list-runs.ts";
+import { threads } from "./operations/list-threads.ts";
 import { Members } from "./operations/member-heartbeats.ts";
-import { deleteRun, deleteThread, expire, prune } from "./operations/prune-and-delete.ts";
+import { deleteRun, prune } from "./operations/prune.ts";
 import { type Repaired, type RepairRequest, repair } from "./operations/repair.ts";
 import { admit } from "./operations/run-admission.ts";
-import { claim, deleteLiveMarker, getRun, updateRun } from "./operations/runs.ts";
+import { claim, getRun, updateRun } from "./operations/runs.ts";
+import { checkOptions, type S3SaverOptions } from "./options.ts";
 import { S3Store } from "./store-context.ts";
-
-/** Options for `S3Saver`. */
-export interface S3SaverOptions {
-  bucket: string;
-  /** The prefix of all keys. Each store needs its own prefix or bucket. Defaults to none. */
-  prefix?: string;
-  /** The URL of an S3-compatible service, such as `https://account.r2.cloudflarestorage.com`. Defaults to AWS. */
-  endpoint?: string;
-  /**
-   * Puts the bucket in the URL path instead of the hostname, as MinIO and most other servers require. Defaults to
-   * false.
-   */
-  forcePathStyle?: boolean;
-  /**
-   * The region used to sign requests. Defaults to `us-east-1` with a custom endpoint, and otherwise to the AWS SDK's
-   * configuration.
-   */
-  bucketRegion?: string;
-  /**
-   * An existing client to use, which `close()` does not destroy. Configure it with `maxAttempts: 1`, and outside AWS
-   * with `requestChecksumCalculation: "WHEN_REQUIRED"`.
-   */
-  client?: S3Client;
-  /** The maximum number of concurrent requests. Defaults to 48. */
-  connections?: number;
-  /** The timeout per request, extended by one second per MiB. Defaults to 5,000. */
-  timeoutMs?: number;
-  /** The store's residency zone. `setup()` records it along with `region`, and both are verified at every start. */
-  zone?: string;
-  region?: string;
-  /** For tests only: accepts writes without checking their fence or expected head. */
-  unsafeWithoutFence?: boolean;
-  ports?: Ports;
-}
-
-const optionNames: OptionNames<S3SaverOptions> = {
-  bucket: true,
-  prefix: true,
-  endpoint: true,
-  forcePathStyle: true,
-  bucketRegion: true,
-  client: true,
-  connections: true,
-  timeoutMs: true,
-  zone: true,
-  region: true,
-  unsafeWithoutFence: true,
-  ports: true,
-};
 
 type ExtraOptions = Omit<S3SaverOptions, "bucket" | "prefix" | "endpoint" | "client">;
 
@@ -131,7 +82,6 @@ export class S3Saver implements Saver {
   readonly #store: S3Store;
   readonly #members: Members;
   readonly #documents: S3Documents;
-  readonly #unfenced: boolean;
 
   /**
    * Creates a saver that connects on first use.
@@ -146,10 +96,18 @@ export class S3Saver implements Saver {
     const network = { endpoint, forcePathStyle, bucketRegion, client: given };
     const client = new BucketClient({ bucket, ...network, connections, timeoutMs, ports });
     const name = `S3 bucket ${bucket}${folder === "" ? "" : `, prefix ${folder}`}`;
-    this.#store = new S3Store({ client, keys: new S3Keys(folder), name, zone, region: region?.trim(), ports });
+    const unfenced = options.unsafeWithoutFence ?? false;
+    this.#store = new S3Store({
+      client,
+      keys: new S3Keys(folder),
+      name,
+      zone,
+      region: region?.trim(),
+      unfenced,
+      ports,
+    });
     this.#members = new Members(this.#store);
     this.#documents = new S3Documents(this.#store);
-    this.#unfenced = options.unsafeWithoutFence ?? false;
   }
 
   /**
@@ -271,39 +229,12 @@ export class S3Saver implements Saver {
     );
   }
 
-  async putWrites(batch: readonly TaskWritesRequest[]): Promise<readonly WriteResult[]> {
-    await this.#store.ready();
-    return prepareThenApply(batch, async ({ fence, writes }) => {
-      const tooBig = checkSizes({ writes });
-      if (tooBig) throw tooBig;
-      const prepared = await prepareWrites(this.#store, fence, writes);
-      return () => this.#store.heads.change(fence.threadId, appendWrites(fence, prepared, this.#unfenced));
-    });
+  putWrites(batch: readonly TaskWritesRequest[]): Promise<readonly WriteResult[]> {
+    return putWrites(this.#store, batch);
   }
 
-  async commit(batch: readonly Commit[]): Promise<readonly WriteResult[]> {
-    await this.#store.ready();
-    const order = batch.map((_, index) => index).sort((a, b) => batch[a]!.seq - batch[b]!.seq);
-    const answers = await prepareThenApply(
-      order.map((index) => batch[index]!),
-      async (commit) => {
-        const { checkpoint, fence, finish, writes = [] } = commit;
-        const error = (checkpoint && validateDeltas(checkpoint, commit.seq)) ?? checkSizes(commit);
-        if (error) throw error;
-        const entry = await prepareCommit(this.#store, commit);
-        const prepared = await prepareWrites(this.#store, fence, writes);
-        return async () => {
-          const change = appendCommit(commit, entry, prepared, this.#unfenced);
-          const ended = await this.#store.heads.change(fence.threadId, change);
-          if (finish && ended) deleteLiveMarker(this.#store, finish.runId, ended);
-        };
-      },
-    );
-    const results: WriteResult[] = new Array(batch.length);
-    order.forEach((index, at) => {
-      results[index] = answers[at]!;
-    });
-    return results;
+  commit(batch: readonly Commit[]): Promise<readonly WriteResult[]> {
+    return commit(this.#store, batch);
   }
 
   async head(threadId: string): Promise<ThreadHead | undefined> {
@@ -377,47 +308,4 @@ export class S3Saver implements Saver {
     await this.#store.ready();
     return repair(this.#store, request);
   }
-}
-
-/** Uploads all payloads first, then queues the head changes in order, so that a thread's changes share one PUT. */
-async function prepareThenApply<T>(
-  batch: readonly T[],
-  prepare: (entry: T) => Promise<() => Promise<void>>,
-): Promise<WriteResult[]> {
-  const prepared = await Promise.allSettled(batch.map(prepare));
-  return Promise.all(
-    prepared.map(async (result): Promise<WriteResult> => {
-      try {
-        if (result.status === "rejected") throw result.reason;
-        await result.value();
-        return { ok: true };
-      } catch (thrown) {
-        return { ok: false, error: AgentmaticError.from(thrown) };
-      }
-    }),
-  );
-}
-
-function checkOptions(options: S3SaverOptions & { readonly connections: number; readonly timeoutMs: number }): void {
-  checkNames("", options, optionNames, { Bucket: "bucket" });
-  const { bucket, prefix = "", endpoint, client, zone = "", region = "", connections, timeoutMs } = options;
-  checkBucket(bucket);
-  checkPrefix(prefix);
-  if (endpoint !== undefined && client)
-    throw invalid("client", "cannot be combined with endpoint; set the endpoint on the client");
-  if (endpoint !== undefined) checkEndpoint(endpoint);
-  if (!Number.isInteger(connections) || connections < 1)
-    throw invalid("connections", `must be a positive integer, got ${connections}`);
-  if (!Number.isInteger(timeoutMs) || timeoutMs < 1)
-    throw invalid("timeoutMs", `must be a positive integer, got ${timeoutMs}`);
-  if (zone !== "" && !/^[a-z][a-z0-9-]{0,31}$/.test(zone))
-    throw invalid(
-      "zone",
-      `"${zone}" is not a zone name; use up to 32 lowercase letters, digits and hyphens, starting with a letter`,
-    );
-  if (!/^[A-Za-z0-9._-]{0,64}$/.test(region.trim()))
-    throw invalid(
-      "region",
-      `"${region}" is not a region name; use up to 64 letters, digits, dots, underscores and hyphens`,
-    );
 }

@@ -36,6 +36,7 @@ export interface S3StoreOptions {
   /** The expected zone, or undefined to accept the stored one. The same applies to `region`. */
   readonly zone: string | undefined;
   readonly region: string | undefined;
+  readonly unfenced: boolean;
   readonly ports: Ports;
 }
 
@@ -45,6 +46,7 @@ export class S3Store {
   readonly heads: HeadStore;
   readonly records: RunObjectStore;
   readonly reader: HistoryReader;
+  readonly unfenced: boolean;
   readonly ports: Ports;
   readonly #options: S3StoreOptions;
   readonly #backgroundTasks: Set<Promise<void>> = new Set();
@@ -55,6 +57,7 @@ export class S3Store {
     this.#options = options;
     this.client = client;
     this.keys = keys;
+    this.unfenced = options.unfenced;
     this.ports = ports;
     this.records = new RunObjectStore(client, keys);
     this.reader = new HistoryReader(client);

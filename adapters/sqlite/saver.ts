@@ -30,7 +30,7 @@ import {
 import type { SearchIndex } from "../../src/checkpoint/search-index-interface.ts";
 import { checkLimit } from "../../src/checkpoint/store-errors.ts";
 import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
-import { AgentmaticError, invalid } from "../../src/errors.ts";
+import { AgentmaticError } from "../../src/errors.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import { checkStoreRegion } from "../../src/residency/enforcement-points.ts";
 import type { RunRecord, RunState } from "../../src/run/record.ts";
@@ -61,25 +61,27 @@ import {
 import { FileGuard } from "./connection/replaced-file-guard.ts";
 import { fromEnvironment, parseUrl } from "./connection/url.ts";
 import { toStoreError } from "./errors.ts";
-import * as checkpoints from "./operations/checkpoints.ts";
+import {
+  getCheckpoint,
+  listCheckpoints,
+  listCommits,
+  listNamespaces,
+  listThreads,
+} from "./operations/checkpoint-reads.ts";
+import { checkWrites, prepareCommit, putWrites, writeCommit } from "./operations/checkpoint-writes.ts";
+import { deleteThread, expireThread, findExpired, touch } from "./operations/delete-thread.ts";
 import * as documents from "./operations/documents.ts";
-import * as history from "./operations/history-maintenance.ts";
 import * as members from "./operations/member-heartbeats.ts";
+import { prune, removeRun } from "./operations/prune.ts";
 import * as runs from "./operations/runs.ts";
 import { scrub } from "./operations/scrub-deleted-data.ts";
 import { executeSearch } from "./operations/search.ts";
 import { findThread, headOf } from "./operations/thread-row.ts";
 import { checkOptions, type SqliteSaverOptions } from "./options.ts";
 import { searchDialect } from "./sql/search.ts";
-import { checkText, checkTime } from "./sql/validate-values.ts";
-import {
-  checkIdentity,
-  checkIds,
-  checkStoredFormat,
-  createOrMigrate,
-  readIdentity,
-  setMissingRegion,
-} from "./store-setup.ts";
+import { checkIds, checkNonce, checkTime } from "./sql/validate-values.ts";
+import { checkIdentity, checkStoredFormat, readIdentity, setMissingRegion } from "./store-identity.ts";
+import { createOrMigrate } from "./store-setup.ts";
 
 interface OpenStore {
   readonly files: FileGuard;
@@ -265,15 +267,15 @@ export class SqliteSaver implements Saver {
 
   putWrites(batch: readonly TaskWritesRequest[]): Promise<readonly WriteResult[]> {
     return this.#writeAll<TaskWritesRequest, WriteResult>(batch, (request) => {
-      checkpoints.checkWrites(request.writes);
-      return (session) => checkpoints.putWrites(session, request, this.#unfenced);
+      checkWrites(request.writes);
+      return (session) => putWrites(session, request, this.#unfenced);
     });
   }
 
   commit(batch: readonly Commit[]): Promise<readonly WriteResult[]> {
     return this.#writeAll<Commit, WriteResult>(batch, (commit) => {
-      const prepared = checkpoints.prepareCommit(commit);
-      return (session) => checkpoints.writeCommit(session, prepared, this.#unfenced);
+      const prepared = prepareCommit(commit);
+      return (session) => writeCommit(session, prepared, this.#unfenced);
     });
   }
 
@@ -289,27 +291,27 @@ export class SqliteSaver implements Saver {
   async get(threadId: string, ns: string, checkpointId?: string): Promise<StoredCheckpoint | undefined> {
     const { zone } = await this.identity();
     checkIds(zone, threadId);
-    return this.#read((session) => checkpoints.getCheckpoint(session, threadId, ns, checkpointId));
+    return this.#read((session) => getCheckpoint(session, threadId, ns, checkpointId));
   }
 
   async list(query: CheckpointQuery): Promise<readonly StoredCheckpoint[]> {
     const { zone } = await this.identity();
     checkIds(zone, query.threadId);
     checkLimit(query.limit, checkpointQueryMax);
-    return this.#read((session) => checkpoints.listCheckpoints(session, query));
+    return this.#read((session) => listCheckpoints(session, query));
   }
 
   async namespaces(query: NamespaceQuery): Promise<readonly string[]> {
     const { zone } = await this.identity();
     checkIds(zone, query.threadId);
     checkLimit(query.limit, checkpointQueryMax);
-    return this.#read((session) => checkpoints.listNamespaces(session, query));
+    return this.#read((session) => listNamespaces(session, query));
   }
 
   async deleteThread(threadId: string, withRunId?: string): Promise<void> {
     const { zone } = await this.identity();
     checkIds(zone, threadId);
-    return this.#write((session) => checkpoints.deleteThread(session, threadId, withRunId));
+    return this.#write((session) => deleteThread(session, threadId, withRunId));
   }
 
   // History.
@@ -318,39 +320,39 @@ export class SqliteSaver implements Saver {
     const { zone } = await this.identity();
     checkIds(zone, query.threadId);
     checkLimit(query.limit, checkpointQueryMax);
-    return this.#read((session) => history.listCommits(session, query));
+    return this.#read((session) => listCommits(session, query));
   }
 
   async threads(query: ThreadsQuery): Promise<readonly string[]> {
     checkLimit(query.limit, threadQueryMax);
-    return this.#read((session) => history.listThreads(session, query));
+    return this.#read((session) => listThreads(session, query));
   }
 
   async prune(request: PruneRequest): Promise<number> {
     const { zone } = await this.identity();
     checkIds(zone, request.threadId);
     checkPrune(request);
-    return this.#write((session) => history.prune(session, request));
+    return this.#write((session) => prune(session, request));
   }
 
   async deleteRun(runId: string): Promise<void> {
     const { zone } = await this.identity();
     checkIds(zone, runId);
-    return this.#write((session) => history.removeRun(session, runId));
+    return this.#write((session) => removeRun(session, runId));
   }
 
   async touch(threadId: string, atMs: number): Promise<void> {
     const { zone } = await this.identity();
     checkIds(zone, threadId);
-    return this.#write((session) => history.touch(session, threadId, atMs));
+    return this.#write((session) => touch(session, threadId, atMs));
   }
 
   /** Deletes each thread in a separate job, so that a large sweep does not hold the write lock throughout. */
   async expire(request: ExpireRequest): Promise<readonly string[]> {
     checkLimit(request.limit, threadQueryMax);
-    const found = await this.#read((session) => history.findExpired(session, request));
+    const found = await this.#read((session) => findExpired(session, request));
     const deleted = await Promise.all(
-      found.map((id) => this.#write((session) => history.expireThread(session, id, request.beforeMs))),
+      found.map((id) => this.#write((session) => expireThread(session, id, request.beforeMs))),
     );
     return found.filter((_, index) => deleted[index]);
   }
@@ -452,11 +454,6 @@ export class SqliteSaver implements Saver {
 
 function failedResult(error: unknown): FailedResult {
   return { ok: false, error: AgentmaticError.from(error) };
-}
-
-function checkNonce(nonce: string): void {
-  if (nonce === "") throw invalid("nonce", "must not be empty");
-  checkText("nonce", nonce);
 }
 
 function closed(path: string): AgentmaticError {

@@ -24,11 +24,12 @@ import type { RunState } from "../../../src/run/record.ts";
 import type { Admission } from "../../../src/run/store/run-store-interface.ts";
 import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
 import type { Parameter } from "../connection/retrying-client.ts";
-import { byteArray, checkText, intArray, textArray, toTimestamp } from "../sql/array-literals.ts";
+import { byteArray, intArray, textArray } from "../sql/array-literals.ts";
 import { batchTableParameters, type Value } from "../sql/batch-as-array-parameters.ts";
 import { type CommitShape, commitColumns, finishColumns } from "../sql/fenced-writes.ts";
 import { encodeJson } from "../sql/rows.ts";
 import { admitColumns } from "../sql/runs.ts";
+import { checkText, toTimestamp } from "../sql/validate-values.ts";
 
 /** A commit with its payload encoded, so that a retry costs nothing and its size is known before it is queued. */
 export class BatchedCommit {

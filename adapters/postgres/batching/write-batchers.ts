@@ -12,13 +12,13 @@ import { claimedState } from "../../../src/run/lifecycle/state-transitions.ts";
 import type { RunRecord } from "../../../src/run/record.ts";
 import type { Admission, Admitted } from "../../../src/run/store/run-store-interface.ts";
 import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
-import { textArray } from "../sql/array-literals.ts";
 import { acceptedSummaryFields, type CommitShape, claimFields, commitVerdictFields } from "../sql/fenced-writes.ts";
 import { type NamedRow, nameRow, nameRows, type Rows, toHead } from "../sql/rows.ts";
 import { nameRecordRow, type RecordField, toRecord } from "../sql/run-record.ts";
 import { admitFields } from "../sql/runs.ts";
 import type { PostgresStore } from "../store-setup.ts";
 import { again, Batcher } from "./batcher.ts";
+import { findLockedThreads } from "./find-locked-threads.ts";
 import {
   type AdmitEntry,
   admitParameters,
@@ -114,11 +114,7 @@ export function failedCommit(thrown: unknown): readonly WriteResult[] {
 const accepted: readonly WriteResult[] = [{ ok: true }];
 
 /** Returns a predicate for the entries that a fast-path commit statement accepted. */
-export function acceptedEntries(
-  rows: Rows,
-  { form }: Pick<CommitShape, "form">,
-  count: number,
-): (index: number) => boolean {
+function acceptedEntries(rows: Rows, { form }: Pick<CommitShape, "form">, count: number): (index: number) => boolean {
   if (form === "one") return () => rows.count > 0;
   const { count: acceptedCount, ordinals } = nameRow(acceptedSummaryFields, rows[0]);
   if (Number(acceptedCount) === count) return () => true;
@@ -221,32 +217,12 @@ function byOrdinal<R extends NamedRow<"ordinal">>(rows: readonly R[]): Map<numbe
   return new Map(rows.map((row) => [Number(row.ordinal), row]));
 }
 
-/** After a statement timeout, finds which of its threads are locked by another transaction. Never throws. */
-export async function findLockedThreads(
-  store: PostgresStore,
-  threadIds: readonly string[],
-  thrown: unknown,
-): Promise<ReadonlySet<string>> {
-  const locked = new Set(AgentmaticError.is(thrown, "DeadlineExceeded") ? threadIds : []);
-  if (locked.size === 0) return locked;
-  try {
-    const free = await store.client.run(store.statements.unlocked, [textArray(threadIds)], {
-      urgent: true,
-      connectionRetries: 0,
-    });
-    for (const [threadId] of free) locked.delete(String(threadId));
-    return locked;
-  } catch {
-    return new Set();
-  }
-}
-
 function limits(concurrency: number) {
   return {
-    concurrency: concurrency,
+    concurrency,
     maxEntries: maxBatchEntries,
     maxBytes: maxBatchBytes,
-    maxQueued: maxQueued,
+    maxQueued,
     // A server-side error may be caused by a single entry, whereas a connection failure affects them all.
     shouldSplit: (thrown: unknown) => AgentmaticError.is(thrown) && thrown.details.sqlstate !== undefined,
   };

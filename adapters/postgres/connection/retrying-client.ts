@@ -1,6 +1,7 @@
 /** Executes statements, retrying after connection failures and lock contention. */
 
-import postgres, { type Options, type Sql } from "postgres";
+import type { Options, Sql } from "postgres";
+import postgres from "postgres";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
 import { backoffDelayMs } from "../../../src/util/backoff.ts";
@@ -13,6 +14,7 @@ import { executeQuery } from "./driver-workarounds.ts";
 import { NotificationListener } from "./notification-listener.ts";
 import type { SocketSettings } from "./open-socket.ts";
 import { Pool } from "./pool.ts";
+import { sessionSettings } from "./session-settings.ts";
 import { connectTimeoutMs, type Session } from "./single-connection-session.ts";
 import { StatementWatchdog } from "./statement-watchdog.ts";
 import { parseHosts } from "./url.ts";
@@ -300,11 +302,7 @@ function resolveSettings(options: PostgresClientOptions): SocketSettings {
     target_session_attrs: "primary",
     backoff: () => 0,
     onnotice: () => {},
-    connection: {
-      application_name: "agentmatic",
-      ...(options.hasPlannerSettings ? { ...plannerSettings, ...sessionDefaults } : {}),
-      ...serverLimits(options.statementTimeoutMs),
-    },
+    connection: sessionSettings(options.hasPlannerSettings, options.statementTimeoutMs),
   };
   try {
     return (options.url === undefined ? postgres(settings) : postgres(options.url, settings)).options;
@@ -312,30 +310,6 @@ function resolveSettings(options: PostgresClientOptions): SocketSettings {
     // The driver's own error repeats the URL, which may hold a password.
     throw invalid("url", 'could not be parsed. Use the form "postgres://user:password@host:5432/database".');
   }
-}
-
-/**
- * Cached plans are often made while the tables are empty, when sequential scans look cheapest, so those are disabled;
- * every statement has an index. That inflates cost estimates, which would trigger the JIT. Generic plans avoid
- * replanning small batches (0.25 ms instead of 0.57 ms).
- */
-export const plannerSettings = { enable_seqscan: "off", jit: "off", plan_cache_mode: "force_generic_plan" } as const;
-
-/**
- * Restores the Postgres defaults over database and role settings. The first two are required, and `Store` rejects
- * sessions without them. Stricter isolation only causes more serialization failures.
- */
-const sessionDefaults = {
-  bytea_output: "hex",
-  array_nulls: "on",
-  default_transaction_isolation: "read committed",
-} as const;
-
-/**
- * The timeout should be below the heartbeat timeout, so that a lock wait ends before its worker is declared dead (P19).
- */
-function serverLimits(timeoutMs: number): Record<string, number> {
-  return timeoutMs === 0 ? {} : { statement_timeout: timeoutMs, idle_in_transaction_session_timeout: timeoutMs };
 }
 
 function closed(): AgentmaticError {

@@ -114,13 +114,3 @@ export function parseHosts(
     throw invalid(url === undefined ? "PGPORT" : "url", "has a port that is not a number from 1 to 65535");
   });
 }
-
-/** Throws `InvalidArgument` unless the name is safe to embed in SQL, since a schema cannot be a parameter. */
-export function checkSchema(schema: string): void {
-  if (!/^[a-z_][a-z0-9_]{0,62}$/.test(schema) || schema.startsWith("pg_")) {
-    throw invalid(
-      "schema",
-      "must be 1 to 63 lowercase letters, digits or underscores, and must not start with a digit or pg_",
-    );
-  }
-}

@@ -4,7 +4,6 @@ import { type ExpireRequest, threadQueryMax } from "../../../src/checkpoint/save
 import { checkIdle, checkLimit } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { responseMarginMs, type StatementOptions } from "../connection/retrying-client.ts";
-import { checkText, toTimestamp } from "../sql/array-literals.ts";
 import {
   deleteThreadFields,
   largeDeletionTimeoutMs,
@@ -13,6 +12,7 @@ import {
 } from "../sql/delete-thread.ts";
 import { hourMs } from "../sql/migrations.ts";
 import { nameRow } from "../sql/rows.ts";
+import { checkText, toTimestamp } from "../sql/validate-values.ts";
 import type { PostgresStore } from "../store-setup.ts";
 import { maxRaceRetries } from "./runs.ts";
 
@@ -38,6 +38,12 @@ export async function expire(store: PostgresStore, { beforeMs, limit }: ExpireRe
   };
   await Promise.all(Array.from({ length: expiryConcurrency }, drainQueue));
   return idle.filter((threadId) => deleted.has(threadId));
+}
+
+export async function touch(store: PostgresStore, threadId: string, atMs: number): Promise<void> {
+  await store.checkIds({ threadId });
+  const at = toTimestamp(atMs);
+  await store.client.run(store.statements.touch, [threadId, at, Math.floor(at / hourMs)]);
 }
 
 export async function deleteThread(store: PostgresStore, threadId: string, withRunId?: string): Promise<void> {

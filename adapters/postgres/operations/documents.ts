@@ -9,8 +9,9 @@ import {
   type StoredDocument,
 } from "../../../src/run/store/document-store-interface.ts";
 import type { Parameter } from "../connection/retrying-client.ts";
-import { byteLiteral, checkText, textArray, toTimestamp } from "../sql/array-literals.ts";
+import { byteLiteral, textArray } from "../sql/array-literals.ts";
 import { toDocument } from "../sql/documents.ts";
+import { checkText, toTimestamp } from "../sql/validate-values.ts";
 import type { PostgresStore } from "../store-setup.ts";
 import { explainMissingSearchSchema } from "./search.ts";
 

@@ -1,8 +1,8 @@
 /** Records the heartbeats of cluster members (coordinators and peers). */
 import { type Member, maxMembers } from "../../../src/run/store/run-store-interface.ts";
-import { checkText } from "../sql/array-literals.ts";
+import { memberFields } from "../sql/member-heartbeats.ts";
 import { nameRow, nameRows } from "../sql/rows.ts";
-import { memberFields } from "../sql/runs.ts";
+import { checkText } from "../sql/validate-values.ts";
 import type { PostgresStore } from "../store-setup.ts";
 
 export async function beat(store: PostgresStore, memberId: string): Promise<number> {

@@ -1,17 +1,21 @@
 /**
- * Applies a prune plan with optimistic concurrency. Each statement locks the thread's head and checks that it is
- * unchanged; otherwise the caller plans again. Commits are deleted newest first, because checkpoints reference older
- * commits and must stay readable between statements.
+ * Removes part of a thread's history: its old checkpoints, or one run. Each statement locks the thread's head and
+ * checks that it is unchanged; otherwise the prune is planned again. Commits are deleted newest first, because
+ * checkpoints reference older commits and must stay readable between statements.
  */
 
 import { packChanged, unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import { readVersions, type Versions } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
 import {
+  checkPrune,
   type HistoryRow,
   keepReferenced,
   type PrunePlan,
+  planPrune,
+  planRunRemoval,
   type ReferencedChannels,
 } from "../../../src/checkpoint/prune-plan.ts";
+import type { PruneRequest } from "../../../src/checkpoint/saver.ts";
 import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Parameter } from "../connection/retrying-client.ts";
@@ -20,6 +24,7 @@ import { headSnapshotFields, indexFields, removeFields, writtenFields } from "..
 import { bytes, json, nameRow, nameRows, type Row } from "../sql/rows.ts";
 import type { PostgresStore } from "../store-setup.ts";
 import { beingDeleted } from "./delete-thread.ts";
+import { getRun } from "./runs.ts";
 
 /** The limits per statement on rows and on rewritten value bytes. */
 const maxBatchRows = 250;
@@ -31,8 +36,42 @@ const maxPlans = 8;
 /** The limit including replans caused by concurrent prunes. It is higher because each of those makes progress. */
 const maxRounds = 1_000;
 
+export async function prune(store: PostgresStore, request: PruneRequest): Promise<number> {
+  const { threadId } = request;
+  await store.checkIds({ threadId });
+  checkPrune(request);
+  let deleted = 0;
+  const count = (more: number) => {
+    deleted += more;
+  };
+  await withHeadSnapshot(store, threadId, async (snapshot) => {
+    const rows = await loadCommitIndex(store, threadId);
+    const plan = planPrune(rows, snapshot.checkpointId, request);
+    return applyPrunePlan(store, threadId, snapshot, rows, plan, { count });
+  });
+  return deleted;
+}
+
+export async function deleteRun(store: PostgresStore, runId: string): Promise<void> {
+  const threadId = (await getRun(store, runId))?.spec.threadId;
+  if (threadId === undefined) return;
+  const isDeleted = async () => (await getRun(store, runId))?.spec.threadId !== threadId;
+  try {
+    await withHeadSnapshot(store, threadId, async (snapshot) => {
+      if (await isDeleted()) return true;
+      const rows = await loadCommitIndex(store, threadId);
+      return applyPrunePlan(store, threadId, snapshot, rows, planRunRemoval(rows, snapshot.checkpointId, runId), {
+        runId,
+      });
+    });
+  } catch (error) {
+    // A busy thread does not matter if another caller has already deleted the run.
+    if (!(AgentmaticError.is(error, "ThreadBusy") && (await isDeleted()))) throw error;
+  }
+}
+
 /** The state of a thread's head when a prune was planned. It never recurs, because a reset increments the epoch. */
-export interface HeadSnapshot {
+interface HeadSnapshot {
   readonly seen: readonly Parameter[];
   /** The head's row version (`xmin`) after our last statement. Only this reveals concurrent prunes. */
   version: string;
@@ -44,7 +83,7 @@ export interface HeadSnapshot {
  * Retries `work` with a fresh snapshot until it returns true, and does nothing for an unknown thread. Throws
  * `ThreadBusy` if the thread has an unfinished run, or `Unavailable` if it keeps changing.
  */
-export async function withHeadSnapshot(
+async function withHeadSnapshot(
   store: PostgresStore,
   threadId: string,
   work: (snapshot: HeadSnapshot) => Promise<boolean>,
@@ -89,7 +128,7 @@ async function removeIfUnchanged(
 }
 
 /** A commit's metadata. Versions are decoded lazily, because a prune inspects few of a thread's rows. */
-export class IndexRow implements HistoryRow {
+class IndexRow implements HistoryRow {
   readonly seq: number;
   readonly ns: string;
   readonly checkpointId: string;
@@ -123,7 +162,7 @@ export class IndexRow implements HistoryRow {
 }
 
 /** Loads the metadata of all of a thread's commits, oldest first. */
-export async function loadCommitIndex(store: PostgresStore, threadId: string): Promise<readonly IndexRow[]> {
+async function loadCommitIndex(store: PostgresStore, threadId: string): Promise<readonly IndexRow[]> {
   const found: IndexRow[] = [];
   for (;;) {
     const rows = await store.client.run(store.statements.index, [threadId, found.at(-1)?.seq ?? 0, pageSize]);
@@ -146,7 +185,7 @@ interface ApplyOptions {
 }
 
 /** Applies the plan in batches. Returns false if the thread changed and a new plan is needed. */
-export async function applyPrunePlan(
+async function applyPrunePlan(
   store: PostgresStore,
   threadId: string,
   snapshot: HeadSnapshot,

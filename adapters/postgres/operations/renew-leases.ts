@@ -3,8 +3,9 @@
 import type { RenewRequest, RenewResult } from "../../../src/checkpoint/saver.ts";
 import { fencedOutResult } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
+import { findLockedThreads } from "../batching/find-locked-threads.ts";
 import { renewParameters } from "../batching/parameters.ts";
-import { findLockedThreads, maxBatchEntries } from "../batching/write-batchers.ts";
+import { maxBatchEntries } from "../batching/write-batchers.ts";
 import { renewFields } from "../sql/fenced-writes.ts";
 import { nameRows } from "../sql/rows.ts";
 import type { PostgresStore } from "../store-setup.ts";

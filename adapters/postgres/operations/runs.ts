@@ -12,10 +12,11 @@ import {
 } from "../../../src/run/store/run-store-interface.ts";
 import { admitEntry } from "../batching/parameters.ts";
 import { type AdmitBatcher, toTaken } from "../batching/write-batchers.ts";
-import { byteLiteral, checkText, textArray } from "../sql/array-literals.ts";
+import { byteLiteral, textArray } from "../sql/array-literals.ts";
 import { encodeJson, type Row } from "../sql/rows.ts";
 import { nameRecordRow, toRecord } from "../sql/run-record.ts";
 import { confirmRunFields, updateRunFields } from "../sql/runs.ts";
+import { checkText } from "../sql/validate-values.ts";
 import type { PostgresStore } from "../store-setup.ts";
 
 /** The retry limit for a statement that was invalidated by a concurrent change. */

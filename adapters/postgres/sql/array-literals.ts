@@ -3,7 +3,6 @@
  * need an extra query on every new connection to learn the array types.
  */
 import { Buffer } from "node:buffer";
-import { invalid } from "../../../src/errors.ts";
 
 export function textArray(values: readonly (string | null)[]): string {
   // Fast path: most values are IDs that need no escaping.
@@ -22,20 +21,6 @@ export function byteArray(values: readonly (Uint8Array | null)[]): string {
 
 export function byteLiteral(value: Uint8Array): string {
   return `\\x${hex(value)}`;
-}
-
-/** The end of the year 9999, which in hours still fits an `integer` column. */
-const maxTimestampMs = 253_402_300_799_999;
-
-/** Clamps and rounds epoch milliseconds for a `bigint` column. NaN becomes 0. */
-export function toTimestamp(ms: number): number {
-  return Math.floor(Math.min(Math.max(Number.isNaN(ms) ? 0 : ms, 0), maxTimestampMs));
-}
-
-/** Throws `InvalidArgument` for a string that a Postgres `text` column cannot store unchanged. */
-export function checkText(field: string, value: string): void {
-  if (value.includes("\0")) throw invalid(field, "has a NUL character, which Postgres cannot store");
-  if (!value.isWellFormed()) throw invalid(field, "is not valid Unicode: it has an unpaired surrogate");
 }
 
 /** Testing before replacing is three times faster for strings that need no escaping. */

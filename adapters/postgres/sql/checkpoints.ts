@@ -11,6 +11,8 @@ export interface CheckpointStatements {
   readonly listRoot: string;
   readonly listCalled: string;
   readonly namespaces: string;
+  /** Lists the threads that have commits. */
+  readonly threads: string;
 }
 
 /** Selects the commits that a page references, expanding the ranges in `sources`. */
@@ -51,6 +53,8 @@ export function checkpointStatements(schema: string): CheckpointStatements {
     listCalled: read(list(subgraph)),
     namespaces: `SELECT DISTINCT k.ns FROM ${schema}.checkpoints k WHERE k.thread_id = $1 AND k.seq > $2::bigint AND NOT k.hollow
       AND k.ns >= coalesce($4::text, '') AND k.ns IS DISTINCT FROM $4 ORDER BY k.ns LIMIT $3::bigint`,
+    threads: `SELECT h.thread_id FROM ${schema}.threads h WHERE h.thread_id > $1 AND h.seq > 0
+      ORDER BY h.thread_id LIMIT $2::bigint`,
   };
 }
 

@@ -1,6 +1,6 @@
-/** SQL that deletes a thread atomically (docs/decisions/0026). */
+/** SQL that deletes a thread atomically, by ID or by age (docs/decisions/0026). */
 import { Buffer } from "node:buffer";
-import { runsOf } from "./fenced-writes.ts";
+import { runsOf } from "./shared-fragments.ts";
 
 /** Above either limit in any table, a thread is deleted without locking its head for the duration. */
 const largeThreadRows = 2_000;
@@ -27,6 +27,10 @@ export interface DeletionStatements {
    * as a write.
    */
   readonly remains: string;
+  /** Postpones the expiry of a thread. */
+  readonly touch: string;
+  /** Lists the threads that have expired. */
+  readonly idle: string;
 }
 
 export function deletionStatements(schema: string): DeletionStatements {
@@ -36,6 +40,11 @@ export function deletionStatements(schema: string): DeletionStatements {
     remains: `SELECT (SELECT k.epoch FROM ${schema}.checkpoints k WHERE k.thread_id = $1 ORDER BY k.seq LIMIT 1) <= $2::bigint
       OR EXISTS (SELECT FROM ${runsOf(schema, "$1")} r WHERE r.ticket <= $3::bigint)
       FROM ${schema}.threads h WHERE h.thread_id = $1 FOR UPDATE OF h`,
+    touch: `UPDATE ${schema}.threads h SET touched_ms = $2::bigint,
+        touched_hour = CASE WHEN h.touched_hour IS NOT NULL THEN $3::integer END
+      WHERE h.thread_id = $1 AND h.touched_ms < $2::bigint`,
+    idle: `SELECT h.thread_id FROM ${schema}.threads h WHERE h.touched_hour <= $2::integer AND h.touched_ms < $1::bigint
+      AND h.active_run IS NULL ORDER BY h.touched_hour LIMIT $3::bigint`,
   };
 }
 

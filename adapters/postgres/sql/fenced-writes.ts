@@ -8,11 +8,8 @@
  * other's changes, so later steps read RETURNING.
  */
 import { batchTableSql, type Columns, nextParameterNumber } from "./batch-as-array-parameters.ts";
-import { hourMs } from "./migrations.ts";
 import { recordColumns } from "./run-record.ts";
-
-/** The statuses that are not terminal. */
-export const unfinishedStatuses = `('queued', 'running')`;
+import { notifySql, setLastUsed, successorOf, unfinishedStatuses } from "./shared-fragments.ts";
 
 const fenceColumns: Columns = [
   ["thread_id", "text"],
@@ -177,24 +174,6 @@ function selectVerdicts(schema: string, unfenced: boolean, columns: Columns, end
       ${ends ? `LEFT JOIN LATERAL (${successorOf(schema, "h", "e.ends = h.active_run")}) x ON true` : ""}`;
 }
 
-/**
- * Notifies listeners that the thread's next run is active. It is conditional because NOTIFY serializes the commits of
- * all transactions that use it.
- */
-export function notifySql(schema: string, condition: string, of = ""): string {
-  return `CASE WHEN ${condition} THEN pg_notify('${channelOf(schema)}', ${of}thread_id)::text END`;
-}
-
-/** The channel is the unquoted schema name. A prefix could exceed the identifier length limit. */
-function channelOf(schema: string): string {
-  return schema.slice(1, -1);
-}
-
-/** Advances the last-used time of thread row `h` to `atMs`, never moving it backwards. */
-export function setLastUsed(atMs: string): string {
-  return `touched_ms = greatest(h.touched_ms, ${atMs}), touched_hour = greatest(h.touched_ms, ${atMs}) / ${hourMs}`;
-}
-
 const setReleased = `held_by = CASE WHEN j.ending THEN '' ELSE h.held_by END,
         active_run = CASE WHEN j.ending THEN j.next_run ELSE h.active_run END,
         waiting = h.waiting - CASE WHEN j.next_run IS NULL THEN 0 ELSE 1 END,`;
@@ -301,21 +280,6 @@ export const claimFields = [
 /** Assigns the column only for a new claim, so that a repeated claim leaves the record unchanged. */
 function setIfNewClaim(column: string, value: string): string {
   return `${column} = CASE WHEN j.verdict = 'take' THEN ${value} ELSE r.${column} END`;
-}
-
-/** A subquery for all runs of a thread. The first run is not in the `runs_thread` index and is fetched by ID. */
-export function runsOf(schema: string, threadId: string): string {
-  return `(SELECT * FROM ${schema}.runs WHERE thread_id = ${threadId} AND NOT is_first UNION ALL
-        SELECT * FROM ${schema}.runs WHERE thread_id = ${threadId} AND is_first
-        AND run_id = (SELECT first_run FROM ${schema}.threads WHERE thread_id = ${threadId}))`;
-}
-
-/** Selects and locks the next queued run, which has the lowest ticket after the active run's. */
-export function successorOf(schema: string, head: string, condition: string): string {
-  return `SELECT r.run_id FROM ${schema}.runs r WHERE ${condition} AND ${head}.waiting > 0
-        AND r.thread_id = ${head}.thread_id AND NOT r.is_first AND r.status IN ${unfinishedStatuses}
-        AND r.ticket > (SELECT a.ticket FROM ${schema}.runs a WHERE a.run_id = ${head}.active_run)
-        ORDER BY r.ticket LIMIT 1 FOR UPDATE OF r`;
 }
 
 /**

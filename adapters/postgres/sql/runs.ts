@@ -1,8 +1,8 @@
-/** SQL for run records and cluster members. Statements that modify a run lock its thread's head first (P17). */
+/** SQL for run records. Statements that modify a run lock its thread's head first (P17). */
 import { batchTableSql, type Columns } from "./batch-as-array-parameters.ts";
-import { notifySql, runsOf, setLastUsed, successorOf, unfinishedStatuses } from "./fenced-writes.ts";
 import { hourMs } from "./migrations.ts";
 import { recordColumns } from "./run-record.ts";
+import { notifySql, runsOf, setLastUsed, successorOf, unfinishedStatuses } from "./shared-fragments.ts";
 
 export interface RecordStatements {
   /** One statement for each `whenBusy` policy. */
@@ -13,9 +13,6 @@ export interface RecordStatements {
   readonly listRuns: string;
   readonly listThreadRuns: string;
   readonly updateRun: string;
-  readonly beat: string;
-  readonly members: string;
-  readonly removeMember: string;
 }
 
 export function recordStatements(schema: string): RecordStatements {
@@ -50,24 +47,11 @@ export function recordStatements(schema: string): RecordStatements {
         AND r.run_id || '' > $1 ${coordinatorFilter} AND r.status || '' = ANY ($4::text[]) ORDER BY r.run_id || '' LIMIT $5::bigint
       ) r ${joinSpecAndThread} ORDER BY r.run_id`,
     updateRun: updateRun(schema),
-    // SKIP LOCKED keeps concurrent heartbeats from deadlocking while they evict old members.
-    beat: `WITH counted AS (
-        INSERT INTO ${schema}.members AS m (member_id, beat, turn) VALUES ($1, 1, nextval('${schema}.turns'))
-        ON CONFLICT (member_id) DO UPDATE SET beat = m.beat + 1, turn = excluded.turn RETURNING m.beat
-      ), dropped AS (
-        DELETE FROM ${schema}.members WHERE member_id IN (
-          SELECT m.member_id FROM ${schema}.members m WHERE m.member_id <> $1
-          ORDER BY m.turn DESC OFFSET $2::bigint - 1 FOR UPDATE SKIP LOCKED)
-      )
-      SELECT beat FROM counted`,
-    members: `SELECT member_id, beat FROM ${schema}.members ORDER BY turn`,
-    removeMember: `DELETE FROM ${schema}.members WHERE member_id = $1`,
   };
 }
 
 /** The fields that follow the run record in the result of `confirmRun`. */
 export const confirmRunFields = ["nonce", "epoch", "commitId", "checkpointId", "headRunId"] as const;
-export const memberFields = ["id", "beat"] as const;
 
 /**
  * Returns a row for each admitted entry, with an epoch if it was also claimed. An entry rejected as busy has only its

@@ -4,7 +4,7 @@
  */
 import { Buffer } from "node:buffer";
 import type { SearchDialect } from "../../host/search/sql-dialect-interface.ts";
-import { runsOf } from "./fenced-writes.ts";
+import { runsOf } from "./shared-fragments.ts";
 
 // Fields are cut out of the spec's JSON by position, which is cheaper than parsing it and tolerates the escapes that
 // Postgres rejects. A marker cannot occur inside a string, where its quotes would be escaped.

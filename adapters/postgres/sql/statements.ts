@@ -5,11 +5,14 @@ import { type DeletionStatements, deletionStatements } from "./delete-thread.ts"
 import { type DocumentStatements, documentStatements } from "./documents.ts";
 import { type CommitShape, claim, commit, putWrites, renew } from "./fenced-writes.ts";
 import { type HistoryStatements, historyStatements } from "./history.ts";
+import { listCommitsSql } from "./list-commits.ts";
+import { type MemberStatements, memberStatements } from "./member-heartbeats.ts";
 import { type RecordStatements, recordStatements } from "./runs.ts";
 
 export interface Statements
   extends CheckpointStatements,
     RecordStatements,
+    MemberStatements,
     DocumentStatements,
     HistoryStatements,
     DeletionStatements {
@@ -21,6 +24,7 @@ export interface Statements
   readonly putWrites: string;
   commit(shape: CommitShape): string;
   readonly head: string;
+  readonly commits: string;
 }
 
 /** `unfenced` is the test hook that disables fence checks. */
@@ -31,6 +35,7 @@ export function statements(name: string, unfenced: boolean): Statements {
       current_setting('bytea_output'), current_setting('array_nulls') FROM ${schema}.meta`,
     setRegion: `UPDATE ${schema}.meta SET region = $1::text WHERE region = ''`,
     ...recordStatements(schema),
+    ...memberStatements(schema),
     ...documentStatements(schema),
     claim: claim(schema),
     renew: renew(schema),
@@ -39,6 +44,7 @@ export function statements(name: string, unfenced: boolean): Statements {
     putWrites: putWrites(schema, unfenced),
     commit: memoizeByShape((shape) => commit(schema, unfenced, shape)),
     head: `SELECT commit_id, seq, checkpoint_id, run_id FROM ${schema}.threads WHERE thread_id = $1 AND seq > 0`,
+    commits: listCommitsSql(schema),
     ...checkpointStatements(schema),
     ...historyStatements(schema),
     ...deletionStatements(schema),

@@ -99,11 +99,3 @@ function decodePart(kind: string | undefined, text: string): Uint8Array {
 function corruptValueError(problem: string, cause?: unknown): AgentmaticError {
   return new AgentmaticError("DataLoss", `A value stored in Redis is corrupt: ${problem}.`, { cause });
 }
-
-/**
- * Throws `InvalidArgument` for a NUL, which separates key parts, or an unpaired surrogate, which UTF-8 cannot encode.
- */
-export function checkText(field: string, text: string): void {
-  if (text.includes("\0")) throw invalid(field, "must not contain a NUL character");
-  if (!text.isWellFormed()) throw invalid(field, "must not contain an unpaired surrogate");
-}

@@ -1,6 +1,6 @@
 /** Encodes commits as strings and decodes script replies into `Saver` types. */
 
-import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
+import { compareWrites } from "../../../src/checkpoint/code-point-order.ts";
 import type { ChangedValues } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import {
   collectChannelData,
@@ -133,12 +133,6 @@ export function toWrites(flat: readonly Reply[]): Map<string, TaskWrites[]> {
 
 export function checkpointKey({ ns, checkpointId }: { ns: string; checkpointId: string }): string {
   return `${ns}\0${checkpointId}`;
-}
-
-function compareWrites(a: TaskWrites, b: TaskWrites): number {
-  return (
-    compareCodePoints(a.path, b.path) || compareCodePoints(a.taskId, b.taskId) || compareCodePoints(a.kind, b.kind)
-  );
 }
 
 /** Decodes the result of the Lua function `page`. Throws `DataLoss` if a referenced channel value is missing. */

@@ -2,7 +2,8 @@
 import { readSpec, specJson } from "../../../src/checkpoint/codec/run-spec-json.ts";
 import type { RunRecord, RunSpec, RunState, RunStatus } from "../../../src/run/record.ts";
 import type { Reply } from "../connection/transport-interface.ts";
-import { checkText, decodeBytes, encodeBytes } from "./bytes-as-text.ts";
+import { decodeBytes, encodeBytes } from "./bytes-as-text.ts";
+import { checkText } from "./validate-values.ts";
 
 /** Encodes the spec as a line of JSON followed by the input. */
 export function encodeSpec(spec: RunSpec): string {

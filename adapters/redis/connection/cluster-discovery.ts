@@ -9,8 +9,8 @@ import {
   sharesMostNodes,
   slotOf,
 } from "./cluster-slots.ts";
-import { addressOf, connectionError, RedisConnection, type RedisConnectionOptions } from "./connection.ts";
-import { closedError } from "./errors.ts";
+import { addressOf, RedisConnection, type RedisConnectionOptions } from "./connection.ts";
+import { closedError, connectionError } from "./errors.ts";
 import type { IdentityCheck } from "./transport-interface.ts";
 
 /** The minimum time between refreshes, however many calls fail. */

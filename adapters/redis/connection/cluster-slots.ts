@@ -1,5 +1,7 @@
 /** Maps keys to Redis Cluster nodes (https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/). */
-import { connectionError, type RedisAddress } from "./connection.ts";
+
+import type { RedisAddress } from "./connection.ts";
+import { connectionError } from "./errors.ts";
 import { type Reply, ReplyError } from "./transport-interface.ts";
 
 const slotCount = 16_384;

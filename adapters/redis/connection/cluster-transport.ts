@@ -5,8 +5,8 @@
 
 import { ClusterDiscovery } from "./cluster-discovery.ts";
 import { type ClusterNode, readSlots, redirectOf, sharesMostNodes, slotOf } from "./cluster-slots.ts";
-import { connectionError, type RedisConnectionOptions } from "./connection.ts";
-import { closedError } from "./errors.ts";
+import type { RedisConnectionOptions } from "./connection.ts";
+import { closedError, connectionError } from "./errors.ts";
 import { TcpTransport } from "./tcp-transport.ts";
 import {
   type IdentityCheck,

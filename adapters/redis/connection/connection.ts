@@ -2,7 +2,7 @@
 import { isIP } from "node:net";
 import { invalid } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
-import { isFailover } from "./errors.ts";
+import { connectionError, isFailover } from "./errors.ts";
 import { ReplyWatchdog } from "./reply-watchdog.ts";
 import { type Reply, ReplyError } from "./transport-interface.ts";
 
@@ -182,9 +182,4 @@ function createDriverClient(
     // Drop the original error: it may quote the URL, including its password.
     throw invalid("url", 'is not a valid Redis URL; expected "redis://user:password@host:6379/0"');
   }
-}
-
-/** Creates a retryable connection error. Callers of the saver see only its `code`. */
-export function connectionError(code: string): Error {
-  return Object.assign(new Error(code), { code });
 }

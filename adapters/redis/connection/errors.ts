@@ -108,6 +108,11 @@ export function toSaverError(server: string, thrown: unknown): AgentmaticError {
   });
 }
 
+/** Creates a retryable connection error. Callers of the saver see only its `code`. */
+export function connectionError(code: string): Error {
+  return Object.assign(new Error(code), { code });
+}
+
 export function closedError(): AgentmaticError {
   return new AgentmaticError("FailedPrecondition", "The Redis saver is closed. Create a new saver to reconnect.");
 }

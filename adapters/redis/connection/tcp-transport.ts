@@ -5,14 +5,7 @@
 import { RedisConnection, type RedisConnectionOptions } from "./connection.ts";
 import { closedError } from "./errors.ts";
 import { OverflowPool } from "./overflow-pool.ts";
-import {
-  commandOf,
-  type IdentityCheck,
-  type Reply,
-  type ScriptCall,
-  type TrafficClass,
-  type Transport,
-} from "./transport-interface.ts";
+import type { IdentityCheck, Reply, ScriptCall, TrafficClass, Transport } from "./transport-interface.ts";
 
 export class TcpTransport implements Transport {
   readonly name = "Redis";
@@ -66,4 +59,10 @@ export class TcpTransport implements Transport {
     if (trafficClass === "unordered" && connection.isOpen) connection = this.#overflow.pick(connection, this.#options);
     return connection.send(args, asking, weight);
   }
+}
+
+/** Builds an EVAL command if the call includes the script's text, and an EVALSHA command otherwise. */
+function commandOf({ sha, source, keys, args }: ScriptCall): string[] {
+  const head = source === undefined ? ["EVALSHA", sha] : ["EVAL", source];
+  return [...head, String(keys.length), ...keys, ...args];
 }

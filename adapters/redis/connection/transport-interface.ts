@@ -60,9 +60,3 @@ export class ReplyError extends Error {
     this.prefix = /^[A-Z]+/.exec(text)?.[0] ?? "ERR";
   }
 }
-
-/** Builds an EVAL command if the call includes the script's text, and an EVALSHA command otherwise. */
-export function commandOf({ sha, source, keys, args }: ScriptCall): string[] {
-  const head = source === undefined ? ["EVALSHA", sha] : ["EVAL", source];
-  return [...head, String(keys.length), ...keys, ...args];
-}

@@ -32,6 +32,11 @@ export async function evict(
   }
 }
 
+export async function unindexRun(store: RedisStore, runId: string, threadId: string, token: string): Promise<void> {
+  store.runThreads.delete(runId);
+  await evict(store, threadId, [runId], { token });
+}
+
 async function evictBatch(
   store: RedisStore,
   threadId: string,

@@ -11,14 +11,13 @@ import { claimedState, initialState } from "../../../src/run/lifecycle/state-tra
 import { isTerminal, type RunRecord, type RunSpec } from "../../../src/run/record.ts";
 import type { Admission, Admitted } from "../../../src/run/store/run-store-interface.ts";
 import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
-import { checkText } from "../codec/bytes-as-text.ts";
 import { decodeClaim } from "../codec/commits.ts";
 import { encodeSpec, encodeState, tokenOf, toRecord } from "../codec/run-records.ts";
+import { checkClaimer, checkText } from "../codec/validate-values.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import { touchThread } from "../lua/indexes.ts";
 import { admit as admitScript } from "../lua/thread-writes.ts";
 import type { RedisStore } from "../store-context.ts";
-import { checkClaimer } from "./checkpoints.ts";
 import { evict } from "./remove-run-index-entries.ts";
 import { readRecord, releaseTokenInBackground } from "./runs-and-members.ts";
 

@@ -1,10 +1,9 @@
-/** Operations on run records and cluster members. */
+/** Reads, lists and updates run records. */
 
 import { pageOf } from "../../../src/checkpoint/code-point-order.ts";
 import { checkLimit, revisionConflict, runNotFound } from "../../../src/checkpoint/store-errors.ts";
 import { isTerminal, type RunRecord, type RunState, type RunStatus } from "../../../src/run/record.ts";
-import { type Member, maxMembers, maxRunsPerQuery, type RunQuery } from "../../../src/run/store/run-store-interface.ts";
-import { checkText } from "../codec/bytes-as-text.ts";
+import { maxRunsPerQuery, type RunQuery } from "../../../src/run/store/run-store-interface.ts";
 import { encodeState, sameState, tokenOf, toRecord } from "../codec/run-records.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import * as index from "../lua/indexes.ts";
@@ -161,22 +160,4 @@ export function releaseTokenInBackground(
   hasEnded = true,
 ): void {
   store.settlements.add([runId, threadId, token, hasEnded ? "over" : ""]).catch(() => {});
-}
-
-export async function beat(store: RedisStore, memberId: string): Promise<number> {
-  checkText("memberId", memberId);
-  await store.ready();
-  return Number(await store.client.run(index.beat, store.keys.members, [memberId, String(maxMembers)]));
-}
-
-export async function members(store: RedisStore): Promise<readonly Member[]> {
-  await store.ready();
-  const flat = (await store.client.run(index.listMembers, store.keys.members, [])) as readonly string[];
-  return Array.from({ length: flat.length / 2 }, (_, at) => ({ id: flat[at * 2]!, beat: Number(flat[at * 2 + 1]) }));
-}
-
-export async function removeMember(store: RedisStore, memberId: string): Promise<void> {
-  checkText("memberId", memberId);
-  await store.ready();
-  await store.client.run(index.removeMember, store.keys.members, [memberId]);
 }

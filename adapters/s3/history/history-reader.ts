@@ -1,5 +1,5 @@
 /** Reads a thread's history pages and assembles checkpoints from the commits that wrote their values. */
-import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
+import { compareWrites } from "../../../src/checkpoint/code-point-order.ts";
 import type { ChangedValues } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import { collectChannelData, referencedCommits } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../../src/checkpoint/saver.ts";
@@ -240,10 +240,4 @@ function copyValues({ values, pieces }: ReturnType<typeof collectChannelData>): 
   const copies = Object.entries(pieces).map(([name, list]) => [name, list.map((delta) => delta.slice())] as const);
   const fields = Object.entries(values).map(([name, value]) => [name, value.slice()] as const);
   return { values: Object.fromEntries(fields), pieces: Object.fromEntries(copies) };
-}
-
-function compareWrites(a: TaskWrites, b: TaskWrites): number {
-  return (
-    compareCodePoints(a.path, b.path) || compareCodePoints(a.taskId, b.taskId) || compareCodePoints(a.kind, b.kind)
-  );
 }

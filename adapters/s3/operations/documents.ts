@@ -2,6 +2,7 @@
  * Stores each document as one object. Deleting writes a tombstone, because not all endpoints support conditional
  * deletes.
  */
+
 import { AgentmaticError } from "../../../src/errors.ts";
 import { sleep } from "../../../src/ports.ts";
 import {
@@ -15,9 +16,10 @@ import {
 } from "../../../src/run/store/document-store-interface.ts";
 import { timerPrefix } from "../../../src/run/store/timer-documents.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
-import { maxListKeys } from "../connection/bucket-client.ts";
+import type { ListedObject } from "../connection/bucket-client.ts";
 import { pack, unpack } from "../object-format.ts";
 import type { S3Store } from "../store-context.ts";
+import { listAndLoad } from "./scan-prefix.ts";
 
 interface DocumentObject extends StoredDocument {
   /** Marks a tombstone. */
@@ -27,7 +29,6 @@ interface DocumentObject extends StoredDocument {
 
 const maxAttempts = 8;
 const conflictBackoff: BackoffPolicy = { initialMs: 5, maxMs: 1_280, jitter: [0.5, 1.5] };
-const maxConcurrentReads = 32;
 
 export class S3Documents {
   readonly #store: S3Store;
@@ -57,23 +58,15 @@ export class S3Documents {
   }
 
   async list(query: DocumentsQuery): Promise<readonly StoredDocument[]> {
-    const { client, keys } = this.#store;
+    const { keys } = this.#store;
     const { from, after } = documentRange(query);
-    const prefix = keys.documentsUnder(from);
+    const start = after > from ? keys.document(after) : undefined;
+    const load = async ({ key }: ListedObject) => toDocument(await this.#read(key));
     const documents: StoredDocument[] = [];
-    for (let last = after > from ? keys.document(after) : undefined; ; ) {
-      const listed = await client.list(prefix, maxListKeys, last);
-      for (let at = 0; at < listed.length; at += maxConcurrentReads) {
-        const part = listed.slice(at, at + maxConcurrentReads);
-        for (const found of await Promise.all(part.map(({ key }) => this.#read(key)))) {
-          const document = toDocument(found);
-          if (document) documents.push(document);
-          if (documents.length === query.limit) return documents;
-        }
-      }
-      if (listed.length < maxListKeys) return documents;
-      last = listed.at(-1)!.key;
+    for await (const document of listAndLoad(this.#store, keys.documentsUnder(from), start, load)) {
+      if (documents.push(document) === query.limit) break;
     }
+    return documents;
   }
 
   /**

@@ -7,6 +7,7 @@ import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts
 import { KeyedMutex } from "../../../src/util/keyed-mutex.ts";
 import { type ListedObject, maxListKeys } from "../connection/bucket-client.ts";
 import type { S3Store } from "../store-context.ts";
+import { maxConcurrentReads } from "./scan-prefix.ts";
 
 interface StoredMember extends Member {
   /** A random value that keeps ETags from repeating. */
@@ -20,7 +21,8 @@ interface MemberObject {
 
 const maxAttempts = 40;
 const conflictBackoff: BackoffPolicy = { initialMs: 10, maxMs: 100, jitter: [0.5, 1.5] };
-const maxConcurrentReads = 32;
+/** A few pages suffice, because only members that join concurrently can exceed the member limit. */
+const maxListPages = 4;
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 
@@ -119,6 +121,3 @@ export class Members {
     return listed;
   }
 }
-
-/** A few pages suffice, because only members that join concurrently can exceed the member limit. */
-const maxListPages = 4;

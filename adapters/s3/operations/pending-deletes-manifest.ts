@@ -8,6 +8,7 @@ import { isDeleted } from "../head/head-changes.ts";
 import type { DeletedRun, Thread } from "../head/thread-head.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
 import type { S3Store } from "../store-context.ts";
+import { deleteUnderPrefix } from "./scan-prefix.ts";
 
 export interface PendingDeletes {
   readonly runs: readonly Pick<DeletedRun, "runId" | "token">[];
@@ -80,22 +81,4 @@ async function processManifest(store: S3Store, threadId: string, manifest: Manif
     await Promise.all(runs.slice(from, from + maxConcurrentTombstones).map((run) => store.records.writeTombstone(run)));
   }
   return true;
-}
-
-/** Deletes the matching objects under a prefix and returns their count. */
-export async function deleteUnderPrefix(
-  store: S3Store,
-  prefix: string,
-  shouldDelete: (object: { readonly key: string; readonly modifiedMs: number }) => boolean,
-): Promise<number> {
-  let after: string | undefined;
-  let dropped = 0;
-  for (;;) {
-    const page = await store.client.list(prefix, maxListKeys, after);
-    const keys = page.filter(shouldDelete).map(({ key }) => key);
-    if (keys.length > 0) await store.client.delete(keys);
-    dropped += keys.length;
-    if (page.length < maxListKeys) return dropped;
-    after = page.at(-1)!.key;
-  }
 }

@@ -3,8 +3,9 @@
 import { retryIfRewritten } from "../history/history-reader.ts";
 import { epochOf } from "../keys.ts";
 import type { S3Store } from "../store-context.ts";
-import { allThreads } from "./list-runs-and-threads.ts";
-import { deleteUnderPrefix, processPendingDeletes } from "./pending-deletes-manifest.ts";
+import { allThreads } from "./list-threads.ts";
+import { processPendingDeletes } from "./pending-deletes-manifest.ts";
+import { deleteUnderPrefix } from "./scan-prefix.ts";
 
 /** Options for `S3Saver.repair`. */
 export interface RepairRequest {

@@ -19,9 +19,10 @@ import {
   StaleReadError,
 } from "../head/head-changes.ts";
 import type { Thread } from "../head/thread-head.ts";
-import type { LoadedRunObject, RunObject } from "../run-object-store.ts";
+import { copySpec, type LoadedRunObject, type RunObject } from "../run-object-store.ts";
 import type { S3Store } from "../store-context.ts";
-import { copySpec, findRun, maxConflictAttempts, toRecord } from "./runs.ts";
+import { maxConflictAttempts } from "./retry-on-conflict.ts";
+import { findRun, toRecord } from "./runs.ts";
 
 /** Signals that admission needs a new token, because a concurrent deletion may still target the current one. */
 class TokenSpentError extends StaleReadError {}

@@ -4,11 +4,9 @@ import type { Claim, ClaimRequest } from "../../../src/checkpoint/saver.ts";
 import { revisionConflict, runNotFound, staleAttempt } from "../../../src/checkpoint/store-errors.ts";
 import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../../src/run/record.ts";
 import { claimRun, findRunView, type HeadRunView, isDeleted, updateRunState } from "../head/head-changes.ts";
-import type { LoadedRunObject } from "../run-object-store.ts";
+import { copySpec, type LoadedRunObject } from "../run-object-store.ts";
 import type { S3Store } from "../store-context.ts";
-
-/** How many times an operation is attempted when concurrent changes invalidate what it read. */
-export const maxConflictAttempts = 10;
+import { maxConflictAttempts } from "./retry-on-conflict.ts";
 
 export async function getRun(store: S3Store, runId: string): Promise<RunRecord | undefined> {
   await store.checkIds({ runId });
@@ -92,8 +90,4 @@ export function deleteLiveMarker(
 
 export function toRecord(spec: RunSpec, { token: _, ...rest }: HeadRunView): RunRecord {
   return { spec, ...rest };
-}
-
-export function copySpec(spec: RunSpec): RunSpec {
-  return { ...spec, input: spec.input.slice() };
 }

@@ -12,7 +12,7 @@ import { delayMs, lockTimeoutError, type RetryPorts } from "../connection/busy-r
 import type { SqliteConnection, SqliteSession } from "../connection/connection.ts";
 import type { FileGuard } from "../connection/replaced-file-guard.ts";
 import { isBusy, toStoreError } from "../errors.ts";
-import { checkStoredFormat } from "../store-setup.ts";
+import { checkStoredFormat } from "../store-identity.ts";
 
 /** Jobs beyond this queue length fail with `ResourceExhausted`. */
 export const maxQueued = 10_000;

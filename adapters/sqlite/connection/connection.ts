@@ -1,9 +1,8 @@
 /** Opens a database file and manages its pragmas, prepared statements and transactions. */
-import { existsSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Database, openDatabase, type Row, type Statement } from "./driver.ts";
-import { rejectHardLinks } from "./replaced-file-guard.ts";
 
 export type Synchronous = "full" | "normal";
 
@@ -95,4 +94,24 @@ function connect(db: Database, synchronous: Synchronous): SqliteConnection {
     exec: (text) => db.exec(text),
     close: () => db.close(),
   };
+}
+
+/**
+ * Throws `FailedPrecondition` if the file has hard links, because each name gets its own WAL and locks
+ * (https://www.sqlite.org/howtocorrupt.html#multiple_links_to_the_same_file). Call it before opening, which may write.
+ */
+function rejectHardLinks(path: string): void {
+  if (countLinks(path) < 2) return;
+  const text = `SQLite ${path}: the file has multiple hard links, which can corrupt the database. Remove the extra links.`;
+  throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "hard-links" } });
+}
+
+/** Returns 0 if the path is not an accessible file. Opening it then reports the reason. */
+function countLinks(path: string): number {
+  try {
+    const found = statSync(path);
+    return found.isFile() ? found.nlink : 0;
+  } catch {
+    return 0;
+  }
 }

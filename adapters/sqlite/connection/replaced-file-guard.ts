@@ -42,26 +42,6 @@ export class FileGuard {
   }
 }
 
-/**
- * Throws `FailedPrecondition` if the file has hard links, because each name gets its own WAL and locks
- * (https://www.sqlite.org/howtocorrupt.html#multiple_links_to_the_same_file). Call it before opening, which may write.
- */
-export function rejectHardLinks(path: string): void {
-  if (countLinks(path) < 2) return;
-  const text = `SQLite ${path}: the file has multiple hard links, which can corrupt the database. Remove the extra links.`;
-  throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "hard-links" } });
-}
-
-/** Returns 0 if the path is not an accessible file. Opening it then reports the reason. */
-function countLinks(path: string): number {
-  try {
-    const found = statSync(path);
-    return found.isFile() ? found.nlink : 0;
-  } catch {
-    return 0;
-  }
-}
-
 function idOf(path: string): string | undefined {
   const found = statSync(path, { bigint: true, throwIfNoEntry: false });
   return found && `${found.dev} ${found.ino}`;

@@ -7,7 +7,6 @@
  */
 
 import type { Fence, ThreadHead } from "../../../src/checkpoint/saver.ts";
-import { threadBusy } from "../../../src/checkpoint/store-errors.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import { selectThread } from "../sql/statements.ts";
 
@@ -67,10 +66,4 @@ export function headOf(thread: Omit<ThreadRow, "id">): ThreadHead {
 
 export function isFenceValid(thread: ThreadRow, fence: Fence): boolean {
   return thread.epoch === fence.epoch && thread.nonce === fence.nonce && fence.nonce !== "";
-}
-
-/** Throws `ThreadBusy` if the thread has an unfinished run (P3). */
-export function checkIdle(threadId: string, { active }: ThreadRow): void {
-  if (active === null) return;
-  throw threadBusy(threadId, active);
 }

@@ -1,7 +1,8 @@
 /** Savers that a test can pause before any of their requests. */
 import { randomBytes } from "node:crypto";
-import postgres, { type Sql } from "postgres";
-import { plannerSettings } from "../../../adapters/postgres/connection/retrying-client.ts";
+import type { Sql } from "postgres";
+import postgres from "postgres";
+import { plannerSettings } from "../../../adapters/postgres/connection/session-settings.ts";
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
 import { RedisSaver } from "../../../adapters/redis/mod.ts";
 import { S3Saver } from "../../../adapters/s3/mod.ts";

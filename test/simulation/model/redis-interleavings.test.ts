@@ -10,7 +10,8 @@ import { TcpTransport } from "../../../adapters/redis/connection/tcp-transport.t
 import type { Reply } from "../../../adapters/redis/connection/transport-interface.ts";
 import * as index from "../../../adapters/redis/lua/indexes.ts";
 import * as scripts from "../../../adapters/redis/lua/thread-writes.ts";
-import { deleteRun, deleteThread } from "../../../adapters/redis/operations/history-maintenance.ts";
+import { deleteThread } from "../../../adapters/redis/operations/delete-thread.ts";
+import { deleteRun } from "../../../adapters/redis/operations/prune.ts";
 import { admit } from "../../../adapters/redis/operations/run-admission.ts";
 import { getRun, listRuns, readRecord, updateRun } from "../../../adapters/redis/operations/runs-and-members.ts";
 import { RedisStore } from "../../../adapters/redis/store-context.ts";

@@ -1,6 +1,6 @@
 // Postgres prunes in many small statements under the head's lock. The thread must stay readable between them.
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { plannerSettings } from "../../../../adapters/postgres/connection/retrying-client.ts";
+import { plannerSettings } from "../../../../adapters/postgres/connection/session-settings.ts";
 import { PostgresSaver, type PostgresSaverOptions } from "../../../../adapters/postgres/mod.ts";
 import { statements } from "../../../../adapters/postgres/sql/statements.ts";
 import type { Commit } from "../../../../src/checkpoint/saver.ts";

@@ -1,19 +1,17 @@
-/** Lists runs and threads. LIST results are only hints, so each one is verified by a read. */
+/** Lists runs. LIST results are only hints, so each one is verified by a read. */
 
 import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
-import type { ExpireRequest, ThreadsQuery } from "../../../src/checkpoint/saver.ts";
 import { isTerminal, type RunRecord, terminalStatuses } from "../../../src/run/record.ts";
 import type { RunQuery } from "../../../src/run/store/run-store-interface.ts";
-import { type ListedObject, maxListKeys } from "../connection/bucket-client.ts";
+import type { ListedObject } from "../connection/bucket-client.ts";
 import { findRunView, toRunView } from "../head/head-changes.ts";
-import { type Thread, unpackThread } from "../head/thread-head.ts";
+import type { Thread } from "../head/thread-head.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
 import type { HeadRun } from "../history/log-entries.ts";
-import type { LoadedRunObject } from "../run-object-store.ts";
+import { copySpec } from "../run-object-store.ts";
 import type { S3Store } from "../store-context.ts";
 import { findRun, toRecord } from "./runs.ts";
-
-const maxConcurrentReads = 32;
+import { listAndLoad, maxConcurrentReads } from "./scan-prefix.ts";
 
 export async function listRuns(store: S3Store, query: RunQuery): Promise<readonly RunRecord[]> {
   if (query.statuses?.length === 0) return [];
@@ -38,7 +36,7 @@ async function liveRuns(store: S3Store, query: RunQuery): Promise<RunRecord[]> {
     const hasEnded = view ? isTerminal(view.state.status) : (await records.readAt(key))?.end !== undefined;
     // Delete the marker only if the run is known to have ended. An unknown run may be in the middle of admission.
     if (hasEnded) store.runInBackground(() => store.client.delete([mark]));
-    return view && !hasEnded ? toRecord(copySpec(runObject), view) : undefined;
+    return view && !hasEnded ? toRecord(copySpec(runObject.spec), view) : undefined;
   };
   const start = query.after === undefined ? undefined : keys.liveAfter(query.after);
   return collectRuns(store, keys.live, start, query, load);
@@ -96,54 +94,6 @@ async function runsOfThread(store: S3Store, threadId: string, query: RunQuery): 
   return found;
 }
 
-/** Lists the IDs of threads that have commits. */
-export async function threads(store: S3Store, { after, limit }: ThreadsQuery): Promise<readonly string[]> {
-  const start = after === undefined ? undefined : store.keys.head(after);
-  const ids: string[] = [];
-  for await (const thread of allThreads(store, start)) {
-    if (thread.head.seq > 0) ids.push(thread.threadId);
-    if (ids.length === limit) break;
-  }
-  return ids;
-}
-
-/** Lists threads that were last used before `beforeMs` and have no unfinished run. */
-export async function listIdleThreads(store: S3Store, { beforeMs, limit }: ExpireRequest): Promise<readonly string[]> {
-  const ids: string[] = [];
-  for await (const thread of allThreads(store)) {
-    if (thread.activeRun === null && thread.touchedMs < beforeMs && !thread.deleted) ids.push(thread.threadId);
-    if (ids.length === limit) break;
-  }
-  return ids;
-}
-
-/** Yields every thread head, including tombstones. */
-export function allThreads(store: S3Store, start?: string): AsyncGenerator<Thread> {
-  return listAndLoad(store, store.keys.heads, start, async ({ key }) => {
-    const fetched = await store.client.get(key);
-    return fetched === undefined || fetched === "same" ? undefined : unpackThread(fetched.body, key);
-  });
-}
-
-async function* listAndLoad<T>(
-  store: S3Store,
-  prefix: string,
-  start: string | undefined,
-  load: (listed: ListedObject) => Promise<T | undefined>,
-): AsyncGenerator<T> {
-  let after = start;
-  for (;;) {
-    const page = await store.client.list(prefix, maxListKeys, after);
-    for (let from = 0; from < page.length; from += maxConcurrentReads) {
-      for (const found of await Promise.all(page.slice(from, from + maxConcurrentReads).map(load))) {
-        if (found !== undefined) yield found;
-      }
-    }
-    if (page.length < maxListKeys) return;
-    after = page.at(-1)!.key;
-  }
-}
-
 type Matched = Pick<RunRecord, "state"> & { readonly spec: Pick<RunRecord["spec"], "runId"> };
 
 function matches({ spec, state }: Matched, query: RunQuery): boolean {
@@ -151,8 +101,4 @@ function matches({ spec, state }: Matched, query: RunQuery): boolean {
   if (query.coordinator !== undefined && state.coordinator !== query.coordinator) return false;
   if (query.notCoordinator !== undefined && state.coordinator === query.notCoordinator) return false;
   return query.after === undefined || compareCodePoints(spec.runId, query.after) > 0;
-}
-
-function copySpec({ spec }: LoadedRunObject): LoadedRunObject["spec"] {
-  return { ...spec, input: spec.input.slice() };
 }

@@ -1,46 +1,15 @@
-/** Claims, fenced writes, and reads of checkpoints. */
+/** Writes checkpoints and pending writes under a fence. */
 
 import { validateDeltas } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
-import {
-  type CheckpointQuery,
-  type Claim,
-  type ClaimRequest,
-  type Commit,
-  checkpointQueryMax,
-  type NamespaceQuery,
-  type RenewRequest,
-  type RenewResult,
-  type StoredCheckpoint,
-  type TaskWrites,
-  type TaskWritesRequest,
-  type ThreadHead,
-  type WriteResult,
-} from "../../../src/checkpoint/saver.ts";
+import type { Commit, TaskWrites, TaskWritesRequest, WriteResult } from "../../../src/checkpoint/saver.ts";
 import { checkSizes } from "../../../src/checkpoint/size-limits.ts";
-import {
-  checkLimit,
-  commitConflict,
-  fencedOutResult,
-  finishOfInactiveRun,
-  staleAttempt,
-} from "../../../src/checkpoint/store-errors.ts";
+import { commitConflict, fencedOutResult, finishOfInactiveRun } from "../../../src/checkpoint/store-errors.ts";
 import { invalid } from "../../../src/errors.ts";
-import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
-import { checkText, packText } from "../codec/bytes-as-text.ts";
-import {
-  checkpointKey,
-  decodeClaim,
-  encodeMeta,
-  encodeMetaWithValues,
-  encodeWrite,
-  toCheckpoints,
-  toHead,
-  writeName,
-} from "../codec/commits.ts";
-import { toRecord } from "../codec/run-records.ts";
+import { packText } from "../codec/bytes-as-text.ts";
+import { checkpointKey, encodeMeta, encodeMetaWithValues, encodeWrite, writeName } from "../codec/commits.ts";
+import { checkText } from "../codec/validate-values.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import { type FastPathCommit, isFastPathCommit, tipsOf } from "../lua/fast-path-thread-tip.ts";
-import * as reads from "../lua/thread-reads.ts";
 import * as scripts from "../lua/thread-writes.ts";
 import type { RedisStore } from "../store-context.ts";
 import { ok, toFailedWrite } from "./fast-path-committer.ts";
@@ -48,34 +17,6 @@ import { releaseTokenInBackground } from "./runs-and-members.ts";
 
 /** Commits can use any connection, because a thread has only one in flight at a time. */
 const unordered = { trafficClass: "unordered" } as const;
-/** Longer checkpoint lists are fetched in several calls. */
-const maxPageSize = 100;
-
-export async function claim(store: RedisStore, request: ClaimRequest): Promise<Claim> {
-  const { threadId, runId, attempt, nonce, owner, proposedEpoch = 0 } = request;
-  await store.checkIds({ threadId, runId });
-  checkClaimer(request);
-  const args = [runId, String(attempt), nonce, String(proposedEpoch), owner];
-  const [verdict, found, head] = (await store.onThread(scripts.claim, threadId, args)) as readonly Reply[];
-  if (verdict === "inactive") throw staleAttempt(request, "it is not the thread's active run");
-  if (verdict === "ended") throw staleAttempt(request, `the run is already ${String(found)}`);
-  if (verdict === "attempt") throw staleAttempt(request, `the run is now on attempt ${String(found)}`);
-  store.runThreads.set(runId, threadId);
-  return { ...decodeClaim(threadId, nonce, head!), record: toRecord(found!) };
-}
-
-/** @throws `InvalidArgument` if the nonce is empty or either field cannot be stored. */
-export function checkClaimer({ owner, nonce }: Claimer): void {
-  if (nonce === "") throw invalid("nonce", "must not be empty");
-  checkText("nonce", nonce);
-  checkText("owner", owner);
-}
-
-export async function renew(store: RedisStore, { fence, runId }: RenewRequest): Promise<RenewResult> {
-  await store.ready();
-  const reply = await store.onThread(scripts.renew, fence.threadId, [String(fence.epoch), fence.nonce, runId]);
-  return reply === null ? fencedOutResult(fence) : { ok: true, cancelRequested: reply === "1" };
-}
 
 export async function putWrites(store: RedisStore, { fence, writes }: TaskWritesRequest): Promise<WriteResult> {
   await store.ready();
@@ -108,7 +49,7 @@ export function commit(store: RedisStore, entry: Commit, encoded: EncodedCommit)
   return store.finalSteps.commit(store.keys.thread(threadId), finalStepArguments(entry, encoded), fallback, ended);
 }
 
-export function stepArguments(entry: FastPathCommit, encoded: EncodedCommit): readonly string[] {
+function stepArguments(entry: FastPathCommit, encoded: EncodedCommit): readonly string[] {
   const [before, after] = tipsOf(entry);
   const fields = fieldsOf(entry, encoded);
   return [before, after, String(entry.checkpoint.atMs ?? 0), String(fields.length), ...fields];
@@ -189,59 +130,4 @@ function writeArguments(writes: readonly TaskWrites[]): string[] {
     for (const [field, text] of Object.entries({ ns, checkpointId, taskId, path })) checkText(`writes.${field}`, text);
     return [writeName(write), encodeWrite(write)];
   });
-}
-
-export async function head(store: RedisStore, threadId: string): Promise<ThreadHead | undefined> {
-  await store.checkIds({ threadId });
-  const [commitId, seq, checkpointId, runId] = (await store.onThread(reads.head, threadId, [])) as readonly Reply[];
-  return commitId === null ? undefined : toHead(commitId!, seq!, checkpointId!, runId!);
-}
-
-export async function get(
-  store: RedisStore,
-  threadId: string,
-  ns: string,
-  checkpointId?: string,
-): Promise<StoredCheckpoint | undefined> {
-  await store.checkIds({ threadId });
-  const which = checkpointId !== undefined ? "named" : ns === "" ? "current" : "newest";
-  const reply = await store.onThread(reads.get, threadId, [ns, which, checkpointId ?? ""], { trafficClass: "reads" });
-  return reply === null ? undefined : toCheckpoints(threadId, reply)[0];
-}
-
-export async function list(store: RedisStore, query: CheckpointQuery): Promise<readonly StoredCheckpoint[]> {
-  const { threadId, ns = "", before, runId, limit } = query;
-  await store.checkIds({ threadId });
-  checkLimit(limit, checkpointQueryMax);
-  const optional = (text: string | undefined) => (text === undefined ? "" : `=${text}`);
-  const found: StoredCheckpoint[] = [];
-  let below = "";
-  do {
-    const count = String(Math.min(maxPageSize, limit - found.length));
-    const args = [ns, below, below === "" ? optional(before) : "", optional(runId), count];
-    const [page, next] = (await store.onThread(reads.list, threadId, args, {
-      trafficClass: "reads",
-    })) as readonly Reply[];
-    found.push(...toCheckpoints(threadId, page!));
-    below = String(next);
-  } while (below !== "" && found.length < limit);
-  return found;
-}
-
-export async function namespaces(store: RedisStore, query: NamespaceQuery): Promise<readonly string[]> {
-  const { threadId, afterSeq, limit } = query;
-  await store.checkIds({ threadId });
-  checkLimit(limit, checkpointQueryMax);
-  checkText("after", query.after ?? "");
-  const found: string[] = [];
-  let after = query.after === undefined ? "" : `=${query.after}`;
-  do {
-    const args = [after, String(afterSeq), String(limit - found.length)];
-    const reply = (await store.onThread(reads.namespaces, threadId, args, {
-      trafficClass: "reads",
-    })) as readonly Reply[];
-    found.push(...(reply[0] as readonly string[]));
-    after = String(reply[1]);
-  } while (after !== "" && found.length < limit);
-  return found;
 }

@@ -1,81 +1,26 @@
 /**
- * Reads and writes checkpoints and pending writes. A row holds only the channels that its commit changed, and reads
- * collect the others from the rows that `versions` references.
- *
- * Pending writes are kept as long as their checkpoint, because a rollback or fork needs them.
+ * Writes checkpoints and pending writes under a fence. Pending writes are kept as long as their checkpoint, because a
+ * rollback or fork needs them.
  */
 
-import { type ChangedValues, packChanged, unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
-import {
-  collectChannelData,
-  readVersions,
-  type Versions,
-  validateDeltas,
-  versionsJson,
-} from "../../../src/checkpoint/deltas/channel-commit-references.ts";
-import type {
-  CheckpointQuery,
-  Commit,
-  NamespaceQuery,
-  StoredCheckpoint,
-  TaskWriteKind,
-  TaskWrites,
-  TaskWritesRequest,
-  WriteResult,
-} from "../../../src/checkpoint/saver.ts";
+import { packChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
+import { validateDeltas, versionsJson } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
+import type { Commit, TaskWrites, TaskWritesRequest, WriteResult } from "../../../src/checkpoint/saver.ts";
 import { checkSizes } from "../../../src/checkpoint/size-limits.ts";
 import { commitConflict, fencedOut, finishOfInactiveRun } from "../../../src/checkpoint/store-errors.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import type { SqlValue } from "../connection/driver.ts";
 import {
-  deleteCheckpoints,
-  deleteRemains,
-  deleteRuns,
-  deleteSpecs,
-  deleteTaskWrites,
   insertCheckpoint,
   insertTaskWrite,
-  leaveTombstone,
   replaceCheckpoint,
-  selectAnyOf,
-  selectBefore,
-  selectChanged,
   selectCommitMismatch,
-  selectNamed,
-  selectNamespaces,
-  selectNewest,
-  selectOfRunBefore,
-  selectRemain,
-  selectTaskWrites,
-  selectWaiting,
   setHead,
   syncThreadRow,
 } from "../sql/statements.ts";
 import { checkText, checkTime } from "../sql/validate-values.ts";
 import { finish } from "./runs.ts";
-import { cacheRowId, checkIdle, findThread, isFenceValid, type ThreadRow } from "./thread-row.ts";
-
-interface CheckpointRow {
-  readonly seq: number;
-  readonly ns: string;
-  readonly checkpoint_id: string;
-  readonly parent_id: string | null;
-  readonly run_id: string;
-  readonly step: number;
-  readonly epoch: number;
-  readonly versions: string;
-  readonly body: Uint8Array;
-  readonly changed: Uint8Array;
-  /** Null in rows written by format 1. */
-  readonly at_ms: number | null;
-}
-
-interface WriteRow {
-  readonly task_id: string;
-  readonly path: string;
-  readonly kind: TaskWriteKind;
-  readonly data: Uint8Array;
-}
+import { cacheRowId, findThread, isFenceValid } from "./thread-row.ts";
 
 /** A commit that was validated and encoded before its transaction starts. */
 export interface PreparedCommit {
@@ -141,76 +86,6 @@ export function putWrites(
   if (!thread || !(unfenced || isFenceValid(thread, fence))) throw fencedOut(fence);
   for (const write of writes) insertWrite(session, thread.id, write);
   return ok;
-}
-
-export function getCheckpoint(
-  session: SqliteSession,
-  threadId: string,
-  ns: string,
-  checkpointId: string | undefined,
-): StoredCheckpoint | undefined {
-  const thread = findThread(session, threadId);
-  if (!thread) return undefined;
-  const wanted = checkpointId ?? (ns === "" ? thread.checkpoint_id : undefined);
-  if (wanted === null) return undefined;
-  const row = wanted === undefined ? newestOf(session, thread, ns) : findById(session, thread, ns, wanted);
-  return row && toStoredCheckpoint(session, threadId, thread, row);
-}
-
-export function listCheckpoints(
-  session: SqliteSession,
-  { threadId, ns = "", before, runId, limit }: CheckpointQuery,
-): StoredCheckpoint[] {
-  const thread = findThread(session, threadId);
-  if (!thread) return [];
-  const from = before === undefined ? undefined : findById(session, thread, ns, before);
-  if (before !== undefined && !from) return [];
-  const rangeParameters = [thread.id, ns, from?.seq ?? Number.MAX_SAFE_INTEGER];
-  const rows =
-    runId === undefined
-      ? session.sql<CheckpointRow>(selectBefore).all(...rangeParameters, limit)
-      : session.sql<CheckpointRow>(selectOfRunBefore).all(...rangeParameters, runId, limit);
-  return rows.map((row) => toStoredCheckpoint(session, threadId, thread, row));
-}
-
-/** SQLite orders text by its UTF-8 bytes, which is by code point. */
-export function listNamespaces(session: SqliteSession, { threadId, afterSeq, after, limit }: NamespaceQuery): string[] {
-  const thread = findThread(session, threadId);
-  if (!thread) return [];
-  const rows = session
-    .sql<{ ns: string }>(selectNamespaces)
-    .all(thread.id, afterSeq, after ?? "", after ?? null, limit);
-  return rows.map(({ ns }) => ns);
-}
-
-/** Leaves the thread's row as a tombstone with a higher epoch (P2). */
-export function deleteThread(session: SqliteSession, threadId: string, withRunId?: string): void {
-  const thread = findThread(session, threadId);
-  if (!thread) return;
-  if (thread.active !== withRunId || session.sql(selectWaiting).get(thread.id)) checkIdle(threadId, thread);
-  // Sync first, so that the tombstone has the correct last-used time.
-  if (thread.active !== null) session.sql(syncThreadRow).run(thread.id);
-  session.sql(deleteSpecs).run(thread.id);
-  session.sql(deleteRuns).run(thread.id);
-  session.sql(deleteCheckpoints).run(thread.id);
-  session.sql(deleteRemains).run(thread.id);
-  session.sql(deleteTaskWrites).run(thread.id);
-  session.sql(leaveTombstone).run(thread.id);
-}
-
-function findById(
-  session: SqliteSession,
-  thread: ThreadRow,
-  ns: string,
-  checkpointId: string,
-): CheckpointRow | undefined {
-  return session.sql<CheckpointRow>(selectNamed).get(thread.id, ns, checkpointId);
-}
-
-function newestOf(session: SqliteSession, thread: ThreadRow, ns: string): CheckpointRow | undefined {
-  // Every subgraph call looks up a new namespace. This index check avoids scanning the whole thread for it.
-  if (!session.sql(selectAnyOf).get(thread.id, ns)) return undefined;
-  return session.sql<CheckpointRow>(selectNewest).get(thread.id, ns);
 }
 
 /**
@@ -294,63 +169,6 @@ function storeCheckpoint(
 
 function insertWrite(session: SqliteSession, row: number, write: TaskWrites): void {
   session.sql(insertTaskWrite).run(row, write.ns, write.checkpointId, write.taskId, write.kind, write.path, write.data);
-}
-
-function toStoredCheckpoint(
-  session: SqliteSession,
-  threadId: string,
-  thread: ThreadRow,
-  row: CheckpointRow,
-): StoredCheckpoint {
-  const versions = readVersions(JSON.parse(row.versions));
-  return {
-    checkpoint: {
-      threadId,
-      ns: row.ns,
-      checkpointId: row.checkpoint_id,
-      parentId: row.parent_id,
-      runId: row.run_id,
-      step: row.step,
-      seq: row.seq,
-      epoch: row.epoch,
-      ...versions,
-      ...gather(session, threadId, thread, row, versions),
-      body: row.body,
-      ...(row.at_ms ? { atMs: row.at_ms } : {}),
-    },
-    writes: taskWritesOf(session, thread, row.ns, row.checkpoint_id),
-  };
-}
-
-export function taskWritesOf(
-  session: SqliteSession,
-  thread: ThreadRow,
-  ns: string,
-  checkpointId: string,
-): TaskWrites[] {
-  const rows = session.sql<WriteRow>(selectTaskWrites).all(thread.id, ns, checkpointId);
-  return rows.map(({ task_id, path, kind, data }) => ({ ns, checkpointId, taskId: task_id, path, kind, data }));
-}
-
-function gather(
-  session: SqliteSession,
-  threadId: string,
-  thread: ThreadRow,
-  row: CheckpointRow,
-  versions: Versions,
-): ReturnType<typeof collectChannelData> {
-  const changedBy = new Map<number, ChangedValues>([[row.seq, unpackChanged(row.changed)]]);
-  return collectChannelData(threadId, versions, (seq) => {
-    const known = changedBy.get(seq);
-    if (known) return known;
-    const found =
-      session.sql<{ changed: Uint8Array }>(selectChanged).get(thread.id, seq) ??
-      session.sql<{ changed: Uint8Array }>(selectRemain).get(thread.id, seq);
-    if (!found) return undefined;
-    const changed = unpackChanged(found.changed);
-    changedBy.set(seq, changed);
-    return changed;
-  });
 }
 
 /** Throws `InvalidArgument` for values that SQLite cannot store unchanged. */

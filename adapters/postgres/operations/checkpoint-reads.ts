@@ -1,0 +1,83 @@
+/** Reads checkpoints and raw commits, and lists the threads and namespaces that have them. */
+
+import {
+  type CheckpointQuery,
+  type CommitsQuery,
+  checkpointQueryMax,
+  type NamespaceQuery,
+  type StoredCheckpoint,
+  type StoredCommit,
+  type ThreadHead,
+  type ThreadsQuery,
+  threadQueryMax,
+} from "../../../src/checkpoint/saver.ts";
+import { checkLimit } from "../../../src/checkpoint/store-errors.ts";
+import { toCheckpoints } from "../sql/checkpoints.ts";
+import { toCommits } from "../sql/list-commits.ts";
+import { nameRow, toHead } from "../sql/rows.ts";
+import { headFields } from "../sql/statements.ts";
+import { checkText, checkTexts } from "../sql/validate-values.ts";
+import type { PostgresStore } from "../store-setup.ts";
+
+export async function head(store: PostgresStore, threadId: string): Promise<ThreadHead | undefined> {
+  await store.checkIds({ threadId });
+  const [row] = await store.client.run(store.statements.head, [threadId]);
+  return row && toHead(nameRow(headFields, row));
+}
+
+export async function get(
+  store: PostgresStore,
+  threadId: string,
+  ns: string,
+  checkpointId?: string,
+): Promise<StoredCheckpoint | undefined> {
+  await store.checkIds({ threadId });
+  checkTexts({ ns, checkpointId: checkpointId ?? "" });
+  const { client, statements } = store;
+  const named = checkpointId !== undefined;
+  const statement = named ? statements.getNamed : ns === "" ? statements.getCurrent : statements.getLatest;
+  const rows = await client.run(statement, named ? [threadId, ns, checkpointId] : [threadId, ns]);
+  return toCheckpoints(threadId, ns, rows)[0];
+}
+
+export async function list(
+  store: PostgresStore,
+  { threadId, ns = "", before, runId, limit }: CheckpointQuery,
+): Promise<readonly StoredCheckpoint[]> {
+  await store.checkIds({ threadId });
+  checkLimit(limit, checkpointQueryMax);
+  checkTexts({ ns, before: before ?? "", runId: runId ?? "" });
+  const parameters = [threadId, ns, before ?? null, limit, runId ?? null];
+  const { client, statements } = store;
+  const rows = await client.run(ns === "" ? statements.listRoot : statements.listCalled, parameters);
+  return toCheckpoints(threadId, ns, rows);
+}
+
+export async function namespaces(
+  store: PostgresStore,
+  { threadId, afterSeq, after, limit }: NamespaceQuery,
+): Promise<readonly string[]> {
+  await store.checkIds({ threadId });
+  checkLimit(limit, checkpointQueryMax);
+  checkText("after", after ?? "");
+  const { client, statements } = store;
+  const rows = await client.run(statements.namespaces, [threadId, afterSeq, limit, after ?? null]);
+  return rows.map(([ns]) => String(ns));
+}
+
+export async function commits(
+  store: PostgresStore,
+  { threadId, afterSeq, limit }: CommitsQuery,
+): Promise<readonly StoredCommit[]> {
+  await store.checkIds({ threadId });
+  checkLimit(limit, checkpointQueryMax);
+  return toCommits(await store.client.run(store.statements.commits, [threadId, afterSeq, limit]));
+}
+
+export async function threads(store: PostgresStore, { after = "", limit }: ThreadsQuery): Promise<readonly string[]> {
+  checkLimit(limit, threadQueryMax);
+  checkText("after", after);
+  await store.ready();
+  const rows = await store.client.run(store.statements.threads, [after, limit]);
+  return rows.map(([threadId]) => String(threadId));
+}

@@ -1,0 +1,62 @@
+/** Deletes whole threads, by ID or by age. The head becomes a tombstone before any object is deleted. */
+
+import type { ExpireRequest } from "../../../src/checkpoint/saver.ts";
+import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
+import { noHead } from "../../../src/run/store/thread-claim-types.ts";
+import { replaceHead } from "../head/head-changes.ts";
+import type { Thread } from "../head/thread-head.ts";
+import { epochOf } from "../keys.ts";
+import type { S3Store } from "../store-context.ts";
+import { listIdleThreads } from "./list-threads.ts";
+import { processPendingDeletes, withPendingDeletes } from "./pending-deletes-manifest.ts";
+import { retryOnConflict } from "./retry-on-conflict.ts";
+import { deleteUnderPrefix } from "./scan-prefix.ts";
+
+interface Deletion {
+  /** Cancels the deletion if it returns true for the current head. */
+  readonly unless?: (thread: Thread) => boolean;
+  readonly withRunId?: string | undefined;
+}
+
+/** Returns whether the thread was deleted. */
+export function deleteThread(store: S3Store, threadId: string, { unless, withRunId }: Deletion): Promise<boolean> {
+  return retryOnConflict(threadId, async () => {
+    const thread = await store.heads.read(threadId);
+    if (!thread || unless?.(thread)) return false;
+    if (thread.runs.some(({ runId }) => runId !== withRunId)) checkIdle(threadId, thread.activeRun);
+    const live = thread.runs.map(({ runId, token }) => ({ runId, token }));
+    const runs = thread.deletedRun ? [thread.deletedRun, ...live] : [...live];
+    for await (const part of store.reader.scan(thread)) {
+      for (const entry of part) if (entry.kind === "end") runs.push({ runId: entry.run.runId, token: entry.run.token });
+    }
+    const marks = live.map(({ runId, token }) => store.keys.liveRun(runId, token));
+    const epoch = thread.epoch + 1;
+    const emptied: Partial<Thread> = {
+      activeRun: null,
+      runs: [],
+      head: noHead,
+      rootSeq: 0,
+      nonce: "",
+      tail: [],
+      tree: [],
+      loose: false,
+    };
+    const tombstone: Thread = { ...thread, ...emptied, epoch, life: thread.life + 1, deleted: true };
+    await withPendingDeletes(store, thread, { runs, keys: marks }, () =>
+      store.heads.change(threadId, replaceHead(thread, tombstone)),
+    );
+    await processPendingDeletes(store, threadId);
+    await deleteUnderPrefix(store, store.keys.thread(threadId), ({ key }) => epochOf(key) < epoch);
+    return true;
+  });
+}
+
+export async function expire(store: S3Store, request: ExpireRequest): Promise<readonly string[]> {
+  const isUsed = (thread: Thread) =>
+    thread.touchedMs >= request.beforeMs || thread.deleted || thread.activeRun !== null;
+  const deleted: string[] = [];
+  for (const threadId of await listIdleThreads(store, request)) {
+    if (await deleteThread(store, threadId, { unless: isUsed })) deleted.push(threadId);
+  }
+  return deleted;
+}

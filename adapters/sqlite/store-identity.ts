@@ -1,0 +1,83 @@
+/** Reads and verifies the store's identity: its ID, zone, region and format. */
+
+import type { StoreIdentity } from "../../src/checkpoint/saver.ts";
+import { checkStoredRegion } from "../../src/checkpoint/validate-store-region.ts";
+import { AgentmaticError } from "../../src/errors.ts";
+import type { SqliteSession } from "./connection/connection.ts";
+import { format } from "./sql/migrations.ts";
+
+export interface ExpectedIdentity {
+  readonly zone?: string;
+  readonly region?: string;
+}
+
+/** Throws `FailedPrecondition` if the file is not set up or has a different format. */
+export function readIdentity(session: SqliteSession, path: string): StoreIdentity {
+  const meta = readMeta(session);
+  if (!meta)
+    throw new AgentmaticError("FailedPrecondition", `SQLite ${path}: is not set up; run setup() on the saver`, {
+      details: { reason: "not-set-up" },
+    });
+  const stored = Number(meta.get("format"));
+  if (stored < format) {
+    throw new AgentmaticError(
+      "FailedPrecondition",
+      `SQLite ${path}: has the old format ${stored}; run setup() on the saver`,
+      { details: { reason: "older-format", format: stored } },
+    );
+  }
+  checkFormat(path, stored);
+  return { id: meta.get("id") ?? "", zone: meta.get("zone") ?? "", region: meta.get("region") ?? "", format };
+}
+
+/** Throws `FailedPrecondition` if a newer version has migrated the file since it was opened. */
+export function checkStoredFormat(session: SqliteSession, path: string): void {
+  const row = session.sql<{ value: string | null }>(otherFormat).get();
+  if (row) checkFormat(path, Number(row.value ?? undefined));
+}
+
+/**
+ * Returns no row if the format matches. This runs in every transaction, and building a result row costs more than the
+ * lookup.
+ */
+const otherFormat = `
+  SELECT value FROM (SELECT (SELECT value FROM agentmatic_meta WHERE name = 'format') AS value) WHERE value IS NOT '${format}'`;
+
+/** Throws `FailedPrecondition` if the configured zone or region differs from the stored one. */
+export function checkIdentity(path: string, stored: StoreIdentity, wanted: ExpectedIdentity): void {
+  if (wanted.zone !== undefined && wanted.zone !== stored.zone) {
+    throw new AgentmaticError(
+      "FailedPrecondition",
+      `zone: this process is configured with "${wanted.zone}", but the store ${path} was set up with "${stored.zone}"`,
+      { details: { field: "zone", given: wanted.zone, stored: stored.zone } },
+    );
+  }
+  checkStoredRegion(`SQLite ${path}`, stored.region, wanted.region);
+}
+
+/** Sets the region of a store that has none. Throws `FailedPrecondition` if it has another one. */
+export function setMissingRegion(session: SqliteSession, path: string, region: string): void {
+  if (readIdentity(session, path).region === "")
+    session.sql("UPDATE agentmatic_meta SET value = ? WHERE name = 'region' AND value = ''").run(region);
+  checkStoredRegion(`SQLite ${path}`, readIdentity(session, path).region, region);
+}
+
+export function checkFormat(path: string, stored: number): void {
+  if (!Number.isInteger(stored) || stored < 0) {
+    throw new AgentmaticError("DataLoss", `SQLite ${path}: the format number in agentmatic_meta is corrupt.`);
+  }
+  if (stored > format) {
+    throw new AgentmaticError(
+      "FailedPrecondition",
+      `SQLite ${path}: has format ${stored}, but this version supports up to ${format}. Upgrade to a newer version of agentmatic.`,
+      { details: { reason: "newer-format", format: stored } },
+    );
+  }
+}
+
+export function readMeta(session: SqliteSession): Map<string, string> | undefined {
+  const table = session.sql(`SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = 'agentmatic_meta'`).get();
+  if (!table) return undefined;
+  const rows = session.sql<{ name: string; value: string }>(`SELECT name, value FROM agentmatic_meta`).all();
+  return new Map(rows.map(({ name, value }) => [name, value]));
+}
