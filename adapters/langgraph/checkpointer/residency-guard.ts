@@ -32,6 +32,10 @@ export function withResidencyGuard(saver: Saver, region: string, ports: Ports): 
       await enforcer.checkThread(query.threadId);
       return await saver.list(query);
     },
+    async commits(query) {
+      await enforcer.checkThread(query.threadId);
+      return await saver.commits(query);
+    },
     async claim(request) {
       await enforcer.checkThread(request.threadId);
       return await saver.claim(request);

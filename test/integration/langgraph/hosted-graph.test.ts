@@ -94,6 +94,10 @@ describe("fromLangGraph", () => {
     const outsideRegion = chainGraph(new AgentmaticSaver(store, { region: "us-east-1" }));
     await expect(outsideRegion.invoke({ log: ["more"] }, threadConfig("t"))).rejects.toMatchObject(outside);
     await expect(chainGraph(new AgentmaticSaver(store)).getState(threadConfig("t"))).rejects.toMatchObject(outside);
+    await expect(new AgentmaticSaver(store, { region: "us-east-1" }).copyThread("t", "copy")).rejects.toMatchObject(
+      outside,
+    );
+    await new AgentmaticSaver(store, { region: "eu-north-1" }).copyThread("t", "copy");
     const inside = chainGraph(new AgentmaticSaver(store, { region: "eu-north-1" }));
     expect((await inside.invoke({ log: ["more"] }, threadConfig("t"))).log).toContain("more");
   });
