@@ -51,23 +51,23 @@ export class SqliteSource implements Source {
     const { DatabaseSync } = await import("node:sqlite").catch((cause: unknown) => {
       throw new AgentmaticError("Unsupported", "from: this runtime has no node:sqlite; run it on Node", { cause });
     });
-    let database: Database;
+    let database: Database | undefined;
     try {
       database = new DatabaseSync(path, { readOnly: true }) as Database;
+      // SQLite reads the file only at the first query.
+      const writeColumns = listColumns(database, "writes");
+      if (writeColumns.length === 0 || listColumns(database, "checkpoints").length === 0)
+        throw missingTablesError(path);
+      return new SqliteSource(database, writeColumns.includes("task_path"));
     } catch (cause) {
+      database?.close();
+      if (AgentmaticError.is(cause)) throw cause;
       throw new AgentmaticError(
         "Unavailable",
-        `from: cannot open the SQLite database ${path}. Check that the file exists and is readable.`,
+        `from: cannot open ${path}. Check that the file exists, is readable and is a SQLite database.`,
         { cause },
       );
     }
-    const columns = (table: string) =>
-      (database.prepare(`PRAGMA table_info(${table})`).all() as Row[]).map(({ name }) => name);
-    if (columns("checkpoints").length === 0 || columns("writes").length === 0) {
-      database.close();
-      throw missingTablesError(path);
-    }
-    return new SqliteSource(database, columns("writes").includes("task_path"));
   }
 
   async threads(after: string | undefined): Promise<readonly string[]> {
@@ -154,6 +154,10 @@ export class SqliteSource implements Source {
       return { taskId: String(row.task_id), path: String(row.task_path), index: Number(row.idx), channel, value };
     });
   }
+}
+
+function listColumns(database: Database, table: string): string[] {
+  return (database.prepare(`PRAGMA table_info(${table})`).all() as Row[]).map(({ name }) => String(name));
 }
 
 function textOf(value: Value): string {
