@@ -96,7 +96,7 @@ export interface CheckpointBody {
   readonly atMs?: number;
   /** The timing of the work since the previous commit, for display only. */
   readonly timeline?: StoredTimeline | undefined;
-  /** Null if an update is not serializable, such as a function passed to a reducer. */
+  /** Null if the updates are too large, or if one is not serializable, such as a function passed to a reducer. */
   readonly updates: readonly StoredUpdate[] | null;
 }
 
@@ -131,18 +131,14 @@ export function encodeBody({ sends, updates, held, ...metadata }: CheckpointBody
   const body = {
     ...metadata,
     sends: toTagged(sends, "next.sends"),
-    updates: tagUpdates(updates),
+    updates: null,
     held: held && toTagged(held, "held"),
   };
-  return encodeJson(JSON.stringify(body), "next");
-}
-
-/** A reducer may accept updates that cannot be stored, such as functions. That must not fail the checkpoint. */
-function tagUpdates(updates: CheckpointBody["updates"]): unknown {
   try {
-    return toTagged(updates, "updates");
+    return encodeJson(JSON.stringify({ ...body, updates: toTagged(updates, "updates") }), "next");
   } catch {
-    return null;
+    // A reducer may accept updates that are too large to store, or are functions. That must not fail the checkpoint.
+    return encodeJson(JSON.stringify(body), "next");
   }
 }
 

@@ -23,3 +23,10 @@ test("an update that cannot be stored is dropped, while Send arguments keep thei
   });
   expect(decodeBody({ checkpointId: "c", body })).toMatchObject({ sends, updates: null });
 });
+
+test("updates are dropped if they would push the body over the size limit", () => {
+  // Each character takes three bytes, so the updates exceed 16 MiB only once they are encoded.
+  const update = ["count", [], { words: "語".repeat(3_000_000) }] as const;
+  const body = encodeBody({ source: "loop", taken: 1, next: ["b"], sends: [], joins: {}, updates: [update, update] });
+  expect(decodeBody({ checkpointId: "c", body })).toMatchObject({ next: ["b"], updates: null });
+});
