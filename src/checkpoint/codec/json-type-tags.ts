@@ -12,7 +12,12 @@ export const maxRegexpLength = 4096;
 
 const maxDisplayedKeyLength = 40;
 
-export function tag(kind: string, ...payload: readonly unknown[]): object {
+function tag(kind: string, ...payload: readonly unknown[]): object {
+  return collectionTag(kind, payload);
+}
+
+/** Takes the payload as an array, because spreading a large one into arguments overflows the stack. */
+export function collectionTag(kind: string, payload: readonly unknown[]): object {
   return { [tagKey]: [kind, ...payload] };
 }
 
@@ -61,7 +66,7 @@ function mapTag(map: Map<unknown, unknown>, walk: Traversal): object {
     payload.push(walk.visit(key, { text: `.keys()[${index}]` }, walk), walk.visit(value, getter(key, index), walk));
     index += 1;
   }
-  return tag("map", ...payload);
+  return collectionTag("map", payload);
 }
 
 function getter(key: unknown, index: number): Segment {
@@ -75,7 +80,7 @@ function setTag(set: Set<unknown>, walk: Traversal): object {
   for (const value of Set.prototype.values.call(set)) {
     payload.push(walk.visit(value, { text: `.values()[${payload.length}]` }, walk));
   }
-  return tag("set", ...payload);
+  return collectionTag("set", payload);
 }
 
 function bytesTag(bytes: Uint8Array, walk: Traversal): object {
@@ -115,7 +120,7 @@ function errorTag(error: Error, walk: Traversal): object {
   // `cause` and an AggregateError's `errors` are not enumerable.
   for (const key of ["cause", "errors"]) if (Object.hasOwn(error, key)) keys.push(key);
   const fields = keys.flatMap((key) => [key, walk.visit(readOwn(error, key, walk), key, walk)]);
-  return tag("error", name, message, ...fields);
+  return collectionTag("error", [name, message, ...fields]);
 }
 
 function text(error: Error, key: "name" | "message", walk: Traversal): string {

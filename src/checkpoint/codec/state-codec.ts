@@ -9,6 +9,7 @@
  * which refers to another machine's files. Object identity is not preserved: a shared reference decodes as two copies.
  */
 import { AgentmaticError, invalid } from "../../errors.ts";
+import { isOpaqueValue } from "../deltas/byte-deltas.ts";
 import { fromTaggedJson } from "./from-tagged-json.ts";
 import { tagKey } from "./json-type-tags.ts";
 import { toTaggedJson } from "./to-tagged-json.ts";
@@ -71,11 +72,10 @@ export function decodeValue(bytes: Uint8Array): unknown {
   const format = bytes[0];
   if (format === undefined) throw new AgentmaticError("DataLoss", "A stored value is corrupt: it is empty.");
   if (format !== formatNumber) {
-    throw new AgentmaticError(
-      "FailedPrecondition",
-      `A stored value has format ${format}, but this version reads format ${formatNumber}. Check the agentmatic version and the encryption and compression settings.`,
-      { details: { format, reads: formatNumber } },
-    );
+    const message = isOpaqueValue(bytes)
+      ? 'The thread holds LangGraph.js checkpoints. Use its ID without "lg/", through AgentmaticSaver or fromLangGraph().'
+      : `A stored value has format ${format}, but this version reads format ${formatNumber}. Check the agentmatic version and the encryption and compression settings.`;
+    throw new AgentmaticError("FailedPrecondition", message, { details: { format, reads: formatNumber } });
   }
   let text: string;
   let parsed: unknown;

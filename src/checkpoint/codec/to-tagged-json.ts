@@ -1,6 +1,6 @@
 /** Replaces values that JSON cannot represent with tags. Plain data is returned without copying. */
 import type { AgentmaticError } from "../../errors.ts";
-import { leafTag, tag, tagBuiltIn, tagKey } from "./json-type-tags.ts";
+import { collectionTag, leafTag, tagBuiltIn, tagKey } from "./json-type-tags.ts";
 import {
   maxNameLength,
   maxValueDepth,
@@ -56,9 +56,9 @@ function convertObject(value: object, walk: Traversal): unknown {
   if (Array.isArray(value)) {
     if (proto === Array.prototype || isForeignArrayPrototype(proto)) return visitArray(value, walk);
   } else if (proto === Object.prototype || isObjectPrototype(proto)) {
-    return Object.hasOwn(value, tagKey) ? tag("object", ...entries(value, walk)) : visitPlain(value, walk);
+    return Object.hasOwn(value, tagKey) ? collectionTag("object", entries(value, walk)) : visitPlain(value, walk);
   } else if (proto === null) {
-    return tag("bare", ...entries(value, walk));
+    return collectionTag("bare", entries(value, walk));
   }
   const tagged = tagBuiltIn(value, walk);
   if (tagged === undefined) throw notSerializable(walk, undefined, `${describe(proto)} cannot be stored`);

@@ -9,6 +9,7 @@ import {
   formatNumber,
   maxEncodedValueBytes,
 } from "../../../../src/checkpoint/codec/state-codec.ts";
+import { packEnvelope } from "../../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { mentioning } from "../../../support/error-matchers.ts";
 import { isLong } from "../../../support/seed.ts";
@@ -388,4 +389,19 @@ describe("properties", () => {
       { numRuns: isLong ? 2_000 : 500 },
     );
   });
+});
+
+test.each<[string, (keys: string[]) => object]>([
+  ["Set", (keys) => new Set(keys)],
+  ["Map", (keys) => new Map(keys.map((key) => [key, 0]))],
+  ["null-prototype object", (keys) => Object.groupBy(keys, (key) => key)],
+])("a %s may have more entries than a call may have arguments", (_, create) => {
+  const value = create(Array.from({ length: 150_000 }, (_, index) => `${index}`));
+  expect(isDeepStrictEqual(decodeValue(encodeValue(value)), value)).toBe(true);
+});
+
+test("LangGraph.js data is rejected with the name of the class that reads it", () => {
+  expect(() => decodeValue(packEnvelope({}, []))).toThrow(
+    expect.objectContaining({ code: "FailedPrecondition", message: expect.stringContaining("AgentmaticSaver") }),
+  );
 });
