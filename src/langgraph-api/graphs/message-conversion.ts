@@ -1,4 +1,6 @@
 /** Converts between the AI SDK messages of native graphs and the flat messages of LangGraph clients. */
+
+import { isOverwrite } from "../../graph/command.ts";
 import { isMessagesChannel, isRemoval, removeMessage } from "../../graph/state/messages-channel.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { isObject } from "../../run/request/field-validators.ts";
@@ -51,7 +53,8 @@ export function fromClientInput(graph: ServedGraph, input: Json): Json {
 /** Returns the messages with IDs in any channel of a converted state or update. */
 export function findMessages(values: unknown): FlatMessage[] {
   if (Array.isArray(values)) return values.flatMap(findMessages);
-  return (isObject(values) ? Object.values(values).flat() : []).filter(isFlatMessage);
+  const channels = isObject(values) ? Object.values(values) : [];
+  return channels.flatMap((value) => (isOverwrite(value) ? value.__overwrite__ : value)).filter(isFlatMessage);
 }
 
 export function isFlatMessage(value: unknown): value is FlatMessage {
@@ -74,9 +77,10 @@ function mapMessages(graph: ServedGraph | undefined, values: unknown, convert: (
   if (!graph || graph.plan.hosted) return values as Json;
   if (Array.isArray(values)) return values.map((update) => mapMessages(graph, update, convert));
   if (!isObject(values)) return values as Json;
+  const convertAll = (messages: unknown) => [messages].flat().flatMap(convert);
   const entries = Object.entries(values).map(([name, value]) => {
-    const holdsMessages = value !== null && isMessagesChannel(graph.plan.channels.get(name));
-    return [name, holdsMessages ? [value].flat().flatMap(convert) : value];
+    if (value === null || !isMessagesChannel(graph.plan.channels.get(name))) return [name, value];
+    return [name, isOverwrite(value) ? { __overwrite__: convertAll(value.__overwrite__) } : convertAll(value)];
   });
   return Object.fromEntries(entries);
 }

@@ -62,7 +62,7 @@ function decodeNativeToken({ data, node, taskId }: JoinedEvent, path: readonly s
   if (!Array.isArray(data)) return undefined;
   const [given, origin] = data as [unknown, JsonObject];
   const token = isObject(given) ? given : { delta: String(given) };
-  if (token.type === "retract") return { path, mode: "retract", data: {} };
+  if (token.type === "retract") return { path, mode: "retract", data: { messageId: token.id } };
   const message = isFlatMessage(token)
     ? token
     : { type: "ai", id: token.id ?? taskId, content: "", ...toChunkFields(token) };

@@ -1,4 +1,5 @@
-import type { JoinFrame, JoinOptions } from "../../run/runs-api.ts";
+import type { JoinFrame, JoinOptions, ThreadState } from "../../run/runs-api.ts";
+import { findMessages, toClientValues } from "../graphs/message-conversion.ts";
 import { type ApiCall, ignoreNotFound } from "../request/api-call-context.ts";
 import { type FoundRun, waitUntilAdmitted } from "../runs/find-runs.ts";
 import { detailsOf } from "../runs/run-views.ts";
@@ -15,7 +16,7 @@ const earlierCommit = {
   correlationId: "",
 } as const;
 
-/** Yields a run's frames. As in LangGraph, a resumed run first repeats the checkpoint that it continues from. */
+/** Yields a run's frames. As in LangGraph, a resumed hosted run first repeats the checkpoint that it continues from. */
 export async function* joinRun(
   call: ApiCall,
   run: FoundRun,
@@ -30,11 +31,22 @@ export async function* joinRun(
   }
 }
 
-async function readResumedCheckpoint({ runs }: ApiCall, run: FoundRun): Promise<JoinFrame[]> {
+/** Returns the IDs of the messages that a native graph resumes with. `joinRun` does not repeat that state. */
+export async function readResumedMessageIds(call: ApiCall, run: FoundRun): Promise<string[]> {
+  const graph = call.graphs.get(run.graph.name);
+  const state = graph?.plan.hosted ? undefined : await readResumedState(call, run);
+  return state ? findMessages(toClientValues(graph, state.values)).map(({ id }) => id) : [];
+}
+
+async function readResumedState({ runs }: ApiCall, run: FoundRun): Promise<ThreadState | undefined> {
   const { resumedFrom: checkpointId } = detailsOf(run);
-  const state = checkpointId && (await runs.getState({ threadId: run.threadId, checkpointId }).catch(ignoreNotFound));
+  return checkpointId ? await runs.getState({ threadId: run.threadId, checkpointId }).catch(ignoreNotFound) : undefined;
+}
+
+async function readResumedCheckpoint(call: ApiCall, run: FoundRun): Promise<JoinFrame[]> {
+  const state = call.graphs.get(run.graph.name)?.plan.hosted && (await readResumedState(call, run));
   if (!state) return [];
-  const { parentId = null, step, source, next, values } = state;
+  const { checkpointId, parentId = null, step, source, next, values } = state;
   return [
     { ...earlierCommit, kind: "values", data: values },
     { ...earlierCommit, kind: "checkpoints", data: { checkpointId, parentId, step, source, next, values } },

@@ -1,15 +1,20 @@
+import { isObject } from "../../run/request/field-validators.ts";
 import { type FlatMessage, type ToolCallChunk, textOfContent } from "../graphs/message-conversion.ts";
 
-/** Appends a chunk's text and tool call arguments to the message so far. */
+/** Appends a chunk's text, reasoning and tool call arguments to the message so far. */
 export function mergeMessageChunks(previous: FlatMessage | undefined, chunk: FlatMessage): FlatMessage {
   const calls: ToolCallChunk[] = [...(previous?.tool_call_chunks ?? [])];
   for (const part of chunk.tool_call_chunks ?? []) {
-    const at = calls.findIndex(({ index, id }) => (part.index === undefined ? id === part.id : index === part.index));
+    const at = calls.findIndex((call) => isSameToolCall(call, part));
     if (at < 0) calls.push(part);
     else calls[at] = { ...part, ...calls[at], args: (calls[at]!.args ?? "") + (part.args ?? "") };
   }
   const content = previous ? textOfContent(previous.content) + textOfContent(chunk.content) : chunk.content;
-  const merged = { ...previous, ...chunk, content };
+  const reasoning = reasoningOf(previous) + reasoningOf(chunk);
+  const extra = reasoning
+    ? { additional_kwargs: { ...(chunk.additional_kwargs as object), reasoning_content: reasoning } }
+    : {};
+  const merged = { ...previous, ...chunk, ...extra, content };
   if (calls.length === 0) return merged;
   const tool_calls = calls.map(({ id = "", name = "", args }) => ({
     type: "tool_call",
@@ -18,6 +23,16 @@ export function mergeMessageChunks(previous: FlatMessage | undefined, chunk: Fla
     args: parseArguments(args),
   }));
   return { ...merged, tool_call_chunks: calls, tool_calls, invalid_tool_calls: [] };
+}
+
+/** Some models send each tool call in one chunk, with an ID but no index. */
+export function isSameToolCall(call: ToolCallChunk, part: ToolCallChunk): boolean {
+  return part.index === undefined ? call.id === part.id : call.index === part.index;
+}
+
+export function reasoningOf(message: FlatMessage | undefined): string {
+  const extra = message?.additional_kwargs;
+  return isObject(extra) && typeof extra.reasoning_content === "string" ? extra.reasoning_content : "";
 }
 
 /** Incomplete arguments count as empty. */

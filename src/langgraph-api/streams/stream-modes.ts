@@ -25,9 +25,12 @@ export function readStreamModes(fields: RequestFields): string[] | undefined {
   return modes.length > 0 ? [...new Set(modes)] : undefined;
 }
 
-/** `updates` replace tokens that were missed, and `custom` carries the chunks of hosted graphs. */
+/**
+ * Returns the run events from which these stream modes are built. `updates` replace tokens that were missed, `values`
+ * tell new messages from old ones, and `custom` carries the chunks of hosted graphs.
+ */
 export function toEventKinds(modes: readonly string[]): EventKind[] {
-  const wanted = ["updates", "custom", ...modes.map(toGraphMode), ...(modes.includes("messages") ? ["values"] : [])];
+  const wanted = ["updates", "custom", ...modes.map(toGraphMode), ...(modes.some(isMessagesMode) ? ["values"] : [])];
   return allEventKinds.filter((kind) => wanted.includes(kind));
 }
 
@@ -35,6 +38,10 @@ export function toEventKinds(modes: readonly string[]): EventKind[] {
 export function toHostedModes(modes: readonly string[], subgraphs: boolean): string[] {
   const omitted = subgraphs ? ["lifecycle"] : ["lifecycle", "values", "updates"];
   return [...new Set(modes.map(toGraphMode))].filter((mode) => !omitted.includes(mode));
+}
+
+export function isMessagesMode(mode: string): boolean {
+  return toGraphMode(mode) === "messages";
 }
 
 function toGraphMode(mode: string): string {

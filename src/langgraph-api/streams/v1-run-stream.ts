@@ -12,10 +12,10 @@ import { detailsOf, failureOf, wireStatuses } from "../runs/run-views.ts";
 import { toCheckpoint } from "../threads/state-views.ts";
 import { ChunkDecoder, type DecodedChunk, type MessageTuple } from "./chunk-decoder.ts";
 import type { EventBatches, ServerSentEvent } from "./event-stream-response.ts";
-import { joinRun } from "./join-run.ts";
+import { joinRun, readResumedMessageIds } from "./join-run.ts";
 import { mergeMessageChunks } from "./merge-message-chunks.ts";
 import { ModelEndEvents } from "./model-end-events.ts";
-import { toEventKinds } from "./stream-modes.ts";
+import { isMessagesMode, toEventKinds } from "./stream-modes.ts";
 
 export interface RunStreamOptions {
   readonly onDisconnect: OnDisconnect;
@@ -47,6 +47,7 @@ export async function* streamRun(
   first.catch(() => undefined);
   try {
     if (after === undefined) yield [{ ...encoder.metadata(1), id: firstEventId }];
+    if (modes.some(isMessagesMode)) encoder.skipMessages(await readResumedMessageIds(call, run));
     for (let next = await first; !next.done; next = await frames.next()) {
       const frame = next.value;
       const encoded = frame.type === "end" ? encoder.end(frame) : encoder.encode(frame);
@@ -83,6 +84,11 @@ class RunStreamEncoder {
     this.#isResumed = after !== undefined;
     this.#decoder = new ChunkDecoder(call.graphs.get(run.graph.name));
     this.#tokens = after && readCursor("Last-Event-ID", after).open ? "resumed" : "complete";
+  }
+
+  /** Marks messages as older than the run, so that they are not streamed if a node returns them. */
+  skipMessages(ids: readonly string[]): void {
+    for (const id of ids) this.#committedIds.add(id);
   }
 
   metadata(attempt: number): ServerSentEvent {

@@ -1,7 +1,6 @@
 /** The `messages` channel of protocol v2. Clients keep streamed text even if the state differs, so it must end up right. */
-import { isObject } from "../../run/request/field-validators.ts";
 import { type FlatMessage, textOfContent, toContentBlocks } from "../graphs/message-conversion.ts";
-import { mergeMessageChunks } from "./merge-message-chunks.ts";
+import { isSameToolCall, mergeMessageChunks, reasoningOf } from "./merge-message-chunks.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
 
@@ -62,10 +61,10 @@ export class MessageEvents {
       const whole = `${open.blocks.get(type)?.[type] ?? ""}${text}`;
       addDelta(type, { type, [type]: "" }, { type, [type]: whole }, { type: `${type}-delta`, [type]: text });
     }
-    for (const { index, args } of chunk.tool_call_chunks ?? []) {
-      const { id, name } = open.message.tool_call_chunks?.find((call) => call.index === index) ?? {};
+    for (const part of chunk.tool_call_chunks ?? []) {
+      const { id, name } = open.message.tool_call_chunks?.find((call) => isSameToolCall(call, part)) ?? {};
       const empty = { type: "tool_call_chunk", id, name, args: "" };
-      if (id) addDelta(id, empty, empty, { type: "tool-call-delta", args: args ?? "" });
+      if (id) addDelta(id, empty, empty, { type: "tool-call-delta", args: part.args ?? "" });
     }
     return toDrafts({ ...open.source, key: source.key }, chunk.id, events);
   }
@@ -82,7 +81,18 @@ export class MessageEvents {
     return [...this.#open.values()].flatMap(({ message }) => this.#finish(message!, []));
   }
 
-  /** After a retraction, messages start over. */
+  /**
+   * Ends the unfinished message with this ID, or all of them, with an error. If a message started again without that,
+   * an SDK client would wait forever for its first version.
+   */
+  retract(messageId: string | undefined): EventDraft[] {
+    const retracted = [...this.#open].filter(([id]) => messageId === undefined || id === messageId);
+    const error = { event: "error", code: "aborted", message: "The attempt that streamed this message was abandoned." };
+    for (const [id] of retracted) this.#open.delete(id);
+    return retracted.flatMap(([id, { source }]) => toDrafts({ ...source, key: `${source.key}.retract` }, id, [error]));
+  }
+
+  /** Forgets the unfinished messages without telling the client. */
   discard(): void {
     this.#open.clear();
     this.#forwarding.clear();
@@ -112,9 +122,10 @@ export class MessageEvents {
   }
 }
 
-function textsOf({ content, additional_kwargs: extra }: FlatMessage): [type: string, text: string][] {
-  const reasoning = isObject(extra) && typeof extra.reasoning_content === "string" ? extra.reasoning_content : "";
-  return Object.entries({ reasoning, text: textOfContent(content) }).filter(([, text]) => text !== "");
+function textsOf(message: FlatMessage): [type: string, text: string][] {
+  return Object.entries({ reasoning: reasoningOf(message), text: textOfContent(message.content) }).filter(
+    ([, text]) => text !== "",
+  );
 }
 
 /** Clients use `run_id` to tell apart the messages that one node streams in parallel. */

@@ -49,6 +49,11 @@ export class ProtocolEncoder {
     this.#seq = this.#firstSeq;
   }
 
+  /** Marks messages as older than the run, so that they are not streamed if a node returns them. */
+  skipMessages(ids: readonly string[]): void {
+    this.#storedMessageIds = new Set(ids);
+  }
+
   start(): SequencedEvent[] {
     const { answered = [] } = detailsOf(this.#run);
     const answers = { key: "answered", method: "input.answered", namespace: [], data: { interrupt_ids: answered } };
@@ -90,6 +95,8 @@ export class ProtocolEncoder {
     const source = { key: this.#keyOf(event, mode), namespace };
     switch (mode) {
       case "retract":
+        if (!this.#decoder.isHosted) return this.#messages.retract((data as { messageId?: string }).messageId);
+        // A hosted graph's next attempt has new message IDs. Any event for an old ID would show that message again.
         this.#messages.discard();
         return [];
       case "messages": {

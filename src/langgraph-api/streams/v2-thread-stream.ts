@@ -8,7 +8,7 @@ import type { FoundRun } from "../runs/find-runs.ts";
 import { detailsOf } from "../runs/run-views.ts";
 import { AbandonedMessages } from "./abandoned-messages.ts";
 import type { EventBatches, ServerSentEvent } from "./event-stream-response.ts";
-import { joinRun } from "./join-run.ts";
+import { joinRun, readResumedMessageIds } from "./join-run.ts";
 import { allEventKinds } from "./stream-modes.ts";
 import { ProtocolEncoder, type SequencedEvent } from "./v2-protocol-encoder.ts";
 
@@ -77,6 +77,7 @@ async function* encodeRun(
   const encoder = new ProtocolEncoder(run, graph, ordinal);
   const abandoned = showsMessages && graph?.plan.hosted ? new AbandonedMessages(call, run.runId) : undefined;
   await abandoned?.load();
+  encoder.skipMessages(await readResumedMessageIds(call, run));
   // A queued run is not `running` until its first event.
   const start = encoder.start();
   for await (const frame of joinRun(call, run, { events: allEventKinds, output: false }, signal)) {

@@ -1,0 +1,17 @@
+import { expect, test } from "vitest";
+import type { FlatMessage } from "../../../../src/langgraph-api/graphs/message-conversion.ts";
+import { mergeMessageChunks } from "../../../../src/langgraph-api/streams/merge-message-chunks.ts";
+
+function merge(...chunks: Partial<FlatMessage>[]): FlatMessage {
+  return chunks
+    .map((fields): FlatMessage => ({ type: "ai", id: "m", content: "", ...fields }))
+    .reduce(mergeMessageChunks);
+}
+
+test("reasoning accumulates, and outlasts the chunks that have none", () => {
+  const reasoning = (text: string) => ({ additional_kwargs: { reasoning_content: text } });
+  expect(merge(reasoning("Let me "), reasoning("think."), { content: "42", additional_kwargs: {} })).toMatchObject({
+    ...reasoning("Let me think."),
+    content: "42",
+  });
+});
