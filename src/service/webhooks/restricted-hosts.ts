@@ -4,6 +4,8 @@ const metadataNames: ReadonlySet<string> = new Set([
   "metadata",
   "metadata.goog",
   "metadata.google.internal",
+  "metadata.packet.net",
+  "metadata.platformequinix.com",
   "metadata.tencentyun.com",
   "api.metadata.cloud.ibm.com",
 ]);
@@ -12,11 +14,14 @@ const awsMetadataName = /^instance-data(\..+\.internal)?$/;
 
 /** Metadata services outside the link-local ranges, in canonical form. */
 const metadataAddresses: ReadonlySet<string> = new Set([
+  "100.80.80.80", // UCloud
+  "100.96.0.96", // Volcengine and BytePlus
   "100.100.100.200", // Alibaba Cloud
   "168.63.129.16", // Azure WireServer
   "192.0.0.192", // Oracle Cloud Classic
   "fd00:42::42", // Scaleway
   "fd00:c1::a9fe:a9fe", // Oracle Cloud
+  "fd00:100::100:200", // Alibaba Cloud
   "fd00:a9fe:a9fe::1", // Akamai
   "fd20:ce::254", // Google Cloud
 ]);
