@@ -98,8 +98,8 @@ export class FeedRegistry {
 
   /** A reader of tokens also shares a feed with more kinds, because a new feed would not have the earlier tokens. */
   #find({ spec }: RunRecord, wanted: readonly EventKind[]): Entry | undefined {
-    const matches = ({ kinds }: Entry) =>
-      isSubset(wanted, kinds) && (hasProvisionalKind(wanted) || isSubset(kinds, wanted));
+    const matches = ({ kinds, feed }: Entry) =>
+      feed.belongsTo(spec) && isSubset(wanted, kinds) && (hasProvisionalKind(wanted) || isSubset(kinds, wanted));
     return this.#byRun.get(spec.runId)?.find(matches);
   }
 

@@ -9,7 +9,7 @@ import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { DeliveryOptions } from "../../run/events/delivery-options.ts";
 import type { EventKind, NoticeKind, RunEvent } from "../../run/events/run-event.ts";
-import type { RunRecord } from "../../run/record.ts";
+import type { RunRecord, RunSpec } from "../../run/record.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { type Cursor, PositionCounter, writeCursor } from "./cursor.ts";
@@ -90,6 +90,12 @@ export class RunFeed {
         this.#resultBytes = (end.values?.length ?? 0) + (end.interrupts?.length ?? 0);
         options.onGrowth();
       }, reject);
+  }
+
+  /** Returns false for a later run that reuses the ID of this feed's run, whose thread was deleted. */
+  belongsTo({ createdAtMs, inputHash }: RunSpec): boolean {
+    const { spec } = this.#options.record;
+    return spec.createdAtMs === createdAtMs && spec.inputHash === inputHash;
   }
 
   /** Estimated memory that the feed holds. */

@@ -2,47 +2,10 @@
 import { inspect } from "node:util";
 import { expect, test } from "vitest";
 import { writeOnlyRuns } from "../../../src/auth/write-only-runs.ts";
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
-import { AgentmaticError, Annotation, MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
-import { filterRunsByRegion } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
-import type { Dialer } from "../../../src/run/worker-protocol-types.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
-import { Worker } from "../../../src/worker/worker.ts";
+import { AgentmaticError } from "../../../src/mod.ts";
+import { residency, startCluster } from "./eu-cluster.ts";
 
 const secret = "confidential";
-const residency = { regions: ["eu"] };
-
-function writeOnce(current: string, next: string): string {
-  if (current !== "") throw new Error(`already set to ${current}`);
-  return next;
-}
-
-async function startCluster(stack: AsyncDisposableStack) {
-  const saver = Object.assign(new MemorySaver({ region: "eu-west-1" }), { shared: true });
-  const graph = new StateGraph({ text: Annotation<string>({ reducer: writeOnce, default: () => "" }) })
-    .addNode("work", () => ({}))
-    .addEdge(START, "work");
-  const graphs = [graph.plan({ name: "g" }), graph.plan({ name: "eu-only", residency })];
-  const worker = new Worker({ graphs, saver, ports: systemPorts, region: "eu-west-1" });
-  await worker.start();
-  stack.defer(() => worker.drain(0));
-  const dialer: Dialer = {
-    dial: () => ({
-      describe: () => worker.endpoint.describe(),
-      link: (outbound, signal) => worker.endpoint.link(outbound, signal),
-      execute: (run, signal) => worker.endpoint.execute(run, signal),
-      close: async () => {},
-    }),
-  };
-  const serve = (region: string) => {
-    const coordinator = stack.use(new CoordinatorCore({ saver, dialer, workers: ["a"], region, ports: systemPorts }));
-    const service = new RunsService(coordinator);
-    stack.defer(() => service.close());
-    return { runs: service.api, binder: coordinator.enforcer };
-  };
-  const { runs, binder } = serve("eu-west-1");
-  return { saver, runs, outsiders: [serve("us-east-1").runs, filterRunsByRegion(runs, "us-east-1", binder)] };
-}
 
 /** Prints a call's result or error, with its causes. */
 async function outcomeOf(call: Promise<unknown>): Promise<string> {
