@@ -3,6 +3,7 @@ import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { zoneOf } from "../run/ids.ts";
 import type { ResidencyRule, RunSpec } from "../run/record.ts";
+import type { ScheduleView } from "../run/runs-api.ts";
 import type { DocumentStore } from "../run/store/document-store-interface.ts";
 import { indexOfVersion, readCatalog } from "../run/store/graph-version-catalog.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
@@ -105,6 +106,13 @@ export class ResidencyEnforcer {
     const declared = graphRule && expandRule(graphRule, this.#options.zones);
     for (const rule of [residency, declared]) this.#check(rule, this.#stores.cached(threadId)?.region ?? "");
     return intersectRules(intersectRules(residency, declared), threadRule);
+  }
+
+  /** A schedule holds its runs' input. Throws `ResidencyViolation` if the store is outside their rule or their graph's. */
+  async checkSchedule({ scheduleId, run }: ScheduleView): Promise<void> {
+    const { region } = await this.#stores.locate(scheduleId);
+    for (const rule of [this.read(run.context?.residency), await this.graphRule(scheduleId, run.graph, run.version)])
+      this.#options.regionChecker.check("admission", rule, "the store", region);
   }
 
   /** Throws `ResidencyViolation` unless the rule allows this process to read a run's events and result. */

@@ -117,7 +117,12 @@ export class RunsService implements RunsApi {
     const poll = () => this.#cleanUp();
     this.#cleanup = new Poller({ ports, intervalMs: cleanupIntervalMs, subject: "expired items and threads", poll });
     this.#waits = new WaitingRuns(coordinator);
-    this.#schedules = new Schedules({ documents, runs: this, ports });
+    this.#schedules = new Schedules({
+      documents,
+      runs: this,
+      ports,
+      beforePut: (view) => enforcer.checkSchedule(view),
+    });
     const onInterrupted = (runId: string, url: string) => this.#waits.carryWebhook(runId, url);
     this.#webhooks =
       webhooks && new Webhooks({ ...webhooks, onInterrupted, network, documents, runs: this, enforcer, ports });

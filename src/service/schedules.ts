@@ -7,9 +7,12 @@ import { Cron } from "croner";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { checkId, zoneOf } from "../run/ids.ts";
-import { checkContext, checkCount } from "../run/request/field-validators.ts";
+import { checkRunOptions } from "../run/request/build-run-spec.ts";
+import { checkContext, checkCount, checkOneOf } from "../run/request/field-validators.ts";
 import { isResidencyShorthand } from "../run/request/normalize-run-context.ts";
 import { normalizeScheduledRun, scheduledRunId } from "../run/request/normalize-scheduled-run.ts";
+import { checkSettings } from "../run/request/run-settings.ts";
+import { whenBusyNames } from "../run/runner-interface.ts";
 import type { RunsApi, ScheduleRequest, ScheduleView } from "../run/runs-api.ts";
 import type { DocumentStore } from "../run/store/document-store-interface.ts";
 import { isInfrastructureError } from "../run/store/transient-errors.ts";
@@ -20,6 +23,8 @@ export interface SchedulesOptions {
   readonly documents: DocumentStore;
   readonly runs: Pick<RunsApi, "submit">;
   readonly ports: Ports;
+  /** May throw to reject a valid schedule before it is stored. */
+  readonly beforePut?: (schedule: ScheduleView) => Promise<void>;
 }
 
 /** Changes made by other coordinators are noticed within this interval. */
@@ -58,7 +63,7 @@ export class Schedules {
     if (timeZone !== undefined && typeof timeZone !== "string")
       throw invalid("timeZone", 'must be an IANA time zone name, such as "Europe/Berlin"');
     if (atMs !== undefined) checkCount("atMs", atMs, 0, maxDateMs);
-    if (typeof run?.graph !== "string" || run.graph === "") throw invalid("run.graph", "must be the name of a graph");
+    checkScheduledRun(run);
     const nextMs = atMs ?? nextTickMs({ cron: cron!, timeZone }, this.#options.ports.clock.wallMs());
     if (nextMs === neverMs) throw invalid("cron", `"${cron}" matches no future time`);
     // Invalid IDs are rejected now, so that they do not fail every tick.
@@ -69,6 +74,7 @@ export class Schedules {
     }
     const view: ScheduleView = { ...request, run: normalizeScheduledRun(run), nextMs };
     checkContext(view.run.context ?? {});
+    await this.#options.beforePut?.(view);
     for (;;) {
       if (await this.#collection.put(scheduleId, view, (await this.#collection.get(scheduleId)) ?? null)) break;
     }
@@ -143,6 +149,18 @@ export class Schedules {
     await this.#collection.put(scheduleId, { ...view, ...outcome, nextMs }, entry);
     return nextMs;
   }
+}
+
+/** An invalid option would fail every tick, and break the listing of all schedules over RPC. */
+function checkScheduledRun(run: ScheduleRequest["run"]): void {
+  if (typeof run?.graph !== "string" || run.graph === "") throw invalid("run.graph", "must be the name of a graph");
+  if (run.encoded) throw invalid("run.encoded", "cannot be scheduled; pass `input` and `settings` as JSON");
+  checkRunOptions(run);
+  checkOneOf("whenBusy", run.whenBusy, whenBusyNames);
+  if (run.version !== undefined) checkId("version", run.version);
+  if (run.checkpointId !== undefined) checkId("checkpointId", run.checkpointId);
+  if (run.settings !== undefined) checkSettings(run.settings);
+  if (run.webhook !== undefined && typeof run.webhook !== "string") throw invalid("webhook", "must be a string");
 }
 
 /** Earlier releases stored `residency: "eu"` as written and rejected its runs. A one-off that they gave up is due again. */

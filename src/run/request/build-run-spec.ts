@@ -46,6 +46,17 @@ export function checkWireLimits(graph: GraphRef, context: unknown): void {
   checkContext(context);
 }
 
+/** Validates a run's limits and queue options. Throws `InvalidArgument`, naming the field. */
+export function checkRunOptions(
+  fields: Pick<SpecFields, "maxSteps" | "maxAttempts" | "deadlineMs" | "key" | "priority">,
+): void {
+  if (fields.maxSteps !== undefined) checkCount("maxSteps", fields.maxSteps, 1, maxStepsLimit);
+  checkCount("maxAttempts", fields.maxAttempts ?? defaultMaxAttempts, 1, 1_000);
+  if (fields.deadlineMs !== undefined) checkCount("timeout", fields.deadlineMs, 1, Number.MAX_SAFE_INTEGER);
+  if (fields.key !== undefined) checkId("key", fields.key);
+  checkOneOf("priority", fields.priority, priorities);
+}
+
 /** Throws `InvalidArgument`, naming the field. */
 export function makeSpec(fields: SpecFields, ports: Ports): RunSpec {
   const { threadId, graph, kind, input, fromCheckpointId, context = {} } = fields;
@@ -53,13 +64,9 @@ export function makeSpec(fields: SpecFields, ports: Ports): RunSpec {
   const runId = fields.runId !== undefined ? fields.runId : newRunId(ports.ids, threadId);
   checkId("runId", runId);
   if (zoneOf(runId) !== zoneOf(threadId)) throw invalid("runId", "must be in the same zone as threadId");
-  if (fields.maxSteps !== undefined) checkCount("maxSteps", fields.maxSteps, 1, maxStepsLimit);
-  checkCount("maxAttempts", fields.maxAttempts ?? defaultMaxAttempts, 1, 1_000);
+  checkRunOptions(fields);
   checkWireLimits(graph, context);
   if (fromCheckpointId !== undefined) checkId("checkpointId", fromCheckpointId);
-  if (fields.deadlineMs !== undefined) checkCount("timeout", fields.deadlineMs, 1, Number.MAX_SAFE_INTEGER);
-  if (fields.key !== undefined) checkId("key", fields.key);
-  checkOneOf("priority", fields.priority, priorities);
   if (fields.settings !== undefined && fields.settings.length > maxSettingsBytes) {
     throw invalid("context", `is ${fields.settings.length} bytes, which exceeds the limit of ${maxSettingsBytes}`);
   }

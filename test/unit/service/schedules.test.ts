@@ -5,6 +5,7 @@ import { RunsService } from "../../../src/service/runs-service.ts";
 import { Schedules } from "../../../src/service/schedules.ts";
 import type { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { stepsGraph, TestCluster } from "../cluster/test-cluster.ts";
+import { startCluster } from "./eu-cluster.ts";
 
 const minuteMs = 60_000;
 
@@ -124,6 +125,11 @@ test.each([
   [{ atMs: -9e15 }, "atMs"],
   [{ atMs: 5, scheduleId: "a".repeat(250) }, "scheduleId"],
   [{ atMs: 5, run: { graph: "steps", threadId: "eu::t" } }, "scheduleId"],
+  [{ atMs: 5, run: { graph: "steps", maxSteps: -1 } }, "maxSteps"],
+  [{ atMs: 5, run: { graph: "steps", deadlineMs: "1h" } }, "timeout"],
+  [{ atMs: 5, run: { graph: "steps", whenBusy: "wait" } }, "whenBusy"],
+  [{ atMs: 5, run: { graph: "steps", settings: { interruptBefore: 1 } } }, "interruptBefore"],
+  [{ atMs: 5, run: { graph: "steps", encoded: { kind: "input", input: new Uint8Array() } } }, "run.encoded"],
   [{ atMs: 5, run: {} }, "run.graph"],
   [{ atMs: 5, scheduleId: "" }, "scheduleId"],
 ])("rejects %j", async (fields, field) => {
@@ -133,4 +139,17 @@ test.each([
     code: "InvalidArgument",
     details: { field },
   });
+});
+
+test("never stores a schedule's input outside its rule or its caller's", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { runs } = await startCluster(stack);
+  const residency = { regions: ["us"] };
+  const schedule = { scheduleId: "s", cron: "0 0 1 1 *", run: { graph: "g" } };
+  const violation = { code: "ResidencyViolation" };
+  await expect(runs.putSchedule({ ...schedule, run: { graph: "g", context: { residency } } })).rejects.toMatchObject(
+    violation,
+  );
+  await expect(runs.under(residency).putSchedule(schedule)).rejects.toMatchObject(violation);
+  expect(await runs.schedules()).toEqual([]);
 });
