@@ -14,6 +14,7 @@ import { raceAbort } from "../../run/lifecycle/cancel-on-abort.ts";
 import { logNames, terminalStatuses } from "../../run/record.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { RunResult, RunsApi, RunView } from "../../run/runs-api.ts";
+import { isUnreadable } from "../../run/store/document-store-helpers.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 import { Poller } from "../../util/poller.ts";
@@ -166,12 +167,23 @@ export class Webhooks {
     const { clock } = this.#options.ports;
     let soonestMs = Number.POSITIVE_INFINITY;
     for await (const entry of this.#collection.all()) {
-      const { runId, url, tries, nextMs } = entry.value;
+      const { runId, tries, nextMs } = entry.value;
       if (tries > 0 && nextMs > clock.wallMs()) soonestMs = Math.min(soonestMs, nextMs);
       // Runs submitted here need no polling, because `onRunEnded` reports them.
-      else if (!this.#localRuns.has(runId) && (await this.#isDue(entry))) this.#deliveries.add(hostOf(url), runId);
+      else if (!this.#localRuns.has(runId)) await this.#enqueueIfDue(entry);
     }
     return soonestMs - clock.wallMs();
+  }
+
+  async #enqueueIfDue(entry: DocumentEntry<Webhook>): Promise<void> {
+    const { runId, url } = entry.value;
+    try {
+      if (await this.#isDue(entry)) this.#deliveries.add(hostOf(url), runId);
+    } catch (thrown) {
+      // One corrupt or undecryptable run must not block the webhooks after it.
+      if (!isUnreadable(thrown)) throw thrown;
+      this.#logFailure(runId, thrown);
+    }
   }
 
   /** Returns true if the run has ended. Deletes an expired entry whose run was never accepted. */
@@ -184,17 +196,19 @@ export class Webhooks {
 
   /** Never rejects. A later poll retries after a failure. */
   async #deliverIfDue(runId: string): Promise<void> {
-    const { clock, logger } = this.#options.ports;
+    const { clock } = this.#options.ports;
     try {
       const entry = await this.#collection.get(runId);
       if (!entry || (entry.value.tries > 0 && entry.value.nextMs > clock.wallMs())) return;
       if (await this.#isDue(entry)) await this.#deliver(entry);
     } catch (thrown) {
-      logger.log("warn", "Failed to process a webhook; retrying at the next poll", {
-        runId,
-        code: AgentmaticError.from(thrown).code,
-      });
+      this.#logFailure(runId, thrown);
     }
+  }
+
+  #logFailure(runId: string, thrown: unknown): void {
+    const { code } = AgentmaticError.from(thrown);
+    this.#options.ports.logger.log("warn", "Failed to process a webhook; retrying at the next poll", { runId, code });
   }
 
   async #deliver(entry: DocumentEntry<Webhook>): Promise<void> {
@@ -240,7 +254,7 @@ export class Webhooks {
   /** Returns a description of the failure, or undefined after a 2xx response. */
   async #send(url: string, result: RunResult, isInside: boolean): Promise<string | undefined> {
     const { ports } = this.#options;
-    const id = result.run.runId;
+    const id = toWebhookId(result.run.runId);
     const timestamp = Math.floor(ports.clock.wallMs() / 1_000);
     const body = buildPayload(result, timestamp, isInside);
     const timeout = new AbortController();
@@ -291,6 +305,11 @@ export class Webhooks {
     const key = await crypto.subtle.importKey("raw", this.#secret, algorithm, false, ["sign"]);
     return toBase64(new Uint8Array(await crypto.subtle.sign("HMAC", key, encoder.encode(text))));
   }
+}
+
+/** Percent-encodes a run ID that a header would reject or trim. */
+function toWebhookId(runId: string): string {
+  return /[\u0100-\uffff]|^ | $/.test(runId) ? encodeURIComponent(runId) : runId;
 }
 
 function hostOf(url: string): string {

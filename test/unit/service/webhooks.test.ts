@@ -5,7 +5,7 @@ import { text } from "node:stream/consumers";
 import { Webhook } from "standardwebhooks";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { webhookNetwork } from "../../../adapters/cluster/webhook-network.ts";
-import { MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { AgentmaticError, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import type { RunResult, RunView } from "../../../src/run/runs-api.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
@@ -237,4 +237,36 @@ test("a host name is resolved once and keeps its Host header", async () => {
   expect(lookups).toEqual(["localhost"]);
   expect(received).toMatchObject([{ headers: { host: named.host, "webhook-id": "r1" } }]);
   await webhooks.close();
+});
+
+test("percent-encodes a run ID that a header cannot hold", async () => {
+  const [runId, clock] = ["注文-1", new VirtualClock()];
+  const webhooks = createWebhooks(new MemorySaver(), { run: { ...run("succeeded"), runId } }, clock);
+  await webhooks.add(runId, url);
+  webhooks.onRunEnded(runId);
+  await until(() => received.length > 0, { what: "the delivery" });
+  await webhooks.close();
+  const { headers, body } = received[0]!;
+  const id = encodeURIComponent(runId);
+  const signature = new Webhook(secret).sign(id, new Date(Number(headers["webhook-timestamp"]) * 1_000), body);
+  expect(headers).toMatchObject({ "webhook-id": id, "webhook-signature": signature });
+});
+
+test("an unreadable run does not block the webhooks of other runs", async () => {
+  const [saver, clock] = [new MemorySaver(), new VirtualClock()];
+  const stopped = createWebhooks(saver, { run: run("running") }, clock);
+  for (const runId of ["corrupt", "r1"]) await stopped.add(runId, url);
+  await stopped.close();
+  const runs = {
+    async get(runId: string) {
+      if (runId === "corrupt") throw new AgentmaticError("DataLoss", "corrupt");
+      return run("succeeded");
+    },
+    wait: async () => ({ run: run("succeeded"), output: null, interrupts: [] }),
+  };
+  const webhooks = createWebhooks(saver, {}, clock, { runs });
+  webhooks.start();
+  await advanceUntil(clock, () => received.length > 0);
+  await webhooks.close();
+  expect(received[0]?.headers["webhook-id"]).toBe("r1");
 });
