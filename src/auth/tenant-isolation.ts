@@ -5,7 +5,7 @@
 
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ids } from "../ports.ts";
-import { newRunId, newThreadIdInSameZone, zoned, zoneOf, zoneSeparator } from "../run/ids.ts";
+import { checkId, newRunId, newThreadIdInSameZone, zoned, zoneOf, zoneSeparator } from "../run/ids.ts";
 import { moveRun } from "../run/move-run-to-version.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import type {
@@ -47,12 +47,15 @@ export function scopeRunsToTenant(runs: RunsApi, tenant: string, ids: Ids): Runs
   checkTenant("tenant", tenant);
   const namespace = new TenantNamespace(tenant);
   const { toStoredId, run, toTenantId, rethrow } = namespace;
-  const options = <Options extends NewRunOptions & { readonly threadId?: string }>(request: Options): Options => ({
-    ...request,
-    runId: toStoredId(request.runId ?? newRunId(ids, request.threadId)),
-    key: tenant,
-    context: { ...request.context, caller: tenant } satisfies CallerContext,
-  });
+  const options = <Options extends NewRunOptions & { readonly threadId?: string }>(request: Options): Options => {
+    if (request.threadId !== undefined) checkId("threadId", request.threadId);
+    return {
+      ...request,
+      runId: toStoredId(request.runId ?? newRunId(ids, request.threadId)),
+      key: tenant,
+      context: { ...request.context, caller: tenant } satisfies CallerContext,
+    };
+  };
   const result = ({ run: ended, ...others }: RunResult): RunResult => ({ ...others, run: run(ended) });
   const state = (stored: ThreadState): ThreadState => ({
     ...stored,
@@ -183,8 +186,8 @@ class TenantNamespace {
   }
 
   readonly toStoredId = (id: string): string => {
-    // An empty ID stays empty so that validation rejects it.
-    if (id === "") return id;
+    // An empty or non-string ID is passed on so that validation rejects it.
+    if (typeof id !== "string" || id === "") return id;
     const zone = zoneOf(id);
     return zoned(zone, `${this.#prefix}${stripZone(id, zone)}`);
   };
