@@ -2,7 +2,10 @@
  * Copies a request with another URL or body. `new Request(request, init)` would throw for the imitations of `Request`
  * that servers such as @hono/node-server and Next.js pass to their handlers.
  */
-export function copyRequest(request: Request, changes: { url?: string; body?: ReadableStream<Uint8Array> }): Request {
+export function copyRequest(
+  request: Request,
+  changes: { url?: string; body?: ReadableStream<Uint8Array> | Uint8Array },
+): Request {
   const { method, headers, signal } = request;
   const { url = request.url, body = method === "GET" || method === "HEAD" ? null : request.body } = changes;
   const copy = new Request(url, { method, headers, body, signal, duplex: "half" } as RequestInit);

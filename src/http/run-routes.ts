@@ -1,7 +1,6 @@
 /** The HTTP API for runs: JSON routes, and server-sent events for streaming. */
 
 import { type Context, Hono } from "hono";
-import { bodyLimit } from "hono/body-limit";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { systemPorts, type Timers } from "../ports.ts";
 import { type DeliveryOptions, pickDelivery } from "../run/events/delivery-options.ts";
@@ -9,7 +8,6 @@ import type { EventKind } from "../run/events/run-event.ts";
 import { moveRun } from "../run/move-run-to-version.ts";
 import type { RunStatus } from "../run/record.ts";
 import { checkOneOf } from "../run/request/field-validators.ts";
-import { inputTooLarge } from "../run/request/input-limits.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import { rejectIdentityKeys } from "../run/request/reject-identity-keys.ts";
 import type { RunSettings } from "../run/request/run-settings.ts";
@@ -32,6 +30,7 @@ import type { RunContext } from "../run/worker-protocol-types.ts";
 import { checkCsrf } from "./csrf.ts";
 import { toErrorResponse } from "./error-response.ts";
 import { longPoll } from "./keep-alive-json-response.ts";
+import { limitBodySize } from "./limit-body-size.ts";
 import { checkNestedObject, omitUndefined, parseQueryInteger, readBody } from "./request-body.ts";
 import { eventStream, finalEventId } from "./server-sent-events.ts";
 import { dataRoutes } from "./thread-search-and-store-routes.ts";
@@ -87,6 +86,7 @@ const settingFields = [
  */
 export function createRunsApp(api: PolledRuns, options: RunsAppOptions = {}): Hono<RunsEnv> {
   const { timers = systemPorts.timers, bodyMaxBytes = defaultMaxBodyBytes, contextOf, onError } = options;
+  if (!(bodyMaxBytes >= 0)) throw invalid("bodyMaxBytes", `must be a number of bytes, got ${bodyMaxBytes}`);
   api[startPollers]?.();
   const runs = rejectIdentityKeys(api);
   const app = new Hono<RunsEnv>();
@@ -100,9 +100,7 @@ export function createRunsApp(api: PolledRuns, options: RunsAppOptions = {}): Ho
     c.set("known", (await contextOf?.(c.req.raw.headers)) ?? {});
     await next();
   });
-  app.use(
-    bodyLimit({ maxSize: bodyMaxBytes, onError: () => toErrorResponse(inputTooLarge("body", "bytes", bodyMaxBytes)) }),
-  );
+  app.use(limitBodySize(bodyMaxBytes));
 
   app.post("/runs", async (c) => {
     const body = await readBody<SubmitRequest>(c.req.raw, [...submitFields, "events"]);
@@ -219,7 +217,7 @@ export function createRunsApp(api: PolledRuns, options: RunsAppOptions = {}): Ho
     const signal = AbortSignal.any([requestSignal(c), disconnected.signal]);
     const frames = runs.join(runId, joinOptions, signal)[Symbol.asyncIterator]();
     return new Response(
-      eventStream(frames, timers, () => disconnected.abort(), isCompact(c)),
+      eventStream(frames, timers, () => disconnected.abort(), { compact: isCompact(c), onError }),
       {
         headers: {
           ...headers,

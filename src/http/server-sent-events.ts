@@ -3,6 +3,7 @@ import { AgentmaticError } from "../errors.ts";
 import type { Timers } from "../ports.ts";
 import type { JoinFrame } from "../run/runs-api.ts";
 import { heartbeatIntervalMs, orTimeout } from "../util/stream-keepalive.ts";
+import { maskUnexpectedError } from "./error-response.ts";
 import { MessageChunkCompactor } from "./message-chunk-compactor.ts";
 
 /** The ID of the final event. A browser that sends it as `Last-Event-ID` gets a response that stops it reconnecting. */
@@ -13,17 +14,24 @@ const retryMs = 1_000;
 
 const encoder = new TextEncoder();
 
+interface EventStreamOptions {
+  readonly compact?: boolean;
+  /** Receives unexpected errors, which clients see only as "internal error". */
+  readonly onError?: ((error: unknown) => void) | undefined;
+}
+
 /** Encodes frames as fast as the client reads them, and calls `onDisconnect` when the client disconnects. */
 export function eventStream(
   frames: AsyncIterator<JoinFrame>,
   timers: Timers,
   onDisconnect: () => void,
-  compact = false,
+  { compact = false, onError }: EventStreamOptions = {},
 ): ReadableStream {
   const compactor = compact ? new MessageChunkCompactor() : undefined;
   // Reading starts immediately so that a disconnect before the first event is noticed too.
   let next: Promise<IteratorResult<JoinFrame>> | undefined = frames.next();
   next.catch(() => undefined);
+  let cancelled = false;
   return new ReadableStream<Uint8Array>({
     start: (controller) => controller.enqueue(encoder.encode(`retry: ${retryMs}\n\n`)),
     async pull(controller) {
@@ -38,13 +46,17 @@ export function eventStream(
         if (result.done) controller.close();
         else controller.enqueue(encoder.encode(formatFrame(result.value, compactor)));
       } catch (thrown) {
-        const error = AgentmaticError.from(thrown);
+        // Writing to a cancelled stream throws, which is not a server fault.
+        if (cancelled) return;
+        if (!AgentmaticError.is(thrown)) onError?.(thrown);
+        const error = maskUnexpectedError(thrown);
         // The browser reconnects and resumes automatically, so only permanent errors are reported.
         if (!error.retryable) controller.enqueue(encoder.encode(formatFailure(error)));
         controller.close();
       }
     },
     cancel() {
+      cancelled = true;
       onDisconnect();
       // Cancelling the run on disconnect fails if the store is unreachable. The service has already logged that.
       frames.return?.().catch(() => undefined);
