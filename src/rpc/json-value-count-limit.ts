@@ -1,39 +1,42 @@
 /**
- * Rejects an RPC message with too many JSON values before Connect parses it. Interceptors run too late for this: 18 MiB of
+ * Rejects an RPC message with too many values before Connect parses it. Interceptors run too late for this: 18 MiB of
  * empty objects take about 1 GB once parsed.
  */
-import type { DescMessage } from "@bufbuild/protobuf";
-import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
-import { ValueSchema } from "@bufbuild/protobuf/wkt";
 import type { UniversalHandler, UniversalServerRequest } from "@connectrpc/connect/protocol";
-import { AgentmaticError } from "../errors.ts";
+import { AgentmaticError, invalid } from "../errors.ts";
 import { checkValueCount, inputTooLarge, maxInputValues, minBytesToCount } from "../run/request/input-limits.ts";
 import { toConnectError } from "./conversion/errors.ts";
+import { countProtobufValues } from "./count-protobuf-values.ts";
 
 type Decompress = (bytes: Uint8Array) => Promise<Uint8Array>;
 type Inspect = (chunks: readonly Uint8Array[], compressed: boolean) => Promise<void>;
 
 /** One byte of flags and four of length precede each message of gRPC and of Connect's streams. */
 const envelopeHeaderBytes = 5;
-/** The recursion limit of the protobuf parser. */
-const maxMessageDepth = 100;
+/** The busiest streams. Only cluster members may open them, so their binary messages are not inspected. */
+const clusterStreams: ReadonlySet<string> = new Set([
+  "/agentmatic.v1.WorkerService/Link",
+  "/agentmatic.v1.PeerService/Exchange",
+]);
 
 /** Wraps a handler so that it fails such calls with `ResourceExhausted`. Pass `decompress` if it accepts compression. */
 export function limitRequestValues(handler: UniversalHandler, decompress?: Decompress): UniversalHandler {
   const { input } = handler.method;
-  const takesValues = containsValue(input);
+  const isClusterStream = clusterStreams.has(handler.requestPath);
   const limited = (request: UniversalServerRequest) => {
     const type = request.header.get("content-type")?.toLowerCase() ?? "";
     const isJson = type.includes("json");
-    if (request.method !== "POST" || !(isJson || takesValues)) return handler(request);
+    if (request.method !== "POST" || (isClusterStream && !isJson)) return handler(request);
     const inspect: Inspect = async (chunks, compressed) => {
       const bytes = compressed && decompress ? await decompress(concat(chunks)) : concat(chunks);
       try {
         if (isJson) checkValueCount("request", bytes);
-        else checkBinary(input, bytes);
+        else if (countProtobufValues(input, bytes, maxInputValues) > maxInputValues)
+          throw inputTooLarge("request", "values", maxInputValues);
       } catch (thrown) {
-        // Any other error means a malformed message, which Connect reports itself.
-        if (AgentmaticError.is(thrown)) throw toConnectError(thrown);
+        throw toConnectError(
+          AgentmaticError.is(thrown) ? thrown : invalid("request", `is not a valid ${input.typeName} message`),
+        );
       }
     };
     const chunks = request.body as AsyncIterable<Uint8Array>;
@@ -43,12 +46,6 @@ export function limitRequestValues(handler: UniversalHandler, decompress?: Decom
     return handler({ ...request, body });
   };
   return Object.assign(limited, handler);
-}
-
-function containsValue(desc: DescMessage, seen: Set<DescMessage> = new Set()): boolean {
-  if (desc.typeName === ValueSchema.typeName) return true;
-  seen.add(desc);
-  return desc.fields.some(({ message }) => message && !seen.has(message) && containsValue(message, seen));
 }
 
 /** Chunks pass through as they arrive, so Connect's byte limit also bounds what is kept here. */
@@ -87,29 +84,6 @@ async function* inspectEnvelopes(body: AsyncIterable<Uint8Array>, inspect: Inspe
     }
     yield chunk;
   }
-}
-
-/** Counts list items and map entries of message type, which is one for each JSON value below the root. */
-function checkBinary(root: DescMessage, bytes: Uint8Array): void {
-  const reader = new BinaryReader(bytes);
-  let count = 0;
-  const scan = (desc: DescMessage, end: number, depth: number, isMapEntry: boolean): void => {
-    while (reader.pos < end) {
-      const [number, wireType] = reader.tag();
-      const field = isMapEntry ? undefined : desc.fields.find((candidate) => candidate.number === number);
-      // The value of a map entry is its field 2.
-      const nested = isMapEntry && number === 2 ? desc : field?.message;
-      if (!nested || wireType !== WireType.LengthDelimited || depth > maxMessageDepth) {
-        reader.skip(wireType, number);
-        continue;
-      }
-      const isItem = field !== undefined && field.fieldKind !== "message";
-      if (isItem && ++count > maxInputValues) throw inputTooLarge("request", "values", maxInputValues);
-      const length = reader.uint32();
-      scan(nested, reader.pos + length, isMapEntry ? depth : depth + 1, field?.fieldKind === "map");
-    }
-  };
-  scan(root, bytes.length, 0, false);
 }
 
 function byteLength(chunks: readonly Uint8Array[]): number {
