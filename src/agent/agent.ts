@@ -18,18 +18,18 @@ import type { Download } from "./context/resolve-files.ts";
 import {
   type AgentMessage,
   type FinishReason,
+  getToolCalls,
   type MessageInput,
   readMessages,
   readUpdate,
   textOf,
 } from "./messages.ts";
-import { getToolCalls } from "./model/build-prompt.ts";
 import { checkModel, type LanguageModel } from "./model/call-language-model.ts";
 import { type CallSettings, callSettingNames, readCallSettings } from "./model/call-settings.ts";
 import { type AlternativeModel, readFallbacks } from "./model/fallback-models.ts";
 import { agentOptionHints, checkFunction, checkSystem, nodePolicies } from "./model/model-settings.ts";
 import type { PrepareStep, SystemPrompt } from "./model/prepare-step.ts";
-import { checkRateLimit, checkSharedLimit, type RateLimitPolicy, type SharedModelLimit } from "./model/rate-limit.ts";
+import { checkRateLimit, type RateLimitPolicy } from "./model/rate-limit.ts";
 import { createStructuredOutput } from "./model/structured-output.ts";
 import {
   type AgentChannels,
@@ -38,9 +38,11 @@ import {
   createReactAgent,
   type ReactAgentOptions,
 } from "./react-agent.ts";
+import { checkSharedLimit, type SharedModelLimit } from "./shared-rate-limit.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
 import { checkRegionName } from "./tools/tool.ts";
-import { checkBudgetOption, checkPrice, type Price } from "./usage/usage-and-budget.ts";
+import { checkBudgetOption } from "./usage/budget.ts";
+import { checkPrice, type Price } from "./usage/usage-and-budget.ts";
 
 type Saver = Exclude<NonNullable<StateGraphCompileOptions["checkpointer"]>, boolean>;
 

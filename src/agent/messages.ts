@@ -1,5 +1,6 @@
 /** Types and validation for agent conversations, which are stored as plain AI SDK prompt messages. */
-import type { LanguageModelV4Message } from "@ai-sdk/provider";
+
+import type { LanguageModelV4Message, LanguageModelV4ToolCallPart } from "@ai-sdk/provider";
 import { invalid } from "../errors.ts";
 import { Annotation, type Channel } from "../graph/state/channels.ts";
 import {
@@ -181,4 +182,14 @@ function isObject(value: unknown): value is Fields {
 export function createConversationChannel(): Channel<readonly AgentMessage[], MessagesUpdate> {
   const channel = Annotation<readonly AgentMessage[], MessagesUpdate>({ reducer: addMessages, default: () => [] });
   return { ...channel, keepsFinished: true };
+}
+
+/** Returns the message's tool calls, except those that the provider executes itself. */
+export function getToolCalls(message: AgentMessage | undefined): readonly LanguageModelV4ToolCallPart[] {
+  if (message?.role !== "assistant") return [];
+  const calls: LanguageModelV4ToolCallPart[] = [];
+  for (const part of message.content) {
+    if (part.type === "tool-call" && part.providerExecuted !== true) calls.push(part);
+  }
+  return calls;
 }

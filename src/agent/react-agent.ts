@@ -14,12 +14,12 @@ import {
   agentOptionNames,
   type ModelSettings,
   pickCompileOptions,
-  readSettings,
+  readModelSettings,
 } from "./model/model-settings.ts";
 import { type ModelTurn, runModelTurn } from "./model/model-turn.ts";
 import { createStructuredOutput } from "./model/structured-output.ts";
-import { withToolManifest } from "./tools/enforce-caller-approvals.ts";
-import { planToolCalls } from "./tools/plan-tool-call-tasks.ts";
+import { attachToolManifest } from "./tools/attach-tool-manifest.ts";
+import { planToolCallTasks } from "./tools/plan-tool-call-tasks.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
 import { runToolCall, type ToolCall } from "./tools/run-tool-call.ts";
 import { type Usage, usageChannel } from "./usage/usage-and-budget.ts";
@@ -80,7 +80,7 @@ export function createReactAgent<Output = undefined>(
   const compile = pickCompileOptions(options);
   if (typeof compile.name !== "string" || compile.name === "") throw invalid("name", "must be a non-empty string");
   const tools = readToolSet(rawTools, "tools");
-  const { turn: turnOptions, policies } = readSettings(options, tools);
+  const { turn: turnOptions, policies } = readModelSettings(options, tools);
   const byName = new Map(tools.map((tool) => [tool.name, tool]));
   const final = output === undefined ? undefined : createStructuredOutput(output, outputJsonSchema);
   const turn = { ...turnOptions, final };
@@ -91,7 +91,7 @@ export function createReactAgent<Output = undefined>(
     .addConditionalEdges("agent", ({ messages, usage }) => routeToolCalls(messages.at(-1), usage), ["tools", END])
     .addEdge("tools", "agent")
     .plan(compile);
-  return new CompiledGraph(withToolManifest(plan, tools), compile);
+  return new CompiledGraph(attachToolManifest(plan, tools), compile);
 }
 
 function createChannels<Output>(final: boolean): AgentChannels<Output> {
@@ -104,6 +104,6 @@ function createChannels<Output>(final: boolean): AgentChannels<Output> {
 }
 
 function routeToolCalls(answer: AgentMessage | undefined, used: Usage): typeof END | readonly Send[] {
-  const calls = planToolCalls(answer, used);
+  const calls = planToolCallTasks(answer, used);
   return calls.length === 0 ? END : calls.map((call) => new Send("tools", call));
 }

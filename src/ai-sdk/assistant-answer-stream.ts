@@ -8,9 +8,10 @@ import { isObject } from "../run/request/field-validators.ts";
 import type { RunHandle } from "../run/runner-interface.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import type { ChatThread } from "./chat-thread.ts";
+import { messagesOf } from "./messages-from-state-update.ts";
 import type { Decision } from "./parse-chat-submission.ts";
-import { type ChatConversation, lastTurn, messagesOf, splitTurns } from "./split-chat-turns.ts";
-import { ChunkLog } from "./ui-chunk-log.ts";
+import { type ChatConversation, lastTurn, splitChatTurns } from "./split-chat-turns.ts";
+import { UIChunkLog } from "./ui-chunk-log.ts";
 import { UIMessageWriter } from "./ui-message-writer.ts";
 import type { Visibility } from "./ui-parts.ts";
 
@@ -19,11 +20,11 @@ export interface AnswerOptions extends Visibility {
 }
 
 /** Follows a run, whether or not a client is connected, and records it as one assistant message for the UI. */
-export class Answer {
+export class AssistantAnswerStream {
   readonly #thread: ChatThread;
   readonly #options: AnswerOptions;
   readonly #id: string;
-  readonly #log: ChunkLog;
+  readonly #log: UIChunkLog;
   readonly #writer: UIMessageWriter;
   /** A message can arrive both from the store and as an event. */
   readonly #seenIds: Set<string | undefined>;
@@ -40,7 +41,7 @@ export class Answer {
     this.#thread = thread;
     this.#options = options;
     this.#id = answerId;
-    this.#log = new ChunkLog(answerId);
+    this.#log = new UIChunkLog(answerId);
     this.#writer = new UIMessageWriter((chunk) => this.#log.append(chunk), options);
     this.#seenIds = new Set(conversation.messages.map(({ id }) => id));
     for (const message of replies) this.#writer.writeMessage(message);
@@ -137,7 +138,7 @@ export class Answer {
   }
 
   #writeStored({ messages }: ChatConversation): void {
-    this.#writeMessages(splitTurns(messages).find(({ answerId }) => answerId === this.#id)?.replies ?? []);
+    this.#writeMessages(splitChatTurns(messages).find(({ answerId }) => answerId === this.#id)?.replies ?? []);
   }
 
   #writeMessages(messages: readonly AgentMessage[]): void {

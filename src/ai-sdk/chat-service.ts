@@ -1,8 +1,13 @@
 import { AgentmaticError, invalid } from "../errors.ts";
 import { removeMessage } from "../graph/state/messages-channel.ts";
-import { Answer, type AnswerOptions } from "./assistant-answer-stream.ts";
+import { type AnswerOptions, AssistantAnswerStream } from "./assistant-answer-stream.ts";
 import type { ChatThread } from "./chat-thread.ts";
-import { answerTo, type MessageSubmission, parseSubmission, type ResumeSubmission } from "./parse-chat-submission.ts";
+import {
+  answerTo,
+  type MessageSubmission,
+  parseChatSubmission,
+  type ResumeSubmission,
+} from "./parse-chat-submission.ts";
 import { type ChatConversation, lastTurn } from "./split-chat-turns.ts";
 import { toUIMessages, type UIMessage } from "./ui-messages.ts";
 
@@ -14,7 +19,7 @@ interface ChatServiceOptions extends AnswerOptions {
 export class ChatService {
   readonly #options: ChatServiceOptions;
   /** By run ID. All readers of a run share one answer, so that a reloaded page gets the earlier tokens too. */
-  readonly #answers: Map<string, Answer> = new Map();
+  readonly #answers: Map<string, AssistantAnswerStream> = new Map();
 
   constructor(options: ChatServiceOptions) {
     this.#options = options;
@@ -25,7 +30,7 @@ export class ChatService {
   }
 
   async send(thread: ChatThread, body: Readonly<Record<string, unknown>>): Promise<Response> {
-    const submission = parseSubmission(body);
+    const submission = parseChatSubmission(body);
     return await (submission.kind === "resume"
       ? this.#answerInterrupts(thread, submission)
       : this.#sendMessage(thread, submission));
@@ -62,7 +67,7 @@ export class ChatService {
     const removals = messages.slice(kept.length + 1).map(({ id }) => removeMessage(id!));
     // Uncommitted results are added first, because only messages in the state can be removed.
     const run = await thread.send([...uncommitted, question, ...removals]);
-    const answer = new Answer(
+    const answer = new AssistantAnswerStream(
       thread,
       { messages: [...kept, question], uncommitted: [], interrupts: [] },
       this.#options,
@@ -82,7 +87,7 @@ export class ChatService {
         "This chat has no pending interrupt or tool approval that matches the answer. Reload the chat.",
       );
     const run = await thread.resume(Object.fromEntries(answers));
-    const answer = new Answer(thread, conversation, this.#options, submission.decisions);
+    const answer = new AssistantAnswerStream(thread, conversation, this.#options, submission.decisions);
     this.#share(run.runId, answer, answer.follow(run));
     return answer.continuation();
   }
@@ -91,13 +96,13 @@ export class ChatService {
     const { runId } = conversation;
     const shared = runId && this.#answers.get(runId);
     if (shared) return shared.replay();
-    const answer = new Answer(thread, conversation, this.#options);
+    const answer = new AssistantAnswerStream(thread, conversation, this.#options);
     if (runId) this.#share(runId, answer, answer.join(runId));
     else answer.finish();
     return answer.replay();
   }
 
-  #share(runId: string, answer: Answer, ended: Promise<void>): void {
+  #share(runId: string, answer: AssistantAnswerStream, ended: Promise<void>): void {
     this.#answers.set(runId, answer);
     const release = () => this.#answers.delete(runId);
     ended.then(release, release);

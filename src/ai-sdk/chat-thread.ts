@@ -13,7 +13,8 @@ import type { RunHandle, Runner } from "../run/runner-interface.ts";
 import { liveRuns } from "../run/store/run-store-interface.ts";
 import { readActiveWaits } from "../waits/read-wait-status.ts";
 import { buildWakeRequest } from "../waits/wake-run-request.ts";
-import { type ChatConversation, messagesOf, messageWrites } from "./split-chat-turns.ts";
+import { messagesOf, messageWrites } from "./messages-from-state-update.ts";
+import type { ChatConversation } from "./split-chat-turns.ts";
 
 type ChatGraph = Pick<CompiledGraph, "plan" | "openThread">;
 

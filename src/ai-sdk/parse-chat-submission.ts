@@ -31,7 +31,7 @@ type Fields = Readonly<Record<string, unknown>>;
 const maxIdLength = 256;
 
 /** Accepts `messages`, or only the last one as `message`. Throws `InvalidArgument`, naming the field. */
-export function parseSubmission(body: Fields): MessageSubmission | ResumeSubmission {
+export function parseChatSubmission(body: Fields): MessageSubmission | ResumeSubmission {
   const { trigger, messageId, messages, resume = {} } = body;
   checkOneOf("trigger", trigger, ["submit-message", "regenerate-message"]);
   const last: unknown = Array.isArray(messages) ? messages.at(-1) : body.message;

@@ -1,6 +1,6 @@
+/** Splits a stored conversation into turns, each a user message with its replies. */
 import type { AgentMessage } from "../agent/messages.ts";
 import type { OpenInterrupt } from "../checkpoint/read-interrupts-and-resumes.ts";
-import { isObject } from "../run/request/field-validators.ts";
 
 /** A chat as the store has it. */
 export interface ChatConversation {
@@ -22,7 +22,7 @@ export interface ChatTurn {
 }
 
 /** The first turn has no question. It holds any messages that precede the first user message. */
-export function splitTurns(messages: readonly AgentMessage[]): readonly ChatTurn[] {
+export function splitChatTurns(messages: readonly AgentMessage[]): readonly ChatTurn[] {
   const turns: ChatTurn[] = [{ question: undefined, answerId: "greeting", replies: [] }];
   for (const message of messages) {
     if (message.role === "user") turns.push({ question: message, answerId: `${message.id}-answer`, replies: [] });
@@ -32,19 +32,5 @@ export function splitTurns(messages: readonly AgentMessage[]): readonly ChatTurn
 }
 
 export function lastTurn({ messages }: ChatConversation): ChatTurn {
-  return splitTurns(messages).at(-1)!;
-}
-
-/** Returns what a state update, or a list of them, writes to the `messages` channel. */
-export function messageWrites(update: unknown): readonly unknown[] {
-  return [update].flat().flatMap((writes) => (isObject(writes) ? (writes.messages ?? []) : []));
-}
-
-/** Returns the messages that a state update adds, with string content expanded to a text part. */
-export function messagesOf(update: unknown): readonly AgentMessage[] {
-  return messageWrites(update).flatMap((entry) => {
-    if (!isObject(entry) || !["user", "assistant", "tool"].includes(entry.role as string)) return [];
-    const content = typeof entry.content === "string" ? [{ type: "text", text: entry.content }] : entry.content;
-    return Array.isArray(content) ? [{ ...entry, content } as AgentMessage] : [];
-  });
+  return splitChatTurns(messages).at(-1)!;
 }

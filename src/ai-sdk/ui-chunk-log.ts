@@ -23,7 +23,7 @@ const headers = {
 };
 
 /** The server-sent events of one UI message. Each client reads at its own pace and never slows the run down. */
-export class ChunkLog {
+export class UIChunkLog {
   readonly #start: string;
   readonly #events: string[] = [];
   #chars = 0;

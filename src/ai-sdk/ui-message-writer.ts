@@ -14,7 +14,7 @@ import {
   type Visibility,
   visibleParts,
 } from "./ui-parts.ts";
-import { DraftStep } from "./uncommitted-step-stream.ts";
+import { UncommittedStepStream } from "./uncommitted-step-stream.ts";
 
 /**
  * Writes tokens and stored messages as the chunks of one UI message, with a step per model response. Tokens are only a
@@ -26,7 +26,7 @@ export class UIMessageWriter {
   /** The calls without a result, by ID. The client fails on a result for a call that it does not know. */
   readonly #openCalls: Map<string, { readonly toolName: string; hasApproval?: true }> = new Map();
   readonly #shownInterrupts: Set<string> = new Set();
-  #draft: DraftStep | undefined;
+  #draft: UncommittedStepStream | undefined;
   #skipsTokens = false;
   #isWaiting = false;
   #finishReason: string | undefined;
@@ -38,7 +38,7 @@ export class UIMessageWriter {
 
   writeToken(chunk: MessageChunk): void {
     if (this.#skipsTokens || (chunk.type === "reasoning-delta" && this.#visibility.sendReasoning === false)) return;
-    this.#draft ??= new DraftStep(this.#write);
+    this.#draft ??= new UncommittedStepStream(this.#write);
     this.#draft.add(chunk);
   }
 
@@ -58,7 +58,7 @@ export class UIMessageWriter {
     const parts = visibleParts(message, this.#visibility);
     if (message.role === "tool") for (const [index, part] of parts.entries()) this.#writePart(part, index);
     if (message.role !== "assistant") return;
-    const streamedCount = (this.#draft ?? new DraftStep(this.#write)).reconcile(parts);
+    const streamedCount = (this.#draft ?? new UncommittedStepStream(this.#write)).reconcile(parts);
     for (const [index, part] of parts.entries()) {
       if (index >= streamedCount || part.type === "tool-call") this.#writePart(part, index);
     }

@@ -1,7 +1,7 @@
 /** Converts a stored conversation to the AI SDK's `UIMessage` format. */
 import type { AgentMessage } from "../agent/messages.ts";
 import type { OpenInterrupt } from "../checkpoint/read-interrupts-and-resumes.ts";
-import { type ChatConversation, splitTurns } from "./split-chat-turns.ts";
+import { type ChatConversation, splitChatTurns } from "./split-chat-turns.ts";
 import {
   abandoned,
   approvalOf,
@@ -26,7 +26,7 @@ interface UIPart {
 }
 
 export function toUIMessages({ messages, interrupts, runId }: ChatConversation, visibility: Visibility): UIMessage[] {
-  return splitTurns(messages).flatMap(({ question, answerId, replies }, index, turns) => {
+  return splitChatTurns(messages).flatMap(({ question, answerId, replies }, index, turns) => {
     const isUnfinished = index === turns.length - 1 && (runId !== undefined || interrupts.length > 0);
     const parts = toAnswerParts(replies, visibility);
     if (isUnfinished) addInterrupts(parts, interrupts);

@@ -7,7 +7,7 @@ type DraftPart =
   | { readonly type: "tool-call"; readonly toolCallId: string };
 
 /** Streams the tokens of a model response that is not stored yet, and remembers what the client has been shown. */
-export class DraftStep {
+export class UncommittedStepStream {
   readonly #write: (chunk: UIChunk) => void;
   #parts: DraftPart[] = [];
   /** The message being streamed. The protocol has one current step, so parallel messages wait for their commit. */

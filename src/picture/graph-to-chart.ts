@@ -51,7 +51,7 @@ export function buildChart(plan: Plan, depth: number, marks: Marks): Chart {
     depth: Math.min(depth, maxDepth),
     path: "",
     marks,
-    room: { shapes: maxShapes, lines: maxLines },
+    remaining: { shapes: maxShapes, lines: maxLines },
   });
 }
 
@@ -60,14 +60,14 @@ interface BuildContext {
   /** The ID prefix of this graph's nodes: empty for the root, otherwise ending in `:`. */
   readonly path: string;
   readonly marks: Marks;
-  readonly room: { shapes: number; lines: number };
+  readonly remaining: { shapes: number; lines: number };
 }
 
 function buildLevel(plan: Plan, context: BuildContext): Chart {
   const shapes: Shape[] = [];
   const index = new Map<string, number>();
   const add = (key: string, shape: Shape): number => {
-    if (--context.room.shapes < 0) throw tooLargeError(plan, `${maxShapes} nodes`);
+    if (--context.remaining.shapes < 0) throw tooLargeError(plan, `${maxShapes} nodes`);
     index.set(key, shapes.length);
     shapes.push(shape);
     return shapes.length - 1;
@@ -112,12 +112,12 @@ function buildLevel(plan: Plan, context: BuildContext): Chart {
 class LineCollector {
   readonly reached: Set<number> = new Set();
   readonly #plan: Plan;
-  readonly #room: BuildContext["room"];
+  readonly #remaining: BuildContext["remaining"];
   readonly #lines: Map<string, { line: Line; labels: string[] }> = new Map();
 
-  constructor(plan: Plan, { room }: BuildContext) {
+  constructor(plan: Plan, { remaining }: BuildContext) {
     this.#plan = plan;
-    this.#room = room;
+    this.#remaining = remaining;
   }
 
   add(from: number, to: number, isDashed: boolean, label?: string): void {
@@ -128,7 +128,7 @@ class LineCollector {
       if (label !== undefined && !known.labels.includes(label)) known.labels.push(label);
       return;
     }
-    if (--this.#room.lines < 0) throw tooLargeError(this.#plan, `${maxLines} edges`);
+    if (--this.#remaining.lines < 0) throw tooLargeError(this.#plan, `${maxLines} edges`);
     this.#lines.set(key, { line: { from, to, isDashed }, labels: label === undefined ? [] : [label] });
   }
 

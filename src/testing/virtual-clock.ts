@@ -5,7 +5,6 @@ import type { Clock, Logger, Ports, Timers } from "../ports.ts";
 
 interface Timer {
   readonly atMs: number;
-  readonly order: number;
   readonly run: () => void;
 }
 
@@ -42,7 +41,8 @@ export class VirtualClock implements Clock, Timers {
   after(delayMs: number, run: () => void): () => void {
     if (!(delayMs >= 0 && delayMs < maxDelayMs))
       throw invalid("delayMs", `must be at least 0 and below ${maxDelayMs}, got ${delayMs}`);
-    const timer: Timer = { atMs: this.#nowMs + delayMs, order: this.#timersCreated++, run };
+    const timer: Timer = { atMs: this.#nowMs + delayMs, run };
+    this.#timersCreated++;
     this.#timers.add(timer);
     return () => this.#timers.delete(timer);
   }

@@ -1,4 +1,5 @@
 /** Builds the model prompt from a stored conversation. */
+
 import type {
   LanguageModelV4Message,
   LanguageModelV4Prompt,
@@ -7,7 +8,7 @@ import type {
 } from "@ai-sdk/provider";
 import { isObject } from "../../run/request/field-validators.ts";
 import { toWellFormed } from "../context/to-well-formed-unicode.ts";
-import type { AgentMessage } from "../messages.ts";
+import { type AgentMessage, getToolCalls } from "../messages.ts";
 
 type AssistantMessage = Extract<LanguageModelV4Message, { role: "assistant" }>;
 type ToolMessage = Extract<LanguageModelV4Message, { role: "tool" }>;
@@ -23,21 +24,21 @@ export function buildPrompt(system: string | undefined, messages: readonly Agent
   const prompt: LanguageModelV4Prompt =
     system === undefined || system === "" ? [] : [{ role: "system", content: system }];
   let lastMessage: AgentMessage | undefined;
-  let pendingCalls: readonly LanguageModelV4ToolCallPart[] = noCalls;
+  let pendingCalls: readonly LanguageModelV4ToolCallPart[] = [];
   for (const message of messages) {
     if (message.role === "tool") {
       let { content } = message;
       for (const part of message.content) {
         if (part.type !== "tool-result") continue;
         const call = findCall(pendingCalls, part.toolCallId);
-        if (call) pendingCalls = pendingCalls.length === 1 ? noCalls : without(pendingCalls, call);
+        if (call) pendingCalls = without(pendingCalls, call);
         else if (!isProviderExecuted(lastMessage, part.toolCallId)) content = without(content, part);
       }
       if (content.length > 0) addResults(prompt, toPromptMessage(message, content) as ToolMessage);
       continue;
     }
     if (pendingCalls.length > 0) addResults(prompt, { role: "tool", content: pendingCalls.map(unknownResult) });
-    pendingCalls = noCalls;
+    pendingCalls = [];
     const content =
       message.role === "assistant"
         ? sanitizeContent(message.content)
@@ -52,24 +53,12 @@ export function buildPrompt(system: string | undefined, messages: readonly Agent
   return toWellFormed(prompt);
 }
 
-const noCalls: readonly LanguageModelV4ToolCallPart[] = [];
-
 function findCall(calls: readonly LanguageModelV4ToolCallPart[], id: string): LanguageModelV4ToolCallPart | undefined {
   return calls.find(({ toolCallId }) => toolCallId === id);
 }
 
 function without<T>(list: readonly T[], item: T): T[] {
   return list.filter((other) => other !== item);
-}
-
-/** Returns the message's tool calls, except those that the provider executes itself. */
-export function getToolCalls(message: AgentMessage | undefined): readonly LanguageModelV4ToolCallPart[] {
-  if (message?.role !== "assistant") return noCalls;
-  const calls: LanguageModelV4ToolCallPart[] = [];
-  for (const part of message.content) {
-    if (part.type === "tool-call" && part.providerExecuted !== true) calls.push(part);
-  }
-  return calls;
 }
 
 function isProviderExecuted(message: AgentMessage | undefined, callId: string): boolean {

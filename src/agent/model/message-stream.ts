@@ -3,7 +3,6 @@ import type { LanguageModelV4Content, LanguageModelV4StreamPart } from "@ai-sdk/
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
 import type { LanguageModel } from "./call-language-model.ts";
-import { toMessageChunk, toMessageChunks } from "./response-stream.ts";
 
 export class MessageStream {
   readonly id: string;
@@ -56,4 +55,33 @@ export class MessageStream {
     if (chunk.type === "tool-input-start") this.#startedCalls++;
     this.#context.streamMessage(chunk, this.#metadata);
   }
+}
+
+/** Converts a stream part to a chunk for subscribers. Returns undefined if the part has no new content. */
+export function toMessageChunk(part: LanguageModelV4StreamPart, id: string): MessageChunk | undefined {
+  switch (part.type) {
+    case "text-delta":
+    case "reasoning-delta":
+      return part.delta === "" ? undefined : { type: part.type, id, delta: part.delta };
+    case "tool-input-start":
+      return { type: "tool-input-start", id, toolCallId: part.id, toolName: part.toolName };
+    case "tool-input-delta":
+      return { type: "tool-input-delta", id, toolCallId: part.id, delta: part.delta };
+    default:
+      return undefined;
+  }
+}
+
+/** Converts a non-streamed response to the equivalent chunks. */
+export function toMessageChunks(content: readonly LanguageModelV4Content[], id: string): readonly MessageChunk[] {
+  return content.flatMap((part): readonly MessageChunk[] => {
+    if (part.type === "text" || part.type === "reasoning")
+      return [{ type: `${part.type}-delta`, id, delta: part.text }];
+    if (part.type !== "tool-call") return [];
+    const { toolCallId, toolName, input } = part;
+    return [
+      { type: "tool-input-start", id, toolCallId, toolName },
+      { type: "tool-input-delta", id, toolCallId, delta: input },
+    ];
+  });
 }

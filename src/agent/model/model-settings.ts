@@ -9,15 +9,17 @@ import { checkRetry, type RetryPolicy } from "../../policy/retry.ts";
 import { readTimeout, type TimeoutPolicy } from "../../policy/timeout.ts";
 import { type ContextWindowOptions, readContextWindow } from "../context/context-window-options.ts";
 import type { Download } from "../context/resolve-files.ts";
+import { checkSharedLimit, type SharedModelLimit } from "../shared-rate-limit.ts";
 import { checkRegionName, type Tool, toRetryPolicies } from "../tools/tool.ts";
-import { checkBudgetOption, checkPrice, type Price } from "../usage/usage-and-budget.ts";
+import { checkBudgetOption } from "../usage/budget.ts";
+import { checkPrice, type Price } from "../usage/usage-and-budget.ts";
 import { checkModel, type LanguageModel } from "./call-language-model.ts";
 import { type CallSettings, callSettingNames, readCallSettings } from "./call-settings.ts";
 import { type AlternativeModel, readFallbacks } from "./fallback-models.ts";
 import type { TurnOptions } from "./model-turn.ts";
 import { selectTools } from "./offer-tools.ts";
 import type { PrepareStep, SystemPrompt } from "./prepare-step.ts";
-import { checkRateLimit, checkSharedLimit, type RateLimitPolicy, type SharedModelLimit } from "./rate-limit.ts";
+import { checkRateLimit, type RateLimitPolicy } from "./rate-limit.ts";
 
 export interface ModelSettings extends CallSettings {
   llm: LanguageModel;
@@ -48,7 +50,7 @@ export interface ModelSettings extends CallSettings {
   circuitBreaker?: BreakerPolicy;
   /** Retries the whole model step, including its fallbacks. It changes the default of `maxRetries` to 0. */
   retryPolicy?: RetryPolicy | readonly RetryPolicy[];
-  /** The timeout for one model call, including rate-limit waits, in milliseconds or as a policy. */
+  /** The timeout of one model step, including its retries and fallbacks, in milliseconds or as a policy. */
   timeout?: number | TimeoutPolicy;
 }
 
@@ -97,7 +99,7 @@ export interface ModelNode {
 }
 
 /** Validates the settings and splits them into turn options and node policies. Throws `InvalidArgument`. */
-export function readSettings(settings: ModelSettings, tools: readonly Tool[]): ModelNode {
+export function readModelSettings(settings: ModelSettings, tools: readonly Tool[]): ModelNode {
   const { llm, llmRegion, system, budget, price, rateLimit, sharedLimit, timeout, prepareStep, download } = settings;
   checkSystem(system);
   checkRegionName(llmRegion, "llmRegion");

@@ -4,11 +4,10 @@ import { isOverwrite, Overwrite } from "../../graph/command.ts";
 import type { Budget, NodeContext } from "../../graph/nodes/node-context.ts";
 import { ContextWindow } from "../context/context-window.ts";
 import type { ContextWindowSettings } from "../context/context-window-options.ts";
-import { type AgentMessage, textOf } from "../messages.ts";
+import { type AgentMessage, getToolCalls, textOf, userMessage } from "../messages.ts";
 import type { Tool } from "../tools/tool.ts";
 import { TurnUsage } from "../usage/turn-usage.ts";
 import type { Usage } from "../usage/usage-and-budget.ts";
-import { getToolCalls } from "./build-prompt.ts";
 import { type AlternativeModel, requestWithFallbacks, switchModel } from "./fallback-models.ts";
 import { MessageStream } from "./message-stream.ts";
 import type { AssistantMessage } from "./model-response.ts";
@@ -134,8 +133,8 @@ async function requestWholeMessage(
 async function buildCorrectionMessage(problem: string, { format }: StructuredOutput): Promise<AgentMessage> {
   const { responseFormat } = await format;
   const schema = JSON.stringify(responseFormat?.type === "json" ? responseFormat.schema : {});
-  const text = `Your answer does not have the form that was asked for: ${problem}. Answer again, with nothing but JSON of this schema: ${schema}`;
-  return { role: "user", content: [{ type: "text", text }] };
+  const text = `Your answer does not match the required format: ${problem}. Answer again with only JSON that matches this schema: ${schema}`;
+  return userMessage(text);
 }
 
 /** A model can call a tool that it remembers from an earlier step, so hiding a tool is not enough to disable it. */

@@ -1,12 +1,6 @@
-/**
- * Handles provider rate limits: retries throttled requests within the run's deadline, and applies shared limits that
- * prevent throttling.
- */
+/** Retries the requests that a model provider throttles, within the run's deadline. */
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
-import type { LimitPolicy } from "../../policy/rate-limit/limit-policy.ts";
-import { checkLimit } from "../../policy/rate-limit/limit-policy.ts";
-import type { LimitPass } from "../../policy/rate-limit/limit-registry.ts";
 import { sleepWithHeartbeat } from "../../policy/sleep-with-heartbeat.ts";
 import { backoffDelayMs, withJitter } from "../../util/backoff.ts";
 import { isContextLengthError } from "./classify-model-errors.ts";
@@ -23,20 +17,6 @@ export interface RateLimitPolicy {
   readonly maxDelayMs?: number;
   /** The maximum total wait for one model call, in milliseconds. Default 300,000. */
   readonly maxWaitMs?: number;
-}
-
-/** A fixed rate limit, or a function that selects one for each call, such as one limit per customer. */
-export type SharedModelLimit =
-  | LimitPolicy
-  | ((context: Pick<NodeContext, "runId" | "threadId" | "context">) => LimitPolicy);
-
-export function checkSharedLimit(limit: SharedModelLimit | undefined, field: string): void {
-  if (limit !== undefined && typeof limit !== "function") checkLimit(field, limit);
-}
-
-/** Waits until the shared limit allows one more call. */
-export async function acquirePermit(limit: SharedModelLimit, context: NodeContext): Promise<LimitPass> {
-  return await context.limit(typeof limit === "function" ? limit(context) : limit);
 }
 
 type WaitContext = Pick<NodeContext, "ports" | "signal" | "deadlineMs" | "heartbeat">;

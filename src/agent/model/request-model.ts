@@ -11,12 +11,12 @@ import { toGenAiMessages } from "../../telemetry/tracing/gen-ai-messages.ts";
 import { noSpan } from "../../telemetry/tracing/tracing-interface.ts";
 import { hasFiles } from "../context/message-files.ts";
 import { type Download, resolveFiles } from "../context/resolve-files.ts";
+import { acquirePermit, type SharedModelLimit } from "../shared-rate-limit.ts";
 import { type Price, type Usage, usageOfCall } from "../usage/usage-and-budget.ts";
 import { callModel, type LanguageModel, normalizeResponse, openStream } from "./call-language-model.ts";
 import type { CallSettings } from "./call-settings.ts";
 import type { MessageStream } from "./message-stream.ts";
 import { type AssistantMessage, dropIncompleteCalls, toAssistantMessage } from "./model-response.ts";
-import { acquirePermit, type SharedModelLimit } from "./rate-limit.ts";
 import { RequestRetries, type RequestRetryOptions } from "./request-retries.ts";
 import { assembleResponse } from "./response-stream.ts";
 

@@ -1,4 +1,4 @@
-/** Reads a streamed model response, forwards its chunks, and assembles the complete response. */
+/** Assembles the parts of a streamed model response into the complete response. */
 import type {
   LanguageModelV4Content,
   LanguageModelV4FinishReason,
@@ -8,7 +8,6 @@ import type {
   SharedV4ProviderMetadata,
 } from "@ai-sdk/provider";
 import { AgentmaticError } from "../../errors.ts";
-import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { inferStreamErrorStatus } from "./classify-model-errors.ts";
 import { checkResponse, hasContent, malformedResponseError } from "./model-response.ts";
@@ -39,35 +38,6 @@ export async function assembleResponse(
     onPart?.(part);
   }
   return answer.result();
-}
-
-/** Converts a stream part to a chunk for subscribers. Returns undefined if the part has no new content. */
-export function toMessageChunk(part: LanguageModelV4StreamPart, id: string): MessageChunk | undefined {
-  switch (part.type) {
-    case "text-delta":
-    case "reasoning-delta":
-      return part.delta === "" ? undefined : { type: part.type, id, delta: part.delta };
-    case "tool-input-start":
-      return { type: "tool-input-start", id, toolCallId: part.id, toolName: part.toolName };
-    case "tool-input-delta":
-      return { type: "tool-input-delta", id, toolCallId: part.id, delta: part.delta };
-    default:
-      return undefined;
-  }
-}
-
-/** Converts a non-streamed response to the equivalent chunks. */
-export function toMessageChunks(content: readonly LanguageModelV4Content[], id: string): readonly MessageChunk[] {
-  return content.flatMap((part): readonly MessageChunk[] => {
-    if (part.type === "text" || part.type === "reasoning")
-      return [{ type: `${part.type}-delta`, id, delta: part.text }];
-    if (part.type !== "tool-call") return [];
-    const { toolCallId, toolName, input } = part;
-    return [
-      { type: "tool-input-start", id, toolCallId, toolName },
-      { type: "tool-input-delta", id, toolCallId, delta: input },
-    ];
-  });
 }
 
 /** Iterates over the stream, and stops on abort even if the provider ignores the signal. */
@@ -199,5 +169,5 @@ function toStreamError(error: unknown): Error {
 
 function describeStreamError(error: unknown): string {
   const text = typeof error === "string" ? error : (error as { message?: unknown } | null | undefined)?.message;
-  return `the model's stream ended with an error: ${typeof text === "string" ? text.slice(0, 2_000) : "unnamed"}`;
+  return `the model's stream ended with an error: ${typeof text === "string" ? text.slice(0, 2_000) : "no message given"}`;
 }

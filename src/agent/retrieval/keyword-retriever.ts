@@ -6,7 +6,8 @@
  * logarithm keeps the weight of common terms positive.
  */
 import { invalid } from "../../errors.ts";
-import { type RetrievedDocument, type Retriever, readDocuments } from "./retriever-interface.ts";
+import type { RetrievedDocument, Retriever } from "./retriever-interface.ts";
+import { readDocuments } from "./validate-documents.ts";
 
 /** Options for `keywordRetriever`. */
 export interface KeywordOptions {

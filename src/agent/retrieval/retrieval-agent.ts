@@ -16,7 +16,7 @@ import {
   type ModelSettings,
   nodePolicies,
   pickCompileOptions,
-  readSettings,
+  readModelSettings,
 } from "../model/model-settings.ts";
 import { runModelTurn } from "../model/model-turn.ts";
 import { checkRegionName } from "../tools/tool.ts";
@@ -30,13 +30,8 @@ import {
   truncateDocuments,
   truncateText,
 } from "./prompts.ts";
-import {
-  type Reranker,
-  type RetrievedDocument,
-  type Retriever,
-  readDocuments,
-  readRanking,
-} from "./retriever-interface.ts";
+import type { Reranker, RetrievedDocument, Retriever } from "./retriever-interface.ts";
+import { readDocuments, readRanking } from "./validate-documents.ts";
 
 /** Options for `createRetrievalAgent`. */
 export interface RetrievalAgentOptions extends StateGraphCompileOptions, Omit<ModelSettings, "system" | "topK"> {
@@ -119,13 +114,10 @@ export function createRetrievalAgent(options: RetrievalAgentOptions): CompiledGr
   const { retrieval = {} } = options;
   const compile = pickCompileOptions(options);
   // Here `topK` counts documents, so it must not reach the model as a sampling setting.
-  const { turn, policies } = readSettings(others, []);
-  const { retryPolicy: retries, timeout: time, circuitBreaker: breaker, region } = retrieval;
+  const { turn, policies } = readModelSettings(others, []);
+  const { region } = retrieval;
   checkRegionName(region, "retrieval.region");
-  const retrievalPolicies = nodePolicies(
-    { retryPolicy: retries, timeout: time, circuitBreaker: breaker },
-    "retrieval.",
-  );
+  const retrievalPolicies = nodePolicies(retrieval, "retrieval.");
   const condenseTurn = { ...turn, system: condensePrompt, prepareStep: undefined, quiet: true };
   const condenses = (messages: readonly AgentMessage[]) =>
     condense && messages.some(({ role }) => role === "assistant");

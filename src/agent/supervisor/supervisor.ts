@@ -8,18 +8,17 @@ import { defaultMaxSteps, END, START } from "../../graph/execution-plan.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import type { Channel } from "../../graph/state/channels.ts";
 import { checkCount, checkOneOf } from "../../run/request/field-validators.ts";
-import { type AgentMessage, createConversationChannel, type MessagesUpdate } from "../messages.ts";
-import { getToolCalls } from "../model/build-prompt.ts";
+import { type AgentMessage, createConversationChannel, getToolCalls, type MessagesUpdate } from "../messages.ts";
 import {
   agentOptionHints,
   agentOptionNames,
   type ModelSettings,
   pickCompileOptions,
-  readSettings,
+  readModelSettings,
 } from "../model/model-settings.ts";
 import { runModelTurn } from "../model/model-turn.ts";
-import { withToolManifest } from "../tools/enforce-caller-approvals.ts";
-import { planToolCalls } from "../tools/plan-tool-call-tasks.ts";
+import { attachToolManifest } from "../tools/attach-tool-manifest.ts";
+import { planToolCallTasks } from "../tools/plan-tool-call-tasks.ts";
 import { readToolSet, type ToolSet } from "../tools/read-tool-set.ts";
 import { runToolCall, type ToolCall } from "../tools/run-tool-call.ts";
 import type { Tool } from "../tools/tool.ts";
@@ -97,7 +96,7 @@ export function createSupervisor(options: SupervisorOptions): CompiledGraph<Supe
   checkDepth(name, team, maxDepth);
   const tools = [...team.map(({ tool }) => tool), ...checkSupervisorTools(rawTools, team)];
   const byName = new Map(tools.map((tool) => [tool.name, tool]));
-  const { turn, policies } = readSettings(options, tools);
+  const { turn, policies } = readModelSettings(options, tools);
   const graph = new StateGraph<SupervisorChannels>({
     messages: createConversationChannel(),
     usage: usageChannel,
@@ -125,7 +124,7 @@ export function createSupervisor(options: SupervisorOptions): CompiledGraph<Supe
       ["tools", END, ...names],
     )
     .plan({ ...compile, maxSteps });
-  return new CompiledGraph(withToolManifest(plan, tools), compile);
+  return new CompiledGraph(attachToolManifest(plan, tools), compile);
 }
 
 function checkSupervisorTools(rawTools: unknown, team: readonly TeamMember[]): readonly Tool[] {
@@ -145,7 +144,7 @@ function routeAssignments(
   messages: readonly AgentMessage[],
   used: Usage,
 ): typeof END | readonly Send[] {
-  const calls = planToolCalls(messages.at(-1), used);
+  const calls = planToolCallTasks(messages.at(-1), used);
   if (calls.length === 0) return END;
   const rounds = countRounds(messages);
   // Allow one extra round, in which the model learns of the limit and can still give a final answer.
@@ -154,7 +153,7 @@ function routeAssignments(
     throw new AgentmaticError("StepLimit", text, { details: { maxRounds } });
   }
   const roundLimitMessage =
-    rounds > maxRounds ? `no more work in this run, after ${maxRounds} rounds: answer with what you have` : "";
+    rounds > maxRounds ? `The limit of ${maxRounds} rounds of tool calls is reached. Answer with what you have.` : "";
   const busy = new Set<TeamMember>();
   return calls.map((call) => {
     const member = team.find(({ tool }) => tool.name === call.toolName);
@@ -176,7 +175,7 @@ function countRounds(messages: readonly AgentMessage[]): number {
 function reserveStatefulAgent(member: TeamMember, busy: Set<TeamMember>): string {
   if (member.graph.subgraphState !== "thread") return "";
   if (busy.has(member))
-    return `"${member.name}" remembers its tasks and takes one at a time: hand it this one afterwards`;
+    return `"${member.name}" is stateful and takes one task at a time. Send this task again after it has answered.`;
   busy.add(member);
   return "";
 }
@@ -189,5 +188,5 @@ function detectDelegationCycle(ns: string, names: readonly string[], maxDepth: n
   const callers = ns.split("|").map((segment) => segment.slice(0, segment.indexOf(":")));
   // A single match may be a coincidence, because a parent graph can have a node with the same name.
   if (callers.filter((caller) => names.includes(caller)).length < Math.max(2, maxDepth)) return undefined;
-  return `delegation goes in circles (${callers.join(" > ")}), and maxDepth is ${maxDepth}: do this yourself`;
+  return `Delegation is circular (${callers.join(" > ")}), and maxDepth is ${maxDepth}. Do this task yourself.`;
 }

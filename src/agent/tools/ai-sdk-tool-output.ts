@@ -2,7 +2,8 @@
 import type { LanguageModelV4ToolResultOutput } from "@ai-sdk/provider";
 import type { ToolResultOutput } from "@ai-sdk/provider-utils";
 import { invalid } from "../../errors.ts";
-import { PreparedOutput, ToolOutput } from "./tool-output-classes.ts";
+import { PreparedOutput } from "./to-tool-output.ts";
+import { ToolOutput } from "./tool-output-classes.ts";
 
 type SdkPart = Extract<ToolResultOutput, { type: "content" }>["value"][number];
 type Part = ToolOutput["parts"][number];

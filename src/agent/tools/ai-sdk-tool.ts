@@ -7,8 +7,8 @@ import { checkUpdate, isStandardSchema } from "../../graph/standard-schema.ts";
 import { convertSchemaWithSdk, loadSdkUtilities } from "../load-ai-sdk-utilities.ts";
 import { buildPrompt } from "../model/build-prompt.ts";
 import { fromSdkOutput } from "./ai-sdk-tool-output.ts";
+import { ResultConversionError } from "./to-tool-output.ts";
 import { readPolicies, type Tool, type ToolContext, type ToolDefinition, type ToolPolicies } from "./tool.ts";
-import { ResultConversionError } from "./tool-output-classes.ts";
 
 /**
  * The result of the AI SDK's `tool()` or `dynamicTool()`, or a provider's tool. Spread it to add policies, as in

@@ -1,14 +1,7 @@
-/** Publishes an agent's tools and approval settings, and enforces the caller's on a worker whose own differ. */
+/** Enforces the approval settings of the release that submitted a run, on a worker whose own differ. */
 import { AgentmaticError } from "../../errors.ts";
-import { createToolManifest } from "../../graph/compiler/tool-manifest.ts";
-import type { ApprovalMode, Plan, ToolManifest } from "../../graph/execution-plan.ts";
+import type { ToolManifest } from "../../graph/execution-plan.ts";
 import type { Tool } from "./tool.ts";
-
-/** Adds an agent's own tools to the manifest of its plan. */
-export function withToolManifest(plan: Plan, tools: readonly Tool[]): Plan {
-  const own = { name: plan.name, tools: tools.map((tool) => [tool.name, approvalModeOf(tool)] as const) };
-  return { ...plan, tools: createToolManifest([own], plan.tools ? [["", plan.tools]] : []) };
-}
 
 /**
  * Returns the stricter of the tool's approval setting and the caller's. They differ when a run outlives the release that
@@ -28,9 +21,4 @@ export function effectiveApproval(tool: Tool, agent: string, caller: ToolManifes
   }
   if (modes.includes("always")) return true;
   return tool.approval || modes.includes("conditional");
-}
-
-function approvalModeOf({ approval }: Tool): ApprovalMode {
-  if (typeof approval === "function") return "conditional";
-  return approval ? "always" : "never";
 }

@@ -1,7 +1,7 @@
 /** Turns a model response into the payloads of its tool call tasks. */
 import { AgentmaticError } from "../../errors.ts";
 import type { AgentMessage } from "../messages.ts";
-import { getToolCalls } from "../model/build-prompt.ts";
+import { getToolCalls } from "../messages.ts";
 import type { Usage } from "../usage/usage-and-budget.ts";
 import type { ToolCall } from "./run-tool-call.ts";
 
@@ -9,7 +9,7 @@ import type { ToolCall } from "./run-tool-call.ts";
 const maxToolCalls = 128;
 
 /** Throws `ResourceExhausted` if the response has too many calls. */
-export function planToolCalls(response: AgentMessage | undefined, used: Usage): readonly ToolCall[] {
+export function planToolCallTasks(response: AgentMessage | undefined, used: Usage): readonly ToolCall[] {
   const calls = getToolCalls(response);
   if (calls.length > maxToolCalls) {
     const message = `The model requested ${calls.length} tool calls in one response; the limit is ${maxToolCalls}`;

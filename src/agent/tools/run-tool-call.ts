@@ -3,27 +3,16 @@
 import type { LanguageModelV4ToolCallPart, LanguageModelV4ToolResultOutput } from "@ai-sdk/provider";
 import type { TaskContext } from "../../engine/tasks/task-context.ts";
 import { AgentmaticError } from "../../errors.ts";
-import {
-  asyncContext,
-  type Budget,
-  type CallSpan,
-  isGraphInterrupt,
-  type NodeContext,
-} from "../../graph/nodes/node-context.ts";
-import { withRetry } from "../../policy/retry.ts";
-import { withTimeout } from "../../policy/timeout.ts";
-import { genAi } from "../../telemetry/tracing/gen-ai-attributes.ts";
-import { isSessionLostError } from "../mcp/mcp-connection.ts";
+import type { Budget, NodeContext } from "../../graph/nodes/node-context.ts";
 import type { AgentMessage } from "../messages.ts";
-import { acquirePermit } from "../model/rate-limit.ts";
 import { type InheritedUsage, UsageTracker } from "../usage/nested-usage-tracker.ts";
 import type { Usage } from "../usage/usage-and-budget.ts";
 import { requestApproval } from "./approval.ts";
 import { effectiveApproval } from "./enforce-caller-approvals.ts";
-import { toJson } from "./result-to-json.ts";
-import { type Tool, toRetryPolicies, unknownToolError } from "./tool.ts";
+import { executeWithPolicies, isRunLevelError } from "./execute-with-policies.ts";
+import { ResultConversionError, toEditedToolOutput, toToolOutput } from "./to-tool-output.ts";
+import { type Tool, unknownToolError } from "./tool.ts";
 import { ToolCallContext } from "./tool-call-context.ts";
-import { PreparedOutput, ResultConversionError, ToolOutput } from "./tool-output-classes.ts";
 
 /** The `Send` payload of a tool call task. */
 export interface ToolCall
@@ -97,7 +86,7 @@ async function resolveToolOutput(
   const input = await tool.read(rawInput);
   if (approval && (await needsApproval(approval, input, toolContext, context)))
     return await executeIfApproved(tool, rawInput, toolContext, context);
-  return toToolOutput(tool, await executeTool(tool, input, toolContext, context));
+  return toToolOutput(tool, await executeWithPolicies(tool, input, toolContext, context));
 }
 
 /** Once approval has been requested, only the answer decides: a deploy may have changed the tool's setting since. */
@@ -128,8 +117,8 @@ async function executeIfApproved(
   );
   if (!decision.approved) return { type: "execution-denied", reason: truncate(decision.reason) };
   if (!decision.edited)
-    return toToolOutput(tool, await executeTool(tool, await tool.read(rawInput), toolContext, context));
-  const result = await executeTool(tool, await decision.read, toolContext, context);
+    return toToolOutput(tool, await executeWithPolicies(tool, await tool.read(rawInput), toolContext, context));
+  const result = await executeWithPolicies(tool, await decision.read, toolContext, context);
   return toEditedToolOutput(tool, result, decision.input);
 }
 
@@ -147,107 +136,9 @@ async function needsApproval(
   return (await (first && first.name !== approvalCall ? decide() : context.task(approvalCall, decide))) !== false;
 }
 
-function executeTool(tool: Tool, input: unknown, toolContext: ToolCallContext, context: NodeContext): Promise<unknown> {
-  const span = context.callSpan("tool", {
-    [genAi.tool]: tool.name,
-    [genAi.toolCallId]: toolContext.toolCallId,
-  });
-  const { timeoutMs, retryPolicy, sharedLimit } = tool;
-  const isPlain = timeoutMs === undefined && retryPolicy === undefined && !sharedLimit;
-  const run = () =>
-    isPlain ? tool.execute(input as never, toolContext) : executeWithPolicies(tool, input, toolContext, context);
-  return traceToolCall(span, input, run);
-}
-
-async function traceToolCall(span: CallSpan, input: unknown, run: () => unknown): Promise<unknown> {
-  span.tell(genAi.toolArguments, () => input, ["arguments"]);
-  try {
-    const result = await span.around(run);
-    span.tell(genAi.toolResult, () => unwrapResult(result), ["result"]);
-    return result;
-  } catch (thrown) {
-    if (!isGraphInterrupt(thrown)) span.fail(AgentmaticError.from(thrown));
-    throw thrown;
-  } finally {
-    span.end();
-  }
-}
-
-function executeWithPolicies(
-  tool: Tool,
-  input: unknown,
-  toolContext: ToolCallContext,
-  context: NodeContext,
-): Promise<unknown> {
-  const { name, timeoutMs, retryPolicy, sharedLimit } = tool;
-  const { ports, signal, deadlineMs, heartbeat } = context;
-  const runAttempt = async (attempt: number): Promise<unknown> => {
-    if (sharedLimit) await acquirePermit(sharedLimit, context);
-    const part = (context as TaskContext).part(attempt);
-    const run = async () => tool.execute(input as never, toolContext.forAttempt(part));
-    const work = () => asyncContext()?.run(part, run) ?? run();
-    try {
-      if (timeoutMs === undefined) return await work();
-      return await withTimeout({ runTimeout: timeoutMs }, { ports, signal, name }, (time) => {
-        part.during(time);
-        return work();
-      });
-    } catch (thrown) {
-      // Stop this attempt's remaining work, so that it cannot overlap with a retry or the next model turn.
-      if (!signal.aborted && !isRunLevelError(thrown)) await part.fail(thrown);
-      // The same applies to a failed run that is resumed later, for example with a larger budget.
-      else if (AgentmaticError.is(thrown, "BudgetExceeded", "ResidencyViolation")) await part.abandon(thrown);
-      throw thrown;
-    }
-  };
-  const deadline = deadlineMs === undefined ? {} : { deadlineMs };
-  return withRetry(toRetryPolicies(retryPolicy), runAttempt, {
-    ports,
-    signal,
-    name,
-    final: isRunLevelError,
-    heartbeat,
-    ...deadline,
-  });
-}
-
-/** The conversation still shows the original arguments, so the result must tell the model that they were edited. */
-function toEditedToolOutput(tool: Tool, result: unknown, editedInput: unknown): LanguageModelV4ToolResultOutput {
-  if (result instanceof ToolOutput) return toToolOutput(tool, result.prependText(JSON.stringify({ editedInput })));
-  const output = toToolOutput(tool, { editedInput, result: unwrapResult(result) });
-  const isError = result instanceof PreparedOutput && result.output.type.startsWith("error");
-  return isError && output.type === "json" ? { ...output, type: "error-json" } : output;
-}
-
-function unwrapResult(result: unknown): unknown {
-  if (result instanceof ToolOutput) return result.parts;
-  return result instanceof PreparedOutput ? result.value : result;
-}
-
-function toToolOutput({ name }: Tool, result: unknown): LanguageModelV4ToolResultOutput {
-  if (typeof result === "string") return { type: "text", value: result };
-  if (result instanceof ToolOutput) return { type: "content", value: result.parts };
-  try {
-    if (result instanceof PreparedOutput) {
-      return toJson(result.output, `tool "${name}": output`) as LanguageModelV4ToolResultOutput;
-    }
-    return { type: "json", value: toJson(result, `tool "${name}": result`) };
-  } catch (thrown) {
-    throw new ResultConversionError(thrown);
-  }
-}
-
 /** Names a tool in residency errors. Only MCP tools can have an unknown (empty) region. */
 function describeTool({ name, region }: Tool): string {
   return `tool "${name}"${region === "" ? " (mcpTools was given no region)" : ""}`;
-}
-
-/** Returns true for errors and interrupts that must reach the run's caller instead of the model. */
-function isRunLevelError(thrown: unknown): boolean {
-  if (isGraphInterrupt(thrown) || AgentmaticError.is(thrown, "BudgetExceeded", "ResidencyViolation")) return true;
-  if (thrown instanceof ResultConversionError || isSessionLostError(thrown)) return true;
-  // The resume value failed the interrupt's schema, so the engine must reopen the interrupt.
-  return thrown instanceof Error && thrown.name === "RefusedAnswer";
 }
 
 /** String input is raw model output that did not parse to an object. Parsing it again recovers the syntax error. */

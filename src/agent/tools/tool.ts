@@ -14,7 +14,7 @@ import { readTimeout } from "../../policy/timeout.ts";
 import { checkCount } from "../../run/request/field-validators.ts";
 import { convertSchemaWithSdk, needsSdkConversion } from "../load-ai-sdk-utilities.ts";
 import type { AgentMessage } from "../messages.ts";
-import { checkSharedLimit, type SharedModelLimit } from "../model/rate-limit.ts";
+import { checkSharedLimit, type SharedModelLimit } from "../shared-rate-limit.ts";
 
 /** What every caller of a tool provides, including a test that calls `execute` directly. See {@link ToolRunContext}. */
 export interface ToolContext

@@ -4,15 +4,8 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import type { Budget, Nestable, NodeContext } from "../../graph/nodes/node-context.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { AgentMessage } from "../messages.ts";
-import {
-  addUsage,
-  effectiveBudget,
-  noUsage,
-  type Usage,
-  usageChannel,
-  usageForRun,
-  usageSince,
-} from "./usage-and-budget.ts";
+import { effectiveBudget } from "./budget.ts";
+import { addUsage, noUsage, type Usage, usageChannel, usageForRun, usageSince } from "./usage-and-budget.ts";
 
 /** The usage that a tool call inherits from the calling agent. */
 export interface InheritedUsage {

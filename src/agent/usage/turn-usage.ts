@@ -1,16 +1,9 @@
 /** Sums the usage of the requests in one model turn, and holds each of them to the budget. */
 import type { LanguageModelV4Usage } from "@ai-sdk/provider";
 import type { Budget, NodeContext } from "../../graph/nodes/node-context.ts";
+import { checkBudget, checkUsageReported } from "./budget.ts";
 import { findUsageTracker, getBudgetStatus, type UsageTracker } from "./nested-usage-tracker.ts";
-import {
-  addUsage,
-  checkBudget,
-  checkUsageReported,
-  noUsage,
-  type Price,
-  type Usage,
-  usageForRun,
-} from "./usage-and-budget.ts";
+import { addUsage, noUsage, type Price, type Usage, usageForRun } from "./usage-and-budget.ts";
 
 export class TurnUsage {
   readonly #context: NodeContext;

@@ -1,11 +1,10 @@
-/** Token and cost accounting, and budget enforcement. */
+/** Counts the tokens that a run uses, and what they cost. */
 import type { LanguageModelV4Usage } from "@ai-sdk/provider";
 import type { RunHost } from "../../engine/execution/worker-access-for-adapters.ts";
-import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
-import type { Budget, NodeContext } from "../../graph/nodes/node-context.ts";
+import { checkNames, invalid, type OptionNames } from "../../errors.ts";
+import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { Annotation, type Channel } from "../../graph/state/channels.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import { budgetNames } from "../../run/request/run-settings.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
 
 /** The model usage of one run. Each run on a thread starts from zero. */
@@ -125,58 +124,6 @@ export function usageSince(usage: Usage, baseline: Usage): Usage {
   };
 }
 
-/**
- * Returns the limits on the run's total usage, or undefined if there are none. For a top-level agent, the run's limits
- * override the agent's. For a nested agent both apply, and the agent's limits are offset by the usage in `before`.
- */
-export function effectiveBudget(
-  run: Budget | undefined,
-  agent: Budget | undefined,
-  before?: Required<Budget>,
-): Budget | undefined {
-  if (!run && !(agent && before)) return agent;
-  if (!agent) return run;
-  const limits: { tokens?: number; cost?: number } = {};
-  for (const kind of ["tokens", "cost"] as const) {
-    const [runLimit, agentLimit] = [run?.[kind], agent[kind]];
-    const limit =
-      before && agentLimit !== undefined
-        ? Math.min(runLimit ?? Number.POSITIVE_INFINITY, before[kind] + agentLimit)
-        : (runLimit ?? agentLimit);
-    if (limit !== undefined) limits[kind] = limit;
-  }
-  return limits;
-}
-
-/**
- * Checks the budget before a model call.
- *
- * @throws `BudgetExceeded` if the budget is exhausted, or a prompt as long as the previous one would exceed it.
- * @throws `FailedPrecondition` if there is a cost limit but no price.
- */
-export function checkBudget(budget: Budget, used: Usage, price: Price | undefined): void {
-  const { tokens, cost } = budget;
-  if (tokens !== undefined) {
-    checkRemaining("tokens", tokens, used.inputTokens + used.outputTokens, used.lastInputTokens);
-  }
-  if (cost === undefined) return;
-  if (!price)
-    throw new AgentmaticError(
-      "FailedPrecondition",
-      "budget.cost: requires the model's price; set the agent's price option",
-    );
-  const leastPrice = Math.min(price.inputPerMillion, cachedPrice(price));
-  checkRemaining("cost", cost, used.cost, (used.lastInputTokens * leastPrice) / million);
-}
-
-/** Throws `FailedPrecondition` if the provider omitted the token counts that a budget depends on. */
-export function checkUsageReported(reported: LanguageModelV4Usage): void {
-  if (reported.inputTokens?.total !== undefined && reported.outputTokens?.total !== undefined) return;
-  const text =
-    "budget: cannot be enforced because the model does not report token usage; some providers need includeUsage: true";
-  throw new AgentmaticError("FailedPrecondition", text);
-}
-
 export function checkPrice(price: Price | undefined, field: string): void {
   if (price === undefined) return;
   if (!isObject(price)) throw invalid(field, "must be an object with inputPerMillion and outputPerMillion");
@@ -187,30 +134,11 @@ export function checkPrice(price: Price | undefined, field: string): void {
   }
 }
 
-export function checkBudgetOption(budget: Budget | undefined, field: string): void {
-  if (budget === undefined) return;
-  if (!isObject(budget)) throw invalid(field, "must be an object with tokens or cost");
-  checkNames(`${field}.`, budget, budgetNames);
-  for (const name of ["tokens", "cost"] as const) {
-    const value: unknown = budget[name];
-    if (value !== undefined && !(typeof value === "number" && value >= 0)) {
-      throw invalid(`${field}.${name}`, "must be a non-negative number");
-    }
-  }
+/** Returns the lowest possible cost of a prompt, which the provider may have cached. */
+export function minPromptCost(tokens: number, price: Price): number {
+  return (tokens * Math.min(price.inputPerMillion, cachedPrice(price))) / million;
 }
 
 function cachedPrice({ inputPerMillion, cachedInputPerMillion = inputPerMillion }: Price): number {
   return cachedInputPerMillion;
-}
-
-function checkRemaining(kind: "tokens" | "cost", allowed: number, used: number, next: number): void {
-  if (used < allowed && used + next <= allowed) return;
-  const more = used < allowed ? `, and the next call takes at least ${rounded(next)}` : "";
-  const text = `the run has used ${rounded(used)} of the ${rounded(allowed)} ${kind} of its budget${more}`;
-  throw new AgentmaticError("BudgetExceeded", text, { details: { kind, used, allowed } });
-}
-
-/** Removes floating-point noise for display. */
-function rounded(value: number): number {
-  return Number(value.toPrecision(6));
 }

@@ -33,7 +33,7 @@ const maxDepth = 32;
 /** Longer embedded JSON is redacted entirely, because parsing it would stall the run. */
 const maxParsedChars = 1_000_000;
 const redactedMarker = "[redacted]";
-const unreadable = '"[unreadable]"';
+const unreadableMarker = '"[unreadable]"';
 
 /** Returns a recorder, or undefined if content is `off`. Throws `InvalidArgument` for an invalid option. */
 export function createContentRecorder(options: ContentOptions): ContentRecorder | undefined {
@@ -108,7 +108,7 @@ export class ContentRecorder {
       this.#writeParts(given, path, parts, budget);
     } catch {
       parts.length = before;
-      parts.push(unreadable);
+      parts.push(unreadableMarker);
     }
   }
 
@@ -127,7 +127,7 @@ export class ContentRecorder {
     if (typeof value !== "object" || value === null) {
       put(
         typeof value === "string"
-          ? quoted(this.#redactEmbeddedJson(value, path), budget.chars)
+          ? quoteTruncated(this.#redactEmbeddedJson(value, path), budget.chars)
           : (JSON.stringify(value) ?? "null"),
       );
     } else if (path.length >= maxDepth) put('"…"');
@@ -249,7 +249,7 @@ function* membersOf(value: object): Generator<readonly [string, unknown]> {
 }
 
 /** Truncates before quoting, to avoid escaping text that will be discarded. */
-function quoted(text: string, budget: number): string {
+function quoteTruncated(text: string, budget: number): string {
   return JSON.stringify(text.length > budget + 1 ? text.slice(0, budget + 1) : text);
 }
 

@@ -49,7 +49,7 @@ export function otelSpans(content?: ContentRecorder, tracer: Tracer = trace.getT
       const parentContext = parent ? remoteContext(parent) : context.active();
       const all = { ...attributes, ...genAiAttributes(name, attributes) } as OtelAttributes;
       const span = tracer.startSpan(name, { kind: kinds[name], attributes: all }, parentContext);
-      return new TracedSpan(span, parentContext, parent ? parent.baggage : baggageOf(parentContext), recorder);
+      return new TracedSpan(span, parentContext, parent ? parent.baggage : formatBaggage(parentContext), recorder);
     },
   };
   return spans;
@@ -174,23 +174,23 @@ function framesOf(error: Error): string {
 function remoteContext(parent: TraceContext): Context {
   const remote = extractSpanContext(parent);
   const found = remote ? trace.setSpanContext(ROOT_CONTEXT, remote) : ROOT_CONTEXT;
-  return parent.baggage ? propagation.setBaggage(found, baggageFrom(parent.baggage)) : found;
+  return parent.baggage ? propagation.setBaggage(found, parseBaggage(parent.baggage)) : found;
 }
 
 /** Parses a W3C baggage header (https://www.w3.org/TR/baggage/), skipping malformed members. */
-function baggageFrom(text: string): Baggage {
+function parseBaggage(text: string): Baggage {
   const entries: Record<string, BaggageEntry> = {};
   for (const member of text.split(",")) {
     const [pair = "", ...properties] = member.split(";");
     const at = pair.indexOf("=");
     if (at < 1) continue;
     const metadata = properties.length > 0 ? { metadata: baggageEntryMetadataFromString(properties.join(";")) } : {};
-    entries[pair.slice(0, at).trim()] = { value: decoded(pair.slice(at + 1).trim()), ...metadata };
+    entries[pair.slice(0, at).trim()] = { value: percentDecode(pair.slice(at + 1).trim()), ...metadata };
   }
   return propagation.createBaggage(entries);
 }
 
-function baggageOf(parentContext: Context): string | undefined {
+function formatBaggage(parentContext: Context): string | undefined {
   const members = propagation.getBaggage(parentContext)?.getAllEntries() ?? [];
   if (members.length === 0) return undefined;
   return members
@@ -201,7 +201,7 @@ function baggageOf(parentContext: Context): string | undefined {
     .join(",");
 }
 
-function decoded(text: string): string {
+function percentDecode(text: string): string {
   try {
     return decodeURIComponent(text);
   } catch {

@@ -14,7 +14,7 @@ import type { Durability } from "../../run/request/run-settings.ts";
 import type { VirtualPorts } from "../virtual-clock.ts";
 import { describeDifference, type Outcome } from "./compare-outcomes.ts";
 import type { CrashPoint } from "./crashing-saver.ts";
-import { type Question, Scenario } from "./scenario-runner.ts";
+import { type Question, ScenarioRunner } from "./scenario-runner.ts";
 
 /** Creates an empty store, and returns a function that opens a separate client of it for each simulated process. */
 export type OpenStore = () => (() => Saver) | Promise<() => Saver>;
@@ -152,7 +152,7 @@ async function runScenario(
     true,
   );
   const open = await store();
-  const scenario = new Scenario({
+  const scenario = new ScenarioRunner({
     plan: () => planOf(options),
     open,
     ports,

@@ -56,7 +56,7 @@ const maxResumes = 1_000;
 /** A scenario crashes at most once, so a third attempt would be a bug in the check. */
 const maxAttempts = 2;
 
-export class Scenario {
+export class ScenarioRunner {
   readonly #options: ScenarioOptions;
   readonly #client: Saver;
   readonly #nodes: NodeTracker = new NodeTracker();

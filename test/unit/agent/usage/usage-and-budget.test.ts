@@ -1,11 +1,13 @@
 import { expect, test } from "vitest";
 import {
-  addUsage,
   checkBudget,
   checkBudgetOption,
-  checkPrice,
   checkUsageReported,
   effectiveBudget,
+} from "../../../../src/agent/usage/budget.ts";
+import {
+  addUsage,
+  checkPrice,
   noUsage,
   usageOfCall,
   usageSince,

@@ -1,0 +1,15 @@
+/** Records an agent's tool names and approval settings in its plan, so that callers and workers can compare theirs. */
+import { createToolManifest } from "../../graph/compiler/tool-manifest.ts";
+import type { ApprovalMode, Plan } from "../../graph/execution-plan.ts";
+import type { Tool } from "./tool.ts";
+
+/** Adds an agent's own tools to the manifest of its plan. */
+export function attachToolManifest(plan: Plan, tools: readonly Tool[]): Plan {
+  const own = { name: plan.name, tools: tools.map((tool) => [tool.name, approvalModeOf(tool)] as const) };
+  return { ...plan, tools: createToolManifest([own], plan.tools ? [["", plan.tools]] : []) };
+}
+
+function approvalModeOf({ approval }: Tool): ApprovalMode {
+  if (typeof approval === "function") return "conditional";
+  return approval ? "always" : "never";
+}
