@@ -55,7 +55,7 @@ import {
 } from "../run/store/transient-errors.ts";
 import type { DataApi } from "../run/thread-search-and-store-api.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
-import { deleteExpiredItems } from "../store/item-record.ts";
+import { deleteExpiredItems } from "../store/delete-expired-items.ts";
 import { Poller } from "../util/poller.ts";
 import { type CallerRule, createCallerApi } from "./caller-residency-wrapper.ts";
 import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";

@@ -7,13 +7,8 @@ import { checkName, zoned } from "../run/ids.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import { checkLength, isObject } from "../run/request/field-validators.ts";
 import { hashJson } from "../run/request/metadata.ts";
-import { deleteIfUnchanged, readVersionedDocument, sweepDocuments } from "../run/store/document-store-helpers.ts";
-import {
-  type DocumentStore,
-  damagedDocument,
-  itemPrefix,
-  type StoredDocument,
-} from "../run/store/document-store-interface.ts";
+import { readVersionedDocument } from "../run/store/document-store-helpers.ts";
+import { damagedDocument, itemPrefix, type StoredDocument } from "../run/store/document-store-interface.ts";
 import type { StoreItem } from "../run/thread-search-and-store-api.ts";
 
 const format = 1;
@@ -68,16 +63,4 @@ export function decodeItemRecord(document: StoredDocument): ItemRecord {
 
 export function isExpired({ item }: ItemRecord, nowMs: number): boolean {
   return item.expiresAtMs !== undefined && item.expiresAtMs <= nowMs;
-}
-
-/**
- * Deletes the expired items of the long-term store, and resolves with their number. They are already unreadable, so
- * this only frees their space. A coordinator that serves the runs API does it every hour.
- */
-export async function deleteExpiredItems(saver: DocumentStore, nowMs: number): Promise<number> {
-  let deleted = 0;
-  await sweepDocuments(saver, itemPrefix, async (document) => {
-    if (isExpired(decodeItemRecord(document), nowMs) && (await deleteIfUnchanged(saver, document))) deleted++;
-  });
-  return deleted;
 }

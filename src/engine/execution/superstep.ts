@@ -4,7 +4,7 @@ import { AgentmaticError, errorValue, fromErrorValue } from "../../errors.ts";
 import { PREVIOUS } from "../../graph/execution-plan.ts";
 import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { toNodeErrorInfo } from "../../policy/node-error-info.ts";
-import type { StateDiffTracker } from "../../telemetry/tracing/content-recorder.ts";
+import type { StateDiffTracker } from "../../telemetry/tracing/state-diff-tracker.ts";
 import { noSpan, noSpans, type Span } from "../../telemetry/tracing/tracing-interface.ts";
 import { CallResults, countFailure, createDurableCalls } from "../durable-calls/durable-call.ts";
 import {

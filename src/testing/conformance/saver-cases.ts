@@ -11,6 +11,8 @@ import { claimCases } from "./cases/claims.ts";
 import { commitCases } from "./cases/commits.ts";
 import { documentCases } from "./cases/documents.ts";
 import { historyCases } from "./cases/history-maintenance.ts";
+import { idCases } from "./cases/id-validation.ts";
+import { memberCases } from "./cases/member-heartbeats.ts";
 import { writeCases } from "./cases/pending-writes.ts";
 import { raceCases } from "./cases/races.ts";
 import { admissionCases } from "./cases/run-admission.ts";
@@ -23,6 +25,8 @@ import type { ConformanceCase } from "./conformance-case.ts";
 /** The conformance cases for a `Saver`. */
 export const saverCases: readonly ConformanceCase[] = [
   ...storeCases,
+  ...memberCases,
+  ...idCases,
   ...admissionCases,
   ...claimCases,
   ...writeCases,

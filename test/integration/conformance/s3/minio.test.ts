@@ -1,6 +1,8 @@
 /** P22, P23 on MinIO, which maps keys to file paths and accepts `If-Match` on a missing key. */
 import { afterAll, beforeAll } from "vitest";
 import { deltaCases } from "../../../../src/testing/conformance/cases/channel-deltas.ts";
+import { idCases } from "../../../../src/testing/conformance/cases/id-validation.ts";
+import { memberCases } from "../../../../src/testing/conformance/cases/member-heartbeats.ts";
 import { storeCases } from "../../../../src/testing/conformance/cases/setup-members-and-zones.ts";
 import { saverCases } from "../../../../src/testing/mod.ts";
 import { startMinio } from "../../../support/minio.ts";
@@ -19,8 +21,9 @@ beforeAll(async () => {
 afterAll(() => server?.stop());
 
 // The store cases always run, because MinIO differs from Ceph's gateway on IDs and members.
+const alwaysRun = [...storeCases, ...memberCases, ...idCases];
 // The delta cases make over a thousand commits and use no other kind of request, so only long runs repeat them here.
 const others = saverCases.filter(
-  (testCase) => !storeCases.includes(testCase) && (isLong || !deltaCases.includes(testCase)),
+  (testCase) => !alwaysRun.includes(testCase) && (isLong || !deltaCases.includes(testCase)),
 );
-runSuite("s3 saver on MinIO", async () => contextOn(bucket), undefined, [...storeCases, ...sampled(others, 8)]);
+runSuite("s3 saver on MinIO", async () => contextOn(bucket), undefined, [...alwaysRun, ...sampled(others, 8)]);
