@@ -28,3 +28,8 @@ export function errorWith(
 export function invalidField(field: string, ...mentions: readonly Mention[]): Error {
   return errorWith("InvalidArgument", { field }, ...mentions);
 }
+
+/** Matches the error of a run whose node threw an error that matches `cause`. */
+export function nodeFailedWith(cause: Error): Error {
+  return expect.objectContaining({ code: "NodeFailed", cause });
+}

@@ -23,3 +23,14 @@ export async function until<T>(condition: () => T | Promise<T>, options: UntilOp
     await new Promise((resolve) => setTimeout(resolve, everyMs));
   }
 }
+
+/** Returns the value once it has not changed for 200 event-loop iterations. Only suits work that needs no I/O or timer. */
+export async function waitUntilStable(getValue: () => number): Promise<number> {
+  let last = getValue();
+  for (let turns = 0; turns < 200; turns++) {
+    await new Promise((resolve) => setImmediate(resolve));
+    if (getValue() !== last) turns = 0;
+    last = getValue();
+  }
+  return last;
+}

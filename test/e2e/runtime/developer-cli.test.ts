@@ -8,6 +8,7 @@ import { addressFromPort } from "../../../bin/worker-cli/listen-address.ts";
 import { bundled } from "../../support/bundle.ts";
 import { start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
+import { waitForDevServer, waitForReload, waitForWorker } from "../../support/readiness.ts";
 import { runtimes } from "../../support/runtimes.ts";
 
 const waitOptions = { timeoutMs: 60_000 };
@@ -44,8 +45,8 @@ it.each(runtimes())("on $name, the environment overrides --env-file, which overr
   });
   const { cmd, args } = command([bundled("bin/agentmatic-worker.ts"), "--env-file", "extra.env"]);
   await using worker = await start(cmd, args, { cwd, env: { A: "real", PORT: undefined } });
-  const [, port] = await worker.line(/listening on 127\.0\.0\.1:(\d+)/, waitOptions);
-  expect(port).not.toBe("9090");
+  const { address } = await waitForWorker(worker, waitOptions);
+  expect(address).toMatch(/^127\.0\.0\.1:(?!9090$)/);
   expect(worker.output).toContain("real extra default");
 });
 
@@ -58,11 +59,11 @@ it("dev prints node output, names a broken file and reloads imports from other f
   const args = [bundled("bin/agentmatic.ts"), "dev", "agent/graphs.ts", "--workers", "1", "--listen", "0"];
   const dev = await start(process.execPath, args, { cwd });
   try {
-    const [, address = ""] = await dev.line(/serving g on (\S+),/, waitOptions);
+    const { address } = await waitForDevServer(dev, waitOptions);
     writeFileSync(join(cwd, "lib/word.ts"), "export const word = { a b };");
     await dev.line(/word\.ts:1/, waitOptions);
     writeFileSync(join(cwd, "lib/word.ts"), 'export const word = "two";');
-    await dev.line(/^reloaded/, waitOptions);
+    await waitForReload(dev, waitOptions);
     await using runs = connectRuns(address);
     await runs.submit({ graph: "g", input: {} });
     expect((await dev.line(/^printed (\w+)/, waitOptions))[1]).toBe("two");

@@ -14,6 +14,7 @@ import type { RunEnd } from "../../../src/run/worker-protocol-types.ts";
 import { type ExecutionLogLine, steps } from "../../fixtures/graphs.ts";
 import { collectFrames, newRun } from "../../integration/rpc/worker-protocol-cases.ts";
 import { type Child, start } from "../../support/process.ts";
+import { waitForWorker } from "../../support/readiness.ts";
 import { type Runtime, runtimes } from "../../support/runtimes.ts";
 import { until } from "../../support/wait.ts";
 
@@ -44,8 +45,7 @@ async function startWorker(runtime: Runtime, folder: string): Promise<WorkerProc
   ]);
   const child = await start(cmd, args, { cwd: folder, env: { AGENTMATIC_WITNESS: join(folder, "witness.jsonl") } });
   cleanups.push(() => child.kill());
-  const line = /^agentmatic-worker listening on (\S+) \(metrics (\S+)\) id=(\S+)$/;
-  const [, address = "", metrics = "", id = ""] = await child.line(line, { timeoutMs: 30_000 });
+  const { address, metrics, id } = await waitForWorker(child, { timeoutMs: 30_000 });
   return { child, address, metrics, id };
 }
 

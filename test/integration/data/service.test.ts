@@ -12,6 +12,7 @@ import { filterRunsByRegion } from "../../../src/residency/cross-zone/filter-run
 import type { RunsApi, SubmitRequest } from "../../../src/run/runs-api.ts";
 import { dataApiOf } from "../../../src/run/thread-search-and-store-api.ts";
 import { storeForRun } from "../../../src/store/store-for-run.ts";
+import { errorWith, nodeFailedWith } from "../../support/error-matchers.ts";
 
 const builder = new StateGraph({ key: Annotation<string>(), visits: Annotation<number>() })
   .addNode("visit", async ({ key }, { store }) => {
@@ -140,7 +141,9 @@ test("in-process runs use the checkpointer's store and record their metadata", a
   await builder.compile({ checkpointer: saver }).invoke({ key: "local" }, { threadId: "local", metadata });
   expect(await http("POST", "/runs/search", { metadata })).toMatchObject({ runs: [{ threadId: "local" }] });
   expect(await http("GET", "/store/items?namespace=visits&key=local")).toMatchObject({ value: { visits: 1 } });
-  await expect(builder.compile().invoke({ key: "local" })).rejects.toThrow(/checkpointer/);
+  await expect(builder.compile().invoke({ key: "local" })).rejects.toThrow(
+    nodeFailedWith(errorWith("FailedPrecondition", {}, "checkpointer")),
+  );
 });
 
 test("a LangGraph.js graph shares items with the HTTP API", async () => {

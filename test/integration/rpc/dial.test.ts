@@ -8,6 +8,7 @@ import { silentLogger } from "../../../src/ports.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
 import type { ToWorker } from "../../../src/run/worker-protocol-types.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 import { refusingAddress, unresolvableHost } from "../../support/unreachable.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { collectFrames, newRun } from "./worker-protocol-cases.ts";
@@ -77,7 +78,9 @@ describe("addresses", () => {
   });
 
   it("rejects an unknown transport", () => {
-    expect(() => createDialer({ transport: "carrier-pigeon" as never })).toThrow(/transport.*grpc, connect, grpc-web/);
+    expect(() => createDialer({ transport: "carrier-pigeon" as never })).toThrow(
+      invalidField("transport", "grpc", "connect", "grpc-web"),
+    );
   });
 });
 

@@ -16,6 +16,7 @@ import { installMetrics, noMetrics } from "../../../src/telemetry/metrics/metric
 import { extractSpanContext, injectSpanContext, otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
 import { installSpans, noSpans } from "../../../src/telemetry/tracing/tracing-interface.ts";
 import { restoreEnvironment } from "../../support/environment.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 import { refusingAddress } from "../../support/unreachable.ts";
 
 const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
@@ -237,7 +238,7 @@ describe("export", () => {
   });
 
   it("can be started again after an invalid option", async () => {
-    await expect(startTelemetry({ redact: ["a.**"] })).rejects.toThrow("redact[0]");
+    await expect(startTelemetry({ redact: ["a.**"] })).rejects.toThrow(invalidField("redact[0]"));
     await expect(startTelemetry()).resolves.toHaveProperty("render");
     installSpans(noSpans);
     installMetrics(noMetrics);

@@ -7,6 +7,7 @@ import { labelsFrom, parseFlags } from "../../../bin/worker-cli/flags.ts";
 import { settingsFrom } from "../../../bin/worker-cli/resolve-graphs-and-store.ts";
 import { bundled } from "../../support/bundle.ts";
 import { type Child, run, start } from "../../support/process.ts";
+import { waitForWorker } from "../../support/readiness.ts";
 import { refusingAddress } from "../../support/unreachable.ts";
 import { until } from "../../support/wait.ts";
 
@@ -181,8 +182,6 @@ describe("the worker process", () => {
     return child;
   };
   const serving = ["--listen", "127.0.0.1:0", "--metrics", "127.0.0.1:0", "--graphs", fixtures, "--store", "memory:"];
-  const listening =
-    /^agentmatic-worker listening on (127\.0\.0\.1:\d+) \(metrics (127\.0\.0\.1:\d+)\) id=([\w-]{22,})$/;
 
   it.each([
     [["--bogus"], "--bogus"],
@@ -202,7 +201,7 @@ describe("the worker process", () => {
 
   it("exits with code 1 and no stack trace if its port is in use", async () => {
     const first = await launch(serving);
-    const [, address = ""] = await first.line(listening);
+    const { address } = await waitForWorker(first);
     const args = [program, "--listen", address, "--graphs", fixtures, "--store", "memory:"];
     const { code, output } = await run(process.execPath, args, { cwd: folder, env: noEnv });
     expect(code).toBe(1);
@@ -231,7 +230,12 @@ describe("the worker process", () => {
 
   it("prints its address, and exits with code 0 on SIGTERM", async () => {
     const child = await launch(serving);
-    await child.line(listening);
+    const loopback = expect.stringMatching(/^127\.0\.0\.1:\d+$/);
+    expect(await waitForWorker(child)).toEqual({
+      address: loopback,
+      metrics: loopback,
+      id: expect.stringMatching(/^[\w-]{22,}$/),
+    });
     expect(child.output).not.toMatch(/\bTLS\b/);
     child.signal("SIGTERM");
     expect(await child.exited).toEqual({ code: 0, signal: null });
@@ -240,14 +244,14 @@ describe("the worker process", () => {
   it.runIf(process.platform === "linux")("hides the store password from the process list", async () => {
     const url = `postgres://me:hunter2@${refusingAddress}/db`;
     const child = await launch(["--listen", "127.0.0.1:0", "--graphs", fixtures, "--store", url]);
-    await child.line(/^agentmatic-worker listening/);
+    await waitForWorker(child);
     expect(readFileSync(`/proc/${child.pid}/cmdline`, "utf8")).not.toContain("hunter2");
     expect(child.output).not.toContain("hunter2");
   });
 
   it("warns once if it listens on a public address without TLS", async () => {
     const child = await launch(serving.with(1, "0.0.0.0:0"));
-    await child.line(/^agentmatic-worker listening on 0\.0\.0\.0:\d+ /);
+    expect((await waitForWorker(child)).address).toMatch(/^0\.0\.0\.0:/);
     expect(child.output.split("\n").filter((line) => line.includes("TLS"))).toHaveLength(1);
   });
 
@@ -259,9 +263,7 @@ describe("the worker process", () => {
   ])("reports agentmatic_insecure %i %s", async (value, _where, listen, more) => {
     writeFileSync(join(folder, "known"), "app 0123456789abcdef read,run,work\n");
     const child = await launch([...serving.with(1, listen), ...more]);
-    const [, metrics] = await child.line(/^agentmatic-worker listening on \S+ \(metrics (\S+)\)/, {
-      timeoutMs: 30_000,
-    });
+    const { metrics } = await waitForWorker(child, { timeoutMs: 30_000 });
     const text = await (await fetch(`http://${metrics}/metrics`)).text();
     expect(text).toMatch(new RegExp(`^agentmatic_insecure ${value}$`, "m"));
   });
@@ -275,12 +277,12 @@ describe("the worker process", () => {
     expect((await run(process.execPath, args, unset)).output).toContain("--secure: ");
     writeFileSync(join(folder, "tokens"), "app 0123456789abcdef read,run,work\n");
     const child = await launch([...args.slice(1), "--tokens", "tokens"]);
-    await child.line(/^agentmatic-worker listening on 0\.0\.0\.0:\d+ /);
+    expect((await waitForWorker(child)).address).toMatch(/^0\.0\.0\.0:/);
   });
 
   it("is not ready while draining, and exits immediately on a second signal", async () => {
     const child = await launch([...serving, "--drain-ms", "60000"]);
-    const [, address, metrics] = await child.line(listening);
+    const { address, metrics } = await waitForWorker(child);
     const status = async (path: string) => (await fetch(`http://${metrics}${path}`)).status;
     await until(async () => (await status("/readyz")) === 200, { what: "the worker to be ready" });
     const call = fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
@@ -301,7 +303,7 @@ describe("the worker process", () => {
 
   it("exits cleanly with a run in progress when the drain times out", async () => {
     const child = await launch([...serving, "--drain-ms", "300"]);
-    const [, address, metrics] = await child.line(listening);
+    const { address, metrics } = await waitForWorker(child);
     const call = fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
       method: "POST",
       headers: { "content-type": "application/json" },
@@ -318,7 +320,7 @@ describe("the worker process", () => {
 
   it("survives an uncaught error in a node, and fails that run", async () => {
     const child = await launch(serving);
-    const [, address] = await child.line(listening);
+    const { address } = await waitForWorker(child);
     const execute = async (graph: string, input: object) => {
       const response = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
         method: "POST",
