@@ -1,20 +1,13 @@
 /**
  * Implements `Spans` with the OpenTelemetry API. Without a registered SDK, the no-op tracer still propagates the
- * caller's trace. Contexts use W3C Trace Context level 1 (https://www.w3.org/TR/trace-context/).
+ * caller's trace.
  */
+
 import {
-  type Baggage,
-  type BaggageEntry,
-  baggageEntryMetadataFromString,
   type Context,
   context,
-  createTraceState,
-  isSpanContextValid,
   type Attributes as OtelAttributes,
   type Span as OtelSpan,
-  propagation,
-  ROOT_CONTEXT,
-  type SpanContext,
   SpanKind,
   SpanStatusCode,
   type Tracer,
@@ -27,6 +20,13 @@ import { admitTraced } from "./admission-span.ts";
 import type { ContentRecorder } from "./content-recorder.ts";
 import { genAi } from "./gen-ai-attributes.ts";
 import type { Attributes, Span, SpanName, Spans } from "./tracing-interface.ts";
+import {
+  extractSpanContext,
+  formatBaggage,
+  injectSpanContext,
+  isUnsampled,
+  remoteContext,
+} from "./w3c-trace-context.ts";
 
 const kinds: Readonly<Record<SpanName, SpanKind>> = {
   "agentmatic.run.admit": SpanKind.PRODUCER,
@@ -169,77 +169,4 @@ function framesOf(error: Error): string {
     .split("\n")
     .filter((line) => /^\s+at /.test(line))
     .join("\n");
-}
-
-function remoteContext(parent: TraceContext): Context {
-  const remote = extractSpanContext(parent);
-  const found = remote ? trace.setSpanContext(ROOT_CONTEXT, remote) : ROOT_CONTEXT;
-  return parent.baggage ? propagation.setBaggage(found, parseBaggage(parent.baggage)) : found;
-}
-
-/** Parses a W3C baggage header (https://www.w3.org/TR/baggage/), skipping malformed members. */
-function parseBaggage(text: string): Baggage {
-  const entries: Record<string, BaggageEntry> = {};
-  for (const member of text.split(",")) {
-    const [pair = "", ...properties] = member.split(";");
-    const at = pair.indexOf("=");
-    if (at < 1) continue;
-    const metadata = properties.length > 0 ? { metadata: baggageEntryMetadataFromString(properties.join(";")) } : {};
-    entries[pair.slice(0, at).trim()] = { value: percentDecode(pair.slice(at + 1).trim()), ...metadata };
-  }
-  return propagation.createBaggage(entries);
-}
-
-function formatBaggage(parentContext: Context): string | undefined {
-  const members = propagation.getBaggage(parentContext)?.getAllEntries() ?? [];
-  if (members.length === 0) return undefined;
-  return members
-    .map(
-      ([name, { value, metadata }]) =>
-        `${name}=${encodeURIComponent(value.toWellFormed())}${metadata ? `;${metadata}` : ""}`,
-    )
-    .join(",");
-}
-
-function percentDecode(text: string): string {
-  try {
-    return decodeURIComponent(text);
-  } catch {
-    return text;
-  }
-}
-
-/** A version 00 traceparent ends with its flags, whose lowest bit is the sampled flag. */
-function isUnsampled({ traceparent }: TraceContext): boolean {
-  return traceparent.length === 55 && traceparent.startsWith("00") && "02468ace".includes(traceparent[54]!);
-}
-
-const traceparentPattern = /^(?!ff)[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-.*)?$/;
-
-/**
- * Parses a trace context. Returns undefined if it is invalid, so that a new trace starts as the W3C specification
- * requires.
- */
-export function extractSpanContext({ traceparent, tracestate }: TraceContext): SpanContext | undefined {
-  const match = traceparentPattern.exec(traceparent);
-  if (!match || (traceparent.startsWith("00") && match[4] !== undefined)) return undefined;
-  const remote: SpanContext = {
-    traceId: match[1]!,
-    spanId: match[2]!,
-    traceFlags: Number.parseInt(match[3]!, 16) & 1,
-    isRemote: true,
-    ...(tracestate ? { traceState: createTraceState(tracestate) } : {}),
-  };
-  return isSpanContextValid(remote) ? remote : undefined;
-}
-
-export function injectSpanContext(span: SpanContext, baggage?: string): TraceContext | undefined {
-  if (!isSpanContextValid(span)) return undefined;
-  const flags = (span.traceFlags & 0xff).toString(16).padStart(2, "0");
-  const tracestate = span.traceState?.serialize();
-  return {
-    traceparent: `00-${span.traceId}-${span.spanId}-${flags}`,
-    ...(tracestate ? { tracestate } : {}),
-    ...(baggage ? { baggage } : {}),
-  };
 }

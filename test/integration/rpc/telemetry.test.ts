@@ -13,8 +13,9 @@ import { makeSpec, type SpecFields } from "../../../src/run/request/build-run-sp
 import { sanitizeTraceContext } from "../../../src/run/request/trace-context.ts";
 import { metricDefinitions, metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
 import { installMetrics, noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
-import { extractSpanContext, injectSpanContext, otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
+import { otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
 import { installSpans, noSpans } from "../../../src/telemetry/tracing/tracing-interface.ts";
+import { extractSpanContext, injectSpanContext } from "../../../src/telemetry/tracing/w3c-trace-context.ts";
 import { restoreEnvironment } from "../../support/environment.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 import { refusingAddress } from "../../support/unreachable.ts";
