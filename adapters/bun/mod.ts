@@ -1,8 +1,9 @@
 /** `agentmatic/bun`: the worker server and runtime ports for Bun. */
 export { install } from "../host/async-context.ts";
 export { openStore } from "../host/config/store-url.ts";
+export type { ServeWorkerOptions } from "../host/config/worker-options.ts";
 export type { Runtime } from "../host/create-runtime.ts";
 export { resolve } from "../host/network/dns-discovery.ts";
-export type { ServeWorkerOptions, WorkerServer } from "../host/serve-worker.ts";
+export type { WorkerServer } from "../host/serve-worker.ts";
 export { startTelemetry, type Telemetry } from "../host/telemetry/telemetry.ts";
 export { bun, ports, serveWorker } from "./runtime.ts";

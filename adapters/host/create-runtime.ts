@@ -6,7 +6,8 @@
 import process from "node:process";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import { environment } from "./config/environment.ts";
-import { formatFrom, levelFrom, stderrLogger } from "./logging/stderr-logger.ts";
+import { formatFrom, levelFrom } from "./logging/log-settings.ts";
+import { stderrLogger } from "./logging/stderr-logger.ts";
 
 export type RuntimeName = "node" | "deno" | "bun";
 export type Signal = "SIGTERM" | "SIGINT";
@@ -19,6 +20,7 @@ export interface Runtime {
   readonly env: Readonly<Record<string, string | undefined>>;
   /** Command-line arguments, excluding the program name. */
   readonly args: readonly string[];
+  /** Returns the current working directory. */
   readonly folder: () => string;
   onSignal(signal: Signal, listener: () => void): void;
   /** Ends the process; `code` 0 is success. */

@@ -1,35 +1,32 @@
 /** Runs a worker as a server, with its store, RPC port, operations port and graceful shutdown. */
 
-import type { Access } from "../../src/auth/grant.ts";
 import { valueToJson } from "../../src/checkpoint/codec/to-lossy-json.ts";
-import type { Saver, StoreIdentity } from "../../src/checkpoint/saver.ts";
+import type { Saver } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
-import type { CorsOptions } from "../../src/http/cors.ts";
 import { createOperationsApp, type Health } from "../../src/http/health-and-metrics-routes.ts";
 import { sleep } from "../../src/ports.ts";
-import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
+import { Zones } from "../../src/residency/zones.ts";
 import { workerRoutes } from "../../src/rpc/worker/routes.ts";
 import type { WorkerEndpoint } from "../../src/run/worker-protocol-types.ts";
 import { RunExpiry } from "../../src/savers/retention/run-expiry.ts";
 import { ThreadExpiry } from "../../src/savers/retention/thread-expiry.ts";
 import { metricNames, workerServiceName } from "../../src/telemetry/metrics/metric-definitions.ts";
-import type { ContentOptions } from "../../src/telemetry/tracing/content-recorder.ts";
 import type { ResourceUsage } from "../../src/worker/slot-tuner.ts";
 import { Worker } from "../../src/worker/worker.ts";
 import { install } from "./async-context.ts";
 import { resolveLocalRegion } from "./auth/certificate-region.ts";
 import { isExposedWithoutAuth } from "./auth/port-authentication.ts";
-import { checkTls, type TlsOptions } from "./auth/tls.ts";
+import { checkTls } from "./auth/tls.ts";
 import { auditKeyFrom } from "./config/audit-key.ts";
-import { collectPlans, type Graphs } from "./config/exported-graphs.ts";
+import { collectPlans } from "./config/exported-graphs.ts";
+import { openWorkerStore } from "./config/open-worker-store.ts";
+import { type PeerServer, type ResolvedPeerOptions, resolvePeerOptions } from "./config/peer-options.ts";
 import {
-  type PeerOptions,
-  type PeerServer,
-  type ResolvedPeerOptions,
-  resolvePeerOptions,
-} from "./config/peer-options.ts";
-import { loadSaverWrapper } from "./config/saver-wrappers.ts";
-import { openStore } from "./config/store-url.ts";
+  defaultBusyMs,
+  defaultDrainMs,
+  defaultTokenWindowMs,
+  type ServeWorkerOptions,
+} from "./config/worker-options.ts";
 import type { Runtime } from "./create-runtime.ts";
 import { type LivenessReporter, startLivenessReporter } from "./liveness/blocked-event-loop-reporter.ts";
 import { createUsageReader } from "./liveness/resource-usage.ts";
@@ -39,75 +36,11 @@ import { type Address, parseAddress } from "./network/address.ts";
 import { packageVersion } from "./package-info.ts";
 import type { ProcessSlot } from "./processes/child-supervisor.ts";
 import { listenHttp } from "./server/operations-server.ts";
-import { connectionQuota, type Listener, listen, type PortLimits, type RpcListener } from "./server/rpc-server.ts";
+import { connectionQuota, type Listener, listen, type RpcListener } from "./server/rpc-server.ts";
 import { yieldToIo } from "./server/yield-to-io.ts";
 import { withCommitMetrics } from "./telemetry/commit-metrics.ts";
 import { MetricsSampler } from "./telemetry/metrics-sampler.ts";
 import { createTelemetry, type Telemetry } from "./telemetry/telemetry.ts";
-
-/** Options for `serveWorker`. */
-export interface ServeWorkerOptions extends CorsOptions {
-  /** `HOST:PORT` for gRPC, gRPC-web and Connect; port 0 takes a free one. */
-  listen: string;
-  /** TLS for `listen`. With `ca`, clients must present a certificate from that CA. Default: plaintext. */
-  tls?: TlsOptions | undefined;
-  /** Authenticates and authorizes requests on `listen`. Default: anyone who can reach the port has full access. */
-  access?: Access | undefined;
-  /** The bearer token that a peer sends to other peers. It needs the `work` and `admin` permissions. */
-  token?: string | undefined;
-  /** `HOST:PORT` for /healthz, /readyz and /metrics; without it they are not served. */
-  metrics?: string;
-  /** Compiled graphs or agents: a list, or a module that exports them. */
-  graphs: Graphs;
-  /** A saver, or a store URL (`sqlite:./runs.db`, `postgres://…`). If you pass a saver, you must close it yourself. */
-  store: Saver | string;
-  /**
-   * The worker's region. Without one it gets no runs with a residency rule. Default: the region in `regionToken` or the
-   * certificate.
-   */
-  region?: string;
-  /** Returns a JWT that attests `region` to coordinators. Called for every connection. */
-  regionToken?: (() => string) | undefined;
-  /** Maps zone names such as `eu` to regions. Default: the regions of the major cloud providers. */
-  zones?: ZoneTable;
-  labels?: Readonly<Record<string, string>>;
-  /** A display name. The worker's ID is always random. */
-  name?: string;
-  /** A fixed limit on concurrent runs. Default: between 16 and 1,000, by event-loop and memory headroom. */
-  slots?: number;
-  /** Without `slots`, admission slows at 80% of this resident size in bytes. Default: the container's limit. */
-  maxMemory?: number;
-  /**
-   * The longest time that a busy worker holds tokens to send them together. The first token of a message is never held.
-   * 0 sends every token at once, at several times the CPU cost. Default: 100.
-   */
-  tokenWindowMs?: number;
-  heartbeatMs?: number;
-  leaseMs?: number;
-  /** Never move runs to or from this worker's graph versions automatically. Default: false. */
-  pinVersions?: boolean;
-  /**
-   * How long a node may block the event loop before the worker's runs are handed off. With 0, only the coordinator's
-   * heartbeat timeout applies. Default: 60,000.
-   */
-  busyMs?: number;
-  /** How long `close` waits for runs to reach a checkpoint before handing them off. Default: 25,000. */
-  drainMs?: number;
-  /** Maximum message size. Default: 18 MiB. */
-  readMaxBytes?: number;
-  /** Resource limits for the `listen` port. */
-  limits?: PortLimits;
-  /** Deletes threads that have been unused for this many milliseconds. Default: never. */
-  threadTtlMs?: number;
-  /** Lets `threadTtlMs` also delete threads that wait at an interrupt, an approval or a breakpoint. Default: false. */
-  expireInterrupted?: boolean;
-  /** Deletes finished runs after this many milliseconds and keeps their threads; see `RunExpiry`. Default: never. */
-  runTtlMs?: number;
-  /** How much state, argument and message content spans may include. Default: the AGENTMATIC_TELEMETRY_* variables. */
-  telemetry?: ContentOptions | undefined;
-  /** Runs the worker as a peer, which also coordinates runs and serves the runs API on `listen`. */
-  peer?: PeerOptions;
-}
 
 /** A listening worker, returned by `serveWorker`. */
 export interface WorkerServer {
@@ -130,9 +63,6 @@ export interface WorkerServer {
   close(options?: { drainMs?: number }): Promise<void>;
 }
 
-export const defaultDrainMs = 25_000;
-export const defaultBusyMs = 60_000;
-const defaultTokenWindowMs = 100;
 /** Retry interval while the store is unreachable at start-up. */
 const startRetryMs = 1000;
 /** Time after the drain for responses that are still being written. */
@@ -165,7 +95,7 @@ export async function serveWorker(
     tls: options.tls,
     token: options.token,
   };
-  const saver = await openSaver(runtime, options.store);
+  const saver = await openWorkerStore(runtime, options.store);
   if (peerOptions && !saver.shared)
     throw invalid("store", "peers require a shared store: Postgres, Redis, S3, or SQLite on one host");
   const telemetry = await createTelemetry({
@@ -182,22 +112,6 @@ export async function serveWorker(
   } catch (thrown) {
     await server.stop(0);
     throw thrown;
-  }
-}
-
-/** A store's identity and format after migration. */
-export interface MigrationResult extends StoreIdentity {
-  readonly kind: string;
-}
-
-/** Migrates a store to the current format, for `agentmatic-worker --migrate`. Throws the errors of `Saver.setup`. */
-export async function migrateStore(runtime: Runtime, store: Saver | string): Promise<MigrationResult> {
-  const saver = await openSaver(runtime, store);
-  try {
-    await saver.setup();
-    return { kind: saver.kind, ...(await saver.identity()) };
-  } finally {
-    if (typeof store === "string") await saver.close();
   }
 }
 
@@ -458,13 +372,6 @@ function pickWorkerOptions({
 }: ServeWorkerOptions): WorkerSettings {
   const all = { name, region, labels, slots, heartbeatMs, leaseMs, pinVersions };
   return Object.fromEntries(Object.entries(all).filter(([, value]) => value !== undefined));
-}
-
-async function openSaver({ env, ports: { logger } }: Runtime, store: Saver | string): Promise<Saver> {
-  const wrap = await loadSaverWrapper(env, logger);
-  if (typeof store !== "string") return wrap(store);
-  const unsafeWithoutFence = env.AGENTMATIC_UNSAFE_NO_FENCE === "1";
-  return wrap(await openStore(store, { logger, field: "store", unsafeWithoutFence }));
 }
 
 function resourceAttributes(options: ServeWorkerOptions, runtime: Runtime): Record<string, string> {

@@ -9,6 +9,7 @@ import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { formatAddress } from "../../adapters/host/network/address.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { projectFiles } from "../langgraph-json/project-loader.ts";
+import { defaultModule } from "../loader/load-graphs.ts";
 import { accessPolicy, isLocalAddress } from "../server/access-policy.ts";
 import { startLocalCluster } from "../server/connect-or-start-cluster.ts";
 import { createDefaultStore } from "../server/default-sqlite-store.ts";
@@ -17,9 +18,8 @@ import { ReloadingApi } from "../server/reloading-api.ts";
 import { langGraphPath, openProject, type ServedProject, warnIfIndexIsUnusable } from "../server/served-project.ts";
 import { listenForStopSignal } from "../server/stop-signal.ts";
 import type { WorkerCommand } from "../server/worker-process.ts";
-import { addressOption, integerOption, originsOption } from "../worker-cli/flags.ts";
+import { addressOption, integerOption, originsOption } from "../settings/option-parsers.ts";
 import { defaultServer } from "../worker-cli/listen-address.ts";
-import { defaultModule } from "../worker-cli/resolve-graphs-and-store.ts";
 import { SourceWatcher } from "./source-watcher.ts";
 
 interface Flags {

@@ -1,14 +1,10 @@
 /** `agentmatic erase`: deletes all stored data of one tenant or caller. */
 
-import process from "node:process";
 import { type Command, Option } from "commander";
-import { environment } from "../../adapters/host/config/environment.ts";
-import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers.ts";
-import { openStore } from "../../adapters/host/config/store-url.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { type Erased, erase } from "../../src/savers/retention/erasure.ts";
-import { storeSetting } from "../worker-cli/resolve-graphs-and-store.ts";
-import { outputFor } from "./cluster/server-connection.ts";
+import { withConfiguredStore } from "../settings/configured-store.ts";
+import { outputFor } from "./output.ts";
 
 interface Options {
   readonly tenant?: string;
@@ -30,16 +26,8 @@ export function addErase(program: Command): void {
     .action(async ({ tenant, subject, dryRun = false, cancel = false, ...storeFlags }: Options, command: Command) => {
       const owner = tenant === undefined ? subject && { caller: subject } : { tenant };
       if (!owner) throw new AgentmaticError("InvalidArgument", "--tenant or --subject must be given");
-      const wrap = await loadSaverWrapper(environment());
-      const setting = await storeSetting(storeFlags, environment(), process.cwd());
-      const store = wrap(typeof setting === "string" ? await openStore(setting) : setting);
-      try {
-        await store.identity();
-        const erased = await erase(store, owner, { dryRun, cancel });
-        outputFor(command).print(erased, () => formatResult(erased, dryRun));
-      } finally {
-        await store.close();
-      }
+      const erased = await withConfiguredStore(storeFlags, (store) => erase(store, owner, { dryRun, cancel }));
+      outputFor(command).print(erased, () => formatResult(erased, dryRun));
     });
 }
 

@@ -1,6 +1,7 @@
 /** Formats command output as tables, or as JSON lines with --json. */
 
 import process from "node:process";
+import type { Command } from "commander";
 import { escapeControls, escapeLine } from "../../adapters/host/logging/escape-controls.ts";
 
 export interface Output {
@@ -8,7 +9,8 @@ export interface Output {
   print(value: unknown, format: () => string): void;
 }
 
-export function createOutput(json: boolean | undefined): Output {
+export function outputFor(command: Command): Output {
+  const { json } = command.optsWithGlobals<{ json?: boolean }>();
   return {
     print: (value, format) => {
       const text = json ? JSON.stringify(value) : format();

@@ -5,7 +5,6 @@ import type { Command } from "commander";
 import { auditKeyFrom } from "../../adapters/host/config/audit-key.ts";
 import { environment } from "../../adapters/host/config/environment.ts";
 import { zonesFrom } from "../../adapters/host/config/residency-zones.ts";
-import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers.ts";
 import { openStore } from "../../adapters/host/config/store-url.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
@@ -13,10 +12,9 @@ import { AgentmaticError, invalid } from "../../src/errors.ts";
 import type { AuditEntry } from "../../src/residency/audit/audit-record.ts";
 import { type AuditFinding, auditRun, auditRuns, pruneAuditRecords } from "../../src/residency/audit/audit-runs.ts";
 import { Zones } from "../../src/residency/zones.ts";
-import { timeOption } from "../worker-cli/flags.ts";
-import { storeSetting } from "../worker-cli/resolve-graphs-and-store.ts";
-import { outputFor } from "./cluster/server-connection.ts";
-import { formatTable } from "./output.ts";
+import { storeSetting, withConfiguredStore } from "../settings/configured-store.ts";
+import { timeOption } from "../settings/option-parsers.ts";
+import { formatTable, outputFor } from "./output.ts";
 
 interface Options {
   readonly store?: string;
@@ -51,7 +49,7 @@ export function addResidency(program: Command): void {
     .description("show and verify a run's residency record")
     .option(...storeOption)
     .action(async (runId: string, options: Options, command: Command) => {
-      await withStore(options, async (store, key) => {
+      await withStoreAndAuditKey(options, async (store, key) => {
         const finding = await auditRun(store, runId, key);
         if (!finding)
           throw new AgentmaticError("NotFound", `run ${runId} is not in the store, or has no residency rule`);
@@ -71,7 +69,7 @@ export function addResidency(program: Command): void {
     )
     .option(...storeOption)
     .action(async ({ before, ...options }: Options & { readonly before: number }, command: Command) => {
-      await withStore(options, async (store) => {
+      await withStoreAndAuditKey(options, async (store) => {
         const records = await pruneAuditRecords(store, before);
         outputFor(command).print({ records }, () => `${records} records deleted`);
       });
@@ -85,7 +83,7 @@ export function addResidency(program: Command): void {
     )
     .option(...storeOption)
     .action(async ({ since, ...options }: Options & { readonly since: number }, command: Command) => {
-      await withStore(options, async (store, key) => {
+      await withStoreAndAuditKey(options, async (store, key) => {
         const output = outputFor(command);
         const problems: string[] = [];
         let runs = 0;
@@ -114,17 +112,12 @@ async function setStoreRegion(options: Options, region: string): Promise<void> {
   }
 }
 
-async function withStore(options: Options, work: (store: Saver, key?: Uint8Array) => Promise<void>): Promise<void> {
+async function withStoreAndAuditKey(
+  options: Options,
+  work: (store: Saver, key?: Uint8Array) => Promise<void>,
+): Promise<void> {
   const key = auditKeyFrom(environment());
-  const wrap = await loadSaverWrapper(environment());
-  const setting = await storeSetting(options, environment(), process.cwd());
-  const store = wrap(typeof setting === "string" ? await openStore(setting) : setting);
-  try {
-    await store.identity();
-    await work(store, key);
-  } finally {
-    await store.close();
-  }
+  await withConfiguredStore(options, (store) => work(store, key));
 }
 
 function formatFinding({ runId, status, regions, handoffs, refusals }: AuditFinding): string {

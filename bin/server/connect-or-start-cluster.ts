@@ -2,14 +2,16 @@
 import process from "node:process";
 import { ClusterConfig, type ClusterOptions, Coordinator } from "../../adapters/cluster/mod.ts";
 import { environment } from "../../adapters/host/config/environment.ts";
+import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers.ts";
+import { openStore } from "../../adapters/host/config/store-url.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { invalid } from "../../src/errors.ts";
 import type { Logger } from "../../src/ports.ts";
+import { findStore, storeSetting } from "../settings/configured-store.ts";
+import { webhooksFrom } from "../settings/webhook-options.ts";
 import { jwtFrom } from "../worker-cli/auth-options.ts";
-import { webhooksFrom } from "../worker-cli/peer-options.ts";
-import { findStore, storeSetting } from "../worker-cli/resolve-graphs-and-store.ts";
 import { tlsFrom } from "../worker-cli/tls-options.ts";
-import { createDefaultStore, openServerStore } from "./default-sqlite-store.ts";
+import { createDefaultStore } from "./default-sqlite-store.ts";
 import { defaultLocalWorkers, LocalWorkers, type LocalWorkersOptions } from "./local-workers.ts";
 import type { ServeFlags } from "./serve-flags.ts";
 
@@ -97,4 +99,13 @@ function localWorkerArgs({ threadTtl, runTtl }: ServeFlags): string[] {
     ...(threadTtl ? [`--thread-ttl=${threadTtl / 1000}s`] : []),
     ...(runTtl ? [`--run-ttl=${runTtl / 1000}s`] : []),
   ];
+}
+
+/** Opens the store with the encryption and compression that workers apply in the same environment. */
+async function openServerStore(store: Saver | string, logger: Logger): Promise<Saver> {
+  const wrap = await loadSaverWrapper(environment(), logger);
+  const saver = wrap(typeof store === "string" ? await openStore(store, { logger, field: "--store" }) : store);
+  if (!saver.shared) throw invalid("--store", "must be shared with the workers; use SQLite, Postgres, Redis or S3");
+  await saver.setup();
+  return saver;
 }

@@ -2,16 +2,16 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { splitList } from "../../adapters/host/config/environment.ts";
 import { loadBalancings } from "../../src/placement/strategies.ts";
-import type { AuthFlags } from "../worker-cli/auth-options.ts";
 import {
   addressOption,
   durationOption,
-  type Flags,
   integerOption,
   maxConnections,
   maxMs,
   originsOption,
-} from "../worker-cli/flags.ts";
+} from "../settings/option-parsers.ts";
+import type { AuthFlags } from "../worker-cli/auth-options.ts";
+import type { Flags } from "../worker-cli/flags.ts";
 import type { TlsFlags } from "../worker-cli/tls-options.ts";
 import { maxLocalWorkers } from "./local-workers.ts";
 

@@ -5,11 +5,19 @@ import { Command, CommanderError, InvalidArgumentError, Option } from "commander
 import { splitList } from "../../adapters/host/config/environment.ts";
 import { type Consensus, consensusBackends } from "../../adapters/host/config/peer-options.ts";
 import { redactArgs, redactIfSecret } from "../../adapters/host/config/redact-error-values.ts";
-import { parseAddress } from "../../adapters/host/network/address.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { type LoadBalancing, loadBalancings } from "../../src/placement/strategies.ts";
 import { type ContentLevel, contentLevels } from "../../src/telemetry/tracing/content-recorder.ts";
 import { envFileOption } from "../loader/env-files.ts";
+import {
+  addressOption,
+  durationOption,
+  integerOption,
+  maxConnections,
+  maxMs,
+  originsOption,
+  sizeOption,
+} from "../settings/option-parsers.ts";
 
 export interface Flags {
   readonly listen: string;
@@ -31,9 +39,9 @@ export interface Flags {
   readonly origins?: readonly string[];
   readonly pinVersions?: boolean;
   readonly busyMs?: number;
-  /** Bytes. */
+  /** The memory limit in bytes. */
   readonly maxMemory?: number;
-  /** Milliseconds. */
+  /** The thread retention period in milliseconds. */
   readonly threadTtl?: number;
   readonly expireInterrupted?: boolean;
   readonly runTtl?: number;
@@ -62,9 +70,7 @@ export interface Flags {
 
 const maxSlots = 100_000;
 const maxTokenWindowMs = 10_000;
-export const maxConnections = 1_000_000;
 const maxProcesses = 256;
-export const maxMs: number = 24 * 60 * 60 * 1000;
 const examples = `
 Graphs are loaded from the first of: --graphs, AGENTMATIC_GRAPHS,
 agentmatic.config.{ts,js,mjs}, or langgraph.json in the current directory.
@@ -280,30 +286,6 @@ function checkPeers({ peers, processes, ...flags }: Flags): void {
   }
 }
 
-/** An option that takes HOST:PORT, or a port on the loopback interface. */
-export function addressOption(flags: string, description: string): Option {
-  return new Option(flags, description).argParser((text: string) => {
-    try {
-      const address = /^\d+$/.test(text) ? `127.0.0.1:${text}` : text;
-      parseAddress("it", address);
-      return address;
-    } catch {
-      throw new InvalidArgumentError("It must be HOST:PORT or PORT, with a port from 0 to 65535.");
-    }
-  });
-}
-
-/** An option that takes a whole number. */
-export function integerOption(flags: string, description: string, max: number, min = 1): Option {
-  return new Option(flags, description).argParser((text: string) => {
-    const value = Number(text);
-    if (!/^\d+$/.test(text) || value < min || value > max) {
-      throw new InvalidArgumentError(`It must be a whole number from ${min} to ${max}.`);
-    }
-    return value;
-  });
-}
-
 function parseProcessCount(text: string): number {
   const value = text === "auto" ? Math.min(availableParallelism(), maxProcesses) : Number(text);
   if (text !== "auto" && (!/^\d+$/.test(text) || value < 1 || value > maxProcesses)) {
@@ -312,51 +294,7 @@ function parseProcessCount(text: string): number {
   return value;
 }
 
-const unitsMs = { s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const;
-const maxDays = 36_500;
-
-export function durationOption(flags: string, description: string): Option {
-  return new Option(flags, description).argParser((text: string) => {
-    const ms = parseDuration(text);
-    if (ms === undefined) {
-      throw new InvalidArgumentError(`It must be a number above 0 with s, m, h or d, at most ${maxDays}d.`);
-    }
-    return ms;
-  });
-}
-
-/** `90d`, `12h`, `30m` or `10s` as milliseconds; undefined for anything else. */
-function parseDuration(text: string): number | undefined {
-  const [, number, unit] = /^(\d{1,9})([smhd])$/.exec(text) ?? [];
-  const ms = Number(number) * unitsMs[unit as keyof typeof unitsMs];
-  return ms > 0 && ms <= maxDays * unitsMs.d ? ms : undefined;
-}
-
-/** An option that takes a date or an age, and yields milliseconds since the Unix epoch. */
-export function timeOption(flags: string, description: string): Option {
-  return new Option(flags, description).argParser((text: string) => {
-    const agoMs = parseDuration(text);
-    const atMs = agoMs === undefined ? Date.parse(text) : Date.now() - agoMs;
-    // `Date.parse` reads "45" as the year 2045, so an age without its unit would select everything or nothing.
-    const lacksUnit = /^\d+$/.test(text) && atMs > Date.now();
-    if (Number.isNaN(atMs) || lacksUnit)
-      throw new InvalidArgumentError("It must be a date such as 2026-01-31, or an age such as 7d.");
-    return atMs;
-  });
-}
-
-const unitsBytes = { K: 2 ** 10, M: 2 ** 20, G: 2 ** 30 } as const;
-
-function sizeOption(flags: string, description: string): Option {
-  return new Option(flags, description).argParser((text: string) => {
-    const [, number, unit] = /^(\d{1,9}(?:\.\d{1,3})?)([KMG])i?B?$/i.exec(text) ?? [];
-    const bytes = Number(number) * unitsBytes[unit?.toUpperCase() as keyof typeof unitsBytes];
-    if (!(bytes > 0)) throw new InvalidArgumentError("It must be a number above 0 with K, M or G.");
-    return bytes;
-  });
-}
-
-/** `AGENTMATIC_LABELS`: `zone=a,disk=ssd`. Throws `InvalidArgument`. */
+/** Parses `AGENTMATIC_LABELS`, such as `zone=a,disk=ssd`. Throws `InvalidArgument`. */
 export function labelsFrom({
   AGENTMATIC_LABELS: text = "",
 }: Readonly<Record<string, string | undefined>>): Readonly<Record<string, string>> {
@@ -375,9 +313,4 @@ function addLabel(text: string, labels: Readonly<Record<string, string>>): Reado
 
 function usageError(message: string): AgentmaticError {
   return new AgentmaticError("InvalidArgument", message);
-}
-
-export function originsOption(): Option {
-  const description = "allow browser requests (CORS) from these comma-separated origins, or * for all";
-  return new Option("--origins <origins>", description).argParser(splitList);
 }

@@ -4,6 +4,7 @@ import type { EtcdSettings, PeerOptions } from "../../adapters/host/config/peer-
 import { normalizePem, readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { redactIfSecret } from "../../adapters/host/config/redact-error-values.ts";
 import { invalid } from "../../src/errors.ts";
+import { webhooksFrom } from "../settings/webhook-options.ts";
 import { jwtFrom } from "./auth-options.ts";
 import type { Flags } from "./flags.ts";
 
@@ -26,12 +27,6 @@ export function peerOptionsFrom(flags: Flags, env: Env): PeerOptions | undefined
     ...(webhooks ? { webhooks } : {}),
     ...(endpoints.length === 0 ? {} : { etcd: { endpoints, ...etcdCredentials(env) } }),
   };
-}
-
-/** Returns undefined without a signing secret. */
-export function webhooksFrom(env: Env): PeerOptions["webhooks"] {
-  const { AGENTMATIC_WEBHOOK_SECRET: secret, AGENTMATIC_WEBHOOK_HOSTS: hosts } = env;
-  return secret ? { secret, ...(hosts ? { hosts: splitList(hosts) } : {}) } : undefined;
 }
 
 /** Credentials come only from the environment, because other users can see command-line arguments. */

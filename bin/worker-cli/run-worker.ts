@@ -2,6 +2,7 @@ import process from "node:process";
 import { resolveLocalRegion } from "../../adapters/host/auth/certificate-region.ts";
 import { environment } from "../../adapters/host/config/environment.ts";
 import { zonesFrom } from "../../adapters/host/config/residency-zones.ts";
+import { defaultBusyMs, defaultDrainMs } from "../../adapters/host/config/worker-options.ts";
 import type { Runtime, Signal } from "../../adapters/host/create-runtime.ts";
 import { handleUncaughtErrors } from "../../adapters/host/liveness/uncaught-errors.ts";
 import { staggerLimit, watchMemory } from "../../adapters/host/liveness/watch-memory-usage.ts";
@@ -10,25 +11,23 @@ import { formatAddress } from "../../adapters/host/network/address.ts";
 import { packageVersion } from "../../adapters/host/package-info.ts";
 import { reportToParent, takeProcessSlot } from "../../adapters/host/processes/child-supervisor.ts";
 import { ProcessPool } from "../../adapters/host/processes/process-pool.ts";
-import {
-  defaultBusyMs,
-  defaultDrainMs,
-  migrateStore,
-  serveWorker,
-  type WorkerServer,
-} from "../../adapters/host/serve-worker.ts";
+import { serveWorker, type WorkerServer } from "../../adapters/host/serve-worker.ts";
 import type { PortLimits } from "../../adapters/host/server/rpc-server.ts";
+import type { Access } from "../../src/auth/grant.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { handleClosedPipes } from "../closed-pipes.ts";
 import { isProjectConfig, readProjectConfig } from "../langgraph-json/project-config.ts";
 import { loadProjectEnv } from "../langgraph-json/project-loader.ts";
 import { loadEnvFiles } from "../loader/env-files.ts";
+import { findDefaultModule } from "../loader/load-graphs.ts";
+import { storeSetting } from "../settings/configured-store.ts";
 import { accessFrom, checkSecure, describeExposure, isListenerExposed, regionTokenFrom } from "./auth-options.ts";
 import { type Flags, labelsFrom, parseFlags } from "./flags.ts";
 import { addressFromPort } from "./listen-address.ts";
+import { migrateStore } from "./migrate-store.ts";
 import { takeParentAccess } from "./parent-token.ts";
 import { peerOptionsFrom } from "./peer-options.ts";
-import { type EmbeddedGraphs, findDefaultModule, settingsFrom, storeSetting } from "./resolve-graphs-and-store.ts";
+import { type EmbeddedGraphs, settingsFrom } from "./resolve-graphs-and-store.ts";
 import { tlsFrom } from "./tls-options.ts";
 
 /** One worker, or several behind one port. */
@@ -94,39 +93,15 @@ async function main(embeddedGraphs: EmbeddedGraphs | undefined): Promise<void> {
   if (flags.migrate) return await migrate(flags);
   if (!slot) checkSecure(flags, runtime.env);
   if (flags.processes !== undefined && !slot) return await serveProcesses(flags, flags.processes, onStopRequest);
-  const { graphs, store } = await settingsFrom(flags, runtime.env, runtime.folder(), embeddedGraphs);
-  const { label, drainMs = defaultDrainMs, threadTtl, runTtl, telemetryContent: content, ...rest } = flags;
-  const expiry = { threadTtlMs: threadTtl, runTtlMs: runTtl };
-  const peer = peerOptionsFrom(flags, runtime.env);
-  // TLS terminates in the parent.
-  const tls = hasParent ? undefined : tlsFrom(runtime.env, flags);
-  const access = parentAccess ?? accessFrom(flags, runtime.env, runtime.ports.logger);
-  const security = { tls, access, token: runtime.env.AGENTMATIC_TOKEN || undefined };
-  const telemetry = content && { content };
-  const declaredRegion = flags.region ?? runtime.env.AGENTMATIC_REGION ?? "";
-  const regionToken = regionTokenFrom(flags);
-  const region = resolveLocalRegion(declaredRegion, tlsFrom(runtime.env, flags), regionToken?.());
-  const location = { region, regionToken, zones: zonesFrom(runtime.env) };
-  const options = {
-    ...rest,
-    ...location,
-    ...expiry,
-    ...(peer ? { peer } : {}),
-    ...security,
-    limits: portLimits(flags),
-    labels: { ...labelsFrom(runtime.env), ...label },
-    graphs,
-    store,
-    telemetry,
-  };
+  const options = await buildWorkerOptions(flags, embeddedGraphs, hasParent, parentAccess);
   const server = await serveWorker(runtime, options, slot);
   handleUncaughtErrors({
     logger: runtime.ports.logger,
-    region: location.region,
+    region: options.region,
     fail: (runId, error) => server.fail(runId, error),
     exit: (code) => runtime.exit(code),
   });
-  const shutdown = createShutdown(server, drainMs);
+  const shutdown = createShutdown(server, flags.drainMs ?? defaultDrainMs);
   void server.failure.then(({ message }) => {
     process.stderr.write(`agentmatic-worker: ${escapeControls(message)}\n`);
     shutdown("peer failed or was removed", 1);
@@ -142,6 +117,39 @@ async function main(embeddedGraphs: EmbeddedGraphs | undefined): Promise<void> {
     const liveness = pulsePort === undefined ? {} : { pulsePort };
     reportToParent({ workerId, rpcPort: address.port, operationsPort: metricsAddress!.port, ...liveness });
   } else announce(server, server.id, flags);
+}
+
+async function buildWorkerOptions(
+  flags: Flags,
+  embeddedGraphs: EmbeddedGraphs | undefined,
+  hasParent: boolean,
+  parentAccess: Access | undefined,
+) {
+  const { graphs, store } = await settingsFrom(flags, runtime.env, runtime.folder(), embeddedGraphs);
+  const { label, threadTtl, runTtl, telemetryContent: content, ...rest } = flags;
+  const expiry = { threadTtlMs: threadTtl, runTtlMs: runTtl };
+  const peer = peerOptionsFrom(flags, runtime.env);
+  // TLS terminates in the parent.
+  const tls = hasParent ? undefined : tlsFrom(runtime.env, flags);
+  const access = parentAccess ?? accessFrom(flags, runtime.env, runtime.ports.logger);
+  const security = { tls, access, token: runtime.env.AGENTMATIC_TOKEN || undefined };
+  const telemetry = content && { content };
+  const declaredRegion = flags.region ?? runtime.env.AGENTMATIC_REGION ?? "";
+  const regionToken = regionTokenFrom(flags);
+  const region = resolveLocalRegion(declaredRegion, tlsFrom(runtime.env, flags), regionToken?.());
+  const location = { region, regionToken, zones: zonesFrom(runtime.env) };
+  return {
+    ...rest,
+    ...location,
+    ...expiry,
+    ...(peer ? { peer } : {}),
+    ...security,
+    limits: portLimits(flags),
+    labels: { ...labelsFrom(runtime.env), ...label },
+    graphs,
+    store,
+    telemetry,
+  };
 }
 
 function portLimits({ maxConnections, maxClientConnections }: Flags): PortLimits {
@@ -167,7 +175,7 @@ async function serveProcesses(flags: Flags, count: number, onStopRequest: (shutd
 
 function announce({ address, metricsAddress }: RunningServer, id: string, flags: Flags): void {
   const metrics = metricsAddress ? formatAddress(metricsAddress) : "none";
-  warnIfOpen(flags);
+  warnIfExposed(flags);
   console.log(`agentmatic-worker listening on ${formatAddress(address)} (metrics ${metrics}) id=${id}`);
 }
 
@@ -177,7 +185,7 @@ async function migrate(flags: Flags): Promise<void> {
   runtime.exit(0);
 }
 
-function warnIfOpen(flags: Flags): void {
+function warnIfExposed(flags: Flags): void {
   const exposure = describeExposure(flags, runtime.env);
   if (exposure) process.stderr.write(`agentmatic-worker: ${exposure}; expose it only to a trusted network\n`);
 }

@@ -1,4 +1,4 @@
-import { defaultBusyMs, defaultDrainMs } from "../../adapters/host/serve-worker.ts";
+import { defaultBusyMs, defaultDrainMs } from "../../adapters/host/config/worker-options.ts";
 import { maxTokens } from "../../src/auth/bearer-tokens.ts";
 import { reauthorizeIntervalMs } from "../../src/auth/watch-credential-revocation.ts";
 import { maxValueDepth } from "../../src/checkpoint/codec/path-and-size-tracker.ts";

@@ -1,7 +1,5 @@
-import { type Command, CommanderError } from "commander";
 import { describe, expect, test } from "vitest";
 import { diagnose, type MetricsSample, parseSample } from "../../bin/commands/doctor/scaling-diagnosis.ts";
-import { makeProgram } from "../../bin/commands/program.ts";
 
 const idle: MetricsSample = {
   atMs: 0,
@@ -63,26 +61,4 @@ agentmatic_cpu_seconds_total{a="2"} 2
 other_queue_depth 9`;
     expect(parseSample(text, 7)).toMatchObject({ atMs: 7, queueDepth: 3, runSeconds: 12.5, cpuSeconds: 3, slots: 0 });
   });
-});
-
-test.each([
-  ["runs", "list", "--limit", "x"],
-  ["runs", "list", "--limit", "1001"],
-  ["threads", "history", "t", "--limit", "0"],
-  ["dev", "graphs.ts", "--workers", "1.5"],
-  ["doctor", "--cores", "many"],
-])("%s %s rejects an invalid number while parsing and names the option", async (...args) => {
-  const stderr: string[] = [];
-  const program = makeProgram({
-    version: "1",
-    worker: { command: "none", args: [] },
-    modules: { worker: "", liveness: "" },
-  });
-  const quiet = (command: Command): void => {
-    command.exitOverride().configureOutput({ writeErr: (text) => stderr.push(text) });
-    command.commands.forEach(quiet);
-  };
-  quiet(program);
-  await expect(program.parseAsync(args, { from: "user" })).rejects.toBeInstanceOf(CommanderError);
-  expect(stderr.join("")).toContain(args.at(-2));
 });

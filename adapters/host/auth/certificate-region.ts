@@ -3,6 +3,8 @@
  * (RFC 5280) are parsed directly, because on some runtimes a name containing a comma can forge entries in the text
  * form.
  */
+
+import { Buffer } from "node:buffer";
 import { X509Certificate } from "node:crypto";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { isSameRegion } from "../../../src/util/region-names.ts";
@@ -28,7 +30,7 @@ export function certificateRegions(der: Uint8Array): readonly string[] {
   const [extensions] = children(holder, tags.extensions);
   return children(extensions, tags.sequence).flatMap((extension) => {
     const [id, ...others] = children(extension, tags.sequence);
-    if (id?.tag !== tags.id || toHex(id.body) !== subjectAltNameOid) return [];
+    if (id?.tag !== tags.id || Buffer.from(id.body).toString("hex") !== subjectAltNameOid) return [];
     const [names] = children(others.at(-1), tags.octets);
     return children(names, tags.sequence).flatMap(({ tag, body }) => {
       const text = tag === tags.uri ? new TextDecoder().decode(body) : "";
@@ -94,8 +96,4 @@ function parseDer(der: Uint8Array): readonly DerElement[] {
     parts.push({ tag, body: der.subarray(start, offset) });
   }
   return parts;
-}
-
-function toHex(bytes: Uint8Array): string {
-  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }

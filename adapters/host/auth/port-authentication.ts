@@ -1,4 +1,4 @@
-/** Builds a port's authentication from a token file, a JWT identity provider, or both. */
+/** Builds a listening port's authentication from a token file, a JWT identity provider, or both. */
 
 import { statSync } from "node:fs";
 import { parseTokens, tokenAccess } from "../../../src/auth/bearer-tokens.ts";

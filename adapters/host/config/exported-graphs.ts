@@ -1,6 +1,7 @@
 /** Finds the graphs that a module exports: compiled graphs, agents, or lists and objects of them under `graphs`. */
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Plan } from "../../../src/graph/execution-plan.ts";
+import { isPlainObject } from "../../../src/run/request/field-validators.ts";
 
 export interface ExportedGraph {
   readonly plan: Plan;
@@ -56,11 +57,6 @@ function isPlan(value: unknown): value is Plan {
   if (typeof value !== "object" || value === null) return false;
   const { name, version, nodes } = value as Partial<Plan>;
   return typeof name === "string" && typeof version === "string" && nodes instanceof Map;
-}
-
-function isPlainObject(value: object): boolean {
-  const prototype = Object.getPrototypeOf(value);
-  return prototype === null || prototype === Object.prototype;
 }
 
 function invalidGraphs(field: string, problem: string): AgentmaticError {

@@ -2,7 +2,7 @@
 import { parseZones, type ZoneTable } from "../../../src/residency/zones.ts";
 import type { Env } from "./environment.ts";
 
-/** `AGENTMATIC_ZONES=eu=eu-west-1,frankfurt-2;us=us-east-1`. Throws `InvalidArgument`, naming the variable. */
+/** Parses `AGENTMATIC_ZONES=eu=eu-west-1,frankfurt-2;us=us-east-1`. Throws `InvalidArgument`, naming the variable. */
 export function zonesFrom(env: Env): ZoneTable {
   return parseZones(env.AGENTMATIC_ZONES ?? "", "AGENTMATIC_ZONES");
 }

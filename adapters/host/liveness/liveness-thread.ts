@@ -20,7 +20,7 @@ export interface LivenessThreadData {
   readonly busyMs: number;
   /** Default: plaintext. */
   readonly tls?: TlsOptions | undefined;
-  /** For a child of `--processes`: every connection must start with it. */
+  /** In a child process of `--processes`, every connection must start with this secret from the parent. */
   readonly secret?: string | undefined;
   /** See `PortLimits.callerShare`. */
   readonly callerShare?: number | undefined;

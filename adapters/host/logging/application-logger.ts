@@ -3,7 +3,7 @@ import { invalid } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { environment } from "../config/environment.ts";
 import { formatLogLine } from "./format-log-line.ts";
-import { formatFrom, type Level, levelFrom, levels } from "./stderr-logger.ts";
+import { formatFrom, type Level, levelFrom, levels } from "./log-settings.ts";
 
 type LevelMethods = { readonly [Name in Level]: (...args: never[]) => unknown };
 

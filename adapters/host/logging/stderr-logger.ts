@@ -4,24 +4,8 @@ import { trace } from "@opentelemetry/api";
 import { currentContextOrNone } from "../../../src/graph/nodes/node-context.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { logNames } from "../../../src/run/record.ts";
-import type { Env } from "../config/environment.ts";
 import { formatLogLine, type LogFormat } from "./format-log-line.ts";
-
-export const levels = ["debug", "info", "warn", "error"] as const;
-export type Level = (typeof levels)[number];
-
-/** Reads the log level from AGENTMATIC_LOG. */
-export function levelFrom(env: Env, fallback: Level = "info"): Level {
-  const wanted = env.AGENTMATIC_LOG?.toLowerCase();
-  return levels.find((level) => level === wanted) ?? fallback;
-}
-
-/** Reads the format from AGENTMATIC_LOG_FORMAT. Default: text on a terminal, otherwise JSON. */
-export function formatFrom(env: Env, terminal: boolean): LogFormat {
-  const wanted = env.AGENTMATIC_LOG_FORMAT?.toLowerCase();
-  if (wanted === "json" || wanted === "text") return wanted;
-  return terminal ? "text" : "json";
-}
+import { type Level, levels } from "./log-settings.ts";
 
 /**
  * Creates the logger. Lines that cannot be written (full disk, closed pipe) are dropped and counted in the next line's

@@ -7,7 +7,7 @@ export interface Address {
   readonly port: number;
 }
 
-/** `0.0.0.0:9090`, `worker-1:9090`, `[::1]:9090`, `:9090` (all interfaces). Throws `InvalidArgument`, naming `field`. */
+/** Parses `0.0.0.0:9090`, `worker-1:9090`, `[::1]:9090`, `:9090` (all interfaces). Throws `InvalidArgument`, naming `field`. */
 export function parseAddress(field: string, text: string): Address {
   const match = /^(?:\[([0-9a-fA-F:.]+)\]|([^[\]:/@\s]*)):(\d{1,5})$/.exec(text.trim());
   if (!match) throw invalid(field, `"${redactIfSecret(text)}" is not HOST:PORT`);

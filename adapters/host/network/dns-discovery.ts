@@ -21,7 +21,8 @@ export interface DnsOptions {
 
 /** Creates a `Discovery` that polls DNS. Throws `InvalidArgument` for an invalid name, server or interval. */
 export function dnsDiscovery(name: string, { servers, everyMs }: DnsOptions = {}): Discovery {
-  if (everyMs !== undefined && !(Number.isFinite(everyMs) && everyMs > 0)) throw invalid("everyMs", "must be above 0");
+  if (everyMs !== undefined && !(Number.isFinite(everyMs) && everyMs > 0))
+    throw invalid("everyMs", `must be a positive number of milliseconds, got ${everyMs}`);
   checkName(name);
   const dns = servers === undefined ? systemResolver : createResolver(servers);
   return { find: () => find(name, dns), ...(everyMs === undefined ? {} : { everyMs }) };
@@ -99,7 +100,8 @@ async function resolveServices(name: string, dns: NameResolver): Promise<string[
 }
 
 function checkName(name: string): void {
-  if (typeof name !== "string" || name === "") throw invalid("name", "is empty");
+  if (typeof name !== "string" || name === "")
+    throw invalid("name", "must be a non-empty DNS name, such as workers.internal:9090");
   if (/[\s/@]/.test(name))
     throw invalid("name", `must be NAME:PORT or an SRV name, without whitespace, "/" or "@"; got "${name}"`);
   if (name.includes(":")) parseAddress("name", name);

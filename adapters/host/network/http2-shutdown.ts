@@ -9,7 +9,7 @@ const lastStreamId = 2 ** 31 - 1;
 /** Time for streams that the client opened before it saw the GOAWAY to arrive. */
 const noticeMs = 100;
 
-/** Asks the client to open no more streams here; those that it opens until it has read that are served. */
+/** Sends GOAWAY, which asks the client to open no more streams. Streams that are already on their way are served. */
 export function sendGoAway(session: Http2Session): void {
   session.goaway(constants.NGHTTP2_NO_ERROR, lastStreamId);
 }

@@ -1,4 +1,6 @@
 /** Detects the protocol of a new connection from its first bytes. */
+
+import { Buffer } from "node:buffer";
 import type { Socket } from "node:net";
 
 const preface = new TextEncoder().encode("PRI");
@@ -30,7 +32,7 @@ export function peek<T>(
   }, timeoutMs);
   const onClose = () => clearTimeout(timer);
   const onData = (chunk: Uint8Array) => {
-    first = first.length === 0 ? chunk : concat(first, chunk);
+    first = first.length === 0 ? chunk : Buffer.concat([first, chunk]);
     const kind = classify(first);
     if (kind === undefined) return;
     known = true;
@@ -42,11 +44,4 @@ export function peek<T>(
   };
   socket.on("data", onData);
   socket.on("close", onClose);
-}
-
-function concat(a: Uint8Array, b: Uint8Array): Uint8Array {
-  const both = new Uint8Array(a.length + b.length);
-  both.set(a);
-  both.set(b, a.length);
-  return both;
 }

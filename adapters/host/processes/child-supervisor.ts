@@ -18,7 +18,7 @@ export interface ProcessSlot {
   readonly port: number;
   /** Whether other machines can reach that port without authentication. */
   readonly open: boolean;
-  /** Required on the ports of this process. */
+  /** Authenticates the parent on this child's ports. */
   readonly secret: string;
 }
 

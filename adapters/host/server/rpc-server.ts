@@ -58,7 +58,7 @@ export interface ListenOptions extends PortLimits, Omit<HandlerOptions, "shutdow
   readonly address: Address;
   /** Default: plaintext. */
   readonly tls?: TlsOptions | undefined;
-  /** For a child of `--processes`: every connection must start with it. */
+  /** In a child process of `--processes`, every connection must start with this secret from the parent. */
   readonly secret?: string | undefined;
   /** Serves the web console at `/console`. */
   readonly console?: boolean | undefined;

@@ -1,4 +1,4 @@
-/** The metrics port on OpenTelemetry's SDK. Public type declarations must not import this file: the SDK is bundled, not installed. */
+/** Implements `Metrics` with OpenTelemetry's SDK. Public type declarations must not import this file: the SDK is bundled, not installed. */
 import type { Attributes, Counter, Gauge, Histogram } from "@opentelemetry/api";
 import { PrometheusSerializer } from "@opentelemetry/exporter-prometheus";
 import { defaultResource, type Resource } from "@opentelemetry/resources";

@@ -44,7 +44,7 @@ const shutdownMs = 2000;
 /** Minimum time between warnings about failed exports. */
 const warnIntervalMs = 60_000;
 
-/** Throws `InvalidArgument`, naming the option or variable. */
+/** Creates the metrics, tracer and exporters. Throws `InvalidArgument`, naming the option or variable. */
 export async function createTelemetry({ env, instance, content, logger }: TelemetryOptions): Promise<Telemetry> {
   const contentPolicy = createContentRecorder({ ...contentFrom(env), ...content });
   const [traces, metrics] = [isExportEnabled(env, "TRACES"), isExportEnabled(env, "METRICS")];
@@ -96,7 +96,7 @@ export function startTelemetry(content: ContentOptions = {}): Promise<Telemetry>
   return started;
 }
 
-/** Throws `InvalidArgument`, naming the variable. */
+/** Reads the AGENTMATIC_TELEMETRY_* settings. Throws `InvalidArgument`, naming the variable. */
 function contentFrom(env: Env): ContentOptions {
   const split = (text: string) => text.split(",").map((part) => part.trim());
   const { AGENTMATIC_TELEMETRY_CONTENT: content, AGENTMATIC_TELEMETRY_REDACT: redact } = env;

@@ -7,8 +7,8 @@ import { collectPlans } from "../../../adapters/host/config/exported-graphs.ts";
 import { escapeControls } from "../../../adapters/host/logging/escape-controls.ts";
 import { invalid } from "../../../src/errors.ts";
 import { graphRefOf } from "../../../src/run/graph-version.ts";
-import { loadGraphs } from "../../worker-cli/resolve-graphs-and-store.ts";
-import { outputFor } from "./server-connection.ts";
+import { loadGraphs } from "../../loader/load-graphs.ts";
+import { outputFor } from "../output.ts";
 
 interface DrawOptions {
   readonly format: "mermaid" | "svg";

@@ -3,8 +3,8 @@ import type { Command } from "commander";
 import { connectPeers } from "../../../adapters/cluster/peers/raft-peer.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { PeerMember, PeersApi, RemoveOptions } from "../../../src/peer/admin-api.ts";
-import { formatTable, type Output } from "../output.ts";
-import { credentials, outputFor, serversOf } from "./server-connection.ts";
+import { formatTable, type Output, outputFor } from "../output.ts";
+import { credentials, serversOf } from "./server-connection.ts";
 
 export function addPeers(program: Command): void {
   const peers = program.command("peers").description("manage the members of a Raft cluster");

@@ -1,21 +1,20 @@
-/** `agentmatic runs …`: submit, list, show, watch, cancel, move, resume, retry. */
+/** `agentmatic runs …`: submits, inspects and controls runs. */
 
 import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Command, Option } from "commander";
 import type { RunsClient } from "../../../adapters/cluster/runs-client.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { flattenCauses } from "../../../src/run/error-cause.ts";
-import { type RunStatus, runStatuses, terminalStatuses } from "../../../src/run/record.ts";
-import { isObject } from "../../../src/run/request/field-validators.ts";
+import { type RunStatus, runStatuses } from "../../../src/run/record.ts";
 import type { SignalOptions } from "../../../src/run/request/signal-request.ts";
-import type { JoinFrame, RunResult, RunView } from "../../../src/run/runs-api.ts";
 import { dataApiOf } from "../../../src/run/thread-search-and-store-api.ts";
-import { integerOption } from "../../worker-cli/flags.ts";
-import { formatAge, formatTable, type Output, previewJson } from "../output.ts";
+import { integerOption } from "../../settings/option-parsers.ts";
+import { formatTable, type Output } from "../output.ts";
+import { formatFrame, formatRun, formatRunRow } from "./format-run.ts";
+import { parseJson, parseMetadata } from "./json-arguments.ts";
 import { addMoveAndCancel } from "./move-and-cancel-runs.ts";
-import { addRunSearch, parseMetadata } from "./search-and-thread-records.ts";
-import { maxPageSize, parseJson, withRunsClient } from "./server-connection.ts";
+import { addRunSearch } from "./search-and-thread-records.ts";
+import { maxPageSize, withRunsClient } from "./server-connection.ts";
 
 /** Exit codes for a followed run that did not succeed. */
 const exitCodes: Partial<Record<RunStatus, number>> = { failed: 3, cancelled: 3, dead: 3, interrupted: 4 };
@@ -71,7 +70,7 @@ export function addRuns(program: Command): void {
         output.print(page, () => {
           if (page.runs.length === 0) return "no runs";
           const more = page.next === undefined ? "" : `\nmore: --after ${page.next}`;
-          return `${formatTable(["RUN", "STATUS", "GRAPH", "THREAD", "AGE", "WAITING"], page.runs.map(rowOf))}${more}`;
+          return `${formatTable(["RUN", "STATUS", "GRAPH", "THREAD", "AGE", "WAITING"], page.runs.map(formatRunRow))}${more}`;
         });
       });
     });
@@ -178,77 +177,4 @@ async function follow(client: RunsClient, output: Output, runId: string): Promis
       await sleep(retryDelayMs);
     }
   }
-}
-
-function formatFrame(frame: JoinFrame): string {
-  if (frame.type === "end") return formatResult(frame);
-  if (frame.kind === "gap") return "(earlier custom events may be missing)";
-  const source = frame.ns === "" ? frame.node : `${frame.ns} ${frame.node}`;
-  return frame.kind === "retract"
-    ? `(attempt ${frame.attempt} was lost)`
-    : `${source || frame.kind}  ${previewJson(frame.data)}`;
-}
-
-function formatResult({ run, output, interrupts }: RunResult): string {
-  const isWait = (value: unknown) => isObject(value) && (value.type === "sleep" || value.type === "signal");
-  const interruptLines = interrupts.map(
-    ({ id, value }) => `${isWait(value) ? "waits" : "asks"} ${id}: ${previewJson(value)}`,
-  );
-  const answer = interrupts.some(({ value }) => !isWait(value))
-    ? [`answer with: agentmatic runs resume ${run.threadId} '<json>'`]
-    : [];
-  const wake = interrupts.some(({ value }) => isWait(value))
-    ? [`a new run continues when the wait ends; see: agentmatic runs list --thread ${run.threadId}`]
-    : [];
-  const error = run.error ? [`${run.error.code}: ${run.error.message}`, ...formatCauses(run)] : [];
-  return [
-    run.status,
-    ...error,
-    ...interruptLines,
-    ...answer,
-    ...wake,
-    ...(output === null ? [] : [JSON.stringify(output, null, 2)]),
-  ].join("\n");
-}
-
-function rowOf(run: RunView): readonly string[] {
-  return [
-    run.runId,
-    run.status,
-    run.graph.name,
-    run.threadId,
-    formatAge(run.createdAtMs, Date.now()),
-    run.waiting?.reason ?? "",
-  ];
-}
-
-function formatRun(run: RunView): string {
-  const rows: [string, string | undefined][] = [
-    ["run", run.runId],
-    [
-      "status",
-      run.cancelRequested && !terminalStatuses.has(run.status) ? `${run.status}, to be cancelled` : run.status,
-    ],
-    ["waits for", run.waiting && `${run.waiting.reason}: ${run.waiting.message}`],
-    ["continued by", run.nextRunId],
-    ["graph", `${run.graph.name} ${run.graph.version}`],
-    ["thread", run.threadId],
-    ["accepted", new Date(run.createdAtMs).toISOString()],
-    ["attempt", String(run.attempt)],
-    ["worker", run.workerId],
-    ["caller", run.caller],
-    ["correlation id", run.correlationId],
-    ["error", run.error && `${run.error.code}: ${run.error.message}`],
-    ...run.history.map(({ attempt, worker, reason, atMs, nextVersion }): [string, string] => [
-      `attempt ${attempt}`,
-      `${reason} ${reason === "moved" ? `to version ${nextVersion}` : `on ${worker || "no worker"}`}, ${new Date(atMs).toISOString()}`,
-    ]),
-  ];
-  const present = rows.filter((row): row is [string, string] => row[1] !== undefined && row[1] !== "");
-  const width = Math.max(...present.map(([name]) => name.length));
-  return [...present.map(([name, value]) => `${name.padEnd(width)}  ${value}`), ...formatCauses(run)].join("\n");
-}
-
-function formatCauses({ error }: RunView): string[] {
-  return flattenCauses(error?.cause).map(({ name, message, stack }) => `Caused by ${stack ?? `${name}: ${message}`}`);
 }

@@ -3,7 +3,8 @@ import type { Command } from "commander";
 import { invalid } from "../../../src/errors.ts";
 import type { ScheduleView } from "../../../src/run/runs-api.ts";
 import { formatTable } from "../output.ts";
-import { parseJson, withRunsClient } from "./server-connection.ts";
+import { parseJson } from "./json-arguments.ts";
+import { withRunsClient } from "./server-connection.ts";
 
 interface PutOptions {
   readonly cron?: string;

@@ -1,9 +1,7 @@
-/** `agentmatic runs search`, and `agentmatic threads` search, create, get, update and delete. */
+/** `agentmatic runs search` and `agentmatic threads search`. */
 import { type Command, Option } from "commander";
 import { invalid } from "../../../src/errors.ts";
 import { type RunStatus, runStatuses } from "../../../src/run/record.ts";
-import type { JsonObject } from "../../../src/run/request/json-types-and-limits.ts";
-import { checkMetadata } from "../../../src/run/request/metadata.ts";
 import type { RunView } from "../../../src/run/runs-api.ts";
 import {
   dataApiOf,
@@ -12,9 +10,10 @@ import {
   type ThreadView,
   threadStatuses,
 } from "../../../src/run/thread-search-and-store-api.ts";
-import { integerOption } from "../../worker-cli/flags.ts";
+import { integerOption } from "../../settings/option-parsers.ts";
 import { formatAge, formatTable, previewJson } from "../output.ts";
-import { maxPageSize, parseJson, withRunsClient } from "./server-connection.ts";
+import { parseMetadata } from "./json-arguments.ts";
+import { maxPageSize, withRunsClient } from "./server-connection.ts";
 
 interface SearchFlags<Status> extends Pick<SearchRequest<Status>, "graph" | "tenant" | "after" | "limit"> {
   readonly status?: readonly Status[];
@@ -37,61 +36,13 @@ export function addRunSearch(runs: Command): void {
     });
 }
 
-export function addThreadRecords(threads: Command): void {
+export function addThreadSearch(threads: Command): void {
   searchCommand(threads, threadStatuses).action(async (flags: SearchFlags<ThreadStatus>, command: Command) => {
     await withRunsClient(command, async (client, output) => {
       const page = await dataApiOf(client).searchThreads(toRequest(flags));
       output.print(page, () => formatPage("thread", page.threads.map(threadRow), page.next));
     });
   });
-
-  threads
-    .command("create [thread]")
-    .description("create a thread before its first run")
-    .option("--metadata <json>", "the thread's metadata", "{}")
-    .action(async (threadId: string | undefined, flags: { metadata: string }, command: Command) => {
-      await withRunsClient(command, async (client, output) => {
-        const thread = await dataApiOf(client).createThread({ threadId, metadata: parseMetadata(flags.metadata) });
-        output.print(thread, () => thread.threadId);
-      });
-    });
-
-  threads
-    .command("get <thread>")
-    .description("show a thread's status and metadata")
-    .action(async (threadId: string, _flags: object, command: Command) => {
-      await withRunsClient(command, async (client, output) => {
-        const thread = await dataApiOf(client).getThread({ threadId });
-        output.print(thread, () => JSON.stringify(thread, null, 2));
-      });
-    });
-
-  threads
-    .command("update <thread>")
-    .description("change a thread's metadata")
-    .requiredOption("--metadata <json>", "the keys to replace; null removes a key")
-    .action(async (threadId: string, flags: { metadata: string }, command: Command) => {
-      await withRunsClient(command, async (client, output) => {
-        const thread = await dataApiOf(client).patchThread({ threadId, metadata: parseMetadata(flags.metadata) });
-        output.print(thread, () => JSON.stringify(thread, null, 2));
-      });
-    });
-
-  threads
-    .command("delete <thread>")
-    .description("delete a thread with its checkpoints and runs")
-    .action(async (threadId: string, _flags: object, command: Command) => {
-      await withRunsClient(command, async (client, output) => {
-        await dataApiOf(client).deleteThread({ threadId });
-        output.print({ threadId }, () => `deleted ${threadId}`);
-      });
-    });
-}
-
-export function parseMetadata(text: string): JsonObject {
-  const metadata = parseJson("--metadata", text);
-  checkMetadata(metadata);
-  return metadata;
 }
 
 function searchCommand(parent: Command, statuses: readonly string[]): Command {

@@ -1,15 +1,18 @@
-/** `agentmatic threads …`: list, show, history, fork. */
+/** `agentmatic threads …`: manages threads and shows their state and history. */
 import type { Command } from "commander";
 import type { ThreadState } from "../../../src/run/runs-api.ts";
-import { integerOption } from "../../worker-cli/flags.ts";
+import { dataApiOf } from "../../../src/run/thread-search-and-store-api.ts";
+import { integerOption } from "../../settings/option-parsers.ts";
 import { formatTable, previewJson } from "../output.ts";
-import { addThreadRecords } from "./search-and-thread-records.ts";
+import { parseMetadata } from "./json-arguments.ts";
+import { addThreadSearch } from "./search-and-thread-records.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
 
 export function addThreads(program: Command): void {
   const threads = program.command("threads").description("find, inspect and manage threads");
 
-  addThreadRecords(threads);
+  addThreadSearch(threads);
+  addCrudCommands(threads);
 
   threads
     .command("list")
@@ -80,4 +83,48 @@ function formatState({ checkpointId, next, interrupts, values }: ThreadState): s
     ...interruptLines,
     JSON.stringify(values, null, 2),
   ].join("\n");
+}
+
+function addCrudCommands(threads: Command): void {
+  threads
+    .command("create [thread]")
+    .description("create a thread before its first run")
+    .option("--metadata <json>", "the thread's metadata", "{}")
+    .action(async (threadId: string | undefined, flags: { metadata: string }, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const thread = await dataApiOf(client).createThread({ threadId, metadata: parseMetadata(flags.metadata) });
+        output.print(thread, () => thread.threadId);
+      });
+    });
+
+  threads
+    .command("get <thread>")
+    .description("show a thread's status and metadata")
+    .action(async (threadId: string, _flags: object, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const thread = await dataApiOf(client).getThread({ threadId });
+        output.print(thread, () => JSON.stringify(thread, null, 2));
+      });
+    });
+
+  threads
+    .command("update <thread>")
+    .description("change a thread's metadata")
+    .requiredOption("--metadata <json>", "the keys to replace; null removes a key")
+    .action(async (threadId: string, flags: { metadata: string }, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const thread = await dataApiOf(client).patchThread({ threadId, metadata: parseMetadata(flags.metadata) });
+        output.print(thread, () => JSON.stringify(thread, null, 2));
+      });
+    });
+
+  threads
+    .command("delete <thread>")
+    .description("delete a thread with its checkpoints and runs")
+    .action(async (threadId: string, _flags: object, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        await dataApiOf(client).deleteThread({ threadId });
+        output.print({ threadId }, () => `deleted ${threadId}`);
+      });
+    });
 }

@@ -4,9 +4,8 @@ import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { integerOption } from "../../worker-cli/flags.ts";
-import { outputFor } from "../cluster/server-connection.ts";
-import { formatTable } from "../output.ts";
+import { integerOption } from "../../settings/option-parsers.ts";
+import { formatTable, outputFor } from "../output.ts";
 import { defaultWorkerAddress, inspectSetup } from "./inspect-store-and-workers.ts";
 import { type Diagnosis, diagnose, type MetricsSample, parseSample } from "./scaling-diagnosis.ts";
 

@@ -5,15 +5,14 @@ import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
 import { environment, splitList } from "../../../adapters/host/config/environment.ts";
 import { collectPlans } from "../../../adapters/host/config/exported-graphs.ts";
 import { zonesFrom } from "../../../adapters/host/config/residency-zones.ts";
-import { loadSaverWrapper } from "../../../adapters/host/config/saver-wrappers.ts";
-import { openStore } from "../../../adapters/host/config/store-url.ts";
 import { packageVersion } from "../../../adapters/host/package-info.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Zones } from "../../../src/residency/zones.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
 import { graphRefOf } from "../../../src/run/graph-version.ts";
 import type { RemoteWorker, StoreRef, ToWorker, WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
-import { loadGraphs, storeSetting } from "../../worker-cli/resolve-graphs-and-store.ts";
+import { loadGraphs } from "../../loader/load-graphs.ts";
+import { withConfiguredStore } from "../../settings/configured-store.ts";
 import { credentials } from "../cluster/server-connection.ts";
 import { type Check, checkSetup, connectionFailure, failed, type ReachedWorker } from "./setup-checks.ts";
 
@@ -54,15 +53,10 @@ export async function inspectSetup(flags: SetupFlags): Promise<Check[]> {
 }
 
 async function identifyStore(flags: SetupFlags): Promise<StoreRef> {
-  const wrap = await loadSaverWrapper(environment());
-  const setting = await storeSetting(flags, environment(), process.cwd());
-  const saver = wrap(typeof setting === "string" ? await openStore(setting) : setting);
-  try {
+  return await withConfiguredStore(flags, async (saver) => {
     const { id, zone, region } = await saver.identity();
     return { id, zone, region, kind: saver.kind, shared: saver.shared };
-  } finally {
-    await saver.close();
-  }
+  });
 }
 
 async function listWorkers(server: string): Promise<(ReachedWorker | Check)[]> {

@@ -42,14 +42,14 @@ export function diagnose(samples: readonly MetricsSample[], cores: number): Diag
   const seconds = (last.atMs - first.atMs) / 1_000;
   const peak = (pick: (sample: MetricsSample) => number) => Math.max(...samples.map(pick));
   const coresBusy = (last.cpuSeconds - first.cpuSeconds) / seconds;
-  const inSlots = last.runSeconds - first.runSeconds;
+  const runSecondsSpent = last.runSeconds - first.runSeconds;
   const summary = {
     seconds,
     runsAtOnce: peak(({ activeRuns }) => activeRuns),
     queueDepth: peak(({ queueDepth }) => queueDepth),
     loopDelaySeconds: peak(({ loopDelaySeconds }) => loopDelaySeconds),
     coresBusy,
-    waiting: inSlots > 0 ? Math.max(0, 1 - (coresBusy * seconds) / inSlots) : undefined,
+    waiting: runSecondsSpent > 0 ? Math.max(0, 1 - (coresBusy * seconds) / runSecondsSpent) : undefined,
     memoryBytesPerMinute: ((last.memoryBytes - first.memoryBytes) / seconds) * 60,
   };
   const full = samples.filter(({ queueDepth, activeRuns, slots }) => queueDepth > 0 && activeRuns >= slots).length;

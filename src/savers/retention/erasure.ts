@@ -124,7 +124,7 @@ class Erasure {
       if (decoder.decode(value) === this.#markerValue) await this.#eraseThread(key.slice(markerPrefix.length));
     }
     const threadIds = await this.#findThreads();
-    // These go first, because nothing leads to them once their threads are deleted.
+    // Audit records are erased first, because they cannot be attributed once their threads are deleted.
     await this.#eraseAuditRecordsOfExpiredRuns(threadIds);
     for (const threadId of threadIds) await this.#eraseThread(threadId);
     await this.#removeWhere(

@@ -1,5 +1,5 @@
 /**
- * A saver wrapper that applies a `Transform` to all stored content. Only this module knows which fields are content.
+ * A saver wrapper that applies a `ContentTransform` to all stored content. Only this module knows which fields hold it.
  * The fields that the protocol and queries use (IDs, statuses, revisions, counters, commit numbers and times) pass
  * through unchanged.
  */
@@ -326,12 +326,14 @@ export class TransformedSaver implements Saver {
   }
 
   async #encodeCheckpoint(threadId: string, seq: number, checkpoint: NewCheckpoint): Promise<NewCheckpoint> {
-    const { write } = bindTransform(this.#transform);
+    const transform = this.#transform;
     const [values, changes, body] = await Promise.all([
-      mapValuesAsync(checkpoint.values, (bytes, channel) => write(bytes, channelValueLocation(threadId, seq, channel))),
+      mapValuesAsync(checkpoint.values, (bytes, channel) =>
+        transform.write(bytes, channelValueLocation(threadId, seq, channel)),
+      ),
       checkpoint.changes &&
-        mapValuesAsync(checkpoint.changes, (bytes, name) => write(bytes, deltaLocation(threadId, seq, name))),
-      write(checkpoint.body, bodyLocation(threadId, seq, checkpoint)),
+        mapValuesAsync(checkpoint.changes, (bytes, name) => transform.write(bytes, deltaLocation(threadId, seq, name))),
+      transform.write(checkpoint.body, bodyLocation(threadId, seq, checkpoint)),
     ]);
     return { ...checkpoint, values, ...(changes ? { changes } : {}), body };
   }
@@ -403,16 +405,18 @@ export class TransformedSaver implements Saver {
     if (checkpoint.threadId !== threadId || checkpoint.ns !== ns || checkpointId !== (id ?? checkpointId)) {
       throw wrongRecordError(`thread ${threadId}, checkpoint ${id ?? checkpointId}`, `thread ${checkpoint.threadId}`);
     }
-    const { read } = bindTransform(this.#transform);
+    const transform = this.#transform;
     const [values, pieces, body, readWrites] = await Promise.all([
       mapValuesAsync(checkpoint.values, (bytes, name) =>
-        read(bytes, channelValueLocation(threadId, getOwn(versions, name) ?? seq, name)),
+        transform.read(bytes, channelValueLocation(threadId, getOwn(versions, name) ?? seq, name)),
       ),
       mapValuesAsync(checkpoint.pieces, (list, name) => {
         const seqs = getOwn(deltas, name) ?? [];
-        return Promise.all(list.map((bytes, index) => read(bytes, deltaLocation(threadId, seqs[index] ?? seq, name))));
+        return Promise.all(
+          list.map((bytes, index) => transform.read(bytes, deltaLocation(threadId, seqs[index] ?? seq, name))),
+        );
       }),
-      read(checkpoint.body, bodyLocation(threadId, seq, checkpoint)),
+      transform.read(checkpoint.body, bodyLocation(threadId, seq, checkpoint)),
       this.#decodeWrites(threadId, writes),
     ]);
     return { checkpoint: { ...checkpoint, values, pieces, body }, writes: readWrites };
@@ -420,13 +424,15 @@ export class TransformedSaver implements Saver {
 
   async #decodeCommit(threadId: string, commit: StoredCommit): Promise<StoredCommit> {
     const { seq, hollow, checkpoint } = commit;
-    const { read } = bindTransform(this.#transform);
+    const transform = this.#transform;
     const [values, changes, body, writes] = await Promise.all([
-      mapValuesAsync(checkpoint.values, (bytes, name) => read(bytes, channelValueLocation(threadId, seq, name))),
+      mapValuesAsync(checkpoint.values, (bytes, name) =>
+        transform.read(bytes, channelValueLocation(threadId, seq, name)),
+      ),
       checkpoint.changes &&
-        mapValuesAsync(checkpoint.changes, (bytes, name) => read(bytes, deltaLocation(threadId, seq, name))),
+        mapValuesAsync(checkpoint.changes, (bytes, name) => transform.read(bytes, deltaLocation(threadId, seq, name))),
       // A pruned checkpoint has no body to decode.
-      hollow ? checkpoint.body : read(checkpoint.body, bodyLocation(threadId, seq, checkpoint)),
+      hollow ? checkpoint.body : transform.read(checkpoint.body, bodyLocation(threadId, seq, checkpoint)),
       this.#decodeWrites(threadId, commit.writes),
     ]);
     return { ...commit, checkpoint: { ...checkpoint, values, ...(changes ? { changes } : {}), body }, writes };
@@ -447,13 +453,6 @@ function wrongRecordError(requested: string, found: string): AgentmaticError {
     "DataLoss",
     `Cannot read ${requested}: the store returned a different record, which belongs to ${found}.`,
   );
-}
-
-function bindTransform(transform: Transform): Pick<Transform, "read" | "write"> {
-  return {
-    read: (bytes, location) => transform.read(bytes, location),
-    write: (bytes, location) => transform.write(bytes, location),
-  };
 }
 
 async function mapValuesAsync<T, R>(

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { formatLogLine } from "../../../adapters/host/logging/format-log-line.ts";
-import { formatFrom, levelFrom } from "../../../adapters/host/logging/stderr-logger.ts";
+import { formatFrom, levelFrom } from "../../../adapters/host/logging/log-settings.ts";
 
 describe("log lines", () => {
   const fields = {

@@ -1,6 +1,6 @@
 import { InvalidArgumentError } from "commander";
 import { expect, test } from "vitest";
-import { timeOption } from "../../../../bin/worker-cli/flags.ts";
+import { timeOption } from "../../../../bin/settings/option-parsers.ts";
 
 const parseTime = (text: string) => timeOption("--before <time>", "").parseArg!(text, 0);
 

@@ -1,0 +1,12 @@
+import type { Saver } from "../../../src/checkpoint/saver.ts";
+import type { Runtime } from "../create-runtime.ts";
+import { loadSaverWrapper } from "./saver-wrappers.ts";
+import { openStore } from "./store-url.ts";
+
+/** Opens a worker's store with the encryption and compression that the environment configures. */
+export async function openWorkerStore({ env, ports: { logger } }: Runtime, store: Saver | string): Promise<Saver> {
+  const wrap = await loadSaverWrapper(env, logger);
+  if (typeof store !== "string") return wrap(store);
+  const unsafeWithoutFence = env.AGENTMATIC_UNSAFE_NO_FENCE === "1";
+  return wrap(await openStore(store, { logger, field: "store", unsafeWithoutFence }));
+}

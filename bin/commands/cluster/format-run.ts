@@ -1,0 +1,79 @@
+/** Formats runs, their events and their results for the terminal. */
+import { flattenCauses } from "../../../src/run/error-cause.ts";
+import { terminalStatuses } from "../../../src/run/record.ts";
+import { isObject } from "../../../src/run/request/field-validators.ts";
+import type { JoinFrame, RunResult, RunView } from "../../../src/run/runs-api.ts";
+import { formatAge, previewJson } from "../output.ts";
+
+export function formatRun(run: RunView): string {
+  const rows: [string, string | undefined][] = [
+    ["run", run.runId],
+    [
+      "status",
+      run.cancelRequested && !terminalStatuses.has(run.status) ? `${run.status}, to be cancelled` : run.status,
+    ],
+    ["waits for", run.waiting && `${run.waiting.reason}: ${run.waiting.message}`],
+    ["continued by", run.nextRunId],
+    ["graph", `${run.graph.name} ${run.graph.version}`],
+    ["thread", run.threadId],
+    ["accepted", new Date(run.createdAtMs).toISOString()],
+    ["attempt", String(run.attempt)],
+    ["worker", run.workerId],
+    ["caller", run.caller],
+    ["correlation id", run.correlationId],
+    ["error", run.error && `${run.error.code}: ${run.error.message}`],
+    ...run.history.map(({ attempt, worker, reason, atMs, nextVersion }): [string, string] => [
+      `attempt ${attempt}`,
+      `${reason} ${reason === "moved" ? `to version ${nextVersion}` : `on ${worker || "no worker"}`}, ${new Date(atMs).toISOString()}`,
+    ]),
+  ];
+  const present = rows.filter((row): row is [string, string] => row[1] !== undefined && row[1] !== "");
+  const width = Math.max(...present.map(([name]) => name.length));
+  return [...present.map(([name, value]) => `${name.padEnd(width)}  ${value}`), ...formatCauses(run)].join("\n");
+}
+
+export function formatRunRow(run: RunView): readonly string[] {
+  return [
+    run.runId,
+    run.status,
+    run.graph.name,
+    run.threadId,
+    formatAge(run.createdAtMs, Date.now()),
+    run.waiting?.reason ?? "",
+  ];
+}
+
+export function formatFrame(frame: JoinFrame): string {
+  if (frame.type === "end") return formatResult(frame);
+  if (frame.kind === "gap") return "(earlier custom events may be missing)";
+  const source = frame.ns === "" ? frame.node : `${frame.ns} ${frame.node}`;
+  return frame.kind === "retract"
+    ? `(attempt ${frame.attempt} was lost)`
+    : `${source || frame.kind}  ${previewJson(frame.data)}`;
+}
+
+function formatResult({ run, output, interrupts }: RunResult): string {
+  const isWait = (value: unknown) => isObject(value) && (value.type === "sleep" || value.type === "signal");
+  const interruptLines = interrupts.map(
+    ({ id, value }) => `${isWait(value) ? "waits" : "asks"} ${id}: ${previewJson(value)}`,
+  );
+  const answer = interrupts.some(({ value }) => !isWait(value))
+    ? [`answer with: agentmatic runs resume ${run.threadId} '<json>'`]
+    : [];
+  const wake = interrupts.some(({ value }) => isWait(value))
+    ? [`a new run continues when the wait ends; see: agentmatic runs list --thread ${run.threadId}`]
+    : [];
+  const error = run.error ? [`${run.error.code}: ${run.error.message}`, ...formatCauses(run)] : [];
+  return [
+    run.status,
+    ...error,
+    ...interruptLines,
+    ...answer,
+    ...wake,
+    ...(output === null ? [] : [JSON.stringify(output, null, 2)]),
+  ].join("\n");
+}
+
+function formatCauses({ error }: RunView): string[] {
+  return flattenCauses(error?.cause).map(({ name, message, stack }) => `Caused by ${stack ?? `${name}: ${message}`}`);
+}

@@ -1,0 +1,30 @@
+/** Parses command-line arguments that hold JSON. */
+import { readFileSync } from "node:fs";
+import { readTextFile } from "../../../adapters/host/config/read-text-file.ts";
+import { invalid } from "../../../src/errors.ts";
+import type { Json, JsonObject } from "../../../src/run/request/json-types-and-limits.ts";
+import { checkMetadata } from "../../../src/run/request/metadata.ts";
+
+/** Parses JSON text, the file in `@FILE`, or stdin for `@-`. Throws `InvalidArgument` that names the option. */
+export function parseJson(field: string, text: string): Json {
+  const json = text.startsWith("@") ? readInput(field, text.slice(1)) : text;
+  try {
+    return JSON.parse(json.trim()) as Json;
+  } catch {
+    throw invalid(field, `${text} is not JSON; a string needs its own quotes, as in '"yes"'`);
+  }
+}
+
+function readInput(field: string, file: string): string {
+  try {
+    return file === "-" ? readFileSync(0, "utf8") : readTextFile(file);
+  } catch {
+    throw invalid(field, `${file} cannot be read; check the path and file permissions`);
+  }
+}
+
+export function parseMetadata(text: string): JsonObject {
+  const metadata = parseJson("--metadata", text);
+  checkMetadata(metadata);
+  return metadata;
+}

@@ -1,0 +1,53 @@
+/** The store that a command uses, chosen by --store, the environment or agentmatic.config.ts. */
+import process from "node:process";
+import { type Env, environment } from "../../adapters/host/config/environment.ts";
+import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers.ts";
+import { openStore } from "../../adapters/host/config/store-url.ts";
+import { storeUrlFromEnv } from "../../adapters/host/config/store-url-from-env.ts";
+import type { Saver } from "../../src/checkpoint/saver.ts";
+import { findConfigFile, flagError, loadGraphs } from "../loader/load-graphs.ts";
+import type { Flags } from "../worker-cli/flags.ts";
+
+/** Calls `work` with the store, encrypted and compressed as it is for workers, and closes the store afterwards. */
+export async function withConfiguredStore<T>(
+  flags: Pick<Flags, "store">,
+  work: (store: Saver) => Promise<T>,
+): Promise<T> {
+  const wrap = await loadSaverWrapper(environment());
+  const setting = await storeSetting(flags, environment(), process.cwd());
+  const store = wrap(typeof setting === "string" ? await openStore(setting) : setting);
+  try {
+    // Fails early if the store is unreachable or not set up.
+    await store.identity();
+    return await work(store);
+  } finally {
+    await store.close();
+  }
+}
+
+/** Returns a store URL, or the saver that the configuration file exports. Throws `InvalidArgument` if none is configured. */
+export async function storeSetting(flags: Pick<Flags, "store">, env: Env, folder: string): Promise<Saver | string> {
+  const store = await findStore(flags, env, folder);
+  if (store) return store;
+  const alternatives =
+    "AGENTMATIC_STORE, a store in agentmatic.config.ts, DATABASE_URL, PGHOST, AGENTMATIC_SQLITE_PATH";
+  throw flagError("--store", `is required unless one of these is set: ${alternatives}`);
+}
+
+export async function findStore(
+  flags: Pick<Flags, "store">,
+  env: Env,
+  folder: string,
+): Promise<Saver | string | undefined> {
+  const config = findConfigFile(folder);
+  const configured = config === undefined ? undefined : storeOf(await loadGraphs(config, folder));
+  return flags.store || env.AGENTMATIC_STORE || configured || storeUrlFromEnv(env);
+}
+
+/** Finds `store` among a configuration module's exports, in its default export or in its `config` export. */
+function storeOf(module: Readonly<Record<string, unknown>>): Saver | string | undefined {
+  for (const part of [module, module.default, module.config]) {
+    if (typeof part === "object" && part !== null && "store" in part && part.store) return part.store as Saver | string;
+  }
+  return undefined;
+}

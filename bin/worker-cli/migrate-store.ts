@@ -1,0 +1,19 @@
+import { openWorkerStore } from "../../adapters/host/config/open-worker-store.ts";
+import type { Runtime } from "../../adapters/host/create-runtime.ts";
+import type { Saver, StoreIdentity } from "../../src/checkpoint/saver.ts";
+
+/** A store's identity and format after migration. */
+export interface MigrationResult extends StoreIdentity {
+  readonly kind: string;
+}
+
+/** Migrates a store to the current format, for `agentmatic-worker --migrate`. Throws the errors of `Saver.setup`. */
+export async function migrateStore(runtime: Runtime, store: Saver | string): Promise<MigrationResult> {
+  const saver = await openWorkerStore(runtime, store);
+  try {
+    await saver.setup();
+    return { kind: saver.kind, ...(await saver.identity()) };
+  } finally {
+    if (typeof store === "string") await saver.close();
+  }
+}

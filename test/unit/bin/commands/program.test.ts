@@ -1,0 +1,25 @@
+import { type Command, CommanderError } from "commander";
+import { expect, test } from "vitest";
+import { makeProgram } from "../../../../bin/commands/program.ts";
+
+test.each([
+  ["runs", "list", "--limit", "x"],
+  ["runs", "list", "--limit", "1001"],
+  ["threads", "history", "t", "--limit", "0"],
+  ["dev", "graphs.ts", "--workers", "1.5"],
+  ["doctor", "--cores", "many"],
+])("%s %s rejects an invalid number while parsing and names the option", async (...args) => {
+  const stderr: string[] = [];
+  const program = makeProgram({
+    version: "1",
+    worker: { command: "none", args: [] },
+    modules: { worker: "", liveness: "" },
+  });
+  const quiet = (command: Command): void => {
+    command.exitOverride().configureOutput({ writeErr: (text) => stderr.push(text) });
+    command.commands.forEach(quiet);
+  };
+  quiet(program);
+  await expect(program.parseAsync(args, { from: "user" })).rejects.toBeInstanceOf(CommanderError);
+  expect(stderr.join("")).toContain(args.at(-2));
+});
