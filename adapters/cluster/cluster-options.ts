@@ -6,7 +6,11 @@ import type { Discovery } from "../../src/placement/worker-discovery.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import type { ZoneTable } from "../../src/residency/zones.ts";
 import type { Dialer } from "../../src/run/worker-protocol-types.ts";
-import { checkRegions, decodeWebhookSecret, type WebhookSettings } from "../../src/service/webhooks/webhooks.ts";
+import {
+  checkRegions,
+  decodeWebhookSecret,
+  type WebhookSettings,
+} from "../../src/service/webhooks/webhook-settings.ts";
 import type { Token } from "../host/auth/bearer-interceptor.ts";
 import type { JwtIssuer } from "../host/auth/jwt.ts";
 import { type ClientTls, checkTls } from "../host/auth/tls.ts";

@@ -10,7 +10,7 @@ import type { BoundRequest } from "../../src/run/runner-interface.ts";
 import type { RuledRuns, RunsApi } from "../../src/run/runs-api.ts";
 import { startPollers } from "../../src/run/runs-api.ts";
 import { RunsService } from "../../src/service/runs-service.ts";
-import type { WebhookSettings } from "../../src/service/webhooks/webhooks.ts";
+import type { WebhookSettings } from "../../src/service/webhooks/webhook-settings.ts";
 import { installedMetrics } from "../../src/telemetry/metrics/metrics-interface.ts";
 import { otelSpans } from "../../src/telemetry/tracing/otel-spans.ts";
 import { environment } from "../host/config/environment.ts";

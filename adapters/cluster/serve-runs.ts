@@ -1,6 +1,7 @@
 /** Serves a coordinator's runs API on its own port. */
 
-import { type Access, requiredActions } from "../../src/auth/grant.ts";
+import type { Access } from "../../src/auth/grant.ts";
+import { requiredActions } from "../../src/auth/route-permissions.ts";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { type CorsOptions, withCors } from "../../src/http/cors.ts";
 import { toErrorResponse } from "../../src/http/error-response.ts";

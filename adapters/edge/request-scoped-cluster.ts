@@ -15,7 +15,7 @@ import type { BoundRequest } from "../../src/run/runner-interface.ts";
 import { rethrowAsServiceError } from "../../src/run/store/transient-errors.ts";
 import type { Dialer, WorkerEndpoint } from "../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../src/service/runs-service.ts";
-import type { WebhookSettings } from "../../src/service/webhooks/webhooks.ts";
+import type { WebhookSettings } from "../../src/service/webhooks/webhook-settings.ts";
 import { metricNames } from "../../src/telemetry/metrics/metric-definitions.ts";
 import type { Metrics } from "../../src/telemetry/metrics/metrics-interface.ts";
 import { otelSpans } from "../../src/telemetry/tracing/otel-spans.ts";

@@ -3,7 +3,8 @@
 import type { ConnectRouter } from "@connectrpc/connect";
 import { Hono } from "hono";
 import { cors } from "hono/cors";
-import { type Access, requiredActions } from "../../src/auth/grant.ts";
+import type { Access } from "../../src/auth/grant.ts";
+import { requiredActions } from "../../src/auth/route-permissions.ts";
 import { valueToJson } from "../../src/checkpoint/codec/to-lossy-json.ts";
 import { AgentmaticError, checkNames, type OptionNames } from "../../src/errors.ts";
 import { toErrorResponse } from "../../src/http/error-response.ts";

@@ -4,7 +4,7 @@ import type { ServeRunsOptions } from "../../adapters/cluster/mod.ts";
 import { isLoopback, parseAddress } from "../../adapters/host/network/address.ts";
 import { type Access, actions, type Grant } from "../../src/auth/grant.ts";
 import { AgentmaticError } from "../../src/errors.ts";
-import { checkLoopbackHost } from "../../src/http/csrf.ts";
+import { checkLoopbackHost } from "../../src/http/check-loopback-host.ts";
 import type { ProjectConfig } from "../langgraph-json/project-config.ts";
 
 export interface AccessSettings {

@@ -5,7 +5,8 @@
 
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ids } from "../ports.ts";
-import { checkId, newRunId, newThreadIdInSameZone, zoned, zoneOf, zoneSeparator } from "../run/ids.ts";
+import { annotateForkError, mapErrorRunId } from "../run/errors/idempotent-retry-advice.ts";
+import { checkId, newRunId, newThreadIdInSameZone, withoutZone, zoned, zoneOf } from "../run/ids.ts";
 import { moveRun } from "../run/move-run-to-version.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import type {
@@ -19,7 +20,6 @@ import type {
   ThreadState,
 } from "../run/runs-api.ts";
 import { langgraphPrefix } from "../run/store/langgraph-thread-ids.ts";
-import { annotateForkError, mapErrorRunId } from "../run/store/transient-errors.ts";
 import { type DataApi, dataApiOf, interceptDataCalls, type ThreadView } from "../run/thread-search-and-store-api.ts";
 
 const separator = "/";
@@ -40,7 +40,7 @@ export function checkTenant(field: string, tenant: string): void {
 
 /** Checks whether a stored (prefixed) ID belongs to the tenant. */
 export function belongsToTenant(tenant: string, id: string): boolean {
-  return stripZone(id, zoneOf(id)).startsWith(`${tenant}${separator}`);
+  return withoutZone(id).startsWith(`${tenant}${separator}`);
 }
 
 export function scopeRunsToTenant(runs: RunsApi, tenant: string, ids: Ids): RunsApi {
@@ -189,14 +189,14 @@ class TenantNamespace {
     // An empty or non-string ID is passed on so that validation rejects it.
     if (typeof id !== "string" || id === "") return id;
     const zone = zoneOf(id);
-    return zoned(zone, `${this.#prefix}${stripZone(id, zone)}`);
+    return zoned(zone, `${this.#prefix}${withoutZone(id)}`);
   };
 
-  readonly has = (id: string): boolean => stripZone(id, zoneOf(id)).startsWith(this.#prefix);
+  readonly has = (id: string): boolean => withoutZone(id).startsWith(this.#prefix);
 
   readonly toTenantId = (id: string): string => {
     const zone = zoneOf(id);
-    return this.has(id) ? zoned(zone, stripZone(id, zone).slice(this.#prefix.length)) : id;
+    return this.has(id) ? zoned(zone, withoutZone(id).slice(this.#prefix.length)) : id;
   };
 
   /** Rethrows an error after removing the tenant prefix from the run ID that it offers for retries. */
@@ -223,8 +223,4 @@ class TenantNamespace {
     run: run.threadId === undefined ? run : { ...run, threadId: this.toTenantId(run.threadId) },
     ...(lastRunId === undefined ? {} : { lastRunId: this.toTenantId(lastRunId) }),
   });
-}
-
-function stripZone(id: string, zone: string): string {
-  return zone === "" ? id : id.slice(zone.length + zoneSeparator.length);
 }

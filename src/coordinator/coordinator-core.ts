@@ -13,6 +13,7 @@ import type { Ports } from "../ports.ts";
 import { createRegionChecker } from "../residency/enforcement-points.ts";
 import { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
 import { Zones } from "../residency/zones.ts";
+import { annotateAcceptedError, annotateAdmissionError } from "../run/errors/idempotent-retry-advice.ts";
 import type { SubscriptionOptions } from "../run/events/delivery-options.ts";
 import { cancelOnAbort } from "../run/lifecycle/cancel-on-abort.ts";
 import { admitRun } from "../run/lifecycle/multitask-strategies.ts";
@@ -25,7 +26,6 @@ import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-
 import type { RunWait } from "../run/runs-api.ts";
 import type { GraphCatalog } from "../run/store/graph-version-catalog.ts";
 import type { Admitted } from "../run/store/run-store-interface.ts";
-import { annotateAcceptedError, annotateAdmissionError } from "../run/store/transient-errors.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
 import { noMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { noSpans, type Spans } from "../telemetry/tracing/tracing-interface.ts";

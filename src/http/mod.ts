@@ -4,4 +4,5 @@ export {
   type OperationsOptions,
   prometheusContentType,
 } from "./health-and-metrics-routes.ts";
-export { createRunsApp, type RunsAppOptions, type RunsEnv } from "./run-routes.ts";
+export type { RunsEnv } from "./parse-run-options.ts";
+export { createRunsApp, type RunsAppOptions } from "./run-routes.ts";

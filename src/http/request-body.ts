@@ -3,7 +3,7 @@
 import { invalid } from "../errors.ts";
 import { checkObject, isObject } from "../run/request/field-validators.ts";
 import { checkValueCount } from "../run/request/input-limits.ts";
-import { jsonNestingDepth } from "../run/request/json-types-and-limits.ts";
+import { jsonNestingDepth } from "../run/request/measure-json.ts";
 
 /** Throws `InvalidArgument`, naming the field, or `ResourceExhausted`. An empty body is an empty object. */
 export async function readBody<T>(request: Request, fields: readonly (keyof T & string)[]): Promise<Partial<T>> {

@@ -16,6 +16,7 @@ import {
   type ResponseOp,
   Watch,
 } from "./gen/etcd/rpc_pb.ts";
+import { unaryCall } from "./unary-call.ts";
 
 export interface EtcdEntry {
   readonly key: string;
@@ -96,14 +97,14 @@ export function etcdClient(transport: Transport): EtcdClient {
   const users = createClient(Auth, transport);
   return {
     transact: (changes, guard, signal) =>
-      mapErrors(signal, async () => {
+      unaryCall(signal, async () => {
         const compare = guard ? [guardToWire(guard)] : [];
         const response = await keys.txn({ compare, success: changes.map(changeToWire) }, { signal });
         const revision = Number(response.header?.revision ?? 0n);
         return { revision, changes: response.succeeded ? response.responses.map(changeFromWire) : undefined };
       }),
     read: (ranges, signal) =>
-      mapErrors(signal, async () => {
+      unaryCall(signal, async () => {
         const response = await keys.txn({ success: ranges.map(rangeToWire) }, { signal });
         return { revision: Number(response.header?.revision ?? 0n), ranges: response.responses.map(entriesOf) };
       }),
@@ -130,31 +131,23 @@ export function etcdClient(transport: Transport): EtcdClient {
       }
     },
     grant: (ttlSeconds, signal) =>
-      mapErrors(signal, async () => {
+      unaryCall(signal, async () => {
         const { ID, TTL } = await leases.leaseGrant({ TTL: BigInt(ttlSeconds) }, { signal });
         return { lease: ID, ttlSeconds: Number(TTL) };
       }),
     keepAlive: (lease, signal) =>
-      mapErrors(signal, async () => {
+      unaryCall(signal, async () => {
         // Each renewal uses its own stream, so the next one can go to another server.
         for await (const { TTL } of leases.leaseKeepAlive(once({ ID: lease }), { signal })) return TTL > 0n;
         throw new AgentmaticError("Unavailable", "etcd closed the stream without confirming the lease renewal.");
       }),
     revoke: (lease, signal) =>
-      mapErrors(signal, async () => {
+      unaryCall(signal, async () => {
         await leases.leaseRevoke({ ID: lease }, { signal });
       }),
     authenticate: (name, password, signal) =>
-      mapErrors(signal, async () => (await users.authenticate({ name, password }, { signal })).token),
+      unaryCall(signal, async () => (await users.authenticate({ name, password }, { signal })).token),
   };
-}
-
-async function mapErrors<Answer>(signal: AbortSignal, call: () => Promise<Answer>): Promise<Answer> {
-  try {
-    return await call();
-  } catch (thrown) {
-    throw fromConnectError(thrown, signal);
-  }
 }
 
 async function* once<Message>(message: Message): AsyncGenerator<Message> {

@@ -4,14 +4,13 @@
  *
  * Responses are limited only in total size, so that a long error message cannot block a run's result.
  */
-import type { DescEnum, DescField, DescMessage, MessageShape } from "@bufbuild/protobuf";
+import { type DescEnum, type DescField, type DescMessage, type MessageShape, ScalarType } from "@bufbuild/protobuf";
 import { invalid } from "../errors.ts";
+import { maxNameLength } from "../run/request/field-validators.ts";
 
 /** Allows for a 16 MiB encoded value plus the rest of its message. */
 export const maxMessageBytes: number = 18 * 1024 * 1024;
 
-/** The length limit for IDs and names. It is duplicated from src/run to keep the engine out of browser bundles. */
-const maxNameLength = 1_024;
 /** The length limit for each string in a list. */
 export const maxItemLength: number = maxNameLength;
 /** The length limit for composite names and server-issued cursors. */
@@ -160,7 +159,7 @@ function itemCheckOf(field: DescField & { readonly fieldKind: "list" }): ValueCh
 
 /** Returns true for `string` and `bytes` fields. */
 export function isSized(field: DescField): boolean {
-  return field.scalar === 9 || field.scalar === 12;
+  return field.scalar === ScalarType.STRING || field.scalar === ScalarType.BYTES;
 }
 
 function enumCheck(desc: DescEnum): ValueCheck | undefined {

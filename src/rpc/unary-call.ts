@@ -11,3 +11,10 @@ export async function unaryCall<Response>(
     throw fromConnectError(thrown, signal?.aborted ? signal : undefined);
   }
 }
+
+/** Turns a call into an API method that takes a request and an optional signal. */
+export function unaryMethod<Request, Response>(
+  send: (request: Request, options: { signal?: AbortSignal }) => Promise<Response>,
+): (request: Request, signal?: AbortSignal) => Promise<Response> {
+  return (request, signal) => unaryCall(signal, (options) => send({ ...request }, options));
+}

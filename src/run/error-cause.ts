@@ -1,7 +1,7 @@
 /** Carries what a node threw to the run's caller, through the store and over the network. */
 import { AgentmaticError, type ErrorCause, type ErrorValue, errorValue, isErrorCode } from "../errors.ts";
 
-/** Of a longer chain, the outermost and innermost halves are kept. */
+/** A longer chain of causes is cut in the middle, keeping its outermost and innermost errors. */
 export const maxCauses = 8;
 const maxVisitedCauses = 256;
 const maxFrames = 12;

@@ -17,6 +17,11 @@ export function zoneOf(id: string): string {
   return at < 0 ? "" : id.slice(0, at);
 }
 
+export function withoutZone(id: string): string {
+  const zone = zoneOf(id);
+  return zone === "" ? id : id.slice(zone.length + zoneSeparator.length);
+}
+
 export function zoned(zone: string, local: string): string {
   return zone === "" ? local : `${zone}${zoneSeparator}${local}`;
 }

@@ -52,9 +52,9 @@ export interface RunSpec {
   readonly threadId: string;
   readonly kind: RunKind;
   readonly graph: { readonly name: string; readonly version: string };
-  /** The input, encoded by the state codec (`checkpoint/codec.ts`). */
+  /** The input, encoded by the state codec (`src/checkpoint/codec`). */
   readonly input: Uint8Array;
-  /** Hex SHA-256 over graph name, thread, kind and input: decides whether a repeated `runId` is the same run. */
+  /** Hex SHA-256 of the graph name, thread, kind, start checkpoint, residency rule and input: decides whether a repeated `runId` is the same run. */
   readonly inputHash: string;
   /** The checkpoint to start from instead of the thread's head (a fork). */
   readonly fromCheckpointId?: string;
@@ -119,7 +119,7 @@ export interface RunState {
   readonly attempt: number;
   /** Consecutive attempts that claimed, lost their worker and left no new commit. */
   readonly poison: number;
-  /** Incarnation id of the worker that holds or last held the claim; null before the first claim. */
+  /** The per-process ID of the worker that holds or last held the claim; null before the first claim. */
   readonly owner: string | null;
   /** The ID of the coordinator that owns the run, `"anyone"` if it is unassigned, or null if it runs without one. */
   readonly coordinator: string | null;

@@ -42,7 +42,7 @@ export interface NewRunOptions extends DeliveryOptions {
   readonly events?: readonly EventKind[];
   /** An idempotency key: repeating a call with the same ID returns the same run. Default: generated. */
   readonly runId?: string;
-  /** The graph version. Needed only if workers serve several. */
+  /** The graph version. Default: the thread's version, or else the one that most workers serve. */
   readonly version?: string;
   readonly context?: CallerContext;
   readonly whenBusy?: WhenBusy;

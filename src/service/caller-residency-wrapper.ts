@@ -5,7 +5,6 @@
 
 import { moveRun } from "../run/move-run-to-version.ts";
 import type { ResidencyRule } from "../run/record.ts";
-import type { BoundRequest } from "../run/runner-interface.ts";
 import type { RuledRuns, RunsApi } from "../run/runs-api.ts";
 import { rethrowAsServiceError } from "../run/store/transient-errors.ts";
 import { type DataApi, interceptDataCalls } from "../run/thread-search-and-store-api.ts";
@@ -59,17 +58,4 @@ function bindCallerRule(runs: RuleAwareRuns, rule: CallerRule): Required<RunsApi
     deleteSchedule: (scheduleId, signal) => runs.deleteSchedule(scheduleId, signal).catch(rethrowAsServiceError),
     schedules: (signal) => runs.schedules(signal).catch(rethrowAsServiceError),
   };
-}
-
-/**
- * Builds the context of a run that inherits another's residency rule. If the caller also has a rule, the two are
- * intersected, so neither is rejected for widening the other.
- */
-export function inheritResidency(
-  context: NonNullable<BoundRequest["context"]>,
-  residency: ResidencyRule | undefined,
-  callerRule: CallerRule,
-): Pick<BoundRequest, "context" | "within"> {
-  if (callerRule) return { context, within: residency ? [residency, callerRule] : [callerRule] };
-  return { context: { ...context, ...(residency ? { residency } : {}) } };
 }

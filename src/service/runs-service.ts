@@ -13,6 +13,12 @@ import type { StateUpdateRequest } from "../engine/state/state-update-request.ts
 import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../errors.ts";
 import { redactSchedules } from "../residency/cross-zone/redact-schedules.ts";
 import { redactRun } from "../residency/cross-zone/redacted-runs-api.ts";
+import {
+  annotateAcceptedError,
+  annotateForkError,
+  mapErrorRunId,
+  withRetryThreadId,
+} from "../run/errors/idempotent-retry-advice.ts";
 import { pickDelivery } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.ts";
@@ -47,12 +53,6 @@ import type {
   WaitOptions,
 } from "../run/runs-api.ts";
 import { forkThreadRecord } from "../run/store/thread-record.ts";
-import {
-  annotateAcceptedError,
-  annotateForkError,
-  mapErrorRunId,
-  withRetryThreadId,
-} from "../run/store/transient-errors.ts";
 import type { DataApi } from "../run/thread-search-and-store-api.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { deleteExpiredItems } from "../store/delete-expired-items.ts";
@@ -74,7 +74,8 @@ import { runResult, runView, withOutcome } from "./response-views.ts";
 import { Schedules } from "./schedules.ts";
 import { DataService } from "./thread-search-and-store-service.ts";
 import { WaitingRuns } from "./waiting-run-operations.ts";
-import { type WebhookNetwork, type WebhookSettings, Webhooks } from "./webhooks/webhooks.ts";
+import type { WebhookSettings } from "./webhooks/webhook-settings.ts";
+import { type WebhookNetwork, Webhooks } from "./webhooks/webhooks.ts";
 
 const cleanupIntervalMs = 60 * 60 * 1000;
 const defaultHistoryLimit = 20;
@@ -279,7 +280,12 @@ export class RunsService implements RunsApi {
     await this.#coordinator.enforcer.checkThread(threadId);
     const state = await readThreadState(this.#coordinator, request);
     if (state) return state;
-    throw new AgentmaticError("NotFound", `thread ${threadId} has no ${checkpointId ? "such " : ""}checkpoint`);
+    throw new AgentmaticError(
+      "NotFound",
+      checkpointId
+        ? `Thread ${threadId} has no such checkpoint. List its history for valid IDs.`
+        : `Thread ${threadId} has no checkpoint. Check the ID, or submit a run to it first.`,
+    );
   }
 
   async getHistory(request: HistoryRequest): Promise<ThreadState[]> {

@@ -1,12 +1,13 @@
 /** Implements a worker's API: one session per connected coordinator, and single-run `execute` calls. */
 
 import { AgentmaticError, fromErrorValue } from "../errors.ts";
+import { annotateAcceptedError } from "../run/errors/idempotent-retry-advice.ts";
 import { AsyncQueue } from "../run/events/async-queue.ts";
 import { readEarlyUpdate } from "../run/events/early-task-updates.ts";
 import { EventBacklog, eventBytes, waitForBoth } from "../run/events/event-backpressure.ts";
 import { unpackTokens } from "../run/events/packed-model-tokens.ts";
 import { maxUnreadBytes } from "../run/events/run-event.ts";
-import { annotateAcceptedError, rethrowAsServiceError } from "../run/store/transient-errors.ts";
+import { rethrowAsServiceError } from "../run/store/transient-errors.ts";
 import type {
   Dispatch,
   ExecuteFrame,

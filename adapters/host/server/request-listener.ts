@@ -11,7 +11,8 @@ import {
 } from "@connectrpc/connect";
 import type { Compression } from "@connectrpc/connect/protocol";
 import { universalRequestFromNodeRequest, universalResponseToNodeResponse } from "@connectrpc/connect-node";
-import { type Access, requiredActions } from "../../../src/auth/grant.ts";
+import type { Access } from "../../../src/auth/grant.ts";
+import { requiredActions } from "../../../src/auth/route-permissions.ts";
 import { type Reauthorize, watchRevocation } from "../../../src/auth/watch-credential-revocation.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type CorsOptions, createCorsPolicy } from "../../../src/http/cors.ts";

@@ -1,4 +1,4 @@
-import { checkLoopbackHost } from "../../../src/http/csrf.ts";
+import { checkLoopbackHost } from "../../../src/http/check-loopback-host.ts";
 import { toErrorResponse } from "../../../src/http/error-response.ts";
 import { type Address, isLoopback } from "../network/address.ts";
 import type { RequestListener } from "./call-limiter.ts";

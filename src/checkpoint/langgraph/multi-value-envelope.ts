@@ -6,7 +6,7 @@
  */
 import { AgentmaticError } from "../../errors.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import { jsonNestingDepth } from "../../run/request/json-types-and-limits.ts";
+import { jsonNestingDepth } from "../../run/request/measure-json.ts";
 
 /** The result of `SerializerProtocol.dumpsTyped`. */
 export type SerializedValue = readonly [type: string, data: Uint8Array];

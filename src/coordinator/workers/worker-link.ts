@@ -9,7 +9,6 @@ import { AgentmaticError } from "../../errors.ts";
 import type { WorkerView } from "../../placement/placement-input-types.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import { AsyncQueue } from "../../run/events/async-queue.ts";
-import { raceAbort } from "../../run/lifecycle/cancel-on-abort.ts";
 import type {
   Dialer,
   Dispatch,
@@ -22,6 +21,7 @@ import type {
   WorkerInfo,
 } from "../../run/worker-protocol-types.ts";
 import { type BackoffPolicy, exponentialDelayMs, withJitter } from "../../util/backoff.ts";
+import { raceAbort } from "../../util/race-abort.ts";
 import { LivenessMonitor } from "./blocked-worker-monitor.ts";
 
 export interface LinkOptions {

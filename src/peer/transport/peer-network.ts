@@ -2,7 +2,7 @@
 import { type AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { MemberId, Message } from "../../raft/types.ts";
-import { raceAbort } from "../../run/lifecycle/cancel-on-abort.ts";
+import { raceAbort } from "../../util/race-abort.ts";
 import type { PeerLoad } from "../admin-api.ts";
 import type { FailureDetector } from "../membership/failure-detector.ts";
 import type { JoinGuard } from "../membership/join-guard.ts";

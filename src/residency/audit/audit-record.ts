@@ -104,7 +104,7 @@ export function appendAuditEvents(record: AuditRecord, events: readonly AuditEve
 }
 
 /**
- * The end is written ahead, so the run may continue after it. A stale worker's late claim does not count as continuing.
+ * The `ended` entry is written before the run ends, so a crash may let the run continue. A stale worker's late claim does not count as continuing.
  */
 function reopensRun({ event, attempt }: AuditEvent, end: AuditEvent): boolean {
   return event === "admitted" || event === "ended" || (event === "claimed" && attempt > end.attempt);

@@ -11,7 +11,8 @@ const globals = globalThis as { [key]?: Uint8Array | undefined };
 
 /** Sets the key, or clears it if `bytes` is undefined. Throws `InvalidArgument` unless it is 32 bytes long. */
 export function installAuditKey(bytes: Uint8Array | undefined, field = "auditKey"): void {
-  if (bytes && bytes.length !== keyBytes) throw invalid(field, `must be ${keyBytes} random bytes, in base64`);
+  if (bytes && bytes.length !== keyBytes)
+    throw invalid(field, `must be ${keyBytes} random bytes, in base64, got ${bytes.length}`);
   globals[key] = bytes;
 }
 

@@ -5,17 +5,17 @@
  * Fields are allow-listed, so new ones are hidden by default.
  */
 import { AgentmaticError, type ErrorCode, type ErrorValue, invalid } from "../../errors.ts";
+import { copyRetryId } from "../../run/errors/idempotent-retry-advice.ts";
 import { moveRun } from "../../run/move-run-to-version.ts";
 import { normalizeScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
 import type { JoinFrame, NewRunOptions, RunResult, RunsApi, RunView, ScheduleView } from "../../run/runs-api.ts";
-import { copyRetryId } from "../../run/store/transient-errors.ts";
 import { dataApiOf, interceptDataCalls } from "../../run/thread-search-and-store-api.ts";
 
 /** The header in which an application declares its region. End-user requests do not have it. */
 export const regionHeader = "agentmatic-region";
 /** Stands for an unknown region. A proxy could drop an empty header, which would turn redaction off. */
 export const unknownRegion = "unknown";
-/** Follows the region if the application has direct store access, and so may see runs without a rule. */
+/** Appended to the region header if the application has direct store access, and so may see runs without a rule. */
 export const storeAccessSuffix = ";store";
 
 /** Identifiers that the caller supplied, and that can therefore be echoed back. */

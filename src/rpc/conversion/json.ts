@@ -2,7 +2,9 @@
 import type { JsonObject } from "@bufbuild/protobuf";
 import type { Value } from "@bufbuild/protobuf/wkt";
 import { AgentmaticError, invalid } from "../../errors.ts";
-import { type Json, maxJsonDepth } from "../../run/request/json-types-and-limits.ts";
+import { isPlainObject } from "../../run/request/field-validators.ts";
+import type { Json } from "../../run/request/json-types-and-limits.ts";
+import { maxJsonDepth } from "../../run/request/measure-json.ts";
 
 /** Throws `StateNotSerializable`, naming the path below `path`, for anything that is not a JSON value. */
 export function jsonToWire(path: string, value: unknown, depth = 0): Value {
@@ -55,15 +57,9 @@ export function jsonFromWire(path: string, value: Value, depth = 0): Json {
   }
 }
 
-/** A literal, because `create` would copy every list and map again. */
+/** Builds the message as an object literal, because `create` would copy every list and map again. */
 function wire(kind: Value["kind"]): Value {
   return { $typeName: "google.protobuf.Value", kind };
-}
-
-function isPlainObject(value: unknown): value is object {
-  if (typeof value !== "object" || value === null) return false;
-  const prototype = Object.getPrototypeOf(value);
-  return prototype === null || prototype === Object.prototype;
 }
 
 function describe(value: unknown): string {

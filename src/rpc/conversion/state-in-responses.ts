@@ -4,10 +4,11 @@
  */
 import type { Value } from "@bufbuild/protobuf/wkt";
 import { invalid } from "../../errors.ts";
-import { type Json, maxJsonDepth, measureJson } from "../../run/request/json-types-and-limits.ts";
+import type { Json } from "../../run/request/json-types-and-limits.ts";
+import { maxJsonDepth, measureJson } from "../../run/request/measure-json.ts";
 import { jsonFromWire, jsonToWire } from "./json.ts";
 
-/** A million would block the event loop for seconds, long enough for HTTP/2 pings to time out. */
+/** Converting a million values would block the event loop for seconds, long enough for HTTP/2 pings to time out. */
 const maxResponseValues = 250_000;
 
 /** How many more values one response may carry as `google.protobuf.Value`. */

@@ -7,13 +7,15 @@ import { statusToWire } from "../conversion/enums.ts";
 import { fromConnectError } from "../conversion/errors.ts";
 import { jsonToWire } from "../conversion/json.ts";
 import { type JoinResponse, RunService } from "../gen/agentmatic/v1/service_pb.ts";
-import { unaryCall } from "../unary-call.ts";
+import { unaryCall, unaryMethod } from "../unary-call.ts";
+import { longTermStoreClient } from "./long-term-store/client.ts";
 import { MultiplexClient, type MultiplexOptions } from "./multiplex-client.ts";
 import {
   deliveryToWire,
   fleetFromWire,
   frameFromWire,
   onDisconnectToWire,
+  optionalString,
   optionsToWire,
   resultFromWire,
   runFromWire,
@@ -22,7 +24,9 @@ import {
   stateFromWire,
   submissionToWire,
 } from "./proto-conversion.ts";
-import { dataClient } from "./thread-search-and-store-client.ts";
+import { threadClient } from "./thread-search-and-store-client.ts";
+import { searchToWire } from "./thread-search-and-store-conversion.ts";
+import { graphDescriptionFromWire, timelineFromWire } from "./timeline-and-graph-conversion.ts";
 
 /** A larger submission gets its own RPC, so that it cannot delay or fail other multiplexed calls. */
 const maxMultiplexedBytes = 64 * 1024;
@@ -35,7 +39,19 @@ export function runClient(transport: Transport, multiplex?: MultiplexOptions): R
   const client = createClient(RunService, transport);
   const multiplexer = multiplex && new MultiplexClient(client, multiplex);
   return {
-    ...dataClient(client),
+    ...threadClient(client),
+    ...longTermStoreClient(client),
+    searchRuns: unaryMethod(async ({ statuses = [], ...request }, options) => {
+      const page = await client.searchRuns({ ...searchToWire(request), statuses: statuses.map(statusToWire) }, options);
+      return { runs: page.runs.map((run) => runFromWire("run", run)), ...optionalString("next", page.next) };
+    }),
+    getTimeline: unaryMethod(async ({ runId, after = 0 }, options) => {
+      return timelineFromWire(await client.getTimeline({ runId, after }, options));
+    }),
+    listGraphs: unaryMethod(async (_request, options) => {
+      return (await client.listGraphs({}, options)).graphs.map(graphDescriptionFromWire);
+    }),
+
     submit: (request, signal) =>
       unaryCall(signal, async (options) => {
         const value = submissionToWire(request);

@@ -4,7 +4,7 @@ import type { Client } from "@connectrpc/connect";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { AsyncQueue } from "../../run/events/async-queue.ts";
-import { raceAbort } from "../../run/lifecycle/cancel-on-abort.ts";
+import { raceAbort } from "../../util/race-abort.ts";
 import { withHeartbeats } from "../../util/stream-keepalive.ts";
 import { abortError, fromCallError, fromConnectError } from "../conversion/errors.ts";
 import type {
@@ -114,7 +114,7 @@ class MultiplexStream {
   }
 
   async #read(client: Pick<Client<typeof RunService>, "converse">, turn: EventLoopYield | undefined): Promise<void> {
-    // nginx also times out a request body that is silent.
+    // The client sends heartbeats too, because nginx times out an idle request body.
     const batches = withHeartbeats(batchFrames(this.#requests, bytesOf, turn), [], this.#timers);
     const messages = flatMapAsync(
       batches,

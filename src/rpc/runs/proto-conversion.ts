@@ -3,7 +3,7 @@ import { create } from "@bufbuild/protobuf";
 import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import { type DeliveryOptions, pickDelivery } from "../../run/events/delivery-options.ts";
 import type { HandoffReason, Priority } from "../../run/record.ts";
-import { normalizeContext } from "../../run/request/normalize-run-context.ts";
+import { type CallerContext, normalizeContext } from "../../run/request/normalize-run-context.ts";
 import { normalizeScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
 import type { Durability, RunSettings } from "../../run/request/run-settings.ts";
 import type {
@@ -54,6 +54,7 @@ import {
   newValueBudget,
   type ValueBudget,
 } from "../conversion/state-in-responses.ts";
+import type { RunContext as WireContext } from "../gen/agentmatic/v1/run_pb.ts";
 import * as wire from "../gen/agentmatic/v1/service_pb.ts";
 
 /** Returns `{ [name]: text }`, or `{}` if the text is empty. */
@@ -208,12 +209,16 @@ function eventFromWire(event: wire.JoinedEvent): JoinedEvent {
   };
 }
 
+export function callerToWire(context: CallerContext = {}): WireContext {
+  return contextToWire({ correlationId: "", ...normalizeContext(context) });
+}
+
 export function optionsToWire(options: NewRunOptions): wire.RunOptions {
   const { context, settings } = options;
   return create(wire.RunOptionsSchema, {
     runId: options.runId ?? "",
     version: options.version ?? "",
-    context: context && contextToWire({ correlationId: "", ...normalizeContext(context) }),
+    context: context && callerToWire(context),
     whenBusy: options.whenBusy ? whenBusyToWire(options.whenBusy) : wire.WhenBusy.UNSPECIFIED,
     maxSteps: options.maxSteps ?? 0,
     maxAttempts: options.maxAttempts ?? 0,

@@ -1,16 +1,12 @@
 /** Serves a local or remote `RunsApi` as `RunService`. */
 
-import type { Message } from "@bufbuild/protobuf";
-import type { ConnectRouter, HandlerContext, ServiceImpl } from "@connectrpc/connect";
+import type { ConnectRouter, ServiceImpl } from "@connectrpc/connect";
 import { AgentmaticError } from "../../errors.ts";
 import { type Clock, systemPorts, type Timers } from "../../ports.ts";
 import { moveRun } from "../../run/move-run-to-version.ts";
-import type { CallerContext } from "../../run/request/normalize-run-context.ts";
 import { rejectIdentityKeys } from "../../run/request/reject-identity-keys.ts";
-import { traceOf } from "../../run/request/trace-context.ts";
 import type { ContextOf, JoinFrame, JoinOptions, NewRunOptions, RunsApi } from "../../run/runs-api.ts";
 import { dataApiOf } from "../../run/thread-search-and-store-api.ts";
-import type { RunContext } from "../../run/worker-protocol-types.ts";
 import { withHeartbeats } from "../../util/stream-keepalive.ts";
 import { kindsFromWire } from "../conversion/common-proto-messages.ts";
 import { statusFromWire } from "../conversion/enums.ts";
@@ -26,6 +22,7 @@ import {
 import { createErrorMapper, mapStreamErrors } from "../handler-errors.ts";
 import { checkRequest } from "../request-field-limits.ts";
 import type { EventLoopYield } from "../streams/batch-frames.ts";
+import { longTermStoreHandlers } from "./long-term-store/handlers.ts";
 import { serveMultiplexedCalls } from "./multiplex-server.ts";
 import {
   deliveryFromWire,
@@ -42,7 +39,10 @@ import {
   stateToWire,
   submissionFromWire,
 } from "./proto-conversion.ts";
-import { dataHandlers } from "./thread-search-and-store-handlers.ts";
+import { searchFromWire } from "./thread-search-and-store-conversion.ts";
+import { threadHandlers } from "./thread-search-and-store-handlers.ts";
+import { asMessageInit } from "./timeline-and-graph-conversion.ts";
+import { type CallContext, type Caller, createUnaryWrapper, resolveCaller } from "./unary-handler.ts";
 
 export interface RunRoutesOptions {
   readonly contextOf?: ContextOf;
@@ -58,23 +58,10 @@ export interface RunRoutesOptions {
 /** The routes, for connect-node's adapter, a fetch handler or a router transport. */
 export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router: ConnectRouter) => void {
   const runs = rejectIdentityKeys(api);
+  const data = dataApiOf(runs);
   const { timers = systemPorts.timers } = options;
   const mapError = createErrorMapper(options.onError);
-  const callerOf = async ({ requestHeader: headers, signal }: CallContext): Promise<Caller> => {
-    const trace = traceOf(headers);
-    return { signal, trace: trace ? { trace } : {}, known: (await options.contextOf?.(headers)) ?? {} };
-  };
-  /** Wraps a unary handler with request validation, caller lookup and error mapping. */
-  const unary =
-    <Request extends Message, Response>(answer: (request: Request, caller: Caller) => Promise<Response>) =>
-    async (request: Request, context: HandlerContext): Promise<Response> => {
-      try {
-        checkRequest(context.method.input, request);
-        return await answer(request, await callerOf(context));
-      } catch (thrown) {
-        throw mapError(thrown);
-      }
-    };
+  const unary = createUnaryWrapper(mapError, options.contextOf);
   const submit = async (message: SubmitRequest, caller: Caller) => {
     const run = await runs.submit({ ...submissionFromWire(message), ...resolveRunOptions(caller, message.options) });
     return { run: runToWire(run) };
@@ -90,7 +77,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
   };
   const answer = async (call: Question["call"], context: CallContext) => {
     // The trace headers belong to the call that opened the stream, not to this one.
-    const caller = { ...(await callerOf(context)), trace: {} };
+    const caller = { ...(await resolveCaller(context, options.contextOf)), trace: {} };
     if (call.case === "submit" || call.case === "wait") checkRequest(RunService.method[call.case].input, call.value);
     if (call.case === "submit") return { case: "submit", value: await submit(call.value, caller) } as const;
     if (call.case === "wait") return { case: "wait", value: await wait(call.value, caller) } as const;
@@ -100,7 +87,16 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     );
   };
   const service: ServiceImpl<typeof RunService> = {
-    ...dataHandlers(dataApiOf(runs), unary),
+    ...threadHandlers(data, unary),
+    ...longTermStoreHandlers(data, unary),
+    searchRuns: unary(async (request) => {
+      const statuses = request.statuses.map((status, index) => statusFromWire(`statuses[${index}]`, status));
+      const { runs, next = "" } = await data.searchRuns({ ...searchFromWire(request), statuses });
+      return { runs: runs.map(runToWire), next };
+    }),
+    getTimeline: unary(async ({ runId, after }) => asMessageInit(await data.getTimeline({ runId, after }))),
+    listGraphs: unary(async () => ({ graphs: (await data.listGraphs({})).map(asMessageInit) })),
+
     submit: unary(submit),
     wait: unary(wait),
     converse: (requests, { requestHeader, signal }) =>
@@ -119,7 +115,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       mapStreamErrors(async function* () {
         checkRequest(context.method.input, request);
         const { runId, after, events, onDisconnect, encoded } = request;
-        const { signal } = await callerOf(context);
+        const { signal } = await resolveCaller(context, options.contextOf);
         const joinOptions = {
           ...optionalString("after", after),
           ...(events.length > 0 ? { events: kindsFromWire("events", events) } : {}),
@@ -216,15 +212,6 @@ async function* resultFrame(
   signal: AbortSignal,
 ): AsyncGenerator<JoinFrame, void> {
   yield { type: "end", ...(await runs.wait(runId, waitOptions, signal)) };
-}
-
-type CallContext = Pick<HandlerContext, "requestHeader" | "signal">;
-
-interface Caller {
-  readonly signal: AbortSignal;
-  /** Third-party clients send the trace context in W3C headers rather than in the run's context. */
-  readonly trace: Partial<RunContext>;
-  readonly known: CallerContext;
 }
 
 function resolveRunOptions({ trace, known }: Caller, message: RunOptions | undefined): NewRunOptions {

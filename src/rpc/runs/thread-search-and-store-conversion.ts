@@ -1,18 +1,13 @@
-/** Converts `DataApi` values to and from protobuf messages. */
+/** Converts thread records and search filters to and from protobuf messages. */
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
-import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
-import type {
-  ItemScope,
-  SearchRequest,
-  StoreItem,
-  ThreadStatus,
-  ThreadView,
-} from "../../run/thread-search-and-store-api.ts";
+import type { SearchRequest, ThreadStatus, ThreadView } from "../../run/thread-search-and-store-api.ts";
 import { requireField } from "../conversion/common-proto-messages.ts";
 import { objectToWire } from "../conversion/json.ts";
 import * as wire from "../gen/agentmatic/v1/service_pb.ts";
 import { optionalString } from "./proto-conversion.ts";
+
+export type ThreadMethod = "searchThreads" | "createThread" | "getThread" | "patchThread" | "deleteThread" | "signal";
 
 type SearchFields = Omit<SearchRequest<never>, "statuses">;
 type WireSearchFields = Pick<wire.SearchRunsRequest, "filter" | "after" | "limit">;
@@ -55,34 +50,5 @@ export function threadFromWire(message: wire.Thread | undefined): ThreadView {
     updatedAtMs: timestampMs(requireField("thread.updated_at", thread.updatedAt)),
     ...optionalString("graph", thread.graph),
     ...optionalString("lastRunId", thread.lastRunId),
-  };
-}
-
-/** The scope has the same fields on the wire, so this converts in both directions. */
-export function pickScope({ tenant, zone }: ItemScope = {}): Pick<ItemScope, "tenant" | "zone"> {
-  return { tenant, zone };
-}
-
-export function itemToWire(item: StoreItem): wire.Item {
-  return create(wire.ItemSchema, {
-    namespace: [...item.namespace],
-    key: item.key,
-    valueJson: JSON.stringify(item.value),
-    createdAt: timestampFromMs(item.createdAtMs),
-    updatedAt: timestampFromMs(item.updatedAtMs),
-    expiresAt: item.expiresAtMs === undefined ? undefined : timestampFromMs(item.expiresAtMs),
-    score: item.score,
-  });
-}
-
-export function itemFromWire(item: wire.Item): StoreItem {
-  return {
-    namespace: item.namespace,
-    key: item.key,
-    value: JSON.parse(item.valueJson) as JsonObject,
-    createdAtMs: timestampMs(requireField("item.created_at", item.createdAt)),
-    updatedAtMs: timestampMs(requireField("item.updated_at", item.updatedAt)),
-    ...(item.expiresAt && { expiresAtMs: timestampMs(item.expiresAt) }),
-    ...(item.score === undefined ? {} : { score: item.score }),
   };
 }

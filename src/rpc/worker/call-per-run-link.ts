@@ -9,10 +9,10 @@ import { AgentmaticError, errorValue } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import { AsyncQueue } from "../../run/events/async-queue.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
-import { raceAbort } from "../../run/lifecycle/cancel-on-abort.ts";
 import { checkSameStore } from "../../run/store/check-same-store.ts";
 import type { Dispatch, ToCoordinator, ToWorker, WorkerEndpoint, WorkerInfo } from "../../run/worker-protocol-types.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
+import { raceAbort } from "../../util/race-abort.ts";
 import { isServerResponse } from "../conversion/errors.ts";
 
 /** Calls are paused while this many frames are waiting for the coordinator. */

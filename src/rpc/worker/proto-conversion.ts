@@ -15,8 +15,6 @@ import type {
 import {
   advertisedWorkerToWire,
   clampToUint32,
-  dispatchFromWire,
-  dispatchToWire,
   endFromWire,
   endToWire,
   errorFromWire,
@@ -27,8 +25,6 @@ import {
   graphToWire,
   kindsFromWire,
   kindsToWire,
-  newRunFromWire,
-  newRunToWire,
   requireField,
   storeFromWire,
   storeToWire,
@@ -36,6 +32,7 @@ import {
   workerFromWire,
 } from "../conversion/common-proto-messages.ts";
 import * as wire from "../gen/agentmatic/v1/worker_pb.ts";
+import { dispatchFromWire, dispatchToWire, newRunFromWire, newRunToWire } from "./dispatch-conversion.ts";
 import { EventBatchCodec } from "./event-batch-codec.ts";
 
 export function encodeLinkRequest(frame: ToWorker): wire.LinkRequest {

@@ -3,7 +3,8 @@ import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex } from "@noble/hashes/utils.js";
 import { invalid } from "../../errors.ts";
 import { isObject, isPlainObject } from "./field-validators.ts";
-import { type Json, type JsonObject, maxJsonDepth } from "./json-types-and-limits.ts";
+import type { Json, JsonObject } from "./json-types-and-limits.ts";
+import { maxJsonDepth } from "./measure-json.ts";
 
 const maxMetadataKeys = 64;
 const maxMetadataBytes = 16 * 1024;

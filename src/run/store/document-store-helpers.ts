@@ -11,7 +11,7 @@ import {
 
 /** Pages are small because an item of the long-term store can be a megabyte. */
 const pageSize = 100;
-/** Each round has a winner, so this many concurrent writers of one document all succeed. */
+/** One writer wins each compare-and-set race, so this many concurrent writers of one document all succeed. */
 const maxAttempts = 100;
 
 /** Iterates in key order over the documents whose key extends `keyPrefix`, which starts with a collection name. */

@@ -9,12 +9,11 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Ids } from "../../ports.ts";
 import { servesVersion } from "../graph-version.ts";
 import type { ResidencyRule } from "../record.ts";
-import { eachDocument } from "./document-store-helpers.ts";
+import { eachDocument, readVersionedDocument } from "./document-store-helpers.ts";
 import {
   type DocumentStore,
   damagedDocument,
   maxDocumentBytes,
-  readDocument,
   type StoredDocument,
 } from "./document-store-interface.ts";
 
@@ -142,11 +141,7 @@ function encode(versions: GraphCatalog): Uint8Array {
 
 function decode(document: StoredDocument | undefined): GraphCatalog {
   if (!document) return [];
-  const stored = readDocument(document);
-  if (stored.format > format) {
-    const message = `Document ${document.key} has format ${stored.format}, but this release reads ${format}. Upgrade agentmatic.`;
-    throw new AgentmaticError("FailedPrecondition", message);
-  }
+  const stored = readVersionedDocument(document, format);
   if (!Array.isArray(stored.versions)) throw damagedDocument(document.key);
   return stored.versions;
 }

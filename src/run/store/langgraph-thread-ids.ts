@@ -1,7 +1,7 @@
 /**
  * Maps thread IDs to the companion threads that hold LangGraph.js state. A prefix keeps them apart from native threads.
  */
-import { maxIdBytes, zoned, zoneOf, zoneSeparator } from "../ids.ts";
+import { maxIdBytes, withoutZone, zoned, zoneOf } from "../ids.ts";
 
 /** Follows the zone in every LangGraph thread and run ID. It is reserved and cannot be a tenant name. */
 export const langgraphPrefix = "lg/";
@@ -24,7 +24,7 @@ export function isHostedClaim(runId: string | null): boolean {
 
 export function langgraphThread(threadId: string): string {
   const zone = zoneOf(threadId);
-  return zoned(zone, langgraphPrefix + withoutZone(threadId, zone));
+  return zoned(zone, langgraphPrefix + withoutZone(threadId));
 }
 
 /** Returns the ID of a thread's companion LangGraph thread, or undefined if it cannot have one. */
@@ -37,12 +37,8 @@ export function stateThreadOf(threadId: string): string | undefined {
 /** Strips the LangGraph prefix from a stored thread ID. Returns undefined for other threads. */
 export function threadOf(stored: string): string | undefined {
   const zone = zoneOf(stored);
-  const local = withoutZone(stored, zone);
+  const local = withoutZone(stored);
   return local.startsWith(langgraphPrefix) ? zoned(zone, local.slice(langgraphPrefix.length)) : undefined;
-}
-
-function withoutZone(id: string, zone: string): string {
-  return zone === "" ? id : id.slice(zone.length + zoneSeparator.length);
 }
 
 /** No caller can have this tenant. Its store items are the assistants and crons of the LangGraph API. */

@@ -1,5 +1,5 @@
 /**
- * The run half of the store port. One store keeps a thread and its runs, so that a claim can check the run record and
+ * The part of the `Saver` interface that stores run records. One store keeps a thread and its runs, so that a claim can check the run record and
  * the last superstep's commit can end the run in one atomic step (P1, P9).
  */
 
@@ -78,7 +78,7 @@ export const maxMembers = 1000;
 
 export interface RunStore {
   /**
-   * Writes the record durably, or finds the one that is there.
+   * Writes the record durably, or returns the existing one.
    * Throws `AlreadyExists` (same id, other `inputHash`), `ThreadBusy` (`reject` on a busy thread),
    * `ResidencyViolation` (ids of another zone).
    */

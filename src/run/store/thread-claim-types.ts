@@ -23,7 +23,7 @@ export interface ThreadHead {
 export const noHead: ThreadHead = { commitId: null, seq: 0, checkpointId: null, runId: null };
 
 export interface Claimer {
-  /** Incarnation id of the claiming worker. */
+  /** The per-process ID of the claiming worker. */
   readonly owner: string;
   /** Unique per claim, and reused when the claim is retried after a lost response. */
   readonly nonce: string;

@@ -38,7 +38,7 @@ export class FeedReader {
   #skipBelow = 0;
   #missed = false;
   #lastWasGap: boolean;
-  /** See `Cursor.early`. */
+  /** A bit for each task whose update the reader received ahead of its commit. */
   #early: bigint;
 
   constructor(

@@ -19,7 +19,7 @@ const lingerMs = 30_000;
 /** A feed with a larger result is not kept once it has been read, or each turn of a long thread would leave a copy. */
 const maxLingeringResultBytes = 128 * 1024;
 const maxTotalBytes = 128 * 1024 * 1024;
-/** About 20,000 tokens. */
+/** The limit on one run's buffered events, which is about 20,000 tokens. */
 const maxFeedBytes = 16 * 1024 * 1024;
 /** Each feed's limit while connected readers alone exceed the total. */
 const reducedFeedBytes = 64 * 1024;

@@ -8,7 +8,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { RunRecord } from "../../run/record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { ForkRequest, NewRunOptions } from "../../run/runs-api.ts";
-import { type CallerRule, inheritResidency } from "../caller-residency-wrapper.ts";
+import type { CallerRule } from "../caller-residency-wrapper.ts";
 
 interface Fork {
   readonly options: NewRunOptions;
@@ -37,9 +37,11 @@ export async function prepareFork(
       `Cannot fork: run ${sourceRunId}, which wrote checkpoint ${from}, was deleted. Choose another checkpoint.`,
     );
   const input = encodeValue({ kind: "copy", threadId, checkpointId: from } satisfies StateUpdateRequest);
-  const { context, within } = inheritResidency({ caller: previousRun.spec.caller ?? "" }, residency, callerRule);
+  // A requested rule must not be wider than the caller's, so the two are intersected through `within` instead.
+  const within = callerRule && (residency ? [residency, callerRule] : [callerRule]);
+  const context = { caller: previousRun.spec.caller ?? "", ...(residency && !callerRule ? { residency } : {}) };
   return {
-    options: { runId, whenBusy: "reject", ...(context ? { context } : {}) },
+    options: { runId, whenBusy: "reject", context },
     previousRun,
     runFields: { threadId: newThreadId, kind: "update", input, ...(within ? { within } : {}) },
   };

@@ -15,7 +15,7 @@ const maxPendingRuns = 100;
 /**
  * A new thread gets the version that most available workers serve. An existing thread keeps its version while that is
  * available, and otherwise gets a newer one. It gets an older one only when no worker of its own is known any more.
- * If all workers of the graph are away, the run gets the version they served and waits for them.
+ * If all workers of the graph are unreachable, the run gets the version they served and waits for them.
  *
  * @param continues The version of the run that this one resumes or retries.
  * @throws `FailedPrecondition` if the graph was never served, or `Unavailable` if no worker has been reached yet either.

@@ -5,38 +5,22 @@
  * `webhook-signature` is `v1,` plus the base64 HMAC-SHA256 of `id.timestamp.body`. `webhook-id` is the run ID, which
  * lets receivers deduplicate.
  */
-import { fromBase64, toBase64 } from "../../checkpoint/codec/base64.ts";
+import { toBase64 } from "../../checkpoint/codec/base64.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { allowsRegion } from "../../residency/rule.ts";
-import { raceAbort } from "../../run/lifecycle/cancel-on-abort.ts";
 import { logNames, terminalStatuses } from "../../run/record.ts";
-import { isObject } from "../../run/request/field-validators.ts";
 import type { RunResult, RunsApi, RunView } from "../../run/runs-api.ts";
 import { isUnreadable } from "../../run/store/document-store-helpers.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 import { Poller } from "../../util/poller.ts";
+import { raceAbort } from "../../util/race-abort.ts";
 import { DocumentCollection, type DocumentEntry } from "../document-collection.ts";
 import { DeliveryQueue } from "./delivery-queue.ts";
 import { isRestrictedTarget } from "./restricted-hosts.ts";
-
-export interface WebhookSettings {
-  /** The signing secret: `whsec_` followed by 24 to 64 random bytes in base64. It is never stored. */
-  readonly secret: string;
-  /**
-   * The only hosts that webhooks may call, such as `hooks.example.com` or `localhost:8080`. By default any host is allowed
-   * except link-local addresses and cloud metadata services.
-   */
-  readonly hosts?: readonly string[];
-  /**
-   * The region of each host, such as `{ "hooks.example.com": "eu-west-1" }`. If a run has a residency rule, hosts that
-   * are unlisted or outside the rule receive its status but not its result.
-   */
-  readonly regions?: Readonly<Record<string, string>>;
-  readonly fetch?: typeof fetch;
-}
+import { checkRegions, decodeWebhookSecret, type WebhookSettings } from "./webhook-settings.ts";
 
 export interface WebhookRequest {
   readonly headers: Record<string, string>;
@@ -84,8 +68,6 @@ const responseTimeoutMs = 15_000;
 /** A webhook whose run was never accepted is deleted after this long. */
 const orphanMs = 60 * 60 * 1_000;
 const maxBodyBytes = 1_048_576;
-const secretPrefix = "whsec_";
-const secretBytes = { min: 24, max: 64 } as const;
 const encoder = new TextEncoder();
 
 export class Webhooks {
@@ -327,29 +309,4 @@ function buildPayload({ run, output, interrupts }: RunResult, timestamp: number,
 /** Returns the fields that may leave a residency zone, which exclude text from callers and nodes. */
 function redactedOutcome({ runId, status, attempt, createdAtMs, error }: RunView): object {
   return { runId, status, attempt, createdAtMs, ...(error ? { error: { code: error.code } } : {}) };
-}
-
-/** Throws `InvalidArgument`, naming the host. */
-export function checkRegions(regions: unknown): void {
-  if (regions === undefined) return;
-  if (!isObject(regions)) throw invalid("webhooks.regions", "must be an object that maps hosts to regions");
-  for (const [host, region] of Object.entries(regions)) {
-    if (typeof region === "string" && region !== "" && URL.parse(`https://${host}`)?.host === host) continue;
-    throw invalid(
-      `webhooks.regions["${host}"]`,
-      'must be a host and its region, as in { "hooks.example.com": "eu-west-1" }',
-    );
-  }
-}
-
-/** Decodes the signing secret. Throws `InvalidArgument`, without revealing the secret. */
-export function decodeWebhookSecret(secret: unknown): Uint8Array<ArrayBuffer> {
-  const { min, max } = secretBytes;
-  try {
-    const bytes = new Uint8Array(fromBase64(String(secret).slice(secretPrefix.length)));
-    if (String(secret).startsWith(secretPrefix) && bytes.length >= min && bytes.length <= max) return bytes;
-  } catch {
-    // Invalid base64 gets the same error as any other malformed secret.
-  }
-  throw invalid("webhooks.secret", `must be "${secretPrefix}" and the base64 of ${min} to ${max} random bytes`);
 }

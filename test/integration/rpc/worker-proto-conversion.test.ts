@@ -22,7 +22,7 @@ import {
 } from "../../../src/rpc/worker/proto-conversion.ts";
 import { eventKinds } from "../../../src/run/events/run-event.ts";
 import { terminalStatuses } from "../../../src/run/record.ts";
-import { maxJsonDepth } from "../../../src/run/request/json-types-and-limits.ts";
+import { maxJsonDepth } from "../../../src/run/request/measure-json.ts";
 import type {
   Dispatch,
   ExecuteFrame,

@@ -7,8 +7,8 @@ import { parseInitialCluster } from "../../../src/peer/membership/bootstrap.ts";
 import { Peer } from "../../../src/peer/peer.ts";
 import type { PeerDialer, PeerFrame } from "../../../src/peer/transport/peer-protocol-types.ts";
 import { type Ports, sleep, type Timers } from "../../../src/ports.ts";
-import { raceAbort } from "../../../src/run/lifecycle/cancel-on-abort.ts";
 import type { OwnershipListener, PeerProcess } from "../../../src/run/peer-ownership-interface.ts";
+import { raceAbort } from "../../../src/util/race-abort.ts";
 import { TestDisk } from "./simulated-disk.ts";
 import { type SimulatedPorts, simulatedPorts } from "./simulated-ports.ts";
 

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { withRetryRunId, withRetryThreadId } from "../../../src/run/store/transient-errors.ts";
+import { withRetryRunId, withRetryThreadId } from "../../../src/run/errors/idempotent-retry-advice.ts";
 
 test("outer retry advice replaces inner advice and keeps the whole original message", () => {
   const error = new AgentmaticError("Unavailable", "The store is down; run doctor");

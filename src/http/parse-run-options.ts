@@ -1,0 +1,81 @@
+/** Reads the run options and the caller's context that several routes accept. */
+import type { Context } from "hono";
+import { type DeliveryOptions, pickDelivery } from "../run/events/delivery-options.ts";
+import { checkOneOf } from "../run/request/field-validators.ts";
+import type { CallerContext } from "../run/request/normalize-run-context.ts";
+import type { RunSettings } from "../run/request/run-settings.ts";
+import { traceOf } from "../run/request/trace-context.ts";
+import type { NewRunOptions } from "../run/runs-api.ts";
+import type { RunContext } from "../run/worker-protocol-types.ts";
+import { checkNestedObject } from "./request-body.ts";
+
+/** The Hono environment of the app that `createRunsApp` returns. */
+export interface RunsEnv {
+  /** `shutdown` aborts with `Unavailable` when the server ends its calls. */
+  Bindings: { shutdown?: AbortSignal };
+  Variables: { known: CallerContext };
+}
+
+export type RunsContext = Context<RunsEnv>;
+
+export const optionFields = [
+  "runId",
+  "version",
+  "context",
+  "whenBusy",
+  "key",
+  "priority",
+  "maxSteps",
+  "maxAttempts",
+  "deadlineMs",
+  "settings",
+  "webhook",
+  "metadata",
+] as const satisfies readonly (keyof NewRunOptions)[];
+
+export const submitFields = ["graph", "threadId", "input", "checkpointId", ...optionFields] as const;
+const contextFields = [
+  "caller",
+  "correlationId",
+  "residency",
+  "trace",
+] as const satisfies readonly (keyof RunContext)[];
+const settingFields = [
+  "context",
+  "durability",
+  "maxConcurrency",
+  "budget",
+  "interruptBefore",
+  "interruptAfter",
+  "subgraphs",
+] as const satisfies readonly (keyof RunSettings)[];
+
+export function parseDelivery(c: RunsContext): DeliveryOptions {
+  const output = c.req.query("output");
+  checkOneOf("output", output, ["true", "false"]);
+  const compact = isCompact(c);
+  return pickDelivery({ output: output === undefined ? !compact : output === "true", mergeTokens: compact });
+}
+
+export function isCompact({ req }: RunsContext): boolean {
+  const format = req.query("format");
+  checkOneOf("format", format, ["full", "compact"]);
+  return format === "compact";
+}
+
+/** Rejects unknown fields, because a misspelled `residency` would silently leave the run unrestricted. */
+export function checkOptions({ context, settings }: Partial<NewRunOptions>, prefix = ""): void {
+  checkNestedObject(`${prefix}context`, context, contextFields);
+  checkNestedObject(`${prefix}settings`, settings, settingFields);
+}
+
+export function withContext<Body extends Partial<NewRunOptions>>(c: RunsContext, body: Body): Body {
+  checkOptions(body);
+  const trace = traceOf(c.req.raw.headers);
+  return { ...body, context: { ...(trace ? { trace } : {}), ...body.context, ...c.get("known") } };
+}
+
+export function resolveContext(c: RunsContext, requested: CallerContext | undefined): CallerContext {
+  checkNestedObject("context", requested, ["caller", "residency"]);
+  return { ...requested, ...c.get("known") };
+}
