@@ -17,10 +17,10 @@ import {
 import type { LangGraphCors } from "../../src/langgraph-api/request/cors.ts";
 import { checkOutboundCall } from "../../src/residency/check-outbound-call.ts";
 import { regionHeader } from "../../src/residency/cross-zone/redacted-runs-api.ts";
+import { dataApiOf } from "../../src/run/intercept-data-api-calls.ts";
 import { normalizeContext } from "../../src/run/request/normalize-run-context.ts";
 import type { ContextOf } from "../../src/run/runs-api.ts";
 import { rethrowAsServiceError } from "../../src/run/store/transient-errors.ts";
-import { dataApiOf } from "../../src/run/thread-search-and-store-api.ts";
 import type { EmbeddingIndex } from "../../src/store/long-term-store.ts";
 import { noMetrics } from "../../src/telemetry/metrics/metrics-interface.ts";
 import { authenticateCaller, type Caller, RegionBoundary } from "../host/auth/caller-authorization.ts";

@@ -7,23 +7,23 @@ export type { KeyLimits, QueueOptions } from "../../src/coordinator/queue/limits
 export type { WorkerView } from "../../src/placement/placement-input-types.ts";
 export type { LoadBalancing, Strategy } from "../../src/placement/strategies.ts";
 export type { Discovery } from "../../src/placement/worker-discovery.ts";
+export { dataApiOf } from "../../src/run/intercept-data-api-calls.ts";
 export type * from "../../src/run/runs-api.ts";
-export {
-  type CreateThreadRequest,
-  type DataApi,
-  dataApiOf,
-  type ItemRequest,
-  type ItemsApi,
-  type ListNamespacesRequest,
-  type PatchThreadRequest,
-  type PutItemRequest,
-  type SearchItemsRequest,
-  type SearchRunsRequest,
-  type SearchThreadsRequest,
-  type ThreadRequest,
-  type ThreadStatus,
-  type ThreadsPage,
-  type ThreadView,
+export type {
+  CreateThreadRequest,
+  DataApi,
+  ItemRequest,
+  ItemsApi,
+  ListNamespacesRequest,
+  PatchThreadRequest,
+  PutItemRequest,
+  SearchItemsRequest,
+  SearchRunsRequest,
+  SearchThreadsRequest,
+  ThreadRequest,
+  ThreadStatus,
+  ThreadsPage,
+  ThreadView,
 } from "../../src/run/thread-search-and-store-api.ts";
 export type {
   GraphDescription,

@@ -7,6 +7,7 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ids } from "../ports.ts";
 import { annotateForkError, mapErrorRunId } from "../run/errors/idempotent-retry-advice.ts";
 import { checkId, newRunId, newThreadIdInSameZone, withoutZone, zoned, zoneOf } from "../run/ids.ts";
+import { dataApiOf, interceptDataCalls } from "../run/intercept-data-api-calls.ts";
 import { moveRun } from "../run/move-run-to-version.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import type {
@@ -20,7 +21,7 @@ import type {
   ThreadState,
 } from "../run/runs-api.ts";
 import { langgraphPrefix } from "../run/store/langgraph-thread-ids.ts";
-import { type DataApi, dataApiOf, interceptDataCalls, type ThreadView } from "../run/thread-search-and-store-api.ts";
+import type { DataApi, ThreadView } from "../run/thread-search-and-store-api.ts";
 
 const separator = "/";
 const defaultThreadLimit = 100;

@@ -3,10 +3,10 @@
 import { Hono } from "hono";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { systemPorts, type Timers } from "../ports.ts";
+import { dataApiOf } from "../run/intercept-data-api-calls.ts";
 import { rejectIdentityKeys } from "../run/request/reject-identity-keys.ts";
 import type { ContextOf } from "../run/runs-api.ts";
 import { type PolledRuns, startPollers } from "../run/runs-api.ts";
-import { dataApiOf } from "../run/thread-search-and-store-api.ts";
 import { checkCsrf } from "./csrf.ts";
 import { toErrorResponse } from "./error-response.ts";
 import { limitBodySize } from "./limit-body-size.ts";

@@ -3,11 +3,12 @@
  * ones.
  */
 
+import { interceptDataCalls } from "../run/intercept-data-api-calls.ts";
 import { moveRun } from "../run/move-run-to-version.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import type { RuledRuns, RunsApi } from "../run/runs-api.ts";
 import { rethrowAsServiceError } from "../run/store/transient-errors.ts";
-import { type DataApi, interceptDataCalls } from "../run/thread-search-and-store-api.ts";
+import type { DataApi } from "../run/thread-search-and-store-api.ts";
 
 /** The caller's residency rule, if it has one. */
 export type CallerRule = ResidencyRule | undefined;

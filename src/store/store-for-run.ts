@@ -5,10 +5,10 @@ import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { checkOutboundCall } from "../residency/check-outbound-call.ts";
 import { zoneOf } from "../run/ids.ts";
+import { type DataMethod, interceptDataCalls } from "../run/intercept-data-api-calls.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import { eachRun } from "../run/store/run-store-interface.ts";
 import { loadThreadRecord } from "../run/store/thread-record.ts";
-import { type DataMethod, interceptDataCalls } from "../run/thread-search-and-store-api.ts";
 import { type Metrics, noMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { LongTermStore } from "./long-term-store.ts";
 

@@ -1,10 +1,10 @@
 /** `agentmatic runs search` and `agentmatic threads search`. */
 import { type Command, Option } from "commander";
 import { invalid } from "../../../src/errors.ts";
+import { dataApiOf } from "../../../src/run/intercept-data-api-calls.ts";
 import { type RunStatus, runStatuses } from "../../../src/run/record.ts";
 import type { RunView } from "../../../src/run/runs-api.ts";
 import {
-  dataApiOf,
   type SearchRequest,
   type ThreadStatus,
   type ThreadView,

@@ -1,7 +1,7 @@
 /** `agentmatic threads …`: manages threads and shows their state and history. */
 import type { Command } from "commander";
+import { dataApiOf } from "../../../src/run/intercept-data-api-calls.ts";
 import type { ThreadState } from "../../../src/run/runs-api.ts";
-import { dataApiOf } from "../../../src/run/thread-search-and-store-api.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
 import { formatTable, previewJson } from "../output.ts";
 import { parseMetadata } from "./json-arguments.ts";

@@ -3,10 +3,10 @@
 import type { ConnectRouter, ServiceImpl } from "@connectrpc/connect";
 import { AgentmaticError } from "../../errors.ts";
 import { type Clock, systemPorts, type Timers } from "../../ports.ts";
+import { dataApiOf } from "../../run/intercept-data-api-calls.ts";
 import { moveRun } from "../../run/move-run-to-version.ts";
 import { rejectIdentityKeys } from "../../run/request/reject-identity-keys.ts";
 import type { ContextOf, JoinFrame, JoinOptions, NewRunOptions, RunsApi } from "../../run/runs-api.ts";
-import { dataApiOf } from "../../run/thread-search-and-store-api.ts";
 import { withHeartbeats } from "../../util/stream-keepalive.ts";
 import { kindsFromWire } from "../conversion/common-proto-messages.ts";
 import { statusFromWire } from "../conversion/enums.ts";

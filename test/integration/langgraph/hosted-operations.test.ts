@@ -5,8 +5,8 @@ import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.
 import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { createRunsApp } from "../../../src/http/run-routes.ts";
+import { dataApiOf } from "../../../src/run/intercept-data-api-calls.ts";
 import type { RunResult, RunsApi, RunView, ThreadState } from "../../../src/run/runs-api.ts";
-import { dataApiOf } from "../../../src/run/thread-search-and-store-api.ts";
 import { compressed, encrypted, KeyRing, RunExpiry, ThreadExpiry } from "../../../src/savers/mod.ts";
 import { portsAt } from "../../support/data-api.ts";
 import { orderGraph, State } from "./sample-graphs.ts";

@@ -12,8 +12,8 @@ import { Annotation, END, encodeValue, START, StateGraph } from "../../../src/mo
 import { claimStore } from "../../../src/peer/membership/bind-store-to-cluster.ts";
 import { type Ids, systemPorts } from "../../../src/ports.ts";
 import { redactedRuns } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
+import type { DataMethod } from "../../../src/run/intercept-data-api-calls.ts";
 import type { JoinFrame, RunsApi } from "../../../src/run/runs-api.ts";
-import type { DataMethod } from "../../../src/run/thread-search-and-store-api.ts";
 import type { WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { RemoteRunner } from "../../../src/service/remote-runner.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";

@@ -137,7 +137,7 @@ export const GraphRefSchema: GenMessage<GraphRef> = /*@__PURE__*/
   messageDesc(file_agentmatic_v1_run, 3);
 
 /**
- * An error that is safe to send: an agentmatic error code, and a message that contains no state.
+ * An agentmatic error code and its message. The message is redacted for callers who may not read the run's state.
  *
  * @generated from message agentmatic.v1.RunError
  */

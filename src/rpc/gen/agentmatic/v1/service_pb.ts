@@ -101,7 +101,7 @@ export type Run = Message<"agentmatic.v1.Run"> & {
   history: PastAttempt[];
 
   /**
-   * Why a queued run is not executing. Set by Get and List.
+   * Why a queued run is not executing. Set by Get and List. Get also sets it for a run in a durable wait.
    *
    * @generated from field: agentmatic.v1.RunWait waiting = 15;
    */
@@ -1573,7 +1573,7 @@ export const WorkersResponseSchema: GenMessage<WorkersResponse> = /*@__PURE__*/
   messageDesc(file_agentmatic_v1_service, 43);
 
 /**
- * Covers five seconds.
+ * What a coordinator did in five seconds.
  *
  * @generated from message agentmatic.v1.ActivitySample
  */
@@ -1869,6 +1869,8 @@ export const ConverseResponseSchema: GenMessage<ConverseResponse> = /*@__PURE__*
   messageDesc(file_agentmatic_v1_service, 55);
 
 /**
+ * One call on a Converse stream.
+ *
  * @generated from message agentmatic.v1.Question
  */
 export type Question = Message<"agentmatic.v1.Question"> & {
@@ -1926,6 +1928,8 @@ export const LeavingSchema: GenMessage<Leaving> = /*@__PURE__*/
   messageDesc(file_agentmatic_v1_service, 57);
 
 /**
+ * The response to the Question with the same number.
+ *
  * @generated from message agentmatic.v1.Answer
  */
 export type Answer = Message<"agentmatic.v1.Answer"> & {
