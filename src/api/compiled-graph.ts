@@ -32,18 +32,15 @@ import { forkThreadRecord } from "../run/store/thread-record.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
 import { installedSpans } from "../telemetry/tracing/tracing-interface.ts";
 import type { Mutable } from "../util/mutable-type.ts";
-import type { GraphWaits } from "./continue-waiting-runs.ts";
+import type { WaitingRunResumer } from "./continue-waiting-runs.ts";
 import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
 import {
-  buildRunContext,
-  encodeSettings,
   type HistoryOptions,
   type InvokeConfig,
   parseCheckpointRef,
   parseHistoryCursor,
-  parseRunSettings,
+  parseRootCheckpointRef,
   requireThreadId,
-  resolveLocalResidency,
   type ThreadConfig,
 } from "./invoke-config.ts";
 import {
@@ -55,12 +52,9 @@ import {
   throwIfFailed,
   toInvokeResult,
 } from "./invoke-result.ts";
-import {
-  checkNoSelfDeadlock,
-  findParentContext,
-  parseRootCheckpointRef,
-  withCallOverrides,
-} from "./nested-invoke-config.ts";
+import { checkNoSelfDeadlock, findParentContext, withCallOverrides } from "./nested-invoke-config.ts";
+import { encodeSettings, parseRunSettings } from "./parse-run-settings.ts";
+import { buildRunContext, resolveLocalResidency } from "./resolve-run-residency.ts";
 import {
   type CheckpointConfig,
   checkpointConfig,
@@ -125,7 +119,7 @@ export class CompiledGraph<
   /** The open calls of `stream`. Each starts its own wake runs, so that it receives their events. */
   readonly #streams: Set<{ readonly threadId: string | undefined }> = new Set();
   #runner: Runner | undefined;
-  #waits: GraphWaits | undefined;
+  #waits: WaitingRunResumer | undefined;
 
   constructor(plan: Plan, options: CompiledGraphOptions = {}) {
     const { checkpointer } = options;
@@ -579,12 +573,12 @@ export class CompiledGraph<
     return next && this.#watchForWaits(next);
   }
 
-  async #openWaits(): Promise<GraphWaits> {
+  async #openWaits(): Promise<WaitingRunResumer> {
     if (this.#waits) return this.#waits;
     const saver = await this.#requireSaver();
     const runner = this.#runner ?? (await this.#openRunner());
-    const { GraphWaits } = await import("./continue-waiting-runs.ts");
-    this.#waits ??= new GraphWaits({
+    const { WaitingRunResumer } = await import("./continue-waiting-runs.ts");
+    this.#waits ??= new WaitingRunResumer({
       graph: graphRefOf(this.plan),
       saver,
       runner,

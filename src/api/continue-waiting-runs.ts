@@ -18,7 +18,7 @@ import { TimerScheduler, virtualPollIntervalMs } from "../waits/timer-scheduler.
 import { buildWakeRequest } from "../waits/wake-run-request.ts";
 import type { InvokeConfig } from "./invoke-config.ts";
 
-export interface GraphWaitsOptions {
+export interface WaitingRunResumerOptions {
   readonly graph: GraphRef;
   readonly saver: Saver;
   readonly runner: Runner;
@@ -39,8 +39,8 @@ const maxCheckMs = 5_000;
 /** A waiting caller gets the error after this many checks in a row have failed. The wait itself continues. */
 const maxFailedChecks = 20;
 
-export class GraphWaits {
-  readonly #options: GraphWaitsOptions;
+export class WaitingRunResumer {
+  readonly #options: WaitingRunResumerOptions;
   /** The waiting runs that a caller is following, each with a function that makes the caller check now. */
   readonly #followed: Map<string, () => void> = new Map();
   /** The waiting runs whose wake runs are executing for a timer or signal. */
@@ -50,7 +50,7 @@ export class GraphWaits {
   /** The latest time limit among the waits that began in this process. */
   #lastWakeMs = 0;
 
-  constructor(options: GraphWaitsOptions) {
+  constructor(options: WaitingRunResumerOptions) {
     this.#options = options;
   }
 

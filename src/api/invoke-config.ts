@@ -1,16 +1,11 @@
-/** Defines, validates and encodes per-run options. LangGraph.js option names are accepted as aliases. */
-import { encodeValue } from "../checkpoint/codec/state-codec.ts";
+/** The options of one `invoke` or `stream` call. LangGraph.js option names are accepted as aliases. */
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../errors.ts";
-import type { Plan } from "../graph/execution-plan.ts";
-import { currentContextOrNone } from "../graph/nodes/node-context.ts";
-import { checkUpdate } from "../graph/standard-schema.ts";
-import { allowsRegion, expandRule, intersectRules, narrowRule, type Residency } from "../residency/rule.ts";
-import { Zones, type ZoneTable } from "../residency/zones.ts";
+import type { Residency } from "../residency/rule.ts";
 import type { RunControl } from "../run/lifecycle/graceful-stop-control.ts";
-import type { Priority, ResidencyRule } from "../run/record.ts";
-import { checkObject, checkOneOf, checkSignal, isObject } from "../run/request/field-validators.ts";
-import { checkSettings, type Durability, type RunSettings } from "../run/request/run-settings.ts";
-import { type BoundRequest, type WhenBusy, whenBusyNames } from "../run/runner-interface.ts";
+import type { Priority } from "../run/record.ts";
+import { checkObject, isObject } from "../run/request/field-validators.ts";
+import type { Durability } from "../run/request/run-settings.ts";
+import type { WhenBusy } from "../run/runner-interface.ts";
 import type { RunContext } from "../run/worker-protocol-types.ts";
 
 /** Identifies a thread, checkpoint or subgraph in LangGraph.js style. Other keys are merged into `ctx.context`. */
@@ -179,131 +174,11 @@ export function requireThreadId(config: ThreadConfig): string {
   return threadId;
 }
 
-/**
- * Combines the residency rules of the graph, the caller and the enclosing run, if any. Throws `ResidencyViolation` if
- * the caller's rule is wider than the graph's.
- */
-function resolveResidency(
-  { residency: requested }: InvokeConfig,
-  { residency: compiled, name }: Plan,
-  zones: ZoneTable | undefined,
-): ResidencyRule | undefined {
-  const inherited = currentContextOrNone()?.residency;
-  if (requested === undefined && !compiled) return inherited;
-  const known = new Zones(zones);
-  const [graphRule, callerRule] = [compiled, requested].map((rule) =>
-    rule === undefined ? undefined : expandRule(rule, known),
-  );
-  return intersectRules(inherited, narrowRule(graphRule, callerRule, `graph "${name}"`));
-}
-
-/** Returns the residency rule for an in-process run. Throws `ResidencyViolation` if the rule excludes this process. */
-export function resolveLocalResidency(
-  config: InvokeConfig,
-  plan: Plan,
-  zones: ZoneTable | undefined,
-  region: string,
-): ResidencyRule | undefined {
-  const rule = resolveResidency(config, plan, zones);
-  if (!rule || allowsRegion(rule, region)) return rule;
-  const where = region === "" ? "in no known region" : `in ${region}`;
-  throw new AgentmaticError(
-    "ResidencyViolation",
-    `residency.regions: this process is ${where}, which the run's residency rule does not allow; run it in an allowed region and set compile({ region })`,
-  );
-}
-
-/**
- * Builds the context of a checkpointed run. An inherited rule goes in `within`, so that it is not mistaken for a
- * request to widen the thread's rule.
- */
-export function buildRunContext(
-  config: InvokeConfig,
-  plan: Plan,
-  zones: ZoneTable | undefined,
-): Pick<BoundRequest, "context" | "within"> {
-  const { caller, correlationId, trace } = config;
-  const rule = resolveResidency(config, plan, zones);
-  const context: Partial<RunContext> = {
-    ...(caller === undefined ? {} : { caller }),
-    ...(correlationId === undefined ? {} : { correlationId }),
-    ...(rule === undefined || config.residency === undefined ? {} : { residency: rule }),
-    ...(trace === undefined ? {} : { trace }),
-  };
-  return rule === undefined || config.residency !== undefined ? { context } : { context, within: [rule] };
-}
-
-const defaultSettings: RunSettings = {};
-
-const checkpointKeys = new Set(["thread_id", "checkpoint_id", "checkpoint_ns"]);
-
-/** Validates the config and extracts the run settings. Throws `InvalidArgument` with the invalid field. */
-export function parseRunSettings(
-  plan: Plan,
-  config: InvokeConfig,
-  subgraphs: boolean,
-): RunSettings | Promise<RunSettings> {
-  checkOptions(config);
-  checkOneOf("whenBusy", config.whenBusy, whenBusyNames);
-  checkOneOf("onWait", config.onWait, ["follow", "return"]);
-  checkSignal("signal", config.signal);
-  if (config.control !== undefined && typeof config.control?.stopsHere !== "function")
-    throw invalid("control", "must be a RunControl");
-  const { configurable, context, maxConcurrency, budget, interruptBefore, interruptAfter } = config;
-  // Omit the default, so that most runs have no settings to store and decode.
-  const durability = config.durability === "sync" ? undefined : config.durability;
-  if (context !== undefined && !isObject(context)) throw invalid("context", "must be an object");
-  const extraKeys = configurable && omitCheckpointKeys(configurable);
-  const mergedContext = extraKeys || context ? { ...extraKeys, ...context } : undefined;
-  const isPlain = !mergedContext && durability === undefined && maxConcurrency === undefined && budget === undefined;
-  if (isPlain && !interruptBefore && !interruptAfter && !subgraphs && !plan.contextSchema) return defaultSettings;
-  const settings: RunSettings = {
-    ...(mergedContext ? { context: mergedContext } : {}),
-    ...(durability === undefined ? {} : { durability }),
-    ...(maxConcurrency === undefined ? {} : { maxConcurrency }),
-    ...(budget === undefined ? {} : { budget }),
-    ...(interruptBefore === undefined ? {} : { interruptBefore: toNameList(interruptBefore) }),
-    ...(interruptAfter === undefined ? {} : { interruptAfter: toNameList(interruptAfter) }),
-    ...(subgraphs ? { subgraphs } : {}),
-  };
-  checkSettings(settings);
-  checkBreakpointNodes(plan, settings);
-  return plan.contextSchema ? validateContext(plan, settings, extraKeys) : settings;
-}
-
-/** Validates the context, then restores the `configurable` keys, which the schema may have stripped as unknown. */
-async function validateContext(
-  plan: Plan,
-  settings: RunSettings,
-  extraKeys: Readonly<Record<string, unknown>> | undefined,
-): Promise<RunSettings> {
-  const context = await checkUpdate(plan.contextSchema!, settings.context ?? {}, "context");
-  if (!isObject(context))
-    throw new AgentmaticError("InvalidArgument", "context: the context schema must produce an object");
-  return { ...settings, context: { ...extraKeys, ...context } };
-}
-
-/** Returns the keys other than the thread, checkpoint and namespace, or `undefined` if there are none. */
-export function omitCheckpointKeys(configurable: Configurable): Readonly<Record<string, unknown>> | undefined {
-  if (Object.keys(configurable).every((key) => checkpointKeys.has(key))) return undefined;
-  return Object.fromEntries(Object.entries(configurable).filter(([key]) => !checkpointKeys.has(key)));
-}
-
-function toNameList(names: readonly string[] | "*"): readonly string[] {
-  return names === "*" ? ["*"] : names;
-}
-
-function checkBreakpointNodes(plan: Plan, settings: RunSettings): void {
-  for (const field of ["interruptBefore", "interruptAfter"] as const) {
-    for (const name of settings[field] ?? []) {
-      if (name !== "*" && !plan.nodes.has(name)) throw invalid(field, `graph "${plan.name}" has no node "${name}"`);
-    }
-  }
-}
-
-/** Returns `undefined` if all settings have their defaults. */
-export function encodeSettings(settings: RunSettings): Uint8Array | undefined {
-  return settings === defaultSettings || Object.keys(settings).length === 0
-    ? undefined
-    : encodeValue(settings, "context");
+/** Reads a reference to a root graph checkpoint. Throws `Unsupported` if the config names a subgraph. */
+export function parseRootCheckpointRef(config: ThreadConfig): CheckpointSelector {
+  const ref = parseCheckpointRef(config);
+  if (ref.ns === "") return ref;
+  const text =
+    "configurable.checkpoint_ns: a subgraph checkpoint can be read or updated, but not run or branched; pass a checkpoint of the root graph";
+  throw new AgentmaticError("Unsupported", text, { details: { field: "configurable.checkpoint_ns" } });
 }

@@ -3,7 +3,7 @@ import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import { type OpenInterrupt, toOpenInterrupt } from "../checkpoint/read-interrupts-and-resumes.ts";
 import type { runEphemeral } from "../engine/execution/ephemeral-run.ts";
 import type { Values } from "../engine/state/apply-channel-writes.ts";
-import { selectOutput, visibleOutput } from "../engine/state/in-memory-snapshot.ts";
+import { selectOutput, visibleOutput } from "../engine/state/select-graph-output.ts";
 import { AgentmaticError } from "../errors.ts";
 import { INTERRUPT, type Plan } from "../graph/execution-plan.ts";
 import type { ChannelSpec, StateOf } from "../graph/state/channels.ts";

@@ -1,6 +1,6 @@
 /** Resolves the config of an `invoke` inside a node, which runs the graph as a subgraph of that node's run. */
 import type { Saver } from "../checkpoint/saver.ts";
-import { getRunHost, hasNodeEnded } from "../engine/execution/worker-access-for-adapters.ts";
+import { getRunHost } from "../engine/execution/worker-access-for-adapters.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import {
@@ -12,24 +12,8 @@ import {
 } from "../graph/nodes/node-context.ts";
 import { checkCount, checkObject, checkSignal } from "../run/request/field-validators.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
-import {
-  type CheckpointSelector,
-  checkOptions,
-  type InvokeConfig,
-  omitCheckpointKeys,
-  parseCheckpointRef,
-  parseRunSettings,
-  type ThreadConfig,
-} from "./invoke-config.ts";
-
-/** Reads a reference to a root graph checkpoint. Throws `Unsupported` if the config names a subgraph. */
-export function parseRootCheckpointRef(config: ThreadConfig): CheckpointSelector {
-  const ref = parseCheckpointRef(config);
-  if (ref.ns === "") return ref;
-  const text =
-    "configurable.checkpoint_ns: a subgraph checkpoint can be read or updated, but not run or branched; pass a checkpoint of the root graph";
-  throw new AgentmaticError("Unsupported", text, { details: { field: "configurable.checkpoint_ns" } });
-}
+import { checkOptions, type InvokeConfig, parseCheckpointRef } from "./invoke-config.ts";
+import { omitCheckpointKeys, parseRunSettings } from "./parse-run-settings.ts";
 
 /**
  * Returns the calling node's context, from `config` or from the async context enabled by `install()`. Returns
@@ -132,4 +116,9 @@ function parseCallOverrides(plan: Plan, config: InvokeConfig, parent: NodeContex
     return settings.then((checked) => ({ ...overrides, ...checked }));
   }
   return { ...overrides, ...settings };
+}
+
+/** Whether the node's attempt or run has ended, so that its result would be ignored. */
+function hasNodeEnded(context: NodeContext): boolean {
+  return (context as { readonly isOver?: boolean }).isOver === true;
 }

@@ -10,9 +10,10 @@ import {
 } from "../checkpoint/read-interrupts-and-resumes.ts";
 import type { Saver, StoredCheckpoint } from "../checkpoint/saver.ts";
 import { formatTaskResult } from "../engine/events/stream-events.ts";
-import { blankSnapshot, visibleOutput } from "../engine/state/in-memory-snapshot.ts";
+import { blankSnapshot } from "../engine/state/in-memory-snapshot.ts";
 import { loadSnapshot } from "../engine/state/load-snapshot.ts";
 import { planTasks, type Task } from "../engine/state/plan-and-apply-superstep.ts";
+import { visibleOutput } from "../engine/state/select-graph-output.ts";
 import { callNamespace, threadNamespace } from "../engine/subgraphs/namespaces.ts";
 import type { ErrorValue } from "../errors.ts";
 import type { Plan } from "../graph/execution-plan.ts";

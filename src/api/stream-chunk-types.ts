@@ -30,7 +30,7 @@ export interface MessageMetadata {
   readonly [key: string]: unknown;
 }
 
-/** Has no values. In a union it permits casts such as `chunk as [Token]`, which a plain pair would reject. */
+/** An uninhabited tuple type. Adding it to a union lets casts such as `chunk as [Token]` compile. */
 interface Castable extends Array<never> {
   0: never;
   1: never;

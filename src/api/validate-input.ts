@@ -1,6 +1,7 @@
 /** Validates the arguments of `invoke` and `updateState` before a run is created. */
 import { type ResumeInput, type ResumeValues, toResumeValues } from "../engine/interrupts/resume-values.ts";
 import type { StateUpdateRequest } from "../engine/state/state-update-request.ts";
+import { checkInputChannels } from "../engine/state/validate-updates.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { type Command, isCommand, isSend, plainUpdate } from "../graph/command.ts";
 import { END, type Plan, START } from "../graph/execution-plan.ts";
@@ -22,10 +23,7 @@ export function checkInput(plan: Plan, input: unknown): void {
   if (plan.functional) return;
   if (!isPlainObject(input))
     throw invalid("input", `must be a plain object whose keys are channels of graph "${plan.name}"`);
-  for (const name of Object.keys(input)) {
-    if (!plan.channels.has(name)) throw invalid(`input.${name}`, `graph "${plan.name}" has no such channel`);
-    if (plan.input && !plan.input.includes(name)) throw invalid(`input.${name}`, "is not part of the graph's input");
-  }
+  checkInputChannels(plan, input);
 }
 
 function buildResumeRequest(plan: Plan, command: Command): ResumeInput | ResumeValues {

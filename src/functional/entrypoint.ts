@@ -22,7 +22,7 @@ export interface EntrypointOptions extends FunctionalOptions {
    * checkpoints.
    */
   checkpointer?: Saver | boolean;
-  /** Runs on the workers of a cluster instead of in this process. Needs a checkpointer. */
+  /** Runs on the workers of a cluster instead of in this process. The checkpointer defaults to its store. */
   cluster?: ClusterBinding;
   /** The region of this process. Without one, it cannot handle runs that have a residency rule. */
   region?: string;

@@ -9,8 +9,8 @@ import { maxUnreadBytes, type RunEvent } from "../run/events/run-event.ts";
 const maxBufferedEvents = 1_024;
 
 export class EventBuffer {
-  readonly #channel: AsyncQueue<RunEvent> = new AsyncQueue(maxBufferedEvents);
-  /** Settles when the channel has accepted the last event or the consumer has stopped reading. */
+  readonly #queue: AsyncQueue<RunEvent> = new AsyncQueue(maxBufferedEvents);
+  /** Settles when the queue has accepted the last event or the consumer has stopped reading. */
   #lastSend: Promise<void> | undefined;
   readonly #backlog: EventBacklog = new EventBacklog();
   readonly #takesEarlyUpdates: boolean;
@@ -21,24 +21,24 @@ export class EventBuffer {
 
   /** Buffers an event. If the unread events exceed the byte limit, the stream fails but the run continues. */
   readonly emit = (event: RunEvent): void => {
-    if (this.#channel.closed || (!this.#takesEarlyUpdates && readEarlyUpdate(event))) return;
+    if (this.#queue.closed || (!this.#takesEarlyUpdates && readEarlyUpdate(event))) return;
     this.#backlog.add(eventBytes(event));
     if (this.#backlog.bytes > maxUnreadBytes) {
       const text = `Stream closed: over ${maxUnreadBytes} bytes of events were not read. Consume the stream faster or request fewer stream modes.`;
-      this.#channel.close(new AgentmaticError("ResourceExhausted", text));
+      this.#queue.close(new AgentmaticError("ResourceExhausted", text));
       this.#backlog.clear();
       return;
     }
-    this.#lastSend = this.#channel.send(event).catch(() => undefined);
+    this.#lastSend = this.#queue.send(event).catch(() => undefined);
   };
 
   readonly backpressure = (): Promise<void> | undefined =>
-    waitForBoth(this.#lastSend, this.#channel.closed ? undefined : this.#backlog.waitForCapacity());
+    waitForBoth(this.#lastSend, this.#queue.closed ? undefined : this.#backlog.waitForCapacity());
 
   /** Yields the buffered events. Supports only one consumer. */
   async *events(): AsyncGenerator<RunEvent, void> {
     try {
-      for await (const event of this.#channel) {
+      for await (const event of this.#queue) {
         this.#backlog.take(eventBytes(event));
         yield event;
       }
@@ -50,6 +50,6 @@ export class EventBuffer {
   /** Closes the buffer after the run has ended, without dropping the last superstep's events. */
   async close(): Promise<void> {
     await this.#lastSend;
-    this.#channel.close();
+    this.#queue.close();
   }
 }

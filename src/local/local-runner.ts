@@ -136,7 +136,7 @@ export class LocalRunner implements Runner {
   ): Promise<RunEnd> {
     const { ports } = this.#options;
     const { runId, threadId } = admitted.spec;
-    const watch = new StallDetector(ports.clock, this.#leaseMs);
+    const stalls = new StallDetector(ports.clock, this.#leaseMs);
     let blockedPolls = 0;
     // If the thread was idle, admission has already claimed the run.
     let held: HeldClaim | undefined = claim && {
@@ -148,7 +148,7 @@ export class LocalRunner implements Runner {
       if (isTerminal(current.state.status)) return await retryStoreCall(ports, () => this.#loadResult(current));
       const active = current.active ? current : await retryStoreCall(ports, () => this.#poller.active(threadId));
       const isOwnRun = active?.spec.runId === runId;
-      if (active && (held || this.#mayExecute(active, isOwnRun && created, watch))) {
+      if (active && (held || this.#mayExecute(active, isOwnRun && created, stalls))) {
         if (isOwnRun) {
           held ??= await this.#tryClaim(active);
           const end = held && (await this.#execute(held, request, buffer, signal, control));
@@ -156,7 +156,7 @@ export class LocalRunner implements Runner {
           held = undefined;
         } else await this.#waitForEarlierRun(this.#recoverEarlierRun(active, request), current, signal);
       } else {
-        blockedPolls = active ? this.#countBlockedPolls(active, watch, blockedPolls) : 0;
+        blockedPolls = active ? this.#countBlockedPolls(active, stalls, blockedPolls) : 0;
         if (blockedPolls > maxBlockedPolls) return await this.#failBlockedRun(runId, active!);
         await retryStoreCall(ports, () => this.#applyCancellations(current, signal));
         await this.#poller.pause(threadId);
@@ -194,24 +194,24 @@ export class LocalRunner implements Runner {
    * An unassigned run that this call created can start immediately. Any other run, including one joined by `runId`, can
    * only be taken over after a full lease without renewal (P4).
    */
-  #mayExecute(record: RunRecord, isOwnRun: boolean, watch: StallDetector): boolean {
+  #mayExecute(record: RunRecord, isOwnRun: boolean, stalls: StallDetector): boolean {
     const { spec, state } = record;
     if (!this.#supportsGraph(record)) return false;
     if (isOwnRun && state.status === "queued" && state.coordinator === null) return true;
-    watch.beginPoll();
-    return watch.isStalled(spec.runId, `${state.attempt} ${state.lease}`);
+    stalls.beginPoll();
+    return stalls.isStalled(spec.runId, `${state.attempt} ${state.lease}`);
   }
 
   /**
    * Counts consecutive polls that find the thread blocked by a queued run of another graph with no coordinator. Returns
    * infinity if such a run has started and its lease has expired.
    */
-  #countBlockedPolls(record: RunRecord, watch: StallDetector, polls: number): number {
+  #countBlockedPolls(record: RunRecord, stalls: StallDetector, polls: number): number {
     const { status, coordinator, attempt, lease } = record.state;
     if (this.#supportsGraph(record) || coordinator !== null) return 0;
     if (status === "queued") return polls + 1;
-    watch.beginPoll();
-    return watch.isStalled(record.spec.runId, `${attempt} ${lease}`) ? Number.POSITIVE_INFINITY : 0;
+    stalls.beginPoll();
+    return stalls.isStalled(record.spec.runId, `${attempt} ${lease}`) ? Number.POSITIVE_INFINITY : 0;
   }
 
   /** Whether this process can execute the run. A run of another graph version requires `migrate`. */

@@ -1,8 +1,8 @@
 /** Caches node results by input. The option names match LangGraph.js. */
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../errors.ts";
 import { type Clock, type Ports, systemPorts } from "../ports.ts";
+import { discardIfPromise } from "../util/discard-if-promise.ts";
 import { type Flights, singleFlight } from "../util/single-flight.ts";
-import { discardIfPromise } from "./error-classification.ts";
 
 /** Configures how the results of a node or task are cached. */
 export interface CachePolicy {
@@ -137,17 +137,17 @@ export interface CacheScope {
   /** Encodes an input uniquely. A hash is sufficient and keeps keys short. */
   readonly encode: (input: unknown) => Uint8Array;
   /** Identifies the value's format. It is part of the key, so readers see only entries that they can decode. */
-  readonly form?: string;
+  readonly format?: string;
   /** If true, skips the lookup and overwrites the entry. */
   readonly refresh?: boolean;
   /** Adds context to an error thrown by `encode` or `keyFunc`. */
-  readonly unkeyed?: (thrown: unknown) => unknown;
+  readonly wrapKeyError?: (thrown: unknown) => unknown;
   /** Cancels only this caller. Other callers waiting for the same key continue. */
   readonly signal?: AbortSignal;
 }
 
 /** A cache request that takes longer than this counts as a miss. */
-const answerMs = 2_000;
+const requestTimeoutMs = 2_000;
 
 /** Tracks running computations, so that concurrent calls with the same key compute only once. */
 const inFlight: WeakMap<Cache, Flights<Uint8Array>> = new WeakMap();
@@ -185,16 +185,16 @@ function keyOf(policy: CachePolicy, input: unknown, scope: CacheScope): string {
   try {
     return buildKey(policy, input, scope);
   } catch (thrown) {
-    throw scope.unkeyed ? scope.unkeyed(thrown) : thrown;
+    throw scope.wrapKeyError ? scope.wrapKeyError(thrown) : thrown;
   }
 }
 
 function buildKey({ keyFunc }: CachePolicy, input: unknown, scope: CacheScope): string {
   const { graph, version, node, encode, regions, tenant } = scope;
-  const form = scope.form === undefined ? "" : `${scopeMarker}${JSON.stringify(scope.form)}`;
+  const format = scope.format === undefined ? "" : `${scopeMarker}${JSON.stringify(scope.format)}`;
   const rule = regions ? `${scopeMarker}${JSON.stringify([...regions].sort())}` : "";
   const owner = tenant === undefined ? "" : `${scopeMarker}${JSON.stringify({ tenant })}`;
-  const prefix = `${cachePrefix(graph, version, node)}${form}${rule}${owner}`;
+  const prefix = `${cachePrefix(graph, version, node)}${format}${rule}${owner}`;
   if (!keyFunc) return `${prefix}${hexOf(encode(input))}`;
   const customKey: unknown = keyFunc([input]);
   discardIfPromise(customKey);
@@ -206,8 +206,11 @@ function buildKey({ keyFunc }: CachePolicy, input: unknown, scope: CacheScope): 
 /** Runs a cache request, and returns undefined if it fails or times out. */
 function tryCacheRequest<T>(request: () => Promise<T>, { ports, node }: CacheScope): Promise<T | undefined> {
   return new Promise((resolve) => {
-    const cancel = ports.timers.after(answerMs, () => {
-      ports.logger.log("warn", "Cache request timed out; continuing without the cache", { node, answerMs });
+    const cancel = ports.timers.after(requestTimeoutMs, () => {
+      ports.logger.log("warn", "Cache request timed out; continuing without the cache", {
+        node,
+        answerMs: requestTimeoutMs,
+      });
       resolve(undefined);
     });
     const failed = (thrown: unknown) => {

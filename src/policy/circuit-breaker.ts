@@ -4,7 +4,8 @@
  */
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../errors.ts";
 import type { Clock, Logger, Ports } from "../ports.ts";
-import { codeOf, discardIfPromise, isTransientError, unwrapNodeError } from "./error-classification.ts";
+import { discardIfPromise } from "../util/discard-if-promise.ts";
+import { codeOf, isTransientError, unwrapNodeError } from "./error-classification.ts";
 
 /** Configures a circuit breaker, which rejects calls to a service that keeps failing. */
 export interface BreakerPolicy {
@@ -230,7 +231,7 @@ function checkSame(known: BreakerSettings, given: BreakerSettings): void {
   if (keys.every((key) => known[key] === given[key])) return;
   const texts = [known, given].map((settings) => keys.map((key) => `${key} ${settings[key] ?? "none"}`).join(", "));
   const { service } = known;
-  const text = `circuitBreaker: service "${service}" has two definitions: (${texts[0]}) and (${texts[1]})`;
+  const text = `circuitBreaker: service "${service}" has two definitions: (${texts[0]}) and (${texts[1]}); use the same settings everywhere, or another service name`;
   throw new AgentmaticError("FailedPrecondition", text, { details: { service } });
 }
 

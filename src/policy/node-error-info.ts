@@ -1,6 +1,8 @@
 /** Describes a node's final failure to its error handler. */
 import type { ErrorCode } from "../errors.ts";
-import { codeOf, describeThrown, readProperty } from "./error-classification.ts";
+import { readProperty } from "../util/read-property.ts";
+import { describeThrown } from "./describe-thrown-value.ts";
+import { codeOf } from "./error-classification.ts";
 
 /** Describes a node's failure to its error handler. */
 export interface NodeErrorInfo {

@@ -2,15 +2,9 @@
 import { checkNames, type ErrorCode, invalid, type OptionNames } from "../errors.ts";
 import { type Ports, sleep } from "../ports.ts";
 import { exponentialDelayMs, withJitter } from "../util/backoff.ts";
-import {
-  codeOf,
-  discardIfPromise,
-  isInstanceOf,
-  isTransientError,
-  readProperty,
-  requestedDelayMs,
-  unwrapNodeError,
-} from "./error-classification.ts";
+import { discardIfPromise } from "../util/discard-if-promise.ts";
+import { readProperty } from "../util/read-property.ts";
+import { codeOf, isInstanceOf, isTransientError, requestedDelayMs, unwrapNodeError } from "./error-classification.ts";
 import { sleepWithHeartbeat } from "./sleep-with-heartbeat.ts";
 
 type ErrorClass = abstract new (...args: never[]) => unknown;

@@ -1,10 +1,10 @@
 import type { Clock } from "../ports.ts";
 
 const idleIntervalMs = 30_000;
-/** Probes never stop, so a watched value may be as old as this fraction of the idle time. */
+/** While health probes or metric scrapes ask for the value, it is refreshed after this fraction of the idle time. */
 const watchedAgeRatio = 0.25;
 
-/** Thins out a periodic store read while nothing depends on it, because hosted stores charge for each request. */
+/** Slows down a periodic store read while nothing depends on it, because hosted stores charge for each request. */
 export class IdleThrottle {
   readonly #clock: Clock;
   readonly #isNeeded: () => boolean;

@@ -14,7 +14,7 @@ export const maxPendingSignals = 100;
 /** Leaves room in the document for the idempotency keys. */
 export const maxPendingBytes = 49_152;
 const maxRememberedKeys = 500;
-/** Every conflict means that another writer succeeded, so this lets a full inbox be sent at once. */
+/** Each conflict means that another writer succeeded, so this is enough for concurrent senders to fill the inbox. */
 const maxWriteAttempts = 2 * maxPendingSignals;
 
 export interface StoredSignal {

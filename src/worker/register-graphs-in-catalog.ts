@@ -2,7 +2,7 @@
 
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
-import { compareVersions, hash } from "../graph/compiler/graph-version.ts";
+import { compareVersions } from "../graph/compiler/graph-version.ts";
 import { END, type Plan, START } from "../graph/execution-plan.ts";
 import type { Ports } from "../ports.ts";
 import { baseVersion, graphRefOf } from "../run/graph-version.ts";
@@ -13,6 +13,7 @@ import {
   registerVersion,
   rewriteCatalog,
 } from "../run/store/graph-version-catalog.ts";
+import { hash } from "../util/string-hash.ts";
 
 /**
  * The largest tool manifest that is stored: about 400 tools, which leaves half of a catalog entry for the graph's

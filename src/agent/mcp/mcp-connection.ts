@@ -1,6 +1,7 @@
 /** Keeps an MCP client usable across server restarts. */
 import { AgentmaticError } from "../../errors.ts";
-import { readProperty, unwrapNodeError } from "../../policy/error-classification.ts";
+import { unwrapNodeError } from "../../policy/error-classification.ts";
+import { readProperty } from "../../util/read-property.ts";
 
 interface Closable {
   close?(): unknown;

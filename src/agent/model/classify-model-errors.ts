@@ -1,5 +1,6 @@
 /** Classifies failed model requests. Errors are matched by shape, because each provider has its own copy of the SDK. */
-import { codeOf, isTransientError, readProperty } from "../../policy/error-classification.ts";
+import { codeOf, isTransientError } from "../../policy/error-classification.ts";
+import { readProperty } from "../../util/read-property.ts";
 
 const rejectionStatuses: ReadonlySet<unknown> = new Set([400, 413, 415, 422]);
 

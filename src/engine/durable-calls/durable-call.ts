@@ -2,15 +2,16 @@
 import { decodeValue, encodeValue, stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
-import { hash } from "../../graph/compiler/graph-version.ts";
 import type { CallOptions } from "../../graph/nodes/durable-task-options.ts";
 import { asyncContext, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import type { TraceContext } from "../../run/record.ts";
+import { hash } from "../../util/string-hash.ts";
 import { createEvent, isStreamed } from "../events/stream-events.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
-import { isControlFlowSignal, tagCallError } from "../tasks/classify-and-wrap-errors.ts";
-import { runWithPolicies } from "../tasks/run-with-policies.ts";
+import { tagCallError } from "../tasks/classify-and-wrap-errors.ts";
+import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
+import { applyPolicies } from "../tasks/run-with-policies.ts";
 import type { ContextTask, DurableCalls, TaskAttempt } from "../tasks/task-attempt.ts";
 import { startAttempt } from "../tasks/task-context.ts";
 import { FailureReplay, saveOrStopRun } from "./failure-replay.ts";
@@ -147,9 +148,9 @@ class DurableCall {
         : undefined;
       const error = interrupts ? null : errorValue(AgentmaticError.from(thrown));
       this.#emitTaskEvent({ result: {}, interrupts: interrupts ?? [], error });
-      if (!isControlFlowSignal(thrown) && !scope.cancellation.stopped && !this.#parent.isAbandoned)
+      if (!isControlFlowException(thrown) && !scope.cancellation.stopped && !this.#parent.isAbandoned)
         await this.#countFailure();
-      if (!isControlFlowSignal(thrown)) failureReplay.record(thrown);
+      if (!isControlFlowException(thrown)) failureReplay.record(thrown);
       throw interrupts ? thrown : tagCallError(thrown, name);
     }
   }
@@ -186,7 +187,7 @@ class DurableCall {
     const parent = this.#parent;
     const { resumedCount } = parent;
     let lastAttempt: TaskAttempt | undefined;
-    const result = await runWithPolicies(
+    const result = await applyPolicies(
       {
         scope,
         plan: location.plan,
@@ -208,7 +209,7 @@ class DurableCall {
         try {
           return await (async ? async.run(attempt.context, work) : work());
         } catch (thrown) {
-          await (isControlFlowSignal(thrown) ? attempt.failures.persisting : attempt.failures.retract(thrown));
+          await (isControlFlowException(thrown) ? attempt.failures.persisting : attempt.failures.retract(thrown));
           throw thrown;
         }
       },

@@ -5,7 +5,7 @@
  * (docs/decisions/0006).
  */
 import type { TaskWrites } from "../../checkpoint/saver.ts";
-import { readProperty } from "../../policy/error-classification.ts";
+import { readProperty } from "../../util/read-property.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import type { CallFailure, FailureTracker, PrecedingFailure } from "./failure-tracker.ts";

@@ -1,4 +1,4 @@
-/** Encodes the stored errors, failure counts and caught failures of tasks. */
+/** Tracks the errors, failure counts and caught failures of a superstep's tasks, as pending writes. */
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError, type ErrorValue, errorValue, fromErrorValue } from "../../errors.ts";

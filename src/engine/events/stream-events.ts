@@ -6,8 +6,9 @@ import { earlyUpdateId } from "../../run/events/early-task-updates.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { hasRepeatedChannel } from "../persistence/stored-update-events.ts";
-import { type Snapshot, selectOutput } from "../state/in-memory-snapshot.ts";
-import type { TaskOutcome, TaskResult } from "../state/plan-and-apply-superstep.ts";
+import type { Snapshot } from "../state/in-memory-snapshot.ts";
+import { selectOutput } from "../state/select-graph-output.ts";
+import type { TaskOutcome, TaskResult } from "../tasks/task-result.ts";
 
 export interface CommitSummary {
   readonly source: CheckpointSource;
@@ -57,7 +58,7 @@ export function emitEarlyUpdate(scope: RunScope, ns: string, { task, result }: T
 type Writes = TaskResult["updates"];
 
 /** Formats a node's writes for `updates` events: an object, or a list if it wrote a channel more than once. */
-export function formatUpdate(writes: Writes): unknown {
+function formatUpdate(writes: Writes): unknown {
   if (!hasRepeatedChannel(writes)) return Object.fromEntries(writes);
   return writes.map(([name, value]) => ({ [name]: value }));
 }

@@ -4,7 +4,9 @@
  */
 import { AgentmaticError } from "../../errors.ts";
 
-/** Shared between runs, because capturing a stack trace costs as much as several supersteps. */
+/** This error and the next are shared, because capturing a stack trace costs as much as several supersteps. */
+export const runEndedError: AgentmaticError = new AgentmaticError("Cancelled", "the run has ended");
+
 export const graphEndedError: AgentmaticError = new AgentmaticError(
   "Cancelled",
   "Cancelled because the graph that started this work has ended",

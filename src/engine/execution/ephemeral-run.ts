@@ -1,8 +1,7 @@
 /** Runs a graph that has no checkpointer, without a store, claim or run record. */
 
-import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
+import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { Ports } from "../../ports.ts";
 import type { Zones } from "../../residency/zones.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
@@ -13,13 +12,12 @@ import { noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-id-attributes.ts";
 import { noSpan, noSpans, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import { runAttributes } from "../events/span-attributes-and-metrics.ts";
-import { unresumableInterruptError } from "../interrupts/interrupt.ts";
 import { NoopJournal } from "../persistence/checkpoint-journal.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
-import { selectOutput } from "../state/in-memory-snapshot.ts";
+import { selectOutput } from "../state/select-graph-output.ts";
 import { SubgraphRunner } from "../subgraphs/subgraph-runner.ts";
-import { ParentCommand } from "../tasks/classify-and-wrap-errors.ts";
-import { CancellationScope, stopOnAbort } from "./cancellation-scope.ts";
+import { toRunError } from "../tasks/control-flow-exceptions.ts";
+import { CancellationScope, runEndedError, stopOnAbort } from "./cancellation-scope.ts";
 import { GraphLoop } from "./graph-loop.ts";
 import { deadlineError } from "./run-limit-errors.ts";
 import type { RunScope } from "./run-scope-types.ts";
@@ -126,15 +124,6 @@ function startDeadlineTimer(
   return timers.after(deadlineMs, () => cancellation.stop(deadlineError(plan, deadlineMs, loop.snapshot)));
 }
 
-function toRunError(plan: Plan, thrown: unknown): AgentmaticError {
-  if (isGraphInterrupt(thrown)) return unresumableInterruptError(plan, thrown);
-  if (!(thrown instanceof ParentCommand)) return AgentmaticError.from(thrown);
-  const text = `graph "${plan.name}": a node returned a Command for Command.PARENT, but this graph has no parent graph`;
-  return new AgentmaticError("InvalidGraph", text);
-}
-
 const noResumeValues: ReadonlyMap<string, unknown> = new Map();
 const noop = () => undefined;
 const alwaysFalse = () => false;
-/** Shared between runs, because capturing a stack trace costs as much as several supersteps. */
-const runEndedError: AgentmaticError = new AgentmaticError("Cancelled", "the run has ended");

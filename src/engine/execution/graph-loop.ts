@@ -1,19 +1,22 @@
 /** The superstep loop of one graph, either a run's root graph or a subgraph. */
-import { type CheckpointSource, decodeBody } from "../../checkpoint/checkpoint-body.ts";
-import type { RunFinish, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
+import { type CheckpointSource, decodeBody, restoreWrites } from "../../checkpoint/checkpoint-body.ts";
+import type { Checkpoint, RunFinish, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { TraceContext } from "../../run/record.ts";
-import { readCheckpointWrites, startStepTimer } from "../events/span-attributes-and-metrics.ts";
-import { emitCommitEvents } from "../events/stream-events.ts";
+import { noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
+import { emitCommitEvents, formatTaskResult } from "../events/stream-events.ts";
 import { hitsBreakpoint } from "../interrupts/breakpoints.ts";
 import { CheckpointBuilder, type CheckpointFields, collectWrittenObjects } from "../persistence/checkpoint-builder.ts";
 import type { CommitParts, JournalEntry } from "../persistence/checkpoint-journal.ts";
-import { mergePendingWrites, readPendingCommands } from "../persistence/pending-commands.ts";
-import { completedWritesByTask, restoreOutcomes } from "../persistence/pending-writes.ts";
+import { readPendingCommands } from "../persistence/pending-commands.ts";
+import { completedWritesByTask, mergePendingWrites, restoreOutcomes } from "../persistence/pending-writes.ts";
 import { stateSerializationError } from "../persistence/serialization-errors.ts";
 import { toStoredUpdates } from "../persistence/stored-update-events.ts";
+import type { Values } from "../state/apply-channel-writes.ts";
+import { applyCommands, applyInput, applySuperstep, type StateTransition } from "../state/apply-superstep.ts";
+import { assignMessageIds } from "../state/assign-message-ids.ts";
 import {
   blankSnapshot,
   buildRunFinish,
@@ -21,28 +24,18 @@ import {
   initialSnapshot,
   type Snapshot,
 } from "../state/in-memory-snapshot.ts";
-import {
-  applyCommands,
-  applyInput,
-  applySuperstep,
-  emptyResult,
-  inputUpdates,
-  planTasks,
-  type StateTransition,
-  type Task,
-  type TaskOutcome,
-  type TaskResult,
-} from "../state/plan-and-apply-superstep.ts";
+import { planTasks, type Task } from "../state/plan-and-apply-superstep.ts";
 import { filterAcceptedOutcomes, retractRejectedWrites } from "../state/retract-rejected-writes.ts";
-import { assignMessageIds, validateInput } from "../state/validate-updates.ts";
+import { inputToUpdates, validateInput } from "../state/validate-updates.ts";
 import { dropOutdatedWrites } from "../state/version-migration.ts";
 import type { SubgraphInvocation } from "../subgraphs/invocation-identity.ts";
 import { createEntryTask } from "../subgraphs/namespaces.ts";
 import { runEntryEdges } from "../tasks/run-task.ts";
+import { emptyResult, type TaskOutcome, type TaskResult } from "../tasks/task-result.ts";
 import type { Waiter } from "./cancellation-scope.ts";
 import { EventLoopYielder } from "./event-loop-yielder.ts";
 import { InfrastructureError } from "./infrastructure-error.ts";
-import { effectiveMaxSteps, stepLimitError } from "./run-limit-errors.ts";
+import { stepLimitError } from "./run-limit-errors.ts";
 import type { RunScope, TaskLocation } from "./run-scope-types.ts";
 import { Superstep, type SuperstepOptions, type SuperstepResult } from "./superstep.ts";
 
@@ -172,7 +165,7 @@ export class GraphLoop implements Waiter {
    * completed in an interrupted superstep are applied first.
    */
   async acceptInput(input: unknown, keep = false): Promise<LoopResult | undefined> {
-    const checked = validateInput(this.#plan, inputUpdates(this.#plan, input));
+    const checked = validateInput(this.#plan, inputToUpdates(this.#plan, input));
     // Unless a schema must run first, reducers read the input before `invoke` returns, so the caller may reuse its arrays.
     const updates = checked instanceof Promise ? await checked : checked;
     const { entry } = this.#plan;
@@ -426,4 +419,25 @@ export class GraphLoop implements Waiter {
     this.#snapshot = snapshot;
     this.#markDirty(changed);
   }
+}
+
+/** Returns the writes of the superstep that produced the checkpoint, or `undefined` for an input checkpoint. */
+function readCheckpointWrites(checkpoint: Checkpoint, values: Values): Values | undefined {
+  const { updates } = decodeBody(checkpoint);
+  return updates?.length ? formatTaskResult(updates.flatMap((update) => restoreWrites(update, values))) : undefined;
+}
+
+/** Returns a function to call when the superstep ends, or `undefined` if metrics are off. */
+function startStepTimer({ metrics, ports: { clock } }: RunScope): (() => void) | undefined {
+  if (metrics === noMetrics) return undefined;
+  const startMs = clock.monotonicMs();
+  return () => metrics.observe("agentmatic_step_seconds", (clock.monotonicMs() - startMs) / 1_000);
+}
+
+/** Returns a graph's superstep limit. A subgraph's compiled limit applies unless its invocation sets one. */
+function effectiveMaxSteps(
+  plan: Plan,
+  { maxSteps, maxStepsPlan }: Pick<RunScope, "maxSteps" | "maxStepsPlan">,
+): number {
+  return plan.ownMaxSteps && plan !== maxStepsPlan ? plan.maxSteps : maxSteps;
 }

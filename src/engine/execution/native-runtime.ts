@@ -12,13 +12,16 @@ import {
 } from "../interrupts/resume-values.ts";
 import { collectApprovals } from "../interrupts/tool-approval-positions.ts";
 import { omitRolledBackWrites } from "../persistence/omit-rolled-back-writes.ts";
-import { mergePendingWrites, toCommandFields } from "../persistence/pending-commands.ts";
+import { toCommandFields } from "../persistence/pending-commands.ts";
+import { mergePendingWrites } from "../persistence/pending-writes.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
-import { applyStateUpdate, commandToInput, prepareCommandWrites } from "../state/apply-state-update.ts";
-import { formatCheckpointId, type Snapshot, selectOutput } from "../state/in-memory-snapshot.ts";
+import { applyStateUpdate } from "../state/apply-state-update.ts";
+import { formatCheckpointId, type Snapshot } from "../state/in-memory-snapshot.ts";
+import { commandToInput, prepareCommandWrites } from "../state/prepare-input-command.ts";
+import { selectOutput } from "../state/select-graph-output.ts";
 import { parseStateUpdate } from "../state/state-update-request.ts";
-import type { RunWaits } from "../waits/run-waits.ts";
+import type { DurableWaitManager } from "../waits/run-waits.ts";
 import { GraphLoop, type LoopResult } from "./graph-loop.ts";
 import type { GraphRuntime, RuntimeContext } from "./graph-runtime-interface.ts";
 import { asInfrastructureCall } from "./infrastructure-error.ts";
@@ -28,7 +31,7 @@ export class NativeRuntime implements GraphRuntime {
   readonly #context: RuntimeContext;
   readonly #scope: RunScope;
   readonly #loop: GraphLoop;
-  readonly #waits: RunWaits;
+  readonly #waits: DurableWaitManager;
   readonly #resumeValues: Map<string, unknown>;
   readonly #approvals: Map<string, boolean>;
 
@@ -116,7 +119,7 @@ export class NativeRuntime implements GraphRuntime {
         "input: the thread has no checkpoint to resume from; start it with an input first",
       );
     }
-    if (this.#waits.isVoidWake(stored, request.wake)) {
+    if (this.#waits.isObsoleteWake(stored, request.wake)) {
       this.#scope.cancellation.cancel();
       this.#scope.cancellation.throwIfStopped();
     }

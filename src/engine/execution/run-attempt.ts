@@ -6,7 +6,7 @@ import { toOpenInterrupt } from "../../checkpoint/read-interrupts-and-resumes.ts
 import type { Claim, Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
+import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { Documents } from "../../policy/rate-limit/shared-limit.ts";
 import type { Ports } from "../../ports.ts";
 import type { Zones } from "../../residency/zones.ts";
@@ -22,21 +22,20 @@ import { noSpan, noSpans, type Span, type Spans } from "../../telemetry/tracing/
 import type { Mutable } from "../../util/mutable-type.ts";
 import { runAttributes, runIdAttributes } from "../events/span-attributes-and-metrics.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
-import { unresumableInterruptError } from "../interrupts/interrupt.ts";
 import { openJournal } from "../persistence/buffered-journals.ts";
 import type { StoreJournal } from "../persistence/checkpoint-journal.ts";
 import type { HeldLease } from "../persistence/lease-keeper.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import { SubgraphRunner } from "../subgraphs/subgraph-runner.ts";
-import { ParentCommand } from "../tasks/classify-and-wrap-errors.ts";
-import { RunWaits } from "../waits/run-waits.ts";
-import type { CancellationScope } from "./cancellation-scope.ts";
+import { toRunError } from "../tasks/control-flow-exceptions.ts";
+import { DurableWaitManager } from "../waits/run-waits.ts";
+import { type CancellationScope, runEndedError } from "./cancellation-scope.ts";
 import { type GraphRuntime, isHostedPlan } from "./graph-runtime-interface.ts";
 import { asInfrastructureCall, InfrastructureError, recoverableCodes } from "./infrastructure-error.ts";
 import { NativeRuntime } from "./native-runtime.ts";
 import { deadlineError } from "./run-limit-errors.ts";
 import type { RunScope } from "./run-scope-types.ts";
-import { readCallerTools, toolsDiffer } from "./submitted-tool-manifest.ts";
+import { readSubmittedToolManifest, toolsDiffer } from "./submitted-tool-manifest.ts";
 
 export interface RunAttemptOptions {
   readonly plan: Plan;
@@ -146,7 +145,7 @@ class RunAttempt {
       checkLease: createLeaseCheck(lease, cancellation),
       draining: options.draining,
       saver: options.saver,
-      waits: new RunWaits(options.saver, spec, this.#journal, ports),
+      waits: new DurableWaitManager(options.saver, spec, this.#journal, ports),
       documents: options.documents,
       residency,
       zones: options.zones,
@@ -214,7 +213,7 @@ class RunAttempt {
 
   async #loadCallerTools(): Promise<void> {
     const { saver, plan, claim, ports } = this.#options;
-    const read = () => readCallerTools(saver, plan, claim.record.spec.graph);
+    const read = () => readSubmittedToolManifest(saver, plan, claim.record.spec.graph);
     this.#callerTools = this.#settings.tools ?? (await asInfrastructureCall(retryStoreCall(ports, read)));
   }
 
@@ -234,7 +233,7 @@ class RunAttempt {
         ? undefined
         : () => ({ spans, trace: this.#scope.trace, ids: runIdAttributes(this.#scope, false) });
     const options = { saver, claim, ports, traced, timeline: this.#options.timeline };
-    // Another engine has stored each superstep before it commits it here, so buffering would gain nothing.
+    // A hosted LangGraph.js graph has already stored each superstep by now, so buffering would gain nothing.
     const durability = isHostedPlan(this.#options.plan) ? "sync" : (this.#settings.durability ?? "sync");
     return openJournal(durability, options, (thrown) => this.#cancellation.stop(thrown));
   }
@@ -265,13 +264,7 @@ class RunAttempt {
       if (AgentmaticError.is(cause.error, ...recoverableCodes)) return this.#handOff(cause.error);
       return await this.#finish("failed", cause.error);
     }
-    if (cause instanceof ParentCommand) {
-      const text = `graph "${this.#options.plan.name}": a node returned a Command for Command.PARENT, but this graph has no parent graph`;
-      return await this.#finish("failed", new AgentmaticError("InvalidGraph", text));
-    }
-    const error = isGraphInterrupt(cause)
-      ? unresumableInterruptError(this.#options.plan, cause)
-      : AgentmaticError.from(cause);
+    const error = toRunError(this.#options.plan, cause);
     // A node can fail with `Cancelled` although the run was not cancelled, for example if it aborted a subgraph.
     const isCancelled = this.#cancellation.stopped && AgentmaticError.is(error, "Cancelled");
     return await this.#finish(isCancelled ? "cancelled" : "failed", error);
@@ -333,9 +326,6 @@ function createLeaseCheck(lease: HeldLease, cancellation: CancellationScope): Ru
       throw reason;
     });
 }
-
-/** Shared between runs, because capturing a stack trace costs as much as several supersteps. */
-const runEndedError: AgentmaticError = new AgentmaticError("Cancelled", "the run has ended");
 
 /** Adds the correlation ID to an error, so that its reader can find the related spans and log lines. */
 function addCorrelationId(error: AgentmaticError, correlationId: string): AgentmaticError {

@@ -4,17 +4,8 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import { describeLocation } from "../state/apply-channel-writes.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { Task } from "../state/plan-and-apply-superstep.ts";
-import type { RunScope } from "./run-scope-types.ts";
 
 const maxNamesInError = 5;
-
-/** Returns a graph's superstep limit. A subgraph's compiled limit applies unless its invocation sets one. */
-export function effectiveMaxSteps(
-  plan: Plan,
-  { maxSteps, maxStepsPlan }: Pick<RunScope, "maxSteps" | "maxStepsPlan">,
-): number {
-  return plan.ownMaxSteps && plan !== maxStepsPlan ? plan.maxSteps : maxSteps;
-}
 
 /** Builds the `StepLimit` error, naming an unconditional cycle if there is one, or else the next nodes. */
 export function stepLimitError(plan: Plan, taken: number, tasks: readonly Task[]): AgentmaticError {

@@ -16,7 +16,7 @@ import type { ContentRecorder } from "../../telemetry/tracing/content-recorder.t
 import type { Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";
-import type { RunWaits } from "../waits/run-waits.ts";
+import type { DurableWaitManager } from "../waits/run-waits.ts";
 import type { CancellationScope } from "./cancellation-scope.ts";
 
 export interface RunScope {
@@ -45,7 +45,7 @@ export interface RunScope {
   /** Absent if the graph has no checkpointer. */
   readonly saver?: Saver;
   /** Absent if the graph has no checkpointer. */
-  readonly waits?: RunWaits;
+  readonly waits?: DurableWaitManager;
   /** The run's position in its thread's admission order, or 0 without a checkpointer. */
   readonly ticket: number;
   /** The store for data shared between runs, such as rate limits. */
@@ -120,7 +120,7 @@ export interface SubgraphCall {
   /** Whether this call cannot have stored checkpoints yet, so that loading can be skipped. */
   readonly fresh: boolean;
   readonly trace: TraceContext | undefined;
-  /** See `FailureReplay`. */
+  /** Records the subgraph's failure, or replays one that the calling task caught earlier. */
   readonly failureReplay: {
     readonly ready: Promise<unknown> | undefined;
     replay(): Promise<{ readonly thrown: unknown }> | undefined;

@@ -18,7 +18,11 @@ export function toolsDiffer({ tools }: Plan, submitted: GraphRef, carried: ToolM
  * Reads the manifest of the submitted version from the graph catalog, for runs that do not carry one, such as those of
  * HTTP clients and schedules. If the catalog does not have it, every tool of the plan needs approval.
  */
-export async function readCallerTools(store: DocumentStore, plan: Plan, submitted: GraphRef): Promise<ToolManifest> {
+export async function readSubmittedToolManifest(
+  store: DocumentStore,
+  plan: Plan,
+  submitted: GraphRef,
+): Promise<ToolManifest> {
   const catalog = await readCatalog(store, submitted.name);
   const recorded = catalog.find(({ version }) => version === submitted.version)?.tools;
   if (recorded) return recorded as ToolManifest;

@@ -1,33 +1,33 @@
 /** Runs the tasks of one superstep concurrently and stores each task's writes when it completes. */
+
+import { compareCodePoints } from "../../checkpoint/code-point-order.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
-import { AgentmaticError, errorValue, fromErrorValue } from "../../errors.ts";
+import { AgentmaticError, errorValue } from "../../errors.ts";
 import { PREVIOUS } from "../../graph/execution-plan.ts";
 import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
-import { toNodeErrorInfo } from "../../policy/node-error-info.ts";
 import type { StateDiffTracker } from "../../telemetry/tracing/state-diff-tracker.ts";
 import { noSpan, noSpans, type Span } from "../../telemetry/tracing/tracing-interface.ts";
 import { CallResults, countFailure, createDurableCalls } from "../durable-calls/durable-call.ts";
-import {
-  buildFailureWrite,
-  errorHandlerTaskId,
-  FailureTracker,
-  findFinalFailure,
-} from "../durable-calls/failure-tracker.ts";
+import { buildFailureWrite, FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { nodeAttributes } from "../events/span-attributes-and-metrics.ts";
 import { createEvent, emitEarlyUpdate, isStreamed, visibleInput, visibleResult } from "../events/stream-events.ts";
 import { InvalidResumeValue, reopenInterrupts } from "../interrupts/resume-validation.ts";
-import { buildInterruptWrite, sortInterruptsByTask, type TaskInterrupts } from "../interrupts/resume-values.ts";
-import { buildResultWrite, completedWritesByTask, readResultWrite } from "../persistence/pending-writes.ts";
+import {
+  buildInterruptWrite,
+  buildResultWrite,
+  completedWritesByTask,
+  readResultWrite,
+} from "../persistence/pending-writes.ts";
 import { interruptSerializationError } from "../persistence/serialization-errors.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
-import type { Task, TaskOutcome } from "../state/plan-and-apply-superstep.ts";
+import type { Task } from "../state/plan-and-apply-superstep.ts";
 import type { CompletedTask } from "../state/retract-rejected-writes.ts";
-import { isControlFlowSignal, wrapPolicyError } from "../tasks/classify-and-wrap-errors.ts";
-import { type CacheableOutcome, nodeCacheOptions, runCacheableTask } from "../tasks/node-cache.ts";
-import { callUserCode, getTaskInput, resolveHandlerOutcome, runTask } from "../tasks/run-task.ts";
-import { getNodePolicies, runWithPolicies } from "../tasks/run-with-policies.ts";
+import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
+import { hasPolicies, runNodeWithPolicies } from "../tasks/run-node-with-policies.ts";
+import { getTaskInput, runTask } from "../tasks/run-task.ts";
 import type { ContextTask, DurableCalls, TaskAttempt, TaskAttemptOptions } from "../tasks/task-attempt.ts";
 import { startAttempt } from "../tasks/task-context.ts";
+import type { NodeOutcome } from "../tasks/task-result.ts";
 import type { RunScope, TaskLocation } from "./run-scope-types.ts";
 
 export interface SuperstepOptions {
@@ -53,8 +53,6 @@ export interface SuperstepResult {
   /** The failure counts of tasks that have run subgraphs. */
   readonly failureTracker: FailureTracker | undefined;
 }
-
-type Outcome = Pick<TaskOutcome, "result" | "preview">;
 
 const noWrites: ReadonlyMap<string, TaskWrites> = new Map();
 /** How long the other tasks get to complete after one has failed. */
@@ -246,11 +244,11 @@ export class Superstep implements DurableCalls {
     if (emitsEvents)
       this.#emitTaskEvent(task, { input: visibleInput(location, getTaskInput(snapshot, task)), interrupts: [] });
     const endTiming = scope.timeline?.start("node", task.node.name);
-    let outcome: Outcome;
+    let outcome: NodeOutcome;
     try {
       outcome = await span.around(() => this.#runNode(task, span.trace ?? trace));
     } catch (thrown) {
-      endTiming?.(isGraphInterrupt(thrown) ? "interrupted" : isControlFlowSignal(thrown) ? "ok" : "failed");
+      endTiming?.(isGraphInterrupt(thrown) ? "interrupted" : isControlFlowException(thrown) ? "ok" : "failed");
       this.#handleFailure(task, thrown, span, emitsEvents);
       return;
     }
@@ -269,88 +267,20 @@ export class Superstep implements DurableCalls {
     return span;
   }
 
-  #runNode(task: Task, trace: TaskAttemptOptions["trace"]): Promise<Outcome> {
-    const { location, snapshot } = this.#options;
-    const { node } = task;
-    if (!node.retry && !node.timeout && !node.cache && !node.breaker && !node.limit && !node.onError) {
-      return runTask(location.plan, snapshot, task, this.startAttempt(task, trace));
-    }
-    return this.#runNodeWithPolicies(task, trace);
-  }
-
-  async #runNodeWithPolicies(
-    task: Task,
-    trace: TaskAttemptOptions["trace"],
-  ): Promise<Pick<TaskOutcome, "result" | "preview">> {
+  #runNode(task: Task, trace: TaskAttemptOptions["trace"]): Promise<NodeOutcome> {
     const { scope, location, snapshot, pendingWrites } = this.#options;
-    const { plan } = location;
-    const { node } = task;
-    let attempts = 0;
-    let lastAttempt: TaskAttempt | undefined;
-    let failure = node.onError && findFinalFailure(pendingWrites, task.id);
-    if (!failure) {
-      try {
-        const target = {
-          scope,
-          plan,
-          node: node.name,
-          input: () => getTaskInput(snapshot, task),
-          usedResumeValue: () => lastAttempt !== undefined && lastAttempt.resumedCount > 0,
-          ...(node.cache
-            ? nodeCacheOptions(
-                plan,
-                snapshot,
-                task,
-                pendingWrites,
-                () => (lastAttempt = this.startAttempt(task, trace)),
-              )
-            : {}),
-        };
-        // An interrupted task bypasses the cache, because a cached result would ignore its resume value.
-        const wasInterrupted = pendingWrites.some(({ kind, taskId }) => kind === "interrupt" && taskId === task.id);
-        return await runWithPolicies<CacheableOutcome>(
-          target,
-          getNodePolicies(node, wasInterrupted),
-          async (retryAttempt, timeout) => {
-            attempts = retryAttempt;
-            if (lastAttempt) await lastAttempt.fail();
-            const attempt = this.startAttempt(task, trace, retryAttempt);
-            lastAttempt = attempt;
-            attempt.timeout = timeout;
-            if (node.cache) return await runCacheableTask(plan, snapshot, task, attempt);
-            const { result } = await runTask(plan, snapshot, task, attempt);
-            return { result };
-          },
-        );
-      } catch (caught) {
-        const thrown = wrapPolicyError(plan, node.name, caught);
-        if (lastAttempt && !isControlFlowSignal(thrown)) await lastAttempt.abandon();
-        if (!node.onError || isControlFlowSignal(thrown) || scope.cancellation.stopped) throw thrown;
-        failure = { error: errorValue(AgentmaticError.from(thrown)), attempts };
-        // Store the final failure, so that recovery from a crash runs the error handler instead of the node.
-        if (scope.journal.persists)
-          await scope.journal.save([buildFailureWrite(this.#writeLocation(task), failure, node.name)]);
-      }
-    }
-    const { onError } = node;
-    const info = toNodeErrorInfo(
-      node.name,
-      fromErrorValue(failure.error),
-      failure.attempts,
-      getTaskInput(snapshot, task),
-    );
-    const attempt = this.startAttempt({ ...task, id: errorHandlerTaskId(task.id), isErrorHandler: true }, trace);
-    const handle = (state: unknown) => onError!(state as never, info, attempt.context);
-    const returned = await callUserCode(plan, node.name, handle, { ...snapshot.values }, attempt);
-    return await resolveHandlerOutcome(plan, task, returned);
+    if (!hasPolicies(task.node)) return runTask(location.plan, snapshot, task, this.startAttempt(task, trace));
+    return runNodeWithPolicies(task, {
+      scope,
+      plan: location.plan,
+      snapshot,
+      pendingWrites,
+      writeLocation: this.#writeLocation(task),
+      startAttempt: (attempted, retryAttempt) => this.startAttempt(attempted, trace, retryAttempt),
+    });
   }
 
-  #handleSuccess(
-    task: Task,
-    { result, preview }: Pick<TaskOutcome, "result" | "preview">,
-    span: Span,
-    emitsEvents: boolean,
-  ): void {
+  #handleSuccess(task: Task, { result, preview }: NodeOutcome, span: Span, emitsEvents: boolean): void {
     const { scope, tasks } = this.#options;
     this.#running--;
     if (scope.content) span.recordContent("agentmatic.node.output", () => visibleResult(result.updates), []);
@@ -374,7 +304,7 @@ export class Superstep implements DurableCalls {
         span.fail(error);
         if (emitsEvents) this.#emitTaskEvent(task, { result: {}, interrupts: [], error: errorValue(error) });
         if (thrown instanceof InvalidResumeValue) throw this.#rejectResumeValues(task, thrown);
-        if (!isControlFlowSignal(thrown)) this.#recordError(task, error);
+        if (!isControlFlowException(thrown)) this.#recordError(task, error);
         throw thrown;
       }
       this.#isPaused = true;
@@ -454,4 +384,16 @@ export class Superstep implements DurableCalls {
     const data = { id: task.id, name, step: location.step, ...fields };
     scope.emit(createEvent(scope, location.ns, "tasks", { node: name, taskId: task.id, data }));
   }
+}
+
+interface TaskInterrupts {
+  /** The path of the task that raised the interrupts. */
+  readonly path: string;
+  readonly interrupts: readonly Interrupt[];
+}
+
+/** Orders a superstep's interrupts by task path, as `getState` does, regardless of which task raised its own first. */
+function sortInterruptsByTask(raised: readonly TaskInterrupts[]): readonly Interrupt[] {
+  if (raised.length < 2) return raised[0]?.interrupts ?? [];
+  return [...raised].sort((a, b) => compareCodePoints(a.path, b.path)).flatMap(({ interrupts }) => interrupts);
 }

@@ -12,11 +12,6 @@ export interface RunHost {
   readonly ticket: number;
 }
 
-/** Whether the node's attempt or run has ended, so that its result would be ignored. */
-export function hasNodeEnded(context: NodeContext): boolean {
-  return (context as { readonly isOver?: boolean }).isOver === true;
-}
-
 /**
  * Returns `undefined` for runs without a checkpointer. Looks up a property by name, because a graph module may load
  * another copy of this package.

@@ -6,7 +6,7 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import { isThenable } from "../../graph/standard-schema.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
-import type { TaskOutcome } from "../state/plan-and-apply-superstep.ts";
+import type { TaskOutcome } from "../tasks/task-result.ts";
 
 /**
  * Whether a breakpoint pauses the graph at `snapshot`, which the superstep with `outcomes` produced. `settings` is

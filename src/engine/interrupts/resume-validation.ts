@@ -1,11 +1,9 @@
-/**
- * Validates resume values, reopens interrupts whose values were invalid, and merges the interrupts of concurrent calls.
- */
+/** Validates resume values, and reopens the interrupts whose values were invalid. */
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { readResumeValues } from "../../checkpoint/read-interrupts-and-resumes.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { GraphInterrupt, type InterruptOptions, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
+import type { InterruptOptions } from "../../graph/nodes/node-context.ts";
 import { isThenable } from "../../graph/standard-schema.ts";
 
 /** Thrown when a resume value fails its schema. The run fails and the interrupt becomes pending again. */
@@ -59,23 +57,4 @@ export function reopenInterrupts(pendingWrites: readonly TaskWrites[], ids: Read
     const remaining = answers.filter(({ id }) => !ids.has(id));
     return remaining.length === answers.length ? [] : [{ ...write, data: encodeValue(remaining, "resume") }];
   });
-}
-
-/** Waits for a task's concurrent calls and merges their interrupts or invalid resume values into `thrown`. */
-export async function mergeChildInterrupts(
-  thrown: GraphInterrupt | InvalidResumeValue,
-  children: readonly Promise<unknown>[] | undefined,
-): Promise<GraphInterrupt | InvalidResumeValue> {
-  if (!children) return thrown;
-  const reasons = (await Promise.allSettled(children)).map((item) =>
-    item.status === "rejected" ? (item.reason as unknown) : undefined,
-  );
-  if (thrown instanceof InvalidResumeValue) {
-    for (const reason of reasons) if (reason instanceof InvalidResumeValue) reason.mergeInto(thrown.ids);
-    return thrown;
-  }
-  const all = new Map(thrown.interrupts.map((item) => [item.id, item]));
-  for (const reason of reasons)
-    if (isGraphInterrupt(reason)) for (const item of reason.interrupts) all.set(item.id, item);
-  return new GraphInterrupt([...all.values()]);
 }

@@ -1,6 +1,5 @@
 /** Parses a caller's resume values and builds the pending writes that deliver them to interrupted tasks. */
 
-import { compareCodePoints } from "../../checkpoint/code-point-order.ts";
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import {
   needsAnswer,
@@ -9,12 +8,10 @@ import {
   pendingInterrupts,
   readInterrupts,
   readResumeValues,
-  type StoredInterrupt,
   type StoredResumeValue,
 } from "../../checkpoint/read-interrupts-and-resumes.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
-import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { WakeInput } from "../../waits/wake-run-request.ts";
 import { isApprovalRequest } from "./tool-approval-positions.ts";
@@ -57,25 +54,6 @@ export function toResumeValues(resume: unknown): ResumeValues {
 
 export function interruptId(taskId: string, index: number): string {
   return `${taskId}!${index}`;
-}
-
-export function buildInterruptWrite(
-  base: Omit<TaskWrites, "kind" | "data">,
-  raised: readonly StoredInterrupt[],
-): TaskWrites {
-  return { ...base, kind: "interrupt", data: encodeValue(raised, "interrupt") };
-}
-
-export interface TaskInterrupts {
-  /** The path of the task that raised the interrupts. */
-  readonly path: string;
-  readonly interrupts: readonly Interrupt[];
-}
-
-/** Orders a superstep's interrupts by task path, as `getState` does, regardless of which task raised its own first. */
-export function sortInterruptsByTask(raised: readonly TaskInterrupts[]): readonly Interrupt[] {
-  if (raised.length < 2) return raised[0]?.interrupts ?? [];
-  return [...raised].sort((a, b) => compareCodePoints(a.path, b.path)).flatMap(({ interrupts }) => interrupts);
 }
 
 /** Returns all resume values in a checkpoint's pending writes by interrupt ID, including those meant for subgraphs. */

@@ -21,9 +21,9 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { applyHeldWrites } from "../state/hold-writes-to-unknown-channels.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
-import type { TaskResult } from "../state/plan-and-apply-superstep.ts";
 import { adaptSnapshot, scheduledTaskIds } from "../state/version-migration.ts";
 import type { SubgraphInvocation } from "../subgraphs/invocation-identity.ts";
+import type { TaskResult } from "../tasks/task-result.ts";
 import { omitUntrackedFromSends } from "./omit-untracked-channels.ts";
 
 interface StoredChannel {
@@ -83,11 +83,11 @@ export class CheckpointBuilder {
   /** What new checkpoints record about the graph. Differs from the plan after loading another version's state. */
   #header: { version: string; output?: readonly string[] | undefined; preserved?: readonly string[] };
 
-  /** `piecesPerRead` is the store's preferred limit on deltas per value. */
-  constructor(plan: Plan, piecesPerRead: number = piecesMax) {
+  /** `deltasPerRead` is the store's preferred limit on deltas per value. */
+  constructor(plan: Plan, deltasPerRead: number = piecesMax) {
     this.#plan = plan;
     this.#header = plan;
-    this.#mergeAt = Math.max(2, Math.floor(Math.min(piecesPerRead, piecesMax) / 2));
+    this.#mergeAt = Math.max(2, Math.floor(Math.min(deltasPerRead, piecesMax) / 2));
   }
 
   /**

@@ -4,7 +4,7 @@
 import type { SendTask } from "../../checkpoint/checkpoint-body.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { isPlainObject } from "../../run/request/field-validators.ts";
-import type { TaskResult } from "../state/plan-and-apply-superstep.ts";
+import type { TaskResult } from "../tasks/task-result.ts";
 
 /** Omits the keys that name untracked channels. Returns the same object if it has none. */
 export function omitUntracked<T>({ untracked }: Plan, values: T): T {

@@ -7,7 +7,7 @@ import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { type CommandFields, Send } from "../../graph/command.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { holdUnknownWrites } from "../state/hold-writes-to-unknown-channels.ts";
-import type { TaskResult } from "../state/plan-and-apply-superstep.ts";
+import type { TaskResult } from "../tasks/task-result.ts";
 
 const commandSeparator = "||";
 
@@ -58,17 +58,4 @@ function restoreTarget(target: unknown): string | Send {
   if (typeof target === "string") return target;
   const { node, args, timeout } = target as SendTask;
   return new Send(node, args, { timeout });
-}
-
-/** Adds `writes` to a checkpoint's pending writes, replacing those with the same task and kind. */
-export function mergePendingWrites(
-  pendingWrites: readonly TaskWrites[],
-  writes: readonly TaskWrites[],
-): readonly TaskWrites[] {
-  const keys = new Set(writes.map(writeKey));
-  return [...pendingWrites.filter((write) => !keys.has(writeKey(write))), ...writes];
-}
-
-function writeKey({ taskId, kind }: TaskWrites): string {
-  return JSON.stringify([taskId, kind]);
 }

@@ -1,11 +1,13 @@
-/** Encodes and decodes the pending writes of completed tasks, which keep them from running again. */
+/** Encodes and decodes pending writes: the task results that are stored before their superstep commits. */
 
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { isDone } from "../../checkpoint/commit-types.ts";
+import type { StoredInterrupt } from "../../checkpoint/read-interrupts-and-resumes.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { holdUnknownWrites } from "../state/hold-writes-to-unknown-channels.ts";
-import type { Task, TaskOutcome, TaskResult } from "../state/plan-and-apply-superstep.ts";
+import type { Task } from "../state/plan-and-apply-superstep.ts";
+import type { TaskOutcome, TaskResult } from "../tasks/task-result.ts";
 import { omitUntrackedFromResult } from "./omit-untracked-channels.ts";
 import { resultSerializationError } from "./serialization-errors.ts";
 
@@ -51,4 +53,24 @@ export function restoreOutcomes(
     const write = done.get(task.id);
     return write ? [{ task, result: readResultWrite(plan, write) }] : [];
   });
+}
+
+export function buildInterruptWrite(
+  base: Omit<TaskWrites, "kind" | "data">,
+  raised: readonly StoredInterrupt[],
+): TaskWrites {
+  return { ...base, kind: "interrupt", data: encodeValue(raised, "interrupt") };
+}
+
+/** Adds `writes` to a checkpoint's pending writes, replacing those with the same task and kind. */
+export function mergePendingWrites(
+  pendingWrites: readonly TaskWrites[],
+  writes: readonly TaskWrites[],
+): readonly TaskWrites[] {
+  const keys = new Set(writes.map(writeKey));
+  return [...pendingWrites.filter((write) => !keys.has(writeKey(write))), ...writes];
+}
+
+function writeKey({ taskId, kind }: TaskWrites): string {
+  return JSON.stringify([taskId, kind]);
 }

@@ -7,7 +7,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
-import type { TaskOutcome, TaskResult } from "../state/plan-and-apply-superstep.ts";
+import type { TaskOutcome, TaskResult } from "../tasks/task-result.ts";
 import { omitUntrackedFromResult } from "./omit-untracked-channels.ts";
 
 /** A value that may have caused the error, and the nodes that wrote it. */

@@ -3,7 +3,7 @@ import type { StoredUpdate } from "../../checkpoint/checkpoint-body.ts";
 import { isOverwrite } from "../../graph/command.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
-import type { TaskOutcome, TaskResult } from "../state/plan-and-apply-superstep.ts";
+import type { TaskOutcome, TaskResult } from "../tasks/task-result.ts";
 
 const nothingFolded: Readonly<Record<string, unknown>> = {};
 

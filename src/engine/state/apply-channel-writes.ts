@@ -3,7 +3,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { isOverwrite } from "../../graph/command.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { absent, type Channel } from "../../graph/state/channels.ts";
-import { discardIfPromise } from "../../policy/error-classification.ts";
+import { discardIfPromise } from "../../util/discard-if-promise.ts";
 
 export type Values = Readonly<Record<string, unknown>>;
 
@@ -14,7 +14,7 @@ interface CollectedWrites {
 
 const maxNodesInError = 5;
 
-export class StateWriter {
+export class ChannelWriter {
   /** The updated state. The original state object is never mutated. */
   readonly values: Record<string, unknown>;
   /** Channels that were written or cleared. May contain duplicates. */

@@ -4,9 +4,10 @@
  * has the channel loads the thread.
  */
 import type { Plan } from "../../graph/execution-plan.ts";
-import { StateWriter } from "./apply-channel-writes.ts";
+import type { TaskResult } from "../tasks/task-result.ts";
+import { ChannelWriter } from "./apply-channel-writes.ts";
+import type { StateTransition } from "./apply-superstep.ts";
 import type { Snapshot } from "./in-memory-snapshot.ts";
-import type { StateTransition, TaskResult } from "./plan-and-apply-superstep.ts";
 
 /** Moves a stored result's writes to unknown channels from `updates` to `held`. */
 export function holdUnknownWrites(plan: Plan, result: TaskResult): TaskResult {
@@ -19,7 +20,7 @@ export function holdUnknownWrites(plan: Plan, result: TaskResult): TaskResult {
 export function applyHeldWrites(plan: Plan, snapshot: Snapshot, writes: Snapshot["held"]): StateTransition {
   if (!writes) return { snapshot, changed: [] };
   const { updates, held } = holdUnknownWrites(plan, { updates: writes, goto: [], sends: [] });
-  const state = new StateWriter(plan, snapshot.values);
+  const state = new ChannelWriter(plan, snapshot.values);
   for (const [channel, value] of updates) state.nextGroup().write("__held__", channel, value);
   const { values, changed } = state.fold();
   return { snapshot: { ...snapshot, values, held }, changed };

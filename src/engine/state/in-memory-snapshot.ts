@@ -1,10 +1,10 @@
 /** The in-memory state of a graph between supersteps. `checkpoint-builder.ts` converts it to and from checkpoints. */
-import { type CheckpointBody, type SendTask, selectOutputValues } from "../../checkpoint/checkpoint-body.ts";
+import type { CheckpointBody, SendTask } from "../../checkpoint/checkpoint-body.ts";
 import type { RunFinish } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { END, type Plan } from "../../graph/execution-plan.ts";
-import { discardIfPromise } from "../../policy/error-classification.ts";
+import type { Plan } from "../../graph/execution-plan.ts";
 import { runErrorValue } from "../../run/error-cause.ts";
+import { discardIfPromise } from "../../util/discard-if-promise.ts";
 import type { Values } from "./apply-channel-writes.ts";
 
 /** Snapshots are immutable: each superstep creates a new one. */
@@ -21,7 +21,7 @@ export interface Snapshot {
   readonly joins: Readonly<Record<string, readonly string[]>>;
   /** Nodes that run only when no other task is scheduled. */
   readonly deferred: readonly string[];
-  /** See `hold-writes-to-unknown-channels.ts`. */
+  /** Writes to channels that this graph version lacks, kept for a version that has them. */
   readonly held?: CheckpointBody["held"];
 }
 
@@ -64,16 +64,6 @@ export function buildRunFinish(
 ): RunFinish {
   const outcome = { checkpointId: checkpointId || null, ...(error ? { error: runErrorValue(error) } : {}) };
   return { runId, status, outcome };
-}
-
-/** Selects the graph's output channels. */
-export function selectOutput(plan: Plan, values: Readonly<Record<string, unknown>>): Readonly<Record<string, unknown>> {
-  return selectOutputValues(plan, values);
-}
-
-/** Returns what callers receive: the output channels, or an entrypoint's return value. */
-export function visibleOutput(plan: Plan, values: Readonly<Record<string, unknown>>): unknown {
-  return plan.functional ? values[END] : selectOutput(plan, values);
 }
 
 /** The ID depends only on the run and step, so that a worker which takes over writes the same ID (P10). */

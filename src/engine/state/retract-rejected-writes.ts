@@ -5,10 +5,11 @@
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
-import { mergePendingWrites } from "../persistence/pending-commands.ts";
-import { buildRetractionWrite } from "../persistence/pending-writes.ts";
+import { buildRetractionWrite, mergePendingWrites } from "../persistence/pending-writes.ts";
+import type { TaskOutcome } from "../tasks/task-result.ts";
+import { previewOutcomes } from "./apply-superstep.ts";
 import type { Snapshot } from "./in-memory-snapshot.ts";
-import { previewOutcomes, type Task, type TaskOutcome } from "./plan-and-apply-superstep.ts";
+import type { Task } from "./plan-and-apply-superstep.ts";
 
 export interface CompletedTask extends TaskOutcome {
   readonly task: Task;

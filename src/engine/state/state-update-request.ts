@@ -34,6 +34,8 @@ export type StateUpdateRequest =
       readonly step: number;
     };
 
+export type BranchRequest = Extract<StateUpdateRequest, { kind: "branch" }>;
+
 const kinds: ReadonlySet<unknown> = new Set([
   "update",
   "branch",
@@ -47,7 +49,7 @@ export function parseStateUpdate(input: unknown): StateUpdateRequest {
 }
 
 /** Builds the request that starts a new thread from another thread's checkpoint. */
-export function buildBranchRequest(plan: Plan, stored: StoredCheckpoint): StateUpdateRequest {
+export function buildBranchRequest(plan: Plan, stored: StoredCheckpoint): BranchRequest {
   const { values, next, sends, joins, deferred, step } = loadSnapshot(plan, stored).snapshot;
   return { kind: "branch", values: omitUntracked(plan, values), next, sends, joins, deferred, step };
 }

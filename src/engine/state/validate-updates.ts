@@ -1,11 +1,10 @@
-/** Validates channel updates against their schemas and assigns message IDs before the updates reach the state. */
-import { AgentmaticError } from "../../errors.ts";
+/** Validates channel updates against their schemas before they reach the state. */
+import { AgentmaticError, invalid } from "../../errors.ts";
 import { isOverwrite, type OverwriteValue, plainUpdate } from "../../graph/command.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+import { type Plan, START } from "../../graph/execution-plan.ts";
 import { checkUpdate, type StandardSchema } from "../../graph/standard-schema.ts";
-import { fillMissingIds, hasMissingIds, isMessagesChannel } from "../../graph/state/messages-channel.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import type { TaskResult } from "./plan-and-apply-superstep.ts";
+import type { TaskResult } from "../tasks/task-result.ts";
 
 type Updates = TaskResult["updates"];
 
@@ -83,42 +82,20 @@ export function normalizeUpdate(plan: Plan, writer: string, name: string, value:
   return kind === "reduce" ? { __overwrite__: replacement } : replacement;
 }
 
-/**
- * Escapes a subgraph's output value, so that data shaped like an `Overwrite` (model output, for example) is not treated
- * as one.
- */
-export function escapeOverwrite(plan: Plan, writer: string, name: string, value: unknown): unknown {
-  if (!isOverwrite(value)) return value;
-  if (plan.channels.get(name)?.kind !== "reduce") return { __overwrite__: value };
-  const text = `graph "${plan.name}", node "${writer}": the subgraph's value for "${name}" would be mistaken for an overwrite; remove or nest its "__overwrite__" key`;
-  throw new AgentmaticError("InvalidArgument", text);
-}
-
-/** Selects the channels of the parent's state that a subgraph accepts as input. */
-export function selectSubgraphInput(plan: Plan, state: Record<string, unknown>): Record<string, unknown> {
-  const known = plan.input ? new Set(plan.input) : plan.channels;
-  return Object.fromEntries(Object.entries(state).filter(([name]) => known.has(name)));
-}
-
-/** Gives each message without an ID one derived from `writer`, so that a rerun produces the same IDs. */
-export function assignMessageIds(plan: Plan, result: TaskResult, writer: string): TaskResult {
-  for (const [name, value] of result.updates) {
-    if (typeof value !== "object") continue;
-    if (isMessagesChannel(plan.channels.get(name)) && hasMissingIds(isOverwrite(value) ? value.__overwrite__ : value))
-      return addMissingIds(plan, result, writer);
+/** Throws `InvalidArgument` naming the field unless the input is an object of the graph's channels. */
+export function inputToUpdates(plan: Plan, input: unknown): TaskResult["updates"] {
+  if (plan.functional) return [[START, input]];
+  if (typeof input !== "object" || input === null || Array.isArray(input)) {
+    throw invalid("input", `must be an object whose keys are channels of graph "${plan.name}"`);
   }
-  return result;
+  checkInputChannels(plan, input);
+  return Object.entries(input);
 }
 
-function addMissingIds(plan: Plan, result: TaskResult, writer: string): TaskResult {
-  let count = 0;
-  const next = () => `${writer}/${count++}`;
-  const updates = result.updates.map(([name, value]): [string, unknown] => {
-    if (!isMessagesChannel(plan.channels.get(name))) return [name, value];
-    return [
-      name,
-      isOverwrite(value) ? { __overwrite__: fillMissingIds(value.__overwrite__, next) } : fillMissingIds(value, next),
-    ];
-  });
-  return { ...result, updates };
+/** Throws `InvalidArgument` unless every key is an input channel of the graph. */
+export function checkInputChannels(plan: Plan, input: object): void {
+  for (const name of Object.keys(input)) {
+    if (!plan.channels.has(name)) throw invalid(`input.${name}`, `graph "${plan.name}" has no such channel`);
+    if (plan.input && !plan.input.includes(name)) throw invalid(`input.${name}`, "is not part of the graph's input");
+  }
 }

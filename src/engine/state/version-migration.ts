@@ -4,8 +4,8 @@ import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { compareVersions } from "../../graph/compiler/graph-version.ts";
 import type { Plan, StoredState } from "../../graph/execution-plan.ts";
-import { discardIfPromise } from "../../policy/error-classification.ts";
 import { isPlainObject } from "../../run/request/field-validators.ts";
+import { discardIfPromise } from "../../util/discard-if-promise.ts";
 import { initialSnapshot, type Snapshot } from "./in-memory-snapshot.ts";
 
 /** A stored snapshot as this version of the graph sees it. */

@@ -7,7 +7,7 @@ import { checkpointIdPrefix, formatCheckpointId } from "../state/in-memory-snaps
 import type { Task } from "../state/plan-and-apply-superstep.ts";
 
 /** Returns the checkpoint ID and namespace that idempotency keys use for this location. */
-export function originalLocation(location: TaskLocation): Pick<TaskLocation, "ns" | "checkpointId"> {
+function originalLocation(location: TaskLocation): Pick<TaskLocation, "ns" | "checkpointId"> {
   const { original, checkpointId, step } = location;
   if (!original) return location;
   if (original.stepOffset === 0) return { ns: original.ns, checkpointId };

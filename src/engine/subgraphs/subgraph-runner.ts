@@ -12,8 +12,10 @@ import { deadlineError } from "../execution/run-limit-errors.ts";
 import type { RunScope, SubgraphCall } from "../execution/run-scope-types.ts";
 import { ExitJournal } from "../persistence/buffered-journals.ts";
 import { type Journal, NoopJournal } from "../persistence/checkpoint-journal.ts";
-import { blankSnapshot, visibleOutput } from "../state/in-memory-snapshot.ts";
-import { isControlFlowSignal, ParentCommand, tagSubgraphError } from "../tasks/classify-and-wrap-errors.ts";
+import { blankSnapshot } from "../state/in-memory-snapshot.ts";
+import { visibleOutput } from "../state/select-graph-output.ts";
+import { tagSubgraphError } from "../tasks/classify-and-wrap-errors.ts";
+import { isControlFlowException, ParentCommand } from "../tasks/control-flow-exceptions.ts";
 import {
   firstInvocation,
   nextInvocation,
@@ -100,7 +102,7 @@ export class SubgraphRunner {
       if (failureReplay.ready) await failureReplay.ready;
       return await this.#runCall(call);
     } catch (thrown) {
-      if (!isControlFlowSignal(thrown)) failureReplay.record(thrown);
+      if (!isControlFlowException(thrown)) failureReplay.record(thrown);
       throw thrown;
     } finally {
       release?.();

@@ -1,36 +1,9 @@
-/** Tells control-flow signals from node errors, and adds the graph, node and task names to the errors. */
+/** Adds the graph, node and task names to the errors that nodes throw. */
 import { AgentmaticError } from "../../errors.ts";
-import type { Command, CommandFields } from "../../graph/command.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import { isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { pointStackAtCause } from "../../run/error-cause.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import { InfrastructureError } from "../execution/infrastructure-error.ts";
-import { InvalidResumeValue } from "../interrupts/resume-validation.ts";
-
-/** Thrown to carry a `Command.PARENT` Command out of a subgraph. */
-export class ParentCommand {
-  readonly fields: CommandFields;
-
-  constructor({ update, goto }: Command) {
-    this.fields = { goto, ...(update === undefined ? {} : { update }) };
-  }
-}
-
-/** Whether a thrown value is an engine signal, which is never wrapped, retried or passed to an error handler. */
-export function isControlFlowSignal(thrown: unknown): boolean {
-  return (
-    isGraphInterrupt(thrown) ||
-    thrown instanceof InfrastructureError ||
-    thrown instanceof ParentCommand ||
-    thrown instanceof InvalidResumeValue
-  );
-}
-
-/** Whether a retry cannot help. Such errors also do not count against a circuit breaker. */
-export function isNonRetryable(thrown: unknown): boolean {
-  return isControlFlowSignal(thrown) || AgentmaticError.is(thrown, "ResidencyViolation");
-}
+import { isControlFlowException } from "./control-flow-exceptions.ts";
 
 /** Errors raised by subgraphs. The engine assigned their codes, so the codes are preserved. */
 const subgraphErrors: WeakSet<object> = new WeakSet();
@@ -45,7 +18,7 @@ const callNamesByError: WeakMap<object, string> = new WeakMap();
 
 /** Tags an error with its call's name without wrapping it, so that the node can still catch the original error. */
 export function tagCallError(thrown: unknown, name: string): unknown {
-  if (isObject(thrown) && !isControlFlowSignal(thrown) && !callNamesByError.has(thrown))
+  if (isObject(thrown) && !isControlFlowException(thrown) && !callNamesByError.has(thrown))
     callNamesByError.set(thrown, name);
   return thrown;
 }

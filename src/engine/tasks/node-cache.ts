@@ -12,10 +12,11 @@ import { findTenant } from "../../store/store-for-run.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import { resultSerializationError } from "../persistence/serialization-errors.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
-import type { Task, TaskResult } from "../state/plan-and-apply-superstep.ts";
+import type { Task } from "../state/plan-and-apply-superstep.ts";
 import { wrapNodeError } from "./classify-and-wrap-errors.ts";
 import { callNode, resolveOutcome } from "./run-task.ts";
 import type { TaskAttempt } from "./task-attempt.ts";
+import type { TaskResult } from "./task-result.ts";
 
 export interface PolicyTarget<T> {
   readonly scope: RunScope;
@@ -31,9 +32,9 @@ export interface PolicyTarget<T> {
   /** Whether to ignore the cached entry and replace it with a new result. */
   readonly refresh?: boolean;
   /** Overrides how results are encoded and decoded. */
-  readonly form?: ResultCodec<T>;
+  readonly codec?: ResultCodec<T>;
   /** Maps the error that is thrown when no cache key can be built. */
-  readonly unkeyed?: (thrown: unknown) => unknown;
+  readonly wrapKeyError?: (thrown: unknown) => unknown;
 }
 
 export interface ResultCodec<T> {
@@ -97,7 +98,7 @@ export async function runWithCache<T>(
   policy: CachePolicy,
   work: () => Promise<T>,
 ): Promise<T> {
-  const { scope, plan, node, parent, form } = target;
+  const { scope, plan, node, parent, codec } = target;
   const cache = getCache(plan);
   if (!residencyAllowsCache(scope, cache)) return await work();
   const owner = scope.saver ? await findOwner(scope.saver, scope) : {};
@@ -116,8 +117,8 @@ export async function runWithCache<T>(
     encode: (input: unknown) => buildCacheKey(target, input),
     signal: cancellation.signal,
     refresh: target.refresh === true,
-    ...(form ? { form: form.name } : {}),
-    ...(target.unkeyed ? { unkeyed: target.unkeyed } : {}),
+    ...(codec ? { format: codec.name } : {}),
+    ...(target.wrapKeyError ? { wrapKeyError: target.wrapKeyError } : {}),
   };
   let computed: { readonly result: T } | undefined;
   let bytes: Uint8Array;
@@ -126,7 +127,7 @@ export async function runWithCache<T>(
       const result = await work();
       if (target.usedResumeValue()) throw new UncachedResult(result);
       computed = { result };
-      return form ? form.pack(result) : encodeValue(result, node);
+      return codec ? codec.pack(result) : encodeValue(result, node);
     });
   } catch (thrown) {
     if (thrown instanceof UncachedResult) return thrown.result as T;
@@ -136,7 +137,7 @@ export async function runWithCache<T>(
     parent?.releaseChildScope();
   }
   if (computed) return computed.result;
-  return form ? await form.unpack(bytes) : (decodeValue(bytes) as T);
+  return codec ? await codec.unpack(bytes) : (decodeValue(bytes) as T);
 }
 
 /**
@@ -219,7 +220,7 @@ export function nodeCacheOptions(
   { id, node, send }: Task,
   pendingWrites: readonly TaskWrites[],
   attempt: () => TaskAttempt,
-): Pick<PolicyTarget<CacheableOutcome>, "inputIsState" | "form" | "unkeyed" | "refresh"> {
+): Pick<PolicyTarget<CacheableOutcome>, "inputIsState" | "codec" | "wrapKeyError" | "refresh"> {
   const pack = ({ returned }: CacheableOutcome) => {
     try {
       return encodeValue(returned, node.name);
@@ -235,8 +236,8 @@ export function nodeCacheOptions(
     inputIsState: !send,
     // A completed task only reruns if the channels rejected its writes, and the cache holds those same writes.
     refresh: pendingWrites.some(({ kind, taskId }) => kind === "done" && taskId === id),
-    form: { name: "returned", pack, unpack },
-    unkeyed: (thrown) => cacheKeyError(plan, node.name, thrown),
+    codec: { name: "returned", pack, unpack },
+    wrapKeyError: (thrown) => cacheKeyError(plan, node.name, thrown),
   };
 }
 

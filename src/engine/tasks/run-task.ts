@@ -1,40 +1,29 @@
 /** Runs one task: calls the node, validates its return value and evaluates its conditional edges. */
 
-import type { SendTask } from "../../checkpoint/checkpoint-body.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { Command, isCommand, isSend } from "../../graph/command.ts";
+import { Command, isOverwrite, isSend } from "../../graph/command.ts";
 import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
-import { asyncContext, isGraphInterrupt, type NodeContext } from "../../graph/nodes/node-context.ts";
+import { asyncContext, GraphInterrupt, isGraphInterrupt, type NodeContext } from "../../graph/nodes/node-context.ts";
 import { checkUpdate, type StandardSchema } from "../../graph/standard-schema.ts";
-import { toReadableError } from "../../policy/error-classification.ts";
-import { isObject, isPlainObject } from "../../run/request/field-validators.ts";
-import { InvalidResumeValue, mergeChildInterrupts } from "../interrupts/resume-validation.ts";
-import { unknownChannelError } from "../state/apply-channel-writes.ts";
+import { toReadableError } from "../../policy/describe-thrown-value.ts";
+import { isObject } from "../../run/request/field-validators.ts";
+import { InvalidResumeValue } from "../interrupts/resume-validation.ts";
+import { previewUpdates } from "../state/apply-superstep.ts";
+import { assignMessageIds } from "../state/assign-message-ids.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
-import {
-  emptyResult,
-  previewUpdates,
-  type Task,
-  type TaskOutcome,
-  type TaskResult,
-} from "../state/plan-and-apply-superstep.ts";
-import {
-  assignMessageIds,
-  escapeOverwrite,
-  hasSchema,
-  normalizeUpdate,
-  selectSubgraphInput,
-  validateUpdate,
-} from "../state/validate-updates.ts";
-import { isControlFlowSignal, ParentCommand, wrapNodeError } from "./classify-and-wrap-errors.ts";
+import type { Task } from "../state/plan-and-apply-superstep.ts";
+import { hasSchema, validateUpdate } from "../state/validate-updates.ts";
+import { wrapNodeError } from "./classify-and-wrap-errors.ts";
+import { isControlFlowException, ParentCommand } from "./control-flow-exceptions.ts";
+import { parseNodeReturn } from "./parse-node-return.ts";
 import { isNodeTarget, resolveBranchTarget, validateSend } from "./routing-targets.ts";
 import type { TaskAttempt } from "./task-attempt.ts";
+import { emptyResult, type NodeOutcome, type TaskResult } from "./task-result.ts";
 
 type UserFunction = (state: unknown, context: NodeContext) => unknown;
-type Outcome = Pick<TaskOutcome, "result" | "preview">;
 
 /** Runs a task's node and conditional edges once. Errors become `NodeFailed`; interrupts pass through unchanged. */
-export async function runTask(plan: Plan, snapshot: Snapshot, task: Task, attempt: TaskAttempt): Promise<Outcome> {
+export async function runTask(plan: Plan, snapshot: Snapshot, task: Task, attempt: TaskAttempt): Promise<NodeOutcome> {
   const returned = await callNode(plan, snapshot, task, attempt);
   return await resolveOutcome(plan, snapshot, task.node, returned, attempt);
 }
@@ -57,13 +46,13 @@ export async function resolveOutcome(
   node: PlanNode,
   returned: TaskResult,
   attempt: TaskAttempt,
-): Promise<Outcome> {
+): Promise<NodeOutcome> {
   const result = await validateResult(plan, node.name, assignMessageIds(plan, returned, attempt.taskId));
   return await evaluateBranches(plan, snapshot, node, attempt, result);
 }
 
 /** Builds the outcome for an error handler's return value. The node's edges are not followed. */
-export async function resolveHandlerOutcome(plan: Plan, { node, id }: Task, returned: unknown): Promise<Outcome> {
+export async function resolveHandlerOutcome(plan: Plan, { node, id }: Task, returned: unknown): Promise<NodeOutcome> {
   const result = await validateResult(
     plan,
     node.name,
@@ -119,7 +108,7 @@ async function handleThrown(plan: Plan, node: string, raw: unknown, attempt: Tas
   }
   // A subgraph's Command for its parent is treated as this node's return value.
   if (thrown instanceof ParentCommand) return new Command(thrown.fields);
-  if (isControlFlowSignal(thrown)) throw thrown;
+  if (isControlFlowException(thrown)) throw thrown;
   if (attempt.children) await attempt.failures.retract(raw);
   throw wrapNodeError(plan, node, thrown);
 }
@@ -153,7 +142,7 @@ async function evaluateBranches(
   node: PlanNode,
   attempt: TaskAttempt,
   result: TaskResult,
-): Promise<Outcome> {
+): Promise<NodeOutcome> {
   if (node.branches.length === 0) return { result };
   const preview = previewUpdates(plan, from, node.name, result.updates);
   const goto = [...result.goto];
@@ -169,60 +158,6 @@ async function evaluateBranches(
     }
   }
   return { result: { updates: result.updates, goto, sends }, preview };
-}
-
-/** Parses a node's return value. Throws `ParentCommand` for a Command addressed to the parent graph. */
-export function parseNodeReturn(plan: Plan, node: string, returned: unknown): TaskResult {
-  if (returned === undefined || returned === null) return emptyResult;
-  if (!Array.isArray(returned)) return parseReturnItem(plan, node, returned);
-  const parts = returned.map((part) => parseReturnItem(plan, node, part));
-  return {
-    updates: parts.flatMap(({ updates }) => updates),
-    goto: parts.flatMap(({ goto }) => goto),
-    sends: parts.flatMap(({ sends }) => sends),
-  };
-}
-
-function parseReturnItem(plan: Plan, node: string, part: unknown): TaskResult {
-  if (part === undefined || part === null) return emptyResult;
-  if (isPlainObject(part) || !(isSend(part) || isCommand(part)))
-    return { updates: parseUpdates(plan, node, part), goto: emptyResult.goto, sends: emptyResult.sends };
-  if (isSend(part)) return { ...emptyResult, sends: [validateSend(plan, node, part)] };
-  const { graph, update } = part;
-  if (graph !== undefined) throw new ParentCommand(part);
-  const updates = update === undefined || update === null ? emptyResult.updates : parseUpdates(plan, node, update);
-  const goto: string[] = [];
-  const sends: SendTask[] = [];
-  for (const target of part.goto) {
-    if (isSend(target)) sends.push(validateSend(plan, node, target));
-    else if (isNodeTarget(plan, node, target)) goto.push(target);
-  }
-  return { updates, goto, sends };
-}
-
-function parseUpdates(plan: Plan, node: string, update: unknown): TaskResult["updates"] {
-  // As in LangGraph.js, a Command's update may be a list of [channel, value] pairs.
-  const pairs = Array.isArray(update) && update.every(isPair) ? update : undefined;
-  if (!pairs && !isPlainObject(update)) {
-    const what = Array.isArray(update) ? "a list" : describeType(update);
-    const message = `graph "${plan.name}", node "${node}": returned ${what}; it must return an object of channels, a Command or nothing`;
-    throw new AgentmaticError("NodeFailed", message, { details: { node } });
-  }
-  return (pairs ?? Object.entries(update as object)).map(([channel, value]) => {
-    if (!plan.channels.has(channel)) throw unknownChannelError(plan, node, channel);
-    return [channel, normalizeUpdate(plan, node, channel, value)];
-  });
-}
-
-function isPair(value: unknown): value is [string, unknown] {
-  return Array.isArray(value) && value.length === 2 && typeof value[0] === "string";
-}
-
-/** Describes only the type, because the value may contain user data. */
-function describeType(value: unknown): string {
-  if (!isObject(value)) return value === null ? "null" : `a ${typeof value}`;
-  const { constructor: type } = value as { constructor?: { name?: unknown } };
-  return typeof type?.name === "string" && type.name !== "" ? `a ${type.name}` : "an object";
 }
 
 async function validateResult(plan: Plan, node: string, result: TaskResult): Promise<TaskResult> {
@@ -249,4 +184,40 @@ async function validateWrite(
     const details = { ...error.details, node, channel };
     throw new AgentmaticError("NodeFailed", error.message, { cause: thrown, details });
   }
+}
+
+/**
+ * Escapes a subgraph's output value, so that data shaped like an `Overwrite` (model output, for example) is not treated
+ * as one.
+ */
+function escapeOverwrite(plan: Plan, writer: string, name: string, value: unknown): unknown {
+  if (!isOverwrite(value)) return value;
+  if (plan.channels.get(name)?.kind !== "reduce") return { __overwrite__: value };
+  const text = `graph "${plan.name}", node "${writer}": the subgraph's value for "${name}" would be mistaken for an overwrite; remove or nest its "__overwrite__" key`;
+  throw new AgentmaticError("InvalidArgument", text);
+}
+
+/** Selects the channels of the parent's state that a subgraph accepts as input. */
+function selectSubgraphInput(plan: Plan, state: Record<string, unknown>): Record<string, unknown> {
+  const known = plan.input ? new Set(plan.input) : plan.channels;
+  return Object.fromEntries(Object.entries(state).filter(([name]) => known.has(name)));
+}
+
+/** Waits for a task's concurrent calls and merges their interrupts or invalid resume values into `thrown`. */
+async function mergeChildInterrupts(
+  thrown: GraphInterrupt | InvalidResumeValue,
+  children: readonly Promise<unknown>[] | undefined,
+): Promise<GraphInterrupt | InvalidResumeValue> {
+  if (!children) return thrown;
+  const reasons = (await Promise.allSettled(children)).map((item) =>
+    item.status === "rejected" ? (item.reason as unknown) : undefined,
+  );
+  if (thrown instanceof InvalidResumeValue) {
+    for (const reason of reasons) if (reason instanceof InvalidResumeValue) reason.mergeInto(thrown.ids);
+    return thrown;
+  }
+  const all = new Map(thrown.interrupts.map((item) => [item.id, item]));
+  for (const reason of reasons)
+    if (isGraphInterrupt(reason)) for (const item of reason.interrupts) all.set(item.id, item);
+  return new GraphInterrupt([...all.values()]);
 }

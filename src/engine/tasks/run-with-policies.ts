@@ -1,16 +1,12 @@
-/**
- * Applies a node's policies to its work. From outermost to innermost: cache, retry, shared limit, circuit breaker,
- * timeout.
- */
+/** Wraps a node or durable call in its policies. From the outside in: cache, retry, rate limit, breaker, timeout. */
 
-import type { PlanNode } from "../../graph/execution-plan.ts";
 import type { CachePolicy } from "../../policy/cache.ts";
 import { type BreakerPolicy, breakersOf } from "../../policy/circuit-breaker.ts";
 import type { LimitPolicy } from "../../policy/rate-limit/limit-policy.ts";
 import { type RetryPolicy, withRetry } from "../../policy/retry.ts";
 import { type TimeoutPolicy, type TimeoutScope, withTimeout } from "../../policy/timeout.ts";
 import type { EndSpan } from "../events/timeline-recorder.ts";
-import { isNonRetryable } from "./classify-and-wrap-errors.ts";
+import { isNonRetryable } from "./control-flow-exceptions.ts";
 import { type PolicyTarget, runWithCache } from "./node-cache.ts";
 import { acquireSharedLimit } from "./shared-rate-limit.ts";
 
@@ -22,19 +18,9 @@ export interface TaskPolicies {
   readonly limit?: LimitPolicy;
 }
 
-export function getNodePolicies({ retry, timeout, cache, breaker, limit }: PlanNode, uncached = false): TaskPolicies {
-  return {
-    ...(retry ? { retry } : {}),
-    ...(timeout ? { timeout } : {}),
-    ...(cache && !uncached ? { cache } : {}),
-    ...(breaker ? { breaker } : {}),
-    ...(limit ? { limit } : {}),
-  };
-}
-
 type Work<T> = (attempt: number, timed: TimeoutScope | undefined) => Promise<T>;
 
-export async function runWithPolicies<T>(target: PolicyTarget<T>, policies: TaskPolicies, work: Work<T>): Promise<T> {
+export async function applyPolicies<T>(target: PolicyTarget<T>, policies: TaskPolicies, work: Work<T>): Promise<T> {
   const { scope } = target;
   const { ports, cancellation, deadlineMs } = scope;
   const { retry, timeout, breaker, limit, cache } = policies;

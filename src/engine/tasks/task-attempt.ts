@@ -1,3 +1,4 @@
+/** One attempt of a task. It numbers and tracks the interrupts, durable calls and subgraphs that the node starts. */
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { CallOptions } from "../../graph/nodes/durable-task-options.ts";
 import type { InterruptOptions, Nestable, NodeContext } from "../../graph/nodes/node-context.ts";
@@ -293,7 +294,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     await this.options.calls.countFailure(this.options.task);
   }
 
-  /** Returns a cancellation scope for child work that ends with this attempt or the run. Call `leave` after the work. */
+  /** Returns a cancellation scope for child work that ends with this attempt. Pair it with `releaseChildScope`. */
   acquireChildScope(): CancellationScope {
     this.#activeChildren++;
     if (this.#childScope) return this.#childScope;
@@ -326,7 +327,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     (this.parent ?? this.options.scope.parentTask)?.progress();
   }
 
-  /** Pauses those idle timeouts while the task waits for slow subscribers. */
+  /** Pauses the idle timeouts of this attempt and its ancestors while it waits for slow subscribers. */
   pauseIdleTimeout(wait: Promise<void>): void {
     // The tool timeouts of an agent bundled with release 0.1 lack this method. They have no idle limit.
     this.timeout?.pauseIdleTimeout?.(wait);

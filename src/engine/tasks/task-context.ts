@@ -7,12 +7,15 @@ import { type Budget, type Nestable, type NodeContext, originalContext } from ".
 import type { TimeoutScope } from "../../policy/timeout.ts";
 import { checkOutboundCall } from "../../residency/check-outbound-call.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
-import { createCallSpanStarter } from "../events/span-attributes-and-metrics.ts";
+import type { TraceContext } from "../../run/record.ts";
+import { noSpan, noSpans } from "../../telemetry/tracing/tracing-interface.ts";
+import { runIdAttributes } from "../events/span-attributes-and-metrics.ts";
 import { createEvent } from "../events/stream-events.ts";
 import { TokenPacker } from "../events/token-event-packer.ts";
-import { noContext } from "../execution/run-scope-types.ts";
+import { noContext, type RunScope, type TaskLocation } from "../execution/run-scope-types.ts";
 import type { RunHost } from "../execution/worker-access-for-adapters.ts";
-import { receiveSignal, sleepDurably } from "../waits/wait-calls.ts";
+import { sleepDurably } from "../waits/durable-sleep.ts";
+import { waitForSignalDurably } from "../waits/wait-calls.ts";
 import { createTaskStore } from "./long-term-store-access.ts";
 import { acquireSharedLimit } from "./shared-rate-limit.ts";
 import { TaskAttempt, type TaskAttemptOptions } from "./task-attempt.ts";
@@ -124,7 +127,7 @@ export class TaskContext implements NodeContext {
     return (time) => this.#attempt.wait((site) => sleepDurably(site, time, this.signal));
   }
   get waitForSignal(): NodeContext["waitForSignal"] {
-    return (name: string, options = {}) => this.#attempt.wait((site) => receiveSignal(site, name, options));
+    return (name: string, options = {}) => this.#attempt.wait((site) => waitForSignalDurably(site, name, options));
   }
   get stream(): NodeContext["stream"] {
     return (data) => this.#stream(data);
@@ -233,4 +236,21 @@ class PartContext extends TaskContext {
   fail(thrown: unknown): Promise<void> {
     return this.taskAttempt.fail(thrown);
   }
+}
+
+/** Implements `ctx.callSpan`, which traces a tool or model call inside a node. */
+function createCallSpanStarter(
+  scope: RunScope,
+  { plan }: TaskLocation,
+  node: string,
+  trace: TraceContext | undefined,
+): NodeContext["callSpan"] {
+  const startTracing: NodeContext["callSpan"] = (kind, attributes) => {
+    if (scope.spans === noSpans) return noSpan;
+    const all = { ...attributes, ...runIdAttributes(scope), "agentmatic.node": node, "agentmatic.graph": plan.name };
+    return scope.spans.start(`agentmatic.${kind}.call`, all, trace, scope.content);
+  };
+  const { timeline } = scope;
+  if (!timeline) return startTracing;
+  return (kind, attributes) => timeline.observeCall(kind, attributes, startTracing(kind, attributes));
 }

@@ -37,7 +37,7 @@ export interface StoredWait {
   readonly timedOut: boolean;
 }
 
-export class RunWaits {
+export class DurableWaitManager {
   readonly #saver: Saver;
   readonly #spec: RunSpec;
   readonly #journal: Journal;
@@ -77,7 +77,7 @@ export class RunWaits {
   }
 
   /** Whether this is a wake run that must not continue the graph: a cancellation, or one that another run overtook. */
-  isVoidWake(head: StoredCheckpoint, wake: WakeInput | undefined): boolean {
+  isObsoleteWake(head: StoredCheckpoint, wake: WakeInput | undefined): boolean {
     const { runId } = this.#spec;
     // The retry of a wake run has the same input but another ID, and is an ordinary resume.
     if (typeof wake?.after !== "string" || wakeRunId(wake.after) !== runId) return false;
@@ -106,7 +106,8 @@ export class RunWaits {
     await this.#removeDeliveredSignals(answered.writes);
     const waits = pendingWaits(answered);
     const signals = awaitsSignal(waits) ? await this.#callStore(() => this.#inbox.list()) : [];
-    // The admission time is on the clock that fired the timer, and lets earlier answers in the thread's queue go first.
+    // Use the run's admission time as the current time. It comes from the clock that fired the timer, and it does not
+    // expire an interrupt whose answer was submitted in time but is still queued.
     const writes = buildEndWrites(answered, selectEndedWaits(waits, signals, this.#spec.createdAtMs), this.#spec.runId);
     if (writes.length === 0) return writes;
     await this.#journal.save(writes);

@@ -1,35 +1,17 @@
-/** Implements `ctx.sleep` and `ctx.waitForSignal` as interrupts that the system resumes. */
+/** Implements `ctx.waitForSignal` as an interrupt that a signal or a timer resumes. */
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { GraphInterrupt, type WaitForSignalOptions } from "../../graph/nodes/node-context.ts";
 import { isStandardSchema } from "../../graph/standard-schema.ts";
-import { sleep } from "../../ports.ts";
 import { checkObject } from "../../run/request/field-validators.ts";
 import { checkSignalName } from "../../run/request/signal-request.ts";
 import { type InterruptSite, resolveInterruptId } from "../interrupts/interrupt.ts";
 import { wakeTimeAfter } from "./wake-time.ts";
 
 const signalOptionNames: OptionNames<WaitForSignalOptions<unknown>> = { timeoutMs: true, schema: true };
-/** A wait that discards a signal continues this many positions later, where the task has no other interrupt. */
+/** After discarding an invalid signal, a wait adds this to its interrupt index to get an unused interrupt ID. */
 const discardOffset = 10_000_000;
 
-export async function sleepDurably(site: InterruptSite, time: number | Date, signal: AbortSignal): Promise<void> {
-  const { waits, resumeValues, ports } = site.scope;
-  const id = resolveInterruptId(site);
-  if (resumeValues.has(id)) return site.onResumed();
-  const untilMs =
-    waits?.find(id)?.wait.untilMs ??
-    (time instanceof Date ? time.getTime() : wakeTimeAfter("sleep", time, ports.clock));
-  if (Number.isNaN(untilMs)) throw invalid("sleep", "was given an invalid Date");
-  const remainingMs = untilMs - ports.clock.wallMs();
-  // A stored sleep ends only by a stored resume value, so that a later replay cannot start it again.
-  if (!waits?.find(id) && (time === 0 || (time instanceof Date && remainingMs <= 0))) return;
-  if (!waits) return await sleep(ports.timers, Math.max(0, remainingMs), signal);
-  throw new GraphInterrupt([
-    { id, node: site.node, value: { type: "sleep", untilMs }, wait: { kind: "sleep", untilMs } },
-  ]);
-}
-
-export async function receiveSignal<Payload>(
+export async function waitForSignalDurably<Payload>(
   site: InterruptSite,
   name: string,
   options: WaitForSignalOptions<Payload> = {},

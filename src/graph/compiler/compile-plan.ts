@@ -19,7 +19,7 @@ import { type Adjacency, buildAdjacency } from "./adjacency.ts";
 import { type CompileOptions, type Draft, graphError, type NodeDraft, type PolicyDraft } from "./graph-draft.ts";
 import { computeGraphVersion } from "./graph-version.ts";
 import { createToolManifest } from "./tool-manifest.ts";
-import { checkStructure } from "./validate-structure.ts";
+import { validateStructure } from "./validate-structure.ts";
 
 const concurrencyLimit = 100_000;
 /** `Send` tasks are sorted by a five-digit index, which limits their number. */
@@ -32,7 +32,7 @@ export function compilePlan(drafted: Draft, options: CompileOptions): Plan {
   const draft = addPrivateChannels(drafted, graph);
   const channels = compileChannels(draft.spec, graph);
   const adjacency = buildAdjacency(draft);
-  checkStructure(draft, channels, adjacency, graph);
+  validateStructure(draft, channels, adjacency, graph);
   const names = new Set(draft.nodes.map(({ name }) => name));
   const interruptBefore = resolveBreakpoints("interruptBefore", options.interruptBefore, names, graph);
   const interruptAfter = resolveBreakpoints("interruptAfter", options.interruptAfter, names, graph);

@@ -1,5 +1,6 @@
 /** Computes and compares graph versions. */
 
+import { hash } from "../../util/string-hash.ts";
 import type { Join } from "../execution-plan.ts";
 import { resolveChannel } from "../state/channels.ts";
 import type { CompileOptions, Draft } from "./graph-draft.ts";
@@ -70,16 +71,4 @@ function conditions(branches: Draft["branches"]): ReadonlyMap<string, readonly s
 /** Serializes, deduplicates and sorts the values. */
 function canonical(values: Iterable<unknown>): readonly string[] {
   return [...new Set(Array.from(values, (value) => JSON.stringify(value)))].sort();
-}
-
-/** A non-cryptographic hash based on FNV-1a, with two 32-bit lanes. */
-export function hash(text: string): string {
-  let a = 0x811c9dc5;
-  let b = 0x01000193;
-  for (let i = 0; i < text.length; i++) {
-    const code = text.charCodeAt(i);
-    a = Math.imul(a ^ code, 0x01000193);
-    b = Math.imul(b ^ code, 0x85ebca6b) ^ (b >>> 13);
-  }
-  return [a, b].map((lane) => (lane >>> 0).toString(16).padStart(8, "0")).join("");
 }

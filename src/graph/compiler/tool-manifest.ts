@@ -1,6 +1,7 @@
 /** Summarizes the tools of a graph's agents, so that a caller and a worker can compare theirs. */
+
+import { hash } from "../../util/string-hash.ts";
 import type { ToolManifest } from "../execution-plan.ts";
-import { hash } from "./graph-version.ts";
 
 /**
  * Combines a graph's own tool rules with those of its subgraphs, by node name. The order of tools and nodes does not

@@ -10,7 +10,7 @@ type Channels = ReadonlyMap<string, Channel<unknown, unknown>>;
 /** The engine's limit on subgraph nesting. */
 const maxDepth = 32;
 
-export function checkStructure(draft: Draft, channels: Channels, adjacency: Adjacency, graph: string): void {
+export function validateStructure(draft: Draft, channels: Channels, adjacency: Adjacency, graph: string): void {
   const names = new Set(draft.nodes.map(({ name }) => name));
   checkParts(draft, channels, graph);
   checkEdges(draft, names, graph);

@@ -19,7 +19,7 @@ interface RegisteredLimit {
   readonly limit: SharedLimit;
 }
 
-export const maxLimits = 10_000;
+const maxLimits = 10_000;
 
 export class LimitRegistry {
   readonly #stores: WeakMap<object, Map<string, RegisteredLimit>> = new WeakMap();
@@ -52,7 +52,7 @@ export class LimitRegistry {
     const known = limits.get(policy.name);
     if (known) {
       if (known.settings === settings) return known.limit;
-      const text = `limit "${policy.name}" has two definitions: (${known.settings}) and (${settings})`;
+      const text = `limit "${policy.name}" has two definitions: (${known.settings}) and (${settings}); use the same settings everywhere, or another name`;
       throw new AgentmaticError("FailedPrecondition", text, { details: { limit: policy.name } });
     }
     checkLimit("limit", policy);

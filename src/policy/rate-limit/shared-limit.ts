@@ -8,7 +8,7 @@ import { type DocumentStore, readDocument, type StoredDocument } from "../../run
 import { infrastructureCodes } from "../../run/store/transient-errors.ts";
 import { type BackoffPolicy, backoffDelayMs, withJitter } from "../../util/backoff.ts";
 import { type LimitPolicy, limitKey } from "./limit-policy.ts";
-import { BucketEstimate, type StoredBucket } from "./token-bucket-estimate.ts";
+import { type StoredBucket, TokenBucketEstimate } from "./token-bucket-estimate.ts";
 
 export type Documents = Pick<DocumentStore, "getDocument" | "putDocument">;
 export type LimitPorts = Pick<Ports, "clock" | "timers" | "random" | "ids">;
@@ -50,7 +50,7 @@ export class SharedLimit {
   readonly #policy: LimitPolicy;
   readonly #documents: Documents;
   readonly #ports: LimitPorts;
-  readonly #levels: ReadonlyMap<Kind, BucketEstimate>;
+  readonly #buckets: ReadonlyMap<Kind, TokenBucketEstimate>;
   readonly #expiryMs: number;
   readonly #waiters: Set<Waiter> = new Set();
   /** The unused permits of the latest batch. */
@@ -63,19 +63,19 @@ export class SharedLimit {
   /** The last seen document version: null if the document does not exist, undefined if it must be read. */
   #version: string | null | undefined;
   #running = false;
-  /** The moving average of tokens per call. `#owed` is the usage in excess of the reservations. */
-  #perCall = initialTokenEstimate;
-  #owed = 0;
+  /** The moving average of tokens per call. `#tokenDebt` is the usage in excess of the reservations. */
+  #tokensPerCall = initialTokenEstimate;
+  #tokenDebt = 0;
 
   constructor(policy: LimitPolicy, documents: Documents, ports: LimitPorts) {
     this.#policy = policy;
     this.#documents = documents;
     this.#ports = ports;
-    const levels = new Map<Kind, BucketEstimate>();
-    if (policy.requests) levels.set("requests", new BucketEstimate(policy.requests));
-    if (policy.tokens) levels.set("tokens", new BucketEstimate(policy.tokens));
-    this.#levels = levels;
-    this.#expiryMs = Math.min(...[...levels.values()].map(({ expiryMs }) => expiryMs));
+    const buckets = new Map<Kind, TokenBucketEstimate>();
+    if (policy.requests) buckets.set("requests", new TokenBucketEstimate(policy.requests));
+    if (policy.tokens) buckets.set("tokens", new TokenBucketEstimate(policy.tokens));
+    this.#buckets = buckets;
+    this.#expiryMs = Math.min(...[...buckets.values()].map(({ expiryMs }) => expiryMs));
   }
 
   get idle(): boolean {
@@ -111,11 +111,11 @@ export class SharedLimit {
 
   /** Records the difference between a call's actual and reserved tokens. The next reservation settles it. */
   correct(tokens: number): void {
-    if (!this.#levels.has("tokens")) return;
-    this.#owed = Math.max(this.#owed + tokens, -this.#perCall);
-    this.#perCall = Math.max(1, this.#perCall + tokens / 8);
+    if (!this.#buckets.has("tokens")) return;
+    this.#tokenDebt = Math.max(this.#tokenDebt + tokens, -this.#tokensPerCall);
+    this.#tokensPerCall = Math.max(1, this.#tokensPerCall + tokens / 8);
     // Write a large debt immediately, so that other processes do not overestimate the capacity.
-    if (this.#owed > this.#perCall) this.#start();
+    if (this.#tokenDebt > this.#tokensPerCall) this.#start();
   }
 
   #takePermit(nowMs: number): boolean {
@@ -139,7 +139,7 @@ export class SharedLimit {
   }
 
   async #run(): Promise<void> {
-    for (let tries = 0; this.#waiters.size > 0 || this.#owed > this.#perCall; ) {
+    for (let tries = 0; this.#waiters.size > 0 || this.#tokenDebt > this.#tokensPerCall; ) {
       try {
         if (this.#version === undefined) await this.#refresh();
         const nowMs = this.#ports.clock.monotonicMs();
@@ -167,7 +167,7 @@ export class SharedLimit {
     const found = await this.#documents.getDocument(limitKey(this.#policy.name));
     const nowMs = clock.monotonicMs();
     const stored = readStored(found);
-    for (const [kind, level] of this.#levels) level.observe(stored[kind], requestedMs, nowMs);
+    for (const [kind, bucket] of this.#buckets) bucket.observe(stored[kind], requestedMs, nowMs);
     this.#version = found?.version ?? null;
   }
 
@@ -177,11 +177,11 @@ export class SharedLimit {
    */
   #waitMs(nowMs: number): number {
     let waitMs = 0;
-    for (const level of this.#levels.values()) {
-      const available = level.at(nowMs);
-      waitMs = Math.max(waitMs, (1 - available) * level.refillMs);
+    for (const bucket of this.#buckets.values()) {
+      const available = bucket.at(nowMs);
+      waitMs = Math.max(waitMs, (1 - available) * bucket.refillMs);
       // While capacity is low, wait so that more calls share the next write.
-      if (available < level.capacity / 2) waitMs = Math.max(waitMs, this.#reservedAtMs + batchWindowMs - nowMs);
+      if (available < bucket.capacity / 2) waitMs = Math.max(waitMs, this.#reservedAtMs + batchWindowMs - nowMs);
     }
     return waitMs;
   }
@@ -190,15 +190,15 @@ export class SharedLimit {
     const { clock, ids } = this.#ports;
     const calls = this.#nextBatchSize(nowMs);
     const stored: Stored = {};
-    for (const [kind, level] of this.#levels) stored[kind] = level.planWithdrawal(this.#charge(kind, calls), nowMs);
+    for (const [kind, bucket] of this.#buckets) stored[kind] = bucket.planWithdrawal(this.#charge(kind, calls), nowMs);
     const tokens = this.#costOf("tokens");
     const paid = this.#charge("tokens", calls) - calls * tokens;
     const put = { key: limitKey(this.#policy.name), version: ids.next(), expected: this.#version ?? null };
     await this.#documents.putDocument({ ...put, value: encoder.encode(JSON.stringify({ format, ...stored })) });
     const doneMs = clock.monotonicMs();
     this.#version = put.version;
-    this.#owed -= paid;
-    for (const [kind, level] of this.#levels) level.recordWrite(stored[kind]!, doneMs);
+    this.#tokenDebt -= paid;
+    for (const [kind, bucket] of this.#buckets) bucket.recordWrite(stored[kind]!, doneMs);
     this.#permits = calls;
     this.#reservedAtMs = nowMs;
     this.#batchSize = calls;
@@ -216,8 +216,8 @@ export class SharedLimit {
     const waiting = this.#waiters.size;
     const busy = nowMs < this.#permitsExpireMs && this.#permits === 0;
     let calls = busy ? Math.max(waiting, this.#batchSize * 2) : waiting;
-    for (const [kind, level] of this.#levels) {
-      const available = Math.floor((level.at(nowMs) - this.#charge(kind, 0)) / this.#costOf(kind));
+    for (const [kind, bucket] of this.#buckets) {
+      const available = Math.floor((bucket.at(nowMs) - this.#charge(kind, 0)) / this.#costOf(kind));
       // Leave half of the capacity for other processes, unless local calls are already waiting for it.
       calls = Math.min(calls, Math.max(Math.min(waiting, available), Math.floor(available / 2), Math.min(waiting, 1)));
     }
@@ -225,12 +225,12 @@ export class SharedLimit {
   }
 
   #costOf(kind: Kind): number {
-    return kind === "requests" ? 1 : Math.max(1, Math.round(this.#perCall));
+    return kind === "requests" ? 1 : Math.max(1, Math.round(this.#tokensPerCall));
   }
 
   /** Returns the amount to withdraw for `calls`, including the token debt of earlier calls. */
   #charge(kind: Kind, calls: number): number {
-    return Math.max(0, calls * this.#costOf(kind) + (kind === "requests" ? 0 : Math.round(this.#owed)));
+    return Math.max(0, calls * this.#costOf(kind) + (kind === "requests" ? 0 : Math.round(this.#tokenDebt)));
   }
 
   /** Rejects waiters that would miss their deadline even if no other process used any capacity. */
@@ -239,9 +239,9 @@ export class SharedLimit {
     for (const waiter of this.#waiters) {
       position++;
       let readyMs = nowMs;
-      for (const [kind, level] of this.#levels) {
+      for (const [kind, bucket] of this.#buckets) {
         const needed = (position - 1) * this.#costOf(kind) + 1;
-        readyMs = Math.max(readyMs, nowMs + (needed - level.at(nowMs)) * level.refillMs);
+        readyMs = Math.max(readyMs, nowMs + (needed - bucket.at(nowMs)) * bucket.refillMs);
       }
       if (readyMs < waiter.untilMs) continue;
       this.#waiters.delete(waiter);
@@ -279,6 +279,6 @@ function readStored(found: StoredDocument | undefined): Stored {
   if (!found) return {};
   const stored = readDocument(found) as Stored & { readonly format: number };
   if (stored.format === format) return stored;
-  const text = `document ${found.key} has format ${stored.format}; this version of the package reads ${format}`;
+  const text = `Rate limit document ${found.key} has format ${stored.format}, but this version reads format ${format}. Upgrade agentmatic.`;
   throw new AgentmaticError("FailedPrecondition", text);
 }

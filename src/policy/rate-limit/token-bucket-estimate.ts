@@ -19,7 +19,7 @@ const minuteMs = 60_000;
 const minExpiryMs = 250;
 const maxExpiryMs = 1_000;
 
-export class BucketEstimate {
+export class TokenBucketEstimate {
   readonly expiryMs: number;
   /** The bucket's size. One unit is added every `refillMs`. */
   readonly capacity: number;

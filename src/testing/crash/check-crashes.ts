@@ -1,6 +1,6 @@
 /** Checks that a graph gives the same result whichever store write its process crashes at. */
 
-import { parseRunSettings } from "../../api/invoke-config.ts";
+import { parseRunSettings } from "../../api/parse-run-settings.ts";
 import { encodeInput } from "../../api/validate-input.ts";
 import { MemorySaver } from "../../checkpoint/memory/memory-saver.ts";
 import { MemoryStore } from "../../checkpoint/memory/memory-store.ts";

@@ -1,7 +1,7 @@
 /** Plays all runs of one thread in order, optionally crashing the process at one write. */
 
 import type { EncodedRunInput } from "../../api/encode-run-input.ts";
-import { encodeSettings } from "../../api/invoke-config.ts";
+import { encodeSettings } from "../../api/parse-run-settings.ts";
 import { readStateSnapshot } from "../../api/state-snapshot.ts";
 import { encodeInput } from "../../api/validate-input.ts";
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";

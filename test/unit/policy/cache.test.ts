@@ -154,13 +154,13 @@ describe("getOrCompute", () => {
     expect(observed.size).toBe(lookups);
   });
 
-  test("separates result forms and regions, whatever keyFunc returns", async () => {
+  test("separates result formats and regions, whatever keyFunc returns", async () => {
     const { lookUp } = setUp();
-    const forms = [{}, { form: "a" }, { form: "b" }, { regions: ["a"] }, { form: "a", regions: ["a"] }];
+    const scopes = [{}, { format: "a" }, { format: "b" }, { regions: ["a"] }, { format: "a", regions: ["a"] }];
     const keys = ["k", "@k", '@"a"k', '@["a"]k', '@"a"@["a"]k'];
     const observed = new Set<string | undefined>();
-    for (const form of forms) for (const key of keys) observed.add(await lookUp(1, { keyFunc: () => key }, form));
-    expect(observed.size).toBe(forms.length * keys.length);
+    for (const scope of scopes) for (const key of keys) observed.add(await lookUp(1, { keyFunc: () => key }, scope));
+    expect(observed.size).toBe(scopes.length * keys.length);
   });
 
   test("calls keyFunc with [input], as LangGraph.js does, and keys by its result", async () => {

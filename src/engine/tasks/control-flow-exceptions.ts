@@ -1,0 +1,40 @@
+/** Handles the values that the engine throws through a node to redirect it, which are not failures of the node. */
+import { AgentmaticError } from "../../errors.ts";
+import type { Command, CommandFields } from "../../graph/command.ts";
+import type { Plan } from "../../graph/execution-plan.ts";
+import { isGraphInterrupt } from "../../graph/nodes/node-context.ts";
+import { InfrastructureError } from "../execution/infrastructure-error.ts";
+import { unresumableInterruptError } from "../interrupts/interrupt.ts";
+import { InvalidResumeValue } from "../interrupts/resume-validation.ts";
+
+/** Thrown to carry a `Command.PARENT` Command out of a subgraph. */
+export class ParentCommand {
+  readonly fields: CommandFields;
+
+  constructor({ update, goto }: Command) {
+    this.fields = { goto, ...(update === undefined ? {} : { update }) };
+  }
+}
+
+/** Whether a thrown value is a control-flow exception, which is never wrapped, retried or passed to an error handler. */
+export function isControlFlowException(thrown: unknown): boolean {
+  return (
+    isGraphInterrupt(thrown) ||
+    thrown instanceof InfrastructureError ||
+    thrown instanceof ParentCommand ||
+    thrown instanceof InvalidResumeValue
+  );
+}
+
+/** Whether a retry cannot help. Such errors also do not count against a circuit breaker. */
+export function isNonRetryable(thrown: unknown): boolean {
+  return isControlFlowException(thrown) || AgentmaticError.is(thrown, "ResidencyViolation");
+}
+
+/** Converts what the root graph threw, including control-flow exceptions that nothing could handle. */
+export function toRunError(plan: Plan, thrown: unknown): AgentmaticError {
+  if (isGraphInterrupt(thrown)) return unresumableInterruptError(plan, thrown);
+  if (!(thrown instanceof ParentCommand)) return AgentmaticError.from(thrown);
+  const text = `graph "${plan.name}": a node returned a Command for Command.PARENT, but this graph has no parent graph`;
+  return new AgentmaticError("InvalidGraph", text);
+}
