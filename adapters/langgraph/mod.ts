@@ -8,7 +8,7 @@ export {
   type LangGraphConfig,
   type LangGraphGraph,
 } from "./hosted-graph/from-langgraph.ts";
-export type { LangGraphRunOptions } from "./hosted-graph/invocation/decode-run-request.ts";
+export type { LangGraphRunOptions } from "./hosted-graph/invocation/decode-run-settings.ts";
 export {
   type ImportCounts,
   type ImportedThread,

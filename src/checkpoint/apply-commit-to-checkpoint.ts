@@ -1,6 +1,7 @@
 /** Applies a commit to a cached checkpoint, giving the same result as reading it back from the saver. */
 
 import { compareWrites } from "./code-point-order.ts";
+import { getOwn } from "./codec/own-property-access.ts";
 import type { EncodedValues, NewCheckpoint, TaskWrites } from "./commit-types.ts";
 import type { Commit, StoredCheckpoint } from "./saver.ts";
 
@@ -58,9 +59,4 @@ function resolveDeltas(
     all.push([channel, pieces as Uint8Array[]]);
   }
   return Object.fromEntries(all);
-}
-
-/** Reads only own properties, because a channel may be named `constructor`. */
-function getOwn<T>(byChannel: Readonly<Record<string, T>>, channel: string): T | undefined {
-  return Object.hasOwn(byChannel, channel) ? byChannel[channel] : undefined;
 }

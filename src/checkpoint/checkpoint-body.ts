@@ -4,7 +4,7 @@
 
 import { AgentmaticError } from "../errors.ts";
 import { decodeValue, encodeJson, toTagged } from "./codec/state-codec.ts";
-import { isBody } from "./codec/validate-checkpoint-body.ts";
+import { isCheckpointBody } from "./codec/validate-checkpoint-body.ts";
 import type { Checkpoint } from "./saver.ts";
 import type { StoredTimeline } from "./stored-timing-spans.ts";
 
@@ -145,7 +145,7 @@ export function encodeBody({ sends, updates, held, ...metadata }: CheckpointBody
 /** Throws `DataLoss` if the body is malformed. */
 export function decodeBody(checkpoint: Pick<Checkpoint, "body" | "checkpointId">): CheckpointBody {
   const body = decodeValue(checkpoint.body);
-  if (isBody(body)) return body as CheckpointBody;
+  if (isCheckpointBody(body)) return body as CheckpointBody;
   throw new AgentmaticError(
     "DataLoss",
     `Checkpoint ${checkpoint.checkpointId} is corrupt: its body has an invalid structure.`,

@@ -72,7 +72,7 @@ function planRemoval(rows: readonly HistoryRow[], headId: string | null, shouldP
     const orphan = caller ? !retained.has(keyOf(caller)) : isLangGraphTaskNamespace(ns) && isTooOld(group.at(-1)!);
     group.forEach((row, index) => {
       const newer = group.length - 1 - index;
-      const isCurrent = row.ns === "" ? row.checkpointId === headId : false;
+      const isCurrent = row.ns === "" && row.checkpointId === headId;
       if (!isCurrent && shouldPrune(row, orphan ? Number.POSITIVE_INFINITY : newer)) pruned.add(row);
       else retained.add(keyOf(row));
     });

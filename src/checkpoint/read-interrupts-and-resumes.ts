@@ -1,8 +1,9 @@
 /** Decodes interrupts and resume values from a checkpoint's pending writes. */
 
+import { AgentmaticError } from "../errors.ts";
+import { isObject } from "../run/request/field-validators.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { decodeValue } from "./codec/state-codec.ts";
-import { requireItemsWithIds } from "./codec/validate-checkpoint-body.ts";
 import { isDone } from "./commit-types.ts";
 import type { StoredCheckpoint, TaskWrites } from "./saver.ts";
 
@@ -88,4 +89,10 @@ export function needsAnswer({ wait }: OpenInterrupt): boolean {
 /** Returns the interrupts at which a run ended. */
 export function endInterrupts({ live, interrupts }: RunEnd): readonly OpenInterrupt[] {
   return live?.interrupts ?? (interrupts ? (decodeValue(interrupts) as OpenInterrupt[]) : []);
+}
+
+/** Returns the value if it is an array of objects with IDs. Otherwise throws `DataLoss`. */
+function requireItemsWithIds<T extends { readonly id: string }>(value: unknown, what: string): T[] {
+  if (Array.isArray(value) && value.every((item) => isObject(item) && typeof item.id === "string")) return value as T[];
+  throw new AgentmaticError("DataLoss", `The stored ${what} are corrupt: expected a list of objects with IDs.`);
 }

@@ -12,14 +12,14 @@ export interface SearchHit {
 
 /** A thread is as old as its record, or without one as its oldest stored run. */
 export interface ThreadHit extends SearchHit {
-  /** Ignores finished state updates. */
+  /** The status that follows from the thread's runs, not counting finished state updates. */
   readonly status: ThreadStatus;
   readonly lastRunId: string | undefined;
 }
 
 export interface SearchQuery<Status> {
   readonly graph?: string | undefined;
-  /** Never empty. */
+  /** Matches any of these statuses. If given, the list is never empty. */
   readonly statuses?: readonly Status[] | undefined;
   /** The zone and tenant that the thread ID starts with, up to and including its first slash. */
   readonly tenantPrefix?: string | undefined;
@@ -27,7 +27,7 @@ export interface SearchQuery<Status> {
   /** Metadata terms that must all be present. */
   readonly terms: readonly string[];
   readonly sinceMs?: number | undefined;
-  /** Only hits that follow this position. */
+  /** The pagination cursor: the last hit of the previous page. */
   readonly after?: SearchHit | undefined;
   readonly limit: number;
 }

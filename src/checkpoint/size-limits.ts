@@ -3,7 +3,7 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import { decodeValue, encodeValue, maxEncodedValueBytes } from "./codec/state-codec.ts";
 import type { Commit, EncodedValues, TaskWrites } from "./saver.ts";
 
-/** Lowers a saver's size limits. The defaults are also the maximums, because the state codec enforces them. */
+/** Lowers a saver's size limits. The defaults are also the maximums. */
 export interface SizeLimits {
   /** The maximum size of a channel value, delta, checkpoint body or one task's writes. Defaults to 16 MiB. */
   readonly maxValueBytes?: number;
@@ -36,64 +36,73 @@ function validateLimit(field: string, given: number | undefined, max: number): n
   return given;
 }
 
-type Sized = Pick<Commit, "checkpoint" | "writes">;
+type CommitData = Pick<Commit, "checkpoint" | "writes">;
 
 /**
  * Returns a non-retryable `StateNotSerializable` error naming the oversized channel or task, or undefined if the commit
  * fits.
  */
-export function checkSizes(commit: Sized, limits: Required<SizeLimits> = defaultLimits): AgentmaticError | undefined {
+export function checkSizes(
+  commit: CommitData,
+  limits: Required<SizeLimits> = defaultLimits,
+): AgentmaticError | undefined {
   // If the total is within both limits, individual values need no check.
-  return bytesOf(commit) <= Math.min(limits.maxValueBytes, limits.maxCommitBytes)
+  return commitBytes(commit) <= Math.min(limits.maxValueBytes, limits.maxCommitBytes)
     ? undefined
     : findSizeError(commit, limits);
 }
 
-function bytesOf({ checkpoint, writes }: Sized): number {
+function commitBytes({ checkpoint, writes }: CommitData): number {
   let total = 0;
-  if (checkpoint) total = checkpoint.body.length + bytesIn(checkpoint.values) + bytesIn(checkpoint.changes);
+  if (checkpoint) total = checkpoint.body.length + channelBytes(checkpoint.values) + channelBytes(checkpoint.changes);
   if (writes) for (const { data } of writes) total += data.length;
   return total;
 }
 
-function bytesIn(values: EncodedValues | undefined): number {
+function channelBytes(values: EncodedValues | undefined): number {
   let total = 0;
   if (values) for (const name in values) total += values[name]!.length;
   return total;
 }
 
+interface CommitPart {
+  /** A channel, a description of a task's writes, or "" for the checkpoint body. */
+  readonly name: string;
+  readonly bytes: number;
+  readonly write?: TaskWrites;
+}
+
+function listParts({ checkpoint, writes = [] }: CommitData): CommitPart[] {
+  const channels = [checkpoint?.values, checkpoint?.changes].flatMap((values) => Object.entries(values ?? {}));
+  return [
+    ...channels.map(([name, value]) => ({ name, bytes: value.length })),
+    { name: "", bytes: checkpoint?.body.length ?? 0 },
+    ...writes.map((write) => ({ name: `writes of ${write.taskId}`, bytes: write.data.length, write })),
+  ];
+}
+
 function findSizeError(
-  { checkpoint, writes = [] }: Sized,
+  commit: CommitData,
   { maxValueBytes, maxCommitBytes }: Required<SizeLimits>,
 ): AgentmaticError | undefined {
-  let total = 0;
-  let biggest: { name: string; bytes: number; write?: TaskWrites | undefined } = { name: "", bytes: -1 };
-  const add = (name: string, bytes: number, write?: TaskWrites): void => {
-    total += bytes;
-    if (bytes > biggest.bytes) biggest = { name, bytes, write };
-  };
-  if (checkpoint) {
-    for (const [channel, value] of Object.entries(checkpoint.values)) add(channel, value.length);
-    for (const [channel, piece] of Object.entries(checkpoint.changes ?? {})) add(channel, piece.length);
-    add("", checkpoint.body.length);
-  }
-  for (const write of writes) add(`writes of ${write.taskId}`, write.data.length, write);
-  if (biggest.bytes <= maxValueBytes && total <= maxCommitBytes) return undefined;
-  const channel = biggest.write && largestChannel(biggest.write);
-  const path = channel ?? biggest.name;
-  const what = channel === undefined ? path || "checkpoint body" : `${channel}, in the ${biggest.name}`;
-  if (biggest.bytes > maxValueBytes) {
-    return tooBig(
-      `${what}: is ${biggest.bytes} bytes, which exceeds the limit of ${maxValueBytes}. Keep large data outside the state.`,
+  const total = commitBytes(commit);
+  const largest = listParts(commit).reduce((a, b) => (b.bytes > a.bytes ? b : a));
+  if (largest.bytes <= maxValueBytes && total <= maxCommitBytes) return undefined;
+  const channel = largest.write && largestChannel(largest.write);
+  const path = channel ?? largest.name;
+  const what = channel === undefined ? path || "checkpoint body" : `${channel}, in the ${largest.name}`;
+  if (largest.bytes > maxValueBytes) {
+    return sizeError(
+      `${what}: is ${largest.bytes} bytes, which exceeds the limit of ${maxValueBytes}. Keep large data outside the state.`,
       {
         path,
-        bytes: biggest.bytes,
+        bytes: largest.bytes,
         maxBytes: maxValueBytes,
       },
     );
   }
-  const text = `The commit is ${total} bytes, which exceeds the limit of ${maxCommitBytes}. Its largest part (${biggest.bytes} bytes) is ${what}.`;
-  return tooBig(text, { path, bytes: total, maxBytes: maxCommitBytes });
+  const text = `The commit is ${total} bytes, which exceeds the limit of ${maxCommitBytes}. Its largest part (${largest.bytes} bytes) is ${what}. Keep large data outside the state.`;
+  return sizeError(text, { path, bytes: total, maxBytes: maxCommitBytes });
 }
 
 /**
@@ -110,6 +119,6 @@ function largestChannel({ kind, data }: TaskWrites): string | undefined {
   }
 }
 
-function tooBig(text: string, details: Record<string, string | number>): AgentmaticError {
+function sizeError(text: string, details: Record<string, string | number>): AgentmaticError {
   return new AgentmaticError("StateNotSerializable", text, { details });
 }

@@ -7,13 +7,14 @@ import { checkOneOf } from "../run/request/field-validators.ts";
 import { inputTooLarge } from "../run/request/input-limits.ts";
 import { assistantRoutes } from "./assistants/assistant-routes.ts";
 import { cronRoutes } from "./cron-routes.ts";
-import { type ApiCall, type ApiEnv, type CallerScope, notFound } from "./request/api-call-context.ts";
+import type { ApiCall, ApiEnv, CallerScope } from "./request/api-call-context.ts";
+import { notFound } from "./request/api-errors.ts";
 import { corsMiddleware, type LangGraphCors } from "./request/cors.ts";
 import { csrfMiddleware } from "./request/csrf-middleware.ts";
 import { errorResponse } from "./request/error-responses.ts";
 import { runRoutes } from "./runs/run-routes.ts";
 import { storeRoutes } from "./store-routes.ts";
-import { RunNotifier } from "./streams/run-notifier.ts";
+import { NewRunNotifier } from "./streams/run-notifier.ts";
 import { threadStreamRoutes } from "./streams/thread-stream-routes.ts";
 import { stateRoutes } from "./threads/state-routes.ts";
 import { threadRoutes } from "./threads/thread-routes.ts";
@@ -53,7 +54,7 @@ export function createLangGraphApp({
   ...server
 }: LangGraphAppOptions): Hono<ApiEnv> {
   for (const group of disable) checkOneOf("disable", group, Object.keys(routeGroups));
-  const notifier = new RunNotifier();
+  const notifier = new NewRunNotifier();
   const respondWithError = (thrown: unknown) => errorResponse(thrown, server.onError);
   const app = new Hono<ApiEnv>();
   app.onError(respondWithError);

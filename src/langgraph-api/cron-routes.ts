@@ -5,20 +5,16 @@ import type { JsonObject } from "../run/request/json-types-and-limits.ts";
 import type { ScheduleRequest, ScheduleView } from "../run/runs-api.ts";
 import { isInfrastructureError } from "../run/store/transient-errors.ts";
 import { findRunnableAssistant, resolveAssistantId } from "./assistants/assistant-records.ts";
-import {
-  type ApiCall,
-  type ApiEnv,
-  ignoreNotFound,
-  notFound,
-  toStoredId,
-  toTimestamp,
-} from "./request/api-call-context.ts";
-import { type AuthFilter, hasEntries, matchesFilter } from "./request/authorizer.ts";
+import { toTimestamp } from "./iso-timestamp.ts";
+import type { ApiCall, ApiEnv } from "./request/api-call-context.ts";
+import { ignoreDenied, ignoreNotFound, notFound } from "./request/api-errors.ts";
+import { type AuthFilter, hasEntries, matchesFilter } from "./request/metadata-filters.ts";
 import { pageResponse, readPage, sortAndSlice } from "./request/paging.ts";
 import { RequestFields, readFields } from "./request/request-fields.ts";
+import { toStoredId } from "./request/zone-prefixed-ids.ts";
 import { toSubmitRequest } from "./runs/submit-request.ts";
 import { readStreamModes } from "./streams/stream-modes.ts";
-import { authorizeThread, findThread, ignoreDenied } from "./threads/thread-access.ts";
+import { authorizeThread, findThread } from "./threads/thread-access.ts";
 
 interface Cron {
   readonly cron_id: string;
@@ -102,7 +98,7 @@ async function mayUseThread(call: ApiCall, cron: Cron, action: string, cronFilte
   if (!user || cron.user_id === user.identity) return true;
   if (cron.thread_id !== null) return Boolean(await authorizeThread(call, cron.thread_id, action).catch(ignoreDenied));
   if (Object.keys(cronFilter).length > 0) return true;
-  // A stateless cron stands for the threads that it will create.
+  // A stateless cron has no thread yet, so apply the user's thread filter to the cron's own metadata.
   const filter = await call.auth.authorize(`threads:${action}`, { thread_id: cron.cron_id }).catch(ignoreDenied);
   return filter !== undefined && matchesFilter(cron.metadata, filter);
 }

@@ -1,6 +1,6 @@
 /**
- * Stores the API's own records as long-term store items, so that encryption, residency and erasure apply to them. They
- * belong to a reserved tenant, which hides them from graphs and from the store routes.
+ * Stores the API's own resources, such as assistants and crons, as long-term store items, so that encryption, residency
+ * and erasure apply to them. They belong to a reserved tenant, which hides them from graphs and from the store routes.
  */
 
 import type { JsonObject } from "../run/request/json-types-and-limits.ts";

@@ -4,8 +4,10 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import type { ItemsApi, StoreItem } from "../run/thread-search-and-store-api.ts";
 import { LongTermStore } from "../store/long-term-store.ts";
 import { overrideMethods } from "../util/override-methods.ts";
-import { type ApiCall, type ApiEnv, toTimestamp } from "./request/api-call-context.ts";
-import type { AuthFilter, AuthUser } from "./request/authorizer.ts";
+import { toTimestamp } from "./iso-timestamp.ts";
+import type { ApiCall, ApiEnv } from "./request/api-call-context.ts";
+import type { AuthUser } from "./request/authorizer.ts";
+import type { AuthFilter } from "./request/metadata-filters.ts";
 import { readPage } from "./request/paging.ts";
 import { type RequestFields, readFields } from "./request/request-fields.ts";
 
@@ -79,7 +81,7 @@ async function authorizeStore(
   return new LongTermStore(items, { zone: zone || undefined, index: storeIndex, checkRegion });
 }
 
-/** A filter asks for isolation. LangGraph ignores it here, which lets a catch-all handler expose every user's items. */
+/** If the handler returned a filter, requires the user's identity in the namespace. LangGraph ignores filters for items. */
 function checkNamespaceOwner(namespace: readonly string[], filter: AuthFilter, user: AuthUser | undefined): void {
   if (Object.keys(filter).length === 0 || namespace.some((label) => label === user?.identity && label !== "*")) return;
   const message = `The namespace must contain the user's identity. To allow others, add a "store" handler that returns true.`;

@@ -2,6 +2,7 @@
 
 import { decodeBody, selectOutputValues } from "../checkpoint/checkpoint-body.ts";
 import { toJson } from "../checkpoint/codec/to-lossy-json.ts";
+import { decodeValues } from "../checkpoint/decode-channel-values.ts";
 import {
   applyPendingState,
   type HostedTask,
@@ -12,7 +13,6 @@ import { readCompanionState } from "../checkpoint/langgraph/interpret-checkpoint
 import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
 import { decodeNamespace } from "../checkpoint/langgraph/namespace-encoding.ts";
 import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
-import { decodeValues } from "../checkpoint/load-run-result.ts";
 import { pendingInterrupts, readInterrupts } from "../checkpoint/read-interrupts-and-resumes.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
 import { isObject } from "../run/request/field-validators.ts";

@@ -4,9 +4,9 @@ import { decodeBody, selectOutputValues, sendTargets } from "../checkpoint/check
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import { toJson } from "../checkpoint/codec/to-lossy-json.ts";
 import { isDone } from "../checkpoint/commit-types.ts";
+import { decodeValues } from "../checkpoint/decode-channel-values.ts";
 import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
 import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
-import { decodeValues } from "../checkpoint/load-run-result.ts";
 import { type OpenInterrupt, pendingInterrupts } from "../checkpoint/read-interrupts-and-resumes.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
 import { sendTaskPath } from "../engine/state/plan-and-apply-superstep.ts";

@@ -13,6 +13,7 @@ import {
   type SerializerProtocol,
 } from "@langchain/langgraph-checkpoint";
 import { defaultReleaseAfterMs } from "../../../src/checkpoint/langgraph/abandoned-claims.ts";
+import { encodeNamespace } from "../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { type Ports, sleep, systemPorts, type Timers } from "../../../src/ports.ts";
@@ -21,12 +22,12 @@ import { environment } from "../../host/config/environment.ts";
 import { buildCheckpoint, type CheckpointChannels, readChannels, serializeCheckpoint } from "../codec/checkpoint.ts";
 import { migratePendingSends, storedIdOf, toCheckpointTuple } from "../codec/checkpoint-tuple.ts";
 import { serializeWrites, toTaskWrites } from "../codec/pending-writes.ts";
-import { encodeNamespace, toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
 import type { ExpectedHead } from "./claim-thread.ts";
 import { loadDeltaHistory, ReturnedCheckpoints } from "./delta-channel-history.ts";
 import { InvocationWriter } from "./invocation-writer.ts";
-import { isLoopCall, WriterRegistry } from "./invocation-writer-registry.ts";
-import { listTuples } from "./list-checkpoints.ts";
+import { InvocationWriterRegistry, isLoopCall } from "./invocation-writer-registry.ts";
+import { listCheckpoints } from "./list-checkpoints.ts";
 import { withResidencyGuard } from "./residency-guard.ts";
 import {
   copyStoredThread,
@@ -104,7 +105,7 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
   readonly #owner: string;
   readonly #releaseAfterMs: number;
   readonly #invoke: HostedInvocation | undefined;
-  readonly #writers: WriterRegistry = new WriterRegistry();
+  readonly #writers: InvocationWriterRegistry = new InvocationWriterRegistry();
   readonly #returnedCheckpoints: ReturnedCheckpoints = new ReturnedCheckpoints();
   readonly #activeWriters: Set<InvocationWriter> = new Set();
 
@@ -145,14 +146,14 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
     else if (isFork && requestedId !== undefined) writer.preserveResults(found.writes);
     const tuple = await toCheckpointTuple(found, channels, this.serde);
     if (isNewInvocation) writer?.storedIds.set(tuple.checkpoint.id, storedIdOf(tuple));
-    // LangGraph detects a fork by comparing its base with the latest checkpoint, which may be a copy of that base.
+    // LangGraph detects a fork by comparing checkpoint IDs, so a copy must report its own ID, not the original's.
     else if (isFork && requestedId === undefined) tuple.checkpoint.id = storedIdOf(tuple);
     this.#returnedCheckpoints.add(tuple.config);
     return await migratePendingSends(tuple, found, this.#saver, this);
   }
 
   async *list(config: RunnableConfig, options: CheckpointListOptions = {}): AsyncGenerator<CheckpointTuple> {
-    for await (const tuple of listTuples(this.#saver, this, config, options)) {
+    for await (const tuple of listCheckpoints(this.#saver, this, config, options)) {
       this.#returnedCheckpoints.add(tuple.config);
       yield tuple;
     }

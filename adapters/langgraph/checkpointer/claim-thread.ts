@@ -11,7 +11,6 @@ import type { Claim, Saver, ThreadHead } from "../../../src/checkpoint/saver.ts"
 import { AgentmaticError, errorValue } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
 import { ThreadRules } from "../../../src/residency/thread-rule-store.ts";
-import { zoned, zoneOf } from "../../../src/run/ids.ts";
 import { invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
 import { StallDetector } from "../../../src/run/lifecycle/heartbeat-stall-detector.ts";
 import { end } from "../../../src/run/lifecycle/state-transitions.ts";
@@ -19,7 +18,8 @@ import { isTerminal, type ResidencyRule, type RunRecord } from "../../../src/run
 import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
 import { activeRun, liveRuns } from "../../../src/run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../../src/run/store/update-run-record.ts";
-import { prefix } from "../codec/thread-and-namespace-ids.ts";
+import { claimRunPrefix } from "./claim-run-ids.ts";
+import { lastFencingCommitId } from "./non-fencing-commit-ids.ts";
 
 /**
  * The thread head that a writer requires in order to claim the thread.
@@ -52,7 +52,7 @@ export interface ClaimThreadOptions {
 export async function claimThread(options: ClaimThreadOptions, expected: ExpectedHead): Promise<Claim> {
   const { saver, ports, threadId, owner, label, residency } = options;
   const name = label === undefined ? ports.ids.next() : `${label}/${ports.ids.next()}`;
-  const runId = zoned(zoneOf(threadId), `${prefix}${name}`);
+  const runId = claimRunPrefix(name, threadId);
   const input = encodeValue(null, "input");
   // LangGraph's state is on a companion thread, which needs the same residency rule as the run's thread.
   const rule = await new ThreadRules(saver, ports.ids).narrow(threadId, undefined, residency);
@@ -186,25 +186,6 @@ async function matchesHead(
       return (current?.checkpointId ?? null) === expected.checkpointId;
     }
   }
-}
-
-const nonFencingSeparator = "/then/";
-
-/**
- * Builds the ID of a commit that must not fence out invocations that read the thread before it. The ID starts with that
- * of the last fencing commit, which is the part that those invocations compare.
- */
-export function nonFencingCommitId(before: string | null, id: string): string {
-  return lastFencingCommitId(before) + nonFencingSeparator + id;
-}
-
-/** Returns true if `commitId` is `id` or its non-fencing form. */
-export function isCommit(commitId: string | null | undefined, id: string): boolean {
-  return commitId === id || commitId?.endsWith(nonFencingSeparator + id) === true;
-}
-
-function lastFencingCommitId(commitId: string | null | undefined): string {
-  return (commitId ?? "").split(nonFencingSeparator, 1)[0]!;
 }
 
 export function writeConflictError(threadId: string, cause?: unknown): AgentmaticError {

@@ -10,12 +10,15 @@ import {
   type SerializerProtocol,
 } from "@langchain/langgraph-checkpoint";
 import { unpackValue } from "../../../src/checkpoint/langgraph/channel-value-codec.ts";
-import { deserializeValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
+import { encodeNamespace } from "../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import type { Saver, StoredCheckpoint } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
+import { threadOf } from "../../../src/run/store/langgraph-thread-ids.ts";
+import { BoundedMap } from "../bounded-map.ts";
 import { readChannels } from "../codec/checkpoint.ts";
+import { deserializeValue } from "../codec/deserialize-value.ts";
 import { readPendingWrites } from "../codec/pending-writes.ts";
-import { encodeNamespace, threadOf, toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
 
 /** Ancestors are read in pages, because most of them are consecutive checkpoints. */
 const pageSize = 50;
@@ -28,13 +31,10 @@ const maxRememberedCheckpoints = 4_096;
  * never existed (an empty history).
  */
 export class ReturnedCheckpoints {
-  readonly #keys: Set<string> = new Set();
+  readonly #keys: Map<string, true> = new BoundedMap(maxRememberedCheckpoints);
 
   add(config: RunnableConfig): void {
-    const key = keyOf(config);
-    this.#keys.delete(key);
-    this.#keys.add(key);
-    if (this.#keys.size > maxRememberedCheckpoints) this.#keys.delete(this.#keys.values().next().value!);
+    this.#keys.set(keyOf(config), true);
   }
 
   has(config: RunnableConfig): boolean {

@@ -1,5 +1,6 @@
 import type { RunnableConfig } from "@langchain/core/runnables";
 import type { Checkpoint } from "../../../src/checkpoint/saver.ts";
+import { BoundedMap } from "../bounded-map.ts";
 import type { ExpectedHead } from "./claim-thread.ts";
 import type { InvocationWriter } from "./invocation-writer.ts";
 
@@ -31,13 +32,13 @@ interface InvocationGroup {
  * with all of its calls, and hands a `writer` function and a `control` to its subgraphs. LangGraph creates whichever of
  * those the caller omits, so the pair is unique even if one of them is shared between invocations.
  */
-export class WriterRegistry {
+export class InvocationWriterRegistry {
   /** Keyed by the metadata object of an invocation's root loop. */
   readonly #loops: WeakMap<object, InvocationWriter> = new WeakMap();
-  /** Serves subgraphs, and is keyed by the object that they inherit from the invocation. */
+  /** Finds a subgraph's writer by the `config.writer` function that it inherits from the root invocation. */
   readonly #groups: WeakMap<object, InvocationGroup> = new WeakMap();
-  readonly #direct: Map<string, InvocationWriter> = new Map();
-  readonly #reads: Map<string, ExpectedHead> = new Map();
+  readonly #direct: Map<string, InvocationWriter> = new BoundedMap(maxDirectWriters);
+  readonly #reads: Map<string, ExpectedHead> = new BoundedMap(maxRecordedReads);
 
   /** Returns true if the call comes from a root loop that has no writer yet. */
   isNewInvocation(config: RunnableConfig, ns: string): boolean {
@@ -66,9 +67,7 @@ export class WriterRegistry {
 
   directWriter(threadId: string, make: () => InvocationWriter): InvocationWriter {
     const writer = this.#direct.get(threadId) ?? make();
-    this.#direct.delete(threadId);
     this.#direct.set(threadId, writer);
-    evictOldest(this.#direct, maxDirectWriters);
     return writer;
   }
 
@@ -87,10 +86,8 @@ export class WriterRegistry {
   recordRead({ threadId, ns, checkpointId, parentId }: Checkpoint, isById: boolean): void {
     const expected: ExpectedHead = isById ? { at: "any" } : { at: "checkpoint", ns, checkpointId };
     for (const key of [keyOf([threadId, ns, checkpointId, false]), keyOf([threadId, ns, parentId, true])]) {
-      this.#reads.delete(key);
       this.#reads.set(key, expected);
     }
-    evictOldest(this.#reads, maxRecordedReads);
   }
 
   /** Returns the head that a state update expects, if its read is still recorded. */
@@ -110,15 +107,16 @@ export class WriterRegistry {
   #shareWithSubgraphs(config: RunnableConfig, threadId: string, writer: InvocationWriter): void {
     const [token, control = token] = tokensOf(config);
     if (!token || !control) return;
-    const group: InvocationGroup = this.#groups.get(token) ?? { byControl: new WeakMap(), byThread: new Map() };
+    const group: InvocationGroup = this.#groups.get(token) ?? {
+      byControl: new WeakMap(),
+      byThread: new BoundedMap(maxDirectWriters),
+    };
     this.#groups.set(token, group);
     group.byControl.set(
       control,
       (group.byControl.get(control) ?? new Map<string, InvocationWriter>()).set(threadId, writer),
     );
-    group.byThread.delete(threadId);
     group.byThread.set(threadId, writer);
-    evictOldest(group.byThread, maxDirectWriters);
   }
 }
 
@@ -135,11 +133,4 @@ function tokensOf({ writer, control }: LoopConfig): readonly object[] {
   return [writer, control].filter(
     (token) => (typeof token === "object" && token !== null) || typeof token === "function",
   );
-}
-
-function evictOldest(cache: Map<string, unknown>, max: number): void {
-  for (const oldest of cache.keys()) {
-    if (cache.size <= max) return;
-    cache.delete(oldest);
-  }
 }

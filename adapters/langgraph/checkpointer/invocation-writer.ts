@@ -5,16 +5,16 @@ import type { Claim, Commit, NewCheckpoint, Saver, TaskWrites } from "../../../s
 import { commitDurably, putWritesDurably } from "../../../src/engine/persistence/store-retry.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports, Timers } from "../../../src/ports.ts";
+import { BoundedMap } from "../bounded-map.ts";
 import type { CheckpointChannels } from "../codec/checkpoint.ts";
 import {
   type ClaimThreadOptions,
   claimThread,
   type ExpectedHead,
-  isCommit,
-  nonFencingCommitId,
   waitUntilReclaimable,
   writeConflictError,
 } from "./claim-thread.ts";
+import { isCommit, nonFencingCommitId } from "./non-fencing-commit-ids.ts";
 
 export interface WriterOptions extends ClaimThreadOptions {
   /** Milliseconds after the last write at which the claim is released. */
@@ -61,7 +61,7 @@ export class InvocationWriter {
   #hasFailed = false;
   #writesInFlight = 0;
   #cancelRelease: (() => void) | undefined;
-  readonly #channelCache: Map<string, CheckpointChannels> = new Map();
+  readonly #channelCache: Map<string, CheckpointChannels> = new BoundedMap(maxCachedNamespaces);
   readonly #preservedResults: Set<string> = new Set();
 
   constructor(options: WriterOptions) {
@@ -93,12 +93,7 @@ export class InvocationWriter {
   }
 
   cacheChannels(ns: string, channels: CheckpointChannels): void {
-    this.#channelCache.delete(ns);
     this.#channelCache.set(ns, channels);
-    for (const oldest of this.#channelCache.keys()) {
-      if (this.#channelCache.size <= maxCachedNamespaces) break;
-      this.#channelCache.delete(oldest);
-    }
   }
 
   /** Commits a checkpoint. Only direct writes, which are made outside any invocation, pass `expected`. */

@@ -6,6 +6,7 @@ import type {
   CheckpointMetadata,
   CheckpointTuple,
 } from "@langchain/langgraph-checkpoint";
+import { encodeNamespace } from "../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import {
   checkpointQueryMax,
   type NamespaceQuery,
@@ -14,16 +15,17 @@ import {
   threadQueryMax,
 } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
+import { threadOf } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { valueOnlyNamespace } from "../../../src/transfer/import/commit-renumberer.ts";
 import { readChannels, readMetadata } from "../codec/checkpoint.ts";
 import { migratePendingSends, toCheckpointTuple } from "../codec/checkpoint-tuple.ts";
-import { encodeNamespace, threadOf, toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
 
 const pageSize = 50;
 
 type CheckpointerCodec = Pick<BaseCheckpointSaver, "serde" | "getNextVersion">;
 
-export async function* listTuples(
+export async function* listCheckpoints(
   saver: Saver,
   codec: CheckpointerCodec,
   { configurable = {} }: RunnableConfig,
@@ -36,7 +38,7 @@ export async function* listTuples(
     for await (const ns of selectNamespaces(saver, thread, configurable.checkpoint_ns)) {
       if (remaining <= 0) return;
       const size = filter || remaining > pageSize ? pageSize : remaining;
-      for await (const found of listCheckpoints(saver, thread, ns, wantedId, beforeId, size)) {
+      for await (const found of readNamespacePages(saver, thread, ns, wantedId, beforeId, size)) {
         const metadata = await readMetadata(found.checkpoint, codec.serde);
         if (filter && !matches(metadata, filter)) continue;
         yield await migratePendingSends(
@@ -86,7 +88,7 @@ export async function* listNamespaces(saver: Saver, threadId: string, afterSeq =
   }
 }
 
-async function* listCheckpoints(
+async function* readNamespacePages(
   saver: Saver,
   threadId: string,
   ns: string,

@@ -7,10 +7,10 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { zoned } from "../../../src/run/ids.ts";
 import type { RunRecord } from "../../../src/run/record.ts";
+import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { maxRunsPerQuery } from "../../../src/run/store/run-store-interface.ts";
 import { noHead } from "../../../src/run/store/thread-claim-types.ts";
 import { copyThread } from "../../../src/transfer/mod.ts";
-import { prefix } from "../codec/thread-and-namespace-ids.ts";
 import { cancelClaims } from "./claim-thread.ts";
 import { hasDependentCheckpoints, oldestDependencyMs } from "./delta-channel-dependencies.ts";
 
@@ -61,7 +61,7 @@ export async function copyStoredThread(saver: Saver, threadId: string, target: s
 export async function deleteRuns(context: MaintenanceContext, runId: string): Promise<void> {
   const { saver } = context;
   for (const zone of saver.zones?.keys() ?? [(await saver.identity()).zone]) {
-    const start = zoned(zone, `${prefix}${runId}/`);
+    const start = zoned(zone, `${langgraphPrefix}${runId}/`);
     for (let after = start; ; ) {
       const page = await saver.listRuns({ after, limit: maxRunsPerQuery });
       const matching = page.filter(({ spec }) => spec.runId.startsWith(start));

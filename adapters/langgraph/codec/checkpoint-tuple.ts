@@ -6,11 +6,12 @@ import {
   type SerializerProtocol,
   TASKS,
 } from "@langchain/langgraph-checkpoint";
+import { decodeNamespace } from "../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import type { Saver, StoredCheckpoint } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
+import { threadOf } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { type CheckpointChannels, deserializeCheckpoint, readMetadata } from "./checkpoint.ts";
 import { readPendingWrites } from "./pending-writes.ts";
-import { decodeNamespace, threadOf } from "./thread-and-namespace-ids.ts";
 
 /** The first LangGraph checkpoint version that stores pending sends in a channel. */
 const sendsChannelVersion = 4;

@@ -5,6 +5,7 @@ import type {
   CheckpointMetadata,
   SerializerProtocol,
 } from "@langchain/langgraph-checkpoint";
+import { setOwn } from "../../../src/checkpoint/codec/own-property-access.ts";
 import {
   computeDelta,
   packValue,
@@ -14,13 +15,13 @@ import {
 } from "../../../src/checkpoint/langgraph/channel-value-codec.ts";
 import {
   corruptDataError,
-  deserializeValue,
   type Envelope,
   packEnvelope,
   unpackEnvelope,
 } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import type { NewCheckpoint, Checkpoint as Stored } from "../../../src/checkpoint/saver.ts";
 import { isObject } from "../../../src/run/request/field-validators.ts";
+import { deserializeValue } from "./deserialize-value.ts";
 
 type Versions = Readonly<Record<string, number | string>>;
 
@@ -102,11 +103,11 @@ export async function buildCheckpoint(
     const before = parent?.channels.get(channel);
     const delta = before && computeDelta(before, packed);
     if (before && delta) {
-      setOwnProperty(changes, channel, delta);
+      setOwn(changes, channel, delta);
       const deltaBytes = before.deltaBytes + delta.length;
       channels.set(channel, { ...before, packed, deltas: [...before.deltas, seq], deltaBytes });
     } else {
-      setOwnProperty(values, channel, packed);
+      setOwn(values, channel, packed);
       channels.set(channel, { packed, version: seq, fullBytes: packed.length, deltas: [], deltaBytes: 0 });
     }
   }
@@ -119,7 +120,7 @@ export async function buildCheckpoint(
   for (const [channel, value] of serialized.unchanged) {
     if (channels.has(channel) || (location.parentId === null && !serialized.isCopy)) continue;
     const packed = packValue(await serde.dumpsTyped(value));
-    setOwnProperty(values, channel, packed);
+    setOwn(values, channel, packed);
     channels.set(channel, { packed, version: seq, fullBytes: packed.length, deltas: [], deltaBytes: 0 });
   }
   const versions = Object.fromEntries([...channels].map(([channel, { version }]) => [channel, version]));
@@ -137,11 +138,6 @@ export async function buildCheckpoint(
     body: serialized.body,
   };
   return { checkpoint, channels: { checkpointId: serialized.checkpointId, versions: serialized.versions, channels } };
-}
-
-/** Sets a property without assignment, because a channel may be named `__proto__`. */
-function setOwnProperty(record: Record<string, Uint8Array>, name: string, value: Uint8Array): void {
-  Object.defineProperty(record, name, { value, enumerable: true, configurable: true, writable: true });
 }
 
 /** @throws `DataLoss` if the body does not have the shape that `serializeCheckpoint` writes. */

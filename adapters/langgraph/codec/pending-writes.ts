@@ -11,13 +11,10 @@ import {
   WRITES_IDX_MAP,
   writesSortKey,
 } from "@langchain/langgraph-checkpoint";
-import {
-  deserializeValue,
-  packEnvelope,
-  type SerializedValue,
-} from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
+import { packEnvelope, type SerializedValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { unpackWrites, type WritesHeader } from "../../../src/checkpoint/langgraph/writes-envelope.ts";
 import type { TaskWriteKind, TaskWrites } from "../../../src/checkpoint/saver.ts";
+import { deserializeValue } from "./deserialize-value.ts";
 
 export interface WritesLocation {
   /** The namespace in its stored form. */

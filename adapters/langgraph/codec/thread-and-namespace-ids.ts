@@ -1,9 +1,6 @@
-/** Maps LangGraph thread IDs and namespaces to their stored form. */
-import { checkId, zoned, zoneOf } from "../../../src/run/ids.ts";
-import { langgraphThread, langgraphPrefix as prefix } from "../../../src/run/store/langgraph-thread-ids.ts";
-
-export { decodeNamespace, encodeNamespace } from "../../../src/checkpoint/langgraph/namespace-encoding.ts";
-export { langgraphPrefix as prefix, threadOf } from "../../../src/run/store/langgraph-thread-ids.ts";
+/** Maps a LangGraph thread ID to its stored form, whose prefix keeps it apart from native threads. */
+import { checkId } from "../../../src/run/ids.ts";
+import { langgraphThread } from "../../../src/run/store/langgraph-thread-ids.ts";
 
 /** @throws `InvalidArgument` if the ID is not a valid thread ID, with or without the prefix. */
 export function toStoredThreadId(threadId: unknown): string {
@@ -11,9 +8,4 @@ export function toStoredThreadId(threadId: unknown): string {
   const stored = langgraphThread(threadId);
   checkId("thread_id", stored);
   return stored;
-}
-
-/** Returns the start of a claim's run ID: the zone of `id`, the LangGraph prefix, and `name`. */
-export function claimRunPrefix(name: string, id: string): string {
-  return zoned(zoneOf(id), `${prefix}${name}`);
 }

@@ -29,14 +29,15 @@ import { hostedUpdateKey, langgraphFeed } from "../../../src/run/store/langgraph
 import { deleteThreadRecord } from "../../../src/run/store/thread-record.ts";
 import type { AgentmaticStoreOptions } from "../agentmatic-store.ts";
 import { AgentmaticSaver } from "../checkpointer/agentmatic-saver.ts";
-import type { CompiledLangGraph } from "./definition/compiled-graph-type.ts";
-import { inspectGraph } from "./definition/describe-for-assistant-api.ts";
-import { copyGraph, type GraphSource, importLangGraph, toGraphSource } from "./definition/resolve-exported-graph.ts";
-import { describeGraph } from "./definition/to-execution-plan.ts";
-import { omitReservedKeys, type StreamSettings } from "./invocation/decode-run-request.ts";
+import { type CompiledLangGraph, copyGraph } from "./definition/compiled-graph-type.ts";
+import { describeForAssistantApi } from "./definition/describe-for-assistant-api.ts";
+import { graphVersion } from "./definition/graph-version.ts";
+import { type GraphSource, toGraphSource } from "./definition/resolve-exported-graph.ts";
+import { toExecutionPlan } from "./definition/to-execution-plan.ts";
+import { omitReservedKeys, type StreamSettings } from "./invocation/decode-run-settings.ts";
 import { encodeCallConfig, encodeCallInput, type LangGraphConfig } from "./invocation/encode-call.ts";
-import { LangGraphRuntime } from "./langgraph-attempt-executor.ts";
-import { graphVersion } from "./persistence/legacy-wrapper-threads.ts";
+import { LangGraphAttemptExecutor } from "./langgraph-attempt-executor.ts";
+import { importLangGraph } from "./lazy-import-langgraph.ts";
 import type { HostedUpdate } from "./state/update-hosted-state.ts";
 import { fromPlainData, fromWire, toWire, type WireValue } from "./state/wire-values.ts";
 import { type EventFilter, matchesFilter } from "./streaming/event-filter.ts";
@@ -116,9 +117,9 @@ export class LangGraphGraph {
     this.#region = options.region ?? options.cluster?.region;
     this.#cluster = options.cluster;
     const plan: HostedPlan = {
-      ...describeGraph(source.graph, name, graphVersion(source.graph, name, version)),
+      ...toExecutionPlan(source.graph, name, graphVersion(source.graph, name, version)),
       createRuntime: (run) =>
-        new LangGraphRuntime(run, { source, localOptions: this.#localOptions, storeOptions: store }),
+        new LangGraphAttemptExecutor(run, { source, localOptions: this.#localOptions, storeOptions: store }),
     };
     this.plan = plan;
     this.#client = new CompiledGraph({ ...plan, channels: new Map([[langgraphFeed, { kind: "any" }]]) }, options);
@@ -135,7 +136,7 @@ export class LangGraphGraph {
 
   /** Provides the drawing, schemas and subgraphs that `langGraphFetch` serves. */
   async inspect(config: RunnableConfig = {}): Promise<GraphInspector> {
-    return inspectGraph(await this.resolve(config));
+    return describeForAssistantApi(await this.resolve(config));
   }
 
   /**

@@ -19,10 +19,11 @@ import type { CompiledLangGraph } from "./definition/compiled-graph-type.ts";
 import type { GraphSource } from "./definition/resolve-exported-graph.ts";
 import { createLedger, type InterruptLedger, interruptsOf, unanswered } from "./interrupts/interrupt-ledger.ts";
 import { createAmbientContext } from "./invocation/ambient-node-context.ts";
-import { type HostedSettings, readHostedRequest, readHostedSettings } from "./invocation/decode-run-request.ts";
+import { decodeRunRequest } from "./invocation/decode-run-request.ts";
+import { decodeRunSettings, type HostedSettings } from "./invocation/decode-run-settings.ts";
 import { type InvocationResult, invokeHostedGraph } from "./invocation/invoke-hosted-graph.ts";
 import { type PreparedInvocation, prepareInvocation } from "./invocation/prepare-invocation.ts";
-import { HostedThread } from "./persistence/companion-thread-sync.ts";
+import { CompanionThreadSync } from "./persistence/companion-thread-sync.ts";
 import { toWrapperResult } from "./persistence/legacy-wrapper-threads.ts";
 import { parseCheckpointMap } from "./persistence/subgraph-checkpoint-map.ts";
 import { readUntrackedOutput, trackStructuredResponse } from "./state/untracked-output.ts";
@@ -30,7 +31,7 @@ import { readClientUpdate, updateHostedState } from "./state/update-hosted-state
 import { emitChunk } from "./streaming/emit-chunk.ts";
 import { timelineCallbacks } from "./streaming/timeline-callbacks.ts";
 
-export interface LangGraphRuntimeOptions {
+export interface AttemptExecutorOptions {
   readonly source: GraphSource;
   /** The unserializable options of calls made in this process, by `ClientSettings.localId`. */
   readonly localOptions: ReadonlyMap<string | undefined, object>;
@@ -41,21 +42,21 @@ interface OpenedGraph {
   readonly graph: CompiledLangGraph;
   readonly resetChannels: readonly string[];
   readonly settings: HostedSettings;
-  readonly thread: HostedThread;
+  readonly thread: CompanionThreadSync;
 }
 
 /** How often the companion thread may be unreachable or busy before the attempt ends. */
 const maxStoreRetries = 4;
 const backoff: BackoffPolicy = { initialMs: 250, maxMs: 4_000 };
 
-export class LangGraphRuntime implements GraphRuntime {
+export class LangGraphAttemptExecutor implements GraphRuntime {
   readonly #run: RuntimeContext;
-  readonly #options: LangGraphRuntimeOptions;
+  readonly #options: AttemptExecutorOptions;
   #opened: OpenedGraph | undefined;
   #hasInvoked = false;
   #untrackedOutput: Values = {};
 
-  constructor(run: RuntimeContext, options: LangGraphRuntimeOptions) {
+  constructor(run: RuntimeContext, options: AttemptExecutorOptions) {
     this.#run = run;
     this.#options = options;
   }
@@ -93,7 +94,7 @@ export class LangGraphRuntime implements GraphRuntime {
 
   async #open(context: NodeContext): Promise<OpenedGraph> {
     const { source, localOptions, storeOptions } = this.#options;
-    const given = await readHostedSettings(this.#run);
+    const given = await decodeRunSettings(this.#run);
     const configurable = { ...given.config.configurable, ...(await readClientUpdate(this.#run))?.configurable };
     const config = { ...given.config, configurable, ...localOptions.get(given.client?.localId) };
     const store = new AgentmaticStore(context.store, storeOptions);
@@ -105,7 +106,12 @@ export class LangGraphRuntime implements GraphRuntime {
     const own =
       graph.store instanceof AgentmaticStore ? new AgentmaticStore(context.store, graph.store.options) : graph.store;
     const settings = { ...given, config: { store: own ?? store, ...config } };
-    return { graph, resetChannels, settings, thread: new HostedThread(this.#run, graph, isLegacyCall(settings)) };
+    return {
+      graph,
+      resetChannels,
+      settings,
+      thread: new CompanionThreadSync(this.#run, graph, isLegacyCall(settings)),
+    };
   }
 
   async #executeWithRetries(opened: OpenedGraph): Promise<LoopResult> {
@@ -138,7 +144,7 @@ export class LangGraphRuntime implements GraphRuntime {
   async #execute(opened: OpenedGraph): Promise<LoopResult> {
     const { graph, thread, settings } = opened;
     const { scope, infrastructureError } = this.#run;
-    const request = await readHostedRequest(this.#run, graph, settings);
+    const request = await decodeRunRequest(this.#run, graph, settings);
     const checkpointMap = parseCheckpointMap(settings.config.configurable.checkpoint_map);
     for (;;) {
       await thread.sync();
@@ -226,7 +232,7 @@ function isLegacyCall({ client }: HostedSettings): boolean {
 }
 
 async function finish(
-  thread: HostedThread,
+  thread: CompanionThreadSync,
   status: LoopResult["status"],
   ledger?: InterruptLedger,
 ): Promise<LoopResult> {

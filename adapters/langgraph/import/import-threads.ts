@@ -2,16 +2,19 @@
 
 import { packValue } from "../../../src/checkpoint/langgraph/channel-value-codec.ts";
 import { packEnvelope } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
+import { encodeNamespace } from "../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import { zoned, zoneOf } from "../../../src/run/ids.ts";
 import { isTerminal } from "../../../src/run/record.ts";
+import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
 import type { ExportRecord } from "../../../src/transfer/export/export-record-types.ts";
 import { writeThread } from "../../../src/transfer/import/write-thread.ts";
+import { BoundedMap } from "../bounded-map.ts";
 import { buildCheckpoint, type CheckpointChannels } from "../codec/checkpoint.ts";
 import { toTaskWrites } from "../codec/pending-writes.ts";
-import { encodeNamespace, prefix, toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
 import type { Source, SourceCheckpoint } from "./source-database-interface.ts";
 
 /** Options for importing threads into a store. */
@@ -128,7 +131,7 @@ async function findImportRun(
   const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(thread)));
   const name = Array.from(digest.subarray(0, 16), (byte) => byte.toString(16).padStart(2, "0")).join("");
   for (let tries = 0; tries < maxImportAttempts; tries++) {
-    const runId = zoned(zoneOf(thread), `${prefix}import/${name}/${tries}`);
+    const runId = zoned(zoneOf(thread), `${langgraphPrefix}import/${name}/${tries}`);
     const record = await saver.getRun(runId);
     if (!record) return { runId, started: false, done: false };
     if (!isTerminal(record.state.status)) return { runId, started: true, done: false };
@@ -154,7 +157,7 @@ async function* toExportRecords(
   count: { checkpoints: number; writes: number },
 ): AsyncGenerator<ExportRecord, void> {
   yield { type: "thread", threadId: thread, checkpointId: headId };
-  const cache = new Map<string, CheckpointChannels>();
+  const cache = new BoundedMap<CheckpointChannels>(maxCachedCheckpoints);
   let seq = 0;
   for await (const checkpoint of source.checkpoints(threadId)) {
     // Ignore checkpoints that a running application has added since the import started.
@@ -202,10 +205,6 @@ async function convertCheckpoint(checkpoint: SourceCheckpoint, seq: number, cach
   };
   const built = await buildCheckpoint(prepared, location, seq, parent, rejectingSerde);
   cache.set(keyOf(checkpoint.ns, checkpointId), built.channels);
-  for (const oldest of cache.keys()) {
-    if (cache.size <= maxCachedCheckpoints) break;
-    cache.delete(oldest);
-  }
   return built.checkpoint;
 }
 

@@ -3,18 +3,9 @@ import type { PendingQuery, Row, Sql, TransactionSql } from "postgres";
 import type { SerializedValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { openPostgres } from "../../host/config/open-external-postgres.ts";
-import {
-  type CheckpointKey,
-  keyPages,
-  keysPerPage,
-  missingTablesError,
-  rowsPerPage,
-  type Source,
-  type SourceCheckpoint,
-  type SourceWrite,
-  sourceChangedError,
-  toSerializedValue,
-} from "./source-database-interface.ts";
+import { type CheckpointKey, keyPages, keysPerPage, rowsPerPage } from "./checkpoint-key-pages.ts";
+import type { Source, SourceCheckpoint, SourceWrite } from "./source-database-interface.ts";
+import { missingTablesError, sourceChangedError, toSerializedValue } from "./source-errors.ts";
 
 interface CheckpointRow {
   readonly checkpoint_ns: string;

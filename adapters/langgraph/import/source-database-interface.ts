@@ -1,7 +1,6 @@
-/** The interface for reading a LangGraph.js checkpointer database, and the helpers that its implementations share. */
+/** The interface for reading a LangGraph.js checkpointer database. */
 
 import type { SerializedValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
-import { AgentmaticError } from "../../../src/errors.ts";
 
 export interface SourceWrite {
   readonly taskId: string;
@@ -35,50 +34,4 @@ export interface Source {
   /** Yields a thread's checkpoints from all namespaces, oldest first. */
   checkpoints(threadId: string): AsyncIterable<SourceCheckpoint>;
   close(): Promise<void>;
-}
-
-export const rowsPerPage = 100;
-/** A page of this many keys takes a few megabytes. */
-export const keysPerPage = 20_000;
-
-export type CheckpointKey = readonly [checkpointId: string, ns: string];
-
-/**
- * Yields a thread's checkpoint keys in batches of `rowsPerPage`. `read` must return up to `keysPerPage` keys in order.
- * LangGraph's tables have no index in time order, so each `read` scans the whole thread; large key pages keep such
- * scans rare.
- */
-export async function* keyPages(
-  read: (after: CheckpointKey) => Promise<readonly CheckpointKey[]>,
-): AsyncGenerator<readonly CheckpointKey[], void> {
-  for (let after: CheckpointKey = ["", ""]; ; ) {
-    const keys = await read(after);
-    for (let at = 0; at < keys.length; at += rowsPerPage) yield keys.slice(at, at + rowsPerPage);
-    if (keys.length < keysPerPage) return;
-    after = keys.at(-1)!;
-  }
-}
-
-/** Reports that a listed checkpoint has disappeared. Continuing would import an incomplete history. */
-export function sourceChangedError(threadId: string): AgentmaticError {
-  return new AgentmaticError(
-    "Conflict",
-    `from: checkpoints of thread ${threadId} were deleted during the import; import it again`,
-  );
-}
-
-/** @throws `Unsupported` if the value was written by LangGraph for Python. */
-export function toSerializedValue(type: string | null, data: Uint8Array, where: string): SerializedValue {
-  if (type === "msgpack" || type === "pickle") {
-    const text = `${where} was written by LangGraph for Python (${type}), which LangGraph.js cannot read`;
-    throw new AgentmaticError("Unsupported", text);
-  }
-  return [type ?? "json", data];
-}
-
-export function missingTablesError(database: string): AgentmaticError {
-  return new AgentmaticError(
-    "FailedPrecondition",
-    `from: ${database} has no LangGraph.js checkpoint tables. Check the database URL and schema.`,
-  );
 }

@@ -5,18 +5,9 @@
 
 import type { SerializedValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
-import {
-  type CheckpointKey,
-  keyPages,
-  keysPerPage,
-  missingTablesError,
-  rowsPerPage,
-  type Source,
-  type SourceCheckpoint,
-  type SourceWrite,
-  sourceChangedError,
-  toSerializedValue,
-} from "./source-database-interface.ts";
+import { type CheckpointKey, keyPages, keysPerPage, rowsPerPage } from "./checkpoint-key-pages.ts";
+import type { Source, SourceCheckpoint, SourceWrite } from "./source-database-interface.ts";
+import { missingTablesError, sourceChangedError, toSerializedValue } from "./source-errors.ts";
 
 type Value = string | number | null | Uint8Array;
 type Row = Readonly<Record<string, Value>>;

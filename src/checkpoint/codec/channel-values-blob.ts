@@ -22,7 +22,7 @@ export function packValues(values: EncodedValues): Uint8Array {
   if (size > maxPackedBytes) {
     throw new AgentmaticError(
       "ResourceExhausted",
-      `The commit's values total ${size} bytes, which exceeds the limit of ${maxPackedBytes}.`,
+      `The commit's values total ${size} bytes, which exceeds the limit of ${maxPackedBytes}. Keep large data outside the state.`,
     );
   }
   const packed = new Uint8Array(size);

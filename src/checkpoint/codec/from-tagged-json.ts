@@ -2,10 +2,11 @@
 import { AgentmaticError } from "../../errors.ts";
 import { fromBase64 } from "./base64.ts";
 import { maxRegexpLength, tagKey } from "./json-type-tags.ts";
-import { maxValueDepth, setOwn } from "./path-and-size-tracker.ts";
+import { setOwn } from "./own-property-access.ts";
+import { maxValueDepth } from "./path-and-size-tracker.ts";
 
-/** A tag adds an object and an array to each level of the value. */
-const maxJsonDepth = 2 * maxValueDepth + 2;
+/** The deepest JSON that the codec writes. A tag adds an object and an array to each level of the value. */
+export const maxJsonDepth: number = 2 * maxValueDepth + 2;
 
 /** Modifies `json` in place. Throws `DataLoss` if a tag is malformed. */
 export function fromTaggedJson(json: unknown, depth = 0): unknown {

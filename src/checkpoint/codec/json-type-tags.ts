@@ -3,7 +3,8 @@
  * a released kind must never change.
  */
 import { toBase64 } from "./base64.ts";
-import { notSerializable, readOwn, type Segment, type Traversal } from "./path-and-size-tracker.ts";
+import { readOwn } from "./own-property-access.ts";
+import { notSerializable, type Segment, type TraversalState } from "./path-and-size-tracker.ts";
 
 export const tagKey = "$am";
 
@@ -33,7 +34,7 @@ export function leafTag(value: undefined | bigint | number): object {
  * Tags an instance of a supported built-in class. Returns undefined for other objects, including subclasses other than
  * errors.
  */
-export function tagBuiltIn(value: object, walk: Traversal): object | undefined {
+export function tagBuiltIn(value: object, walk: TraversalState): object | undefined {
   switch (Object.getPrototypeOf(value)) {
     case Date.prototype:
       return isBrand(value, "Date") ? dateTag(value as Date, walk) : undefined;
@@ -52,29 +53,32 @@ export function tagBuiltIn(value: object, walk: Traversal): object | undefined {
   }
 }
 
-function dateTag(date: Date, walk: Traversal): object {
+function dateTag(date: Date, walk: TraversalState): object {
   rejectExtraProperties(date, walk);
   const time = Date.prototype.getTime.call(date);
   return tag("date", Number.isNaN(time) ? null : time);
 }
 
-function mapTag(map: Map<unknown, unknown>, walk: Traversal): object {
+function mapTag(map: Map<unknown, unknown>, walk: TraversalState): object {
   rejectExtraProperties(map, walk);
   const payload: unknown[] = [];
   let index = 0;
   for (const [key, value] of Map.prototype.entries.call(map)) {
-    payload.push(walk.visit(key, { text: `.keys()[${index}]` }, walk), walk.visit(value, getter(key, index), walk));
+    payload.push(
+      walk.visit(key, { text: `.keys()[${index}]` }, walk),
+      walk.visit(value, mapValueSegment(key, index), walk),
+    );
     index += 1;
   }
   return collectionTag("map", payload);
 }
 
-function getter(key: unknown, index: number): Segment {
+function mapValueSegment(key: unknown, index: number): Segment {
   if (typeof key === "string") return { text: `.get(${JSON.stringify(key.slice(0, maxDisplayedKeyLength))})` };
   return { text: typeof key === "number" ? `.get(${key})` : `.values()[${index}]` };
 }
 
-function setTag(set: Set<unknown>, walk: Traversal): object {
+function setTag(set: Set<unknown>, walk: TraversalState): object {
   rejectExtraProperties(set, walk);
   const payload: unknown[] = [];
   for (const value of Set.prototype.values.call(set)) {
@@ -83,7 +87,7 @@ function setTag(set: Set<unknown>, walk: Traversal): object {
   return collectionTag("set", payload);
 }
 
-function bytesTag(bytes: Uint8Array, walk: Traversal): object {
+function bytesTag(bytes: Uint8Array, walk: TraversalState): object {
   walk.size += Math.ceil(bytes.length / 3) * 4;
   if (walk.size > walk.maxBytes)
     throw notSerializable(
@@ -94,7 +98,7 @@ function bytesTag(bytes: Uint8Array, walk: Traversal): object {
   return tag("bytes", toBase64(bytes));
 }
 
-function regexpTag(regexp: RegExp, walk: Traversal): object {
+function regexpTag(regexp: RegExp, walk: TraversalState): object {
   rejectExtraProperties(regexp, walk, 1);
   const { source, flags, lastIndex } = regexp;
   if (source.length > maxRegexpLength)
@@ -104,7 +108,7 @@ function regexpTag(regexp: RegExp, walk: Traversal): object {
   return tag("regexp", source, flags, lastIndex);
 }
 
-function urlTag(url: URL, walk: Traversal): object {
+function urlTag(url: URL, walk: TraversalState): object {
   // Only string keys count, because Deno stores URL internals under symbols.
   if (Object.keys(url).length > 0) rejectExtraProperties(url, walk);
   return tag("url", url.href);
@@ -113,9 +117,9 @@ function urlTag(url: URL, walk: Traversal): object {
 /** Standard error fields are encoded separately, except for `stack`, which is dropped. */
 const standardErrorFields: ReadonlySet<string> = new Set(["name", "message", "stack", "cause", "errors"]);
 
-function errorTag(error: Error, walk: Traversal): object {
-  const name = text(error, "name", walk);
-  const message = text(error, "message", walk);
+function errorTag(error: Error, walk: TraversalState): object {
+  const name = readErrorText(error, "name", walk);
+  const message = readErrorText(error, "message", walk);
   const keys = Object.keys(error).filter((key) => !standardErrorFields.has(key));
   // `cause` and an AggregateError's `errors` are not enumerable.
   for (const key of ["cause", "errors"]) if (Object.hasOwn(error, key)) keys.push(key);
@@ -123,7 +127,7 @@ function errorTag(error: Error, walk: Traversal): object {
   return collectionTag("error", [name, message, ...fields]);
 }
 
-function text(error: Error, key: "name" | "message", walk: Traversal): string {
+function readErrorText(error: Error, key: "name" | "message", walk: TraversalState): string {
   // Inherited getters are allowed because DOMException uses them. Own getters are rejected.
   const value: unknown = Object.hasOwn(error, key) ? readOwn(error, key, walk) : error[key];
   if (typeof value !== "string") throw notSerializable(walk, key, "an error's name and message must be strings");
@@ -140,7 +144,7 @@ function isBrand(value: object, brand: string): boolean {
   return Object.prototype.toString.call(value) === `[object ${brand}]`;
 }
 
-function rejectExtraProperties(value: object, walk: Traversal, allowed = 0): void {
+function rejectExtraProperties(value: object, walk: TraversalState, allowed = 0): void {
   if (Reflect.ownKeys(value).length > allowed) {
     throw notSerializable(walk, undefined, "a built-in object with extra properties cannot be stored");
   }

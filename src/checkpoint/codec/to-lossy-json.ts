@@ -6,15 +6,12 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Json } from "../../run/request/json-types-and-limits.ts";
 import { toBase64 } from "./base64.ts";
-import { maxValueDepth } from "./path-and-size-tracker.ts";
+import { maxJsonDepth } from "./from-tagged-json.ts";
 import { decodeValue } from "./state-codec.ts";
 
 export function valueToJson(bytes: Uint8Array): Json {
   return toJson(decodeValue(bytes));
 }
-
-/** The deepest JSON that the codec can write, since each tagged container adds two levels. */
-const maxJsonDepth = 2 * maxValueDepth + 2;
 
 /**
  * Parts that are already JSON are shared with `value`, because a copy would double the memory of a wide state. Throws

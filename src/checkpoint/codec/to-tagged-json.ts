@@ -1,14 +1,13 @@
 /** Replaces values that JSON cannot represent with tags. Plain data is returned without copying. */
 import type { AgentmaticError } from "../../errors.ts";
 import { collectionTag, leafTag, tagBuiltIn, tagKey } from "./json-type-tags.ts";
+import { readOwn, setOwn } from "./own-property-access.ts";
 import {
   maxNameLength,
   maxValueDepth,
   notSerializable,
-  readOwn,
   type Segment,
-  setOwn,
-  type Traversal,
+  type TraversalState,
 } from "./path-and-size-tracker.ts";
 
 /** Throws `StateNotSerializable` with the offending value's path, starting at `root`. */
@@ -16,7 +15,7 @@ export function toTaggedJson(value: unknown, root: string, maxBytes: number): un
   return visit(value, undefined, { root, maxBytes, path: [], parents: [], size: 0, visit });
 }
 
-function visit(value: unknown, segment: Segment | undefined, walk: Traversal): unknown {
+function visit(value: unknown, segment: Segment | undefined, walk: TraversalState): unknown {
   walk.size += 2;
   switch (typeof value) {
     case "string":
@@ -37,7 +36,7 @@ function visit(value: unknown, segment: Segment | undefined, walk: Traversal): u
   }
 }
 
-function visitObject(value: object, segment: Segment | undefined, walk: Traversal): unknown {
+function visitObject(value: object, segment: Segment | undefined, walk: TraversalState): unknown {
   if (walk.size > walk.maxBytes) throw tooLarge(walk, segment);
   if (walk.parents.length >= maxValueDepth)
     throw notSerializable(walk, segment, `is nested deeper than ${maxValueDepth} levels`);
@@ -51,7 +50,7 @@ function visitObject(value: object, segment: Segment | undefined, walk: Traversa
   return result;
 }
 
-function convertObject(value: object, walk: Traversal): unknown {
+function convertObject(value: object, walk: TraversalState): unknown {
   const proto: unknown = Object.getPrototypeOf(value);
   if (Array.isArray(value)) {
     if (proto === Array.prototype || isForeignArrayPrototype(proto)) return visitArray(value, walk);
@@ -67,7 +66,7 @@ function convertObject(value: object, walk: Traversal): unknown {
 
 const irregularArrayMessage = "an array with holes or extra properties cannot be stored";
 
-function visitArray(array: readonly unknown[], walk: Traversal): unknown {
+function visitArray(array: readonly unknown[], walk: TraversalState): unknown {
   // Check the size first, because listing the keys of a huge array is expensive.
   walk.size += array.length;
   if (walk.size > walk.maxBytes) throw tooLarge(walk, undefined);
@@ -88,7 +87,7 @@ function visitArray(array: readonly unknown[], walk: Traversal): unknown {
   return copy ?? array;
 }
 
-function visitPlain(object: object, walk: Traversal): unknown {
+function visitPlain(object: object, walk: TraversalState): unknown {
   let copy: object | undefined;
   for (const key of ownKeys(object, walk)) {
     const original = readOwn(object, key, walk);
@@ -102,7 +101,7 @@ function visitPlain(object: object, walk: Traversal): unknown {
 }
 
 /** Flattens an object to alternating keys and values, for objects that plain JSON would decode incorrectly. */
-function entries(object: object, walk: Traversal): unknown[] {
+function entries(object: object, walk: TraversalState): unknown[] {
   const payload: unknown[] = [];
   for (const key of ownKeys(object, walk)) {
     walk.size += key.length + 2;
@@ -112,7 +111,7 @@ function entries(object: object, walk: Traversal): unknown[] {
 }
 
 /** Returns the object's keys. Throws if it has symbol or non-enumerable keys. */
-function ownKeys(object: object, walk: Traversal): string[] {
+function ownKeys(object: object, walk: TraversalState): string[] {
   const keys = Object.keys(object);
   if (Object.getOwnPropertyNames(object).length !== keys.length) {
     throw notSerializable(walk, undefined, "an object with hidden (non-enumerable) properties cannot be stored");
@@ -121,7 +120,7 @@ function ownKeys(object: object, walk: Traversal): string[] {
   return keys;
 }
 
-function rejectSymbolKeys(object: object, walk: Traversal): void {
+function rejectSymbolKeys(object: object, walk: TraversalState): void {
   if (Object.getOwnPropertySymbols(object).length > 0) {
     throw notSerializable(walk, undefined, "an object with symbol keys cannot be stored");
   }
@@ -144,7 +143,7 @@ function describe(proto: unknown): string {
   return name === "" ? "an object with a custom prototype" : `an instance of ${name}`;
 }
 
-function tooLarge(walk: Traversal, segment: Segment | undefined): AgentmaticError {
+function tooLarge(walk: TraversalState, segment: Segment | undefined): AgentmaticError {
   return notSerializable(
     walk,
     segment,

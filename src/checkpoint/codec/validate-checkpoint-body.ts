@@ -1,11 +1,10 @@
 /** Validates decoded checkpoint data, which may be corrupt or come from an edited import file. */
-import { AgentmaticError } from "../../errors.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 
 const sources: readonly unknown[] = ["input", "loop", "fork", "update"];
 
 /** Whether the value has the structure of a `CheckpointBody`. */
-export function isBody(value: unknown): boolean {
+export function isCheckpointBody(value: unknown): boolean {
   if (!isObject(value)) return false;
   const { source, taken, next, sends, joins, output, preserved, held, deferred, caller, call, atMs, updates } = value;
   return (
@@ -29,8 +28,12 @@ export function isBody(value: unknown): boolean {
 
 function isCall(value: unknown): boolean {
   if (!Array.isArray(value) || value.length < 4 || value.length > 5) return false;
-  const [graph, tried, from, first, begun = 0] = value as unknown[];
-  return typeof graph === "string" && [from, first].every(Number.isSafeInteger) && [tried, begun].every(isFailureCount);
+  const [graph, failureCount, inputStep, originalInputStep, failureCountAtStart = 0] = value as unknown[];
+  return (
+    typeof graph === "string" &&
+    [inputStep, originalInputStep].every(Number.isSafeInteger) &&
+    [failureCount, failureCountAtStart].every(isFailureCount)
+  );
 }
 
 function isFailureCount(value: unknown): boolean {
@@ -59,10 +62,4 @@ function isItemRange(value: unknown): boolean {
 
 function isNames(value: unknown): value is readonly string[] {
   return Array.isArray(value) && value.every((name) => typeof name === "string");
-}
-
-/** Returns the value if it is an array of objects with IDs. Otherwise throws `DataLoss`. */
-export function requireItemsWithIds<T extends { readonly id: string }>(value: unknown, what: string): T[] {
-  if (Array.isArray(value) && value.every((item) => isObject(item) && typeof item.id === "string")) return value as T[];
-  throw new AgentmaticError("DataLoss", `The stored ${what} are corrupt: expected a list of objects with IDs.`);
 }

@@ -21,11 +21,11 @@ export function spliceBetween(
   const shorter = Math.min(before.length, after.length);
   let start = 0;
   while (start < shorter && Object.is(before[start], after[start])) start++;
-  if (touched.size > 0) start = firstOf(touched, after, start);
+  if (touched.size > 0) start = firstTouchedIndex(touched, after, start);
   let same = 0;
   const { length } = after;
   while (same < shorter - start && Object.is(before[before.length - 1 - same], after[length - 1 - same])) same++;
-  if (touched.size > 0) same = length - 1 - lastOf(touched, after, length - 1 - same);
+  if (touched.size > 0) same = length - 1 - lastTouchedIndex(touched, after, length - 1 - same);
   return createSplice(after, start, before.length - start - same, after.length - start - same);
 }
 
@@ -35,13 +35,13 @@ function createSplice(after: readonly unknown[], start: number, removed: number,
 }
 
 /** Returns the index of the first touched item before `end`, or `end`. */
-function firstOf(touched: ReadonlySet<unknown>, list: readonly unknown[], end: number): number {
+function firstTouchedIndex(touched: ReadonlySet<unknown>, list: readonly unknown[], end: number): number {
   for (let index = 0; index < end; index++) if (touched.has(list[index])) return index;
   return end;
 }
 
 /** Returns the index of the last touched item after `start`, or `start`. */
-function lastOf(touched: ReadonlySet<unknown>, list: readonly unknown[], start: number): number {
+function lastTouchedIndex(touched: ReadonlySet<unknown>, list: readonly unknown[], start: number): number {
   for (let index = list.length - 1; index > start; index--) if (touched.has(list[index])) return index;
   return start;
 }

@@ -36,14 +36,18 @@ export async function releaseIdleClaims(
   beforeMs: number,
   threadId?: string,
 ): Promise<number> {
-  let ended = 0;
-  const of = threadId === undefined ? {} : { threadId };
-  for await (const run of eachRun(store, { ...of, statuses: ["queued", "running"], limit: maxRunsPerQuery })) {
+  let released = 0;
+  const threadFilter = threadId === undefined ? {} : { threadId };
+  for await (const run of eachRun(store, {
+    ...threadFilter,
+    statuses: ["queued", "running"],
+    limit: maxRunsPerQuery,
+  })) {
     if (run.spec.graph.name !== invokeGraph.name || !(await isIdle(store, run, beforeMs))) continue;
     await releaseAbandonedClaim(store, run);
-    ended++;
+    released++;
   }
-  return ended;
+  return released;
 }
 
 /** Searches backwards for a checkpoint, because commits that hold only pending writes have no timestamp. */

@@ -1,4 +1,4 @@
-/** A LangGraph.js graph that runs on our workers stores its state in a companion thread. */
+/** Finds the companion thread: a second thread, `lg/<id>`, in which a hosted LangGraph.js graph keeps its own checkpoints. */
 
 import { AgentmaticError } from "../../errors.ts";
 import { langgraphThread, threadOf } from "../../run/store/langgraph-thread-ids.ts";

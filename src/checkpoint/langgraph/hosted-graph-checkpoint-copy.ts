@@ -1,7 +1,7 @@
 /**
  * A hosted LangGraph.js graph keeps its own checkpoints in the companion thread, and only its code can interpret them
  * fully. So the worker also publishes each one to the run's thread: an ordinary checkpoint with the same ID, the state as
- * plain data, and the additions that this file defines.
+ * plain data, and the task details that this file defines.
  */
 import type { EventKind } from "../../run/events/run-event.ts";
 import { langgraphDetails } from "../../run/store/langgraph-thread-ids.ts";
@@ -32,7 +32,7 @@ export interface PublishedDetails {
   readonly tasks: readonly HostedTask[];
   /** The channels of a run's result. */
   readonly output: readonly string[];
-  /** Set if the run that published the checkpoint found it in the companion thread, and did not produce it. */
+  /** Set if the run only copied an existing LangGraph checkpoint. Such a checkpoint produces no stream events. */
   readonly adopted?: true;
   /** The checkpoint that holds the run's input, if a worker of release 0.1 started the run. */
   readonly wrapperCheckpointId?: string;

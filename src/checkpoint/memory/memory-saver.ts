@@ -56,7 +56,7 @@ import {
   revisionConflict,
   runNotFound,
 } from "../store-errors.ts";
-import { MemoryStore, matches, recordOf } from "./memory-store.ts";
+import { MemoryStore, matchesRunQuery, recordOf } from "./memory-store.ts";
 import {
   applyPrunePlan,
   copyCheckpoint,
@@ -148,7 +148,7 @@ export class MemorySaver implements Saver {
   async listRuns(query: RunQuery): Promise<readonly RunRecord[]> {
     checkLimit(query.limit, maxRunsPerQuery);
     return [...this.#store.runs.values()]
-      .filter((run) => matches(run, query))
+      .filter((run) => matchesRunQuery(run, query))
       .sort((a, b) => compareCodePoints(a.spec.runId, b.spec.runId))
       .slice(0, query.limit)
       .map((run) => recordOf(run));
@@ -258,7 +258,7 @@ export class MemorySaver implements Saver {
     const { head } = thread;
     if (head.seq === commit.seq && head.commitId === commit.commitId && thread.epoch === fence.epoch) return ok;
     const error = (checkpoint && validateDeltas(checkpoint, commit.seq)) ?? checkSizes(commit);
-    if (error) return { ok: false, error: error };
+    if (error) return { ok: false, error };
     if (!this.#unfenced) {
       if (!isFenceValid(thread, fence)) return fencedOutResult(fence);
       if (head.seq !== commit.seq - 1 || head.commitId !== commit.expectedHead) {

@@ -138,7 +138,7 @@ export function recordOf(run: Run): RunRecord {
   return { spec, state: run.state, ticket: run.ticket, active, headSeq: thread.head.seq };
 }
 
-export function matches({ spec, state }: Run, query: RunQuery): boolean {
+export function matchesRunQuery({ spec, state }: Run, query: RunQuery): boolean {
   if (query.statuses && !query.statuses.includes(state.status)) return false;
   if (query.threadId !== undefined && spec.threadId !== query.threadId) return false;
   if (query.coordinator !== undefined && state.coordinator !== query.coordinator) return false;

@@ -1,9 +1,8 @@
 /** The memory saver's representation of a thread: its head, checkpoints and pending writes. */
 
-import { AgentmaticError } from "../../errors.ts";
 import { noHead } from "../../run/store/thread-claim-types.ts";
 import { compareWrites } from "../code-point-order.ts";
-import { fromSeqRanges, type SeqRanges, toSeqRanges } from "../deltas/channel-commit-references.ts";
+import { collectChannelData, fromSeqRanges, type SeqRanges, toSeqRanges } from "../deltas/channel-commit-references.ts";
 import { type HistoryRow, type PrunePlan, stripCheckpoint } from "../prune-plan.ts";
 import type { Checkpoint, Fence, NewCheckpoint, StoredCheckpoint, TaskWrites, ThreadHead } from "../saver.ts";
 
@@ -82,32 +81,22 @@ export function applyPrunePlan(thread: MemoryThread, { removed, valuesOnly, chec
   }
   thread.newestRoot = 0;
   thread.newest = undefined;
-  for (const { seq, checkpoint, hollow: gone } of thread.rows.values()) {
-    if (!gone && seq > newestOf(thread, checkpoint.ns)) setNewest(thread, checkpoint.ns, seq);
+  for (const { seq, checkpoint, hollow } of thread.rows.values()) {
+    if (!hollow && seq > newestOf(thread, checkpoint.ns)) setNewest(thread, checkpoint.ns, seq);
   }
   return checkpoints;
 }
 
 export function loadCheckpoint(threadId: string, thread: MemoryThread, row: MemoryCommit): StoredCheckpoint {
   const { checkpoint, seq, epoch } = row;
-  const values = Object.entries(checkpoint.versions).map(([channel, version]): [string, Uint8Array] => {
-    const from = thread.rows.get(version)?.checkpoint.values;
-    if (!from || !Object.hasOwn(from, channel)) {
-      throw new AgentmaticError(
-        "DataLoss",
-        `Thread ${threadId} is corrupt: channel ${channel} of commit ${version} is missing.`,
-      );
-    }
-    return [channel, from[channel]!.slice()];
-  });
   const listed = deltasOf(row);
-  const pieces = Object.entries(listed.deltas ?? {}).map(([channel, seqs]): [string, Uint8Array[]] => [
-    channel,
-    seqs.map((at) => readDelta(thread, threadId, channel, at)),
-  ]);
+  const { values, pieces } = collectChannelData(threadId, { versions: checkpoint.versions, ...listed }, (at) => {
+    const source = thread.rows.get(at)?.checkpoint;
+    return source && { values: source.values, changes: source.changes ?? {} };
+  });
   const writes = sortedWrites(thread, checkpoint);
   const { changes: _changes, ...rest } = copyCheckpoint(checkpoint);
-  const parts = { values: Object.fromEntries(values), pieces: Object.fromEntries(pieces) };
+  const parts = { values: mapValues(values, copyBytes), pieces: mapValues(pieces, (deltas) => deltas.map(copyBytes)) };
   const full: Checkpoint = { ...rest, ...listed, ...parts, threadId, seq, epoch };
   return { checkpoint: full, writes };
 }
@@ -146,15 +135,18 @@ export function rowOf(checkpoint: NewCheckpoint, seq: number, epoch: number): Me
 /** Copies the bytes too, so that callers and the store cannot change each other's data. */
 export function copyCheckpoint(checkpoint: NewCheckpoint): NewCheckpoint {
   const { versions, values, changes, body } = checkpoint;
-  // Not `slice`, which shares the memory of a Node.js Buffer.
-  const copy = (bytes: Uint8Array) => new Uint8Array(bytes);
   return {
     ...checkpoint,
     versions: { ...versions },
-    values: mapValues(values, copy),
-    body: copy(body),
-    ...(changes && { changes: mapValues(changes, copy) }),
+    values: mapValues(values, copyBytes),
+    body: copyBytes(body),
+    ...(changes && { changes: mapValues(changes, copyBytes) }),
   };
+}
+
+/** Avoids `slice`, which shares the memory of a Node.js Buffer. */
+function copyBytes(bytes: Uint8Array): Uint8Array {
+  return new Uint8Array(bytes);
 }
 
 export function deltasOf({ deltas }: MemoryCommit): Pick<NewCheckpoint, "deltas"> {
@@ -166,21 +158,12 @@ function mapValues<T, R>(byName: Readonly<Record<string, T>>, change: (value: T)
   return Object.fromEntries(Object.entries(byName).map(([name, value]) => [name, change(value)]));
 }
 
-function readDelta(thread: MemoryThread, threadId: string, channel: string, seq: number): Uint8Array {
-  const from = thread.rows.get(seq)?.checkpoint.changes;
-  if (from && Object.hasOwn(from, channel)) return from[channel]!.slice();
-  throw new AgentmaticError(
-    "DataLoss",
-    `Thread ${threadId} is corrupt: a delta of channel ${channel} of commit ${seq} is missing.`,
-  );
-}
-
 export function putWrite(thread: MemoryThread, write: TaskWrites): void {
   const key = writesKey(write);
   thread.writes ??= new Map();
   const tasks = thread.writes.get(key) ?? new Map<string, TaskWrites>();
   thread.writes.set(key, tasks);
-  tasks.set(JSON.stringify([write.taskId, write.kind]), { ...write, data: write.data.slice() });
+  tasks.set(JSON.stringify([write.taskId, write.kind]), { ...write, data: copyBytes(write.data) });
 }
 
 function writesKey({ ns, checkpointId }: { ns: string; checkpointId: string }): string {
@@ -193,7 +176,7 @@ export function sortedWrites(
   checkpoint: Pick<NewCheckpoint, "ns" | "checkpointId">,
 ): TaskWrites[] {
   const writes = [...(thread.writes?.get(writesKey(checkpoint))?.values() ?? [])].sort(compareWrites);
-  return writes.map((write) => ({ ...write, data: write.data.slice() }));
+  return writes.map((write) => ({ ...write, data: copyBytes(write.data) }));
 }
 
 export function historyOf(thread: MemoryThread): HistoryRow[] {

@@ -13,8 +13,8 @@ import {
   sendTargets,
 } from "../../checkpoint/checkpoint-body.ts";
 import { encodeEventPayload } from "../../checkpoint/codec/event-payload.ts";
+import { decodeValues } from "../../checkpoint/decode-channel-values.ts";
 import { isPublished, publishedEvents } from "../../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
-import { decodeValues } from "../../checkpoint/load-run-result.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { type EventKind, eventOverheadBytes, maxUnreadBytes, type RunEvent } from "../../run/events/run-event.ts";

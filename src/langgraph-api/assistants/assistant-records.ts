@@ -3,8 +3,10 @@ import { sha1 } from "@noble/hashes/legacy.js";
 import { bytesToHex, concatBytes, hexToBytes, utf8ToBytes } from "@noble/hashes/utils.js";
 import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
-import { type ApiCall, notFound, toTimestamp } from "../request/api-call-context.ts";
-import { matchesFilter } from "../request/authorizer.ts";
+import { toTimestamp } from "../iso-timestamp.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
+import { notFound } from "../request/api-errors.ts";
+import { matchesFilter } from "../request/metadata-filters.ts";
 
 export interface Assistant {
   readonly assistant_id: string;

@@ -3,10 +3,13 @@ import { AgentmaticError } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { retryOnConflict } from "../../run/store/document-store-helpers.ts";
 import { type GraphInspector, inspectPlan } from "../graphs/served-graph-inspector.ts";
-import { type ApiCall, type ApiEnv, ignoreNotFound, notFound, toTimestamp } from "../request/api-call-context.ts";
-import { hasEntries, matchesFilter, withAuthUser } from "../request/authorizer.ts";
+import { toTimestamp } from "../iso-timestamp.ts";
+import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
+import { ignoreNotFound, notFound, unsupported } from "../request/api-errors.ts";
+import { withAuthUser } from "../request/authorizer.ts";
+import { hasEntries, matchesFilter } from "../request/metadata-filters.ts";
 import { pageResponse, readPage, sortAndSlice } from "../request/paging.ts";
-import { RequestFields, readFields, readQuery, unsupported } from "../request/request-fields.ts";
+import { RequestFields, readFields, readQuery } from "../request/request-fields.ts";
 import {
   type Assistant,
   type AssistantRecord,

@@ -6,7 +6,7 @@ import { type JsonSchema, jsonSchemaOf, type StandardSchema } from "../../graph/
 /** A compiled graph, an agent, or the result of `fromLangGraph`. */
 export interface ServedGraph {
   readonly plan: Plan;
-  /** Describes a graph whose plan does not. */
+  /** Provides the drawing and schemas of a hosted LangGraph.js graph, which its plan lacks. */
   inspect?(config: object): Promise<GraphInspector>;
 }
 

@@ -1,8 +1,8 @@
-/** Calls the handlers of a LangGraph `Auth` object, and evaluates the metadata filters that they return. */
+/** Authenticates and authorizes end users with the handlers of a LangGraph `Auth` object. */
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import type { Json, JsonObject } from "../../run/request/json-types-and-limits.ts";
-import { canonicalJson } from "../../run/request/metadata.ts";
+import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
+import type { AuthFilter } from "./metadata-filters.ts";
 
 /** An instance of `Auth` from `@langchain/langgraph-sdk/auth`. Its published type hides the handlers. */
 export type LangGraphAuth = object;
@@ -18,9 +18,6 @@ export interface AuthUser {
 }
 
 export type AuthEvent = `${"threads" | "assistants" | "crons" | "store"}:${string}`;
-
-/** For each metadata key, an equal value, `{ $eq }` or `{ $contains }`. */
-export type AuthFilter = Readonly<Record<string, unknown>>;
 
 export interface Authorizer {
   readonly user?: AuthUser;
@@ -97,37 +94,6 @@ async function authorize(
 function toRejection(thrown: unknown): AuthRejection | undefined {
   if (!isObject(thrown) || typeof thrown.status !== "number" || !("headers" in thrown)) return undefined;
   return new AuthRejection(String(thrown.message), { status: thrown.status, headers: thrown.headers as Headers });
-}
-
-/** An unknown operator or an undefined value matches nothing, so that a mistake in a handler denies access. */
-export function matchesFilter(metadata: JsonObject, filter: AuthFilter): boolean {
-  return Object.entries(filter).every(([key, condition]) => {
-    const operators = isObject(condition) ? Object.entries(condition) : [["$eq", condition] as const];
-    return operators.length > 0 && operators.every(([name, operand]) => applyOperator(name, metadata[key], operand));
-  });
-}
-
-function applyOperator(name: string, actual: Json | undefined, operand: unknown): boolean {
-  if (name === "$eq") return isEqual(actual, operand);
-  if (name !== "$contains" || !Array.isArray(actual)) return false;
-  return [operand].flat().every((wanted) => actual.some((item) => isEqual(item, wanted)));
-}
-
-/** Returns the conditions that a metadata index can answer. */
-export function equalityConditions(filter: AuthFilter): JsonObject {
-  const entries = Object.entries(filter).map(([key, condition]) => [
-    key,
-    isObject(condition) ? condition.$eq : condition,
-  ]);
-  return Object.fromEntries(entries.filter(([, value]) => value !== undefined));
-}
-
-export function hasEntries(object: unknown, wanted: JsonObject = {}): boolean {
-  return Object.entries(wanted).every(([key, value]) => isObject(object) && isEqual(object[key], value));
-}
-
-function isEqual(actual: unknown, wanted: unknown): boolean {
-  return wanted !== undefined && canonicalJson(actual as Json) === canonicalJson(wanted as Json);
 }
 
 /** Tells the graph who the user is, and removes whatever the client claimed about that. */

@@ -5,19 +5,19 @@ import { checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { RequestFields } from "./request-fields.ts";
 
 export interface LangGraphCors {
-  /** Origins, or `*`. Default: none. */
+  /** The allowed origins, or `*`. Default: none. */
   readonly allow_origins?: readonly string[] | undefined;
   /** A regular expression that must match the whole origin. */
   readonly allow_origin_regex?: string | undefined;
-  /** Default: all. */
+  /** The HTTP methods that other origins may use. Default: all. */
   readonly allow_methods?: readonly string[] | undefined;
-  /** Default: all. */
+  /** The request headers that other origins may send. Default: all. */
   readonly allow_headers?: readonly string[] | undefined;
   /** Allows cookies, except from origins that match only `*`. Default: false. */
   readonly allow_credentials?: boolean | undefined;
-  /** Added to the headers that the SDK reads. */
+  /** Response headers that scripts may read, besides those that the SDK reads. */
   readonly expose_headers?: readonly string[] | undefined;
-  /** In seconds. Default: 600. */
+  /** How long a browser may cache a preflight response, in seconds. Default: 600. */
   readonly max_age?: number | undefined;
 }
 

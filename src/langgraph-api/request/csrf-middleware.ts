@@ -4,7 +4,7 @@ import { checkCsrf } from "../../http/csrf.ts";
 import { type LangGraphCors, originMatcher } from "./cors.ts";
 
 /** The SDK sends these without a content type, so they look like forged requests. */
-const bodilessPost = /^\/threads\/[^/]+\/(copy|runs\/[^/]+\/cancel)$/;
+const bodylessPostRoute = /^\/threads\/[^/]+\/(copy|runs\/[^/]+\/cancel)$/;
 
 /** Rejects cross-site POSTs that needed no preflight, except the SDK's own from an origin that CORS allows. */
 export function csrfMiddleware(
@@ -21,7 +21,7 @@ export function csrfMiddleware(
     return match === "*" ? !headers.has("cookie") && !headers.has("authorization") : Boolean(match);
   };
   return ({ req }, next) => {
-    if (!bodilessPost.test(req.path) || !isAllowed(req.raw.headers)) checkCsrf(req.raw);
+    if (!bodylessPostRoute.test(req.path) || !isAllowed(req.raw.headers)) checkCsrf(req.raw);
     return next();
   };
 }

@@ -15,7 +15,7 @@ export function errorResponse(thrown: unknown, onError: ApiCall["onError"]): Res
   if (thrown instanceof AuthRejection) return Response.json({ detail: thrown.message }, thrown.init);
   const error = toPublicError(thrown, onError);
   const { status, headers } = toErrorResponse(error);
-  // The SDK would retry their usual statuses, 501 and 412.
+  // These errors get status 422, because the SDK would retry their usual statuses, 501 and 412.
   const isPermanent = error.code === "Unsupported" || error.code === "FailedPrecondition";
   return Response.json(
     { detail: error.message, code: error.code, details: error.details },

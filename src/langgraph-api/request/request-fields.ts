@@ -1,8 +1,9 @@
 /** Typed access to a request's JSON. Null means absent, and unknown fields are ignored, because newer SDKs add some. */
-import { AgentmaticError, invalid } from "../../errors.ts";
+import { invalid } from "../../errors.ts";
 import { readJson } from "../../http/request-body.ts";
 import { checkCount, checkOneOf, isObject } from "../../run/request/field-validators.ts";
 import type { Json, JsonObject } from "../../run/request/json-types-and-limits.ts";
+import { unsupported } from "./api-errors.ts";
 
 const maxIds = 1_000;
 
@@ -112,8 +113,4 @@ function parseParameter(text: string): unknown {
   } catch {
     return text;
   }
-}
-
-export function unsupported(feature: string, alternative: string): AgentmaticError {
-  return new AgentmaticError("Unsupported", `${feature} is not supported. ${alternative}`, { details: { feature } });
 }

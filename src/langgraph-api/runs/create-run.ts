@@ -11,9 +11,10 @@ import type { SubmitRequest, ThreadState } from "../../run/runs-api.ts";
 import { temporaryKey } from "../../run/store/thread-record.ts";
 import type { ThreadView } from "../../run/thread-search-and-store-api.ts";
 import { findRunnableAssistant } from "../assistants/assistant-records.ts";
-import { type ApiCall, ignoreNotFound, notFound } from "../request/api-call-context.ts";
-import { type AuthFilter, hasEntries } from "../request/authorizer.ts";
-import { RequestFields, unsupported } from "../request/request-fields.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
+import { ignoreNotFound, notFound, unsupported } from "../request/api-errors.ts";
+import { type AuthFilter, hasEntries } from "../request/metadata-filters.ts";
+import { RequestFields } from "../request/request-fields.ts";
 import { allEventKinds, readStreamModes, toEventKinds } from "../streams/stream-modes.ts";
 import { findThread, tryCreateThread } from "../threads/thread-access.ts";
 import { type FoundRun, listRuns, toDelayedRun, waitUntilAdmitted } from "./find-runs.ts";
@@ -25,7 +26,7 @@ export type Delivery = "background" | "wait" | "stream" | "protocol";
 
 /** How long a stateless run stays readable after its end, for clients that reconnect. */
 const temporaryThreadLingerMs = 60_000;
-/** How many earlier runs are searched for an ordinal. Those of crons and of the native API have none. */
+/** How many earlier runs are searched for their position on the thread. Cron runs and native API runs record none. */
 const maxOrdinalLookback = 100;
 /** Keeps a run's metadata within its size limit. */
 const maxAnsweredIds = 50;
@@ -71,7 +72,7 @@ export async function createRun(
     await call.data.patchThread({ threadId: thread.threadId, metadata: labels });
 
   const bound = {
-    ...(await relateToCurrentState(call, thread, request, fields.nested("command"))),
+    ...(await addResumeDetails(call, thread, request, fields.nested("command"))),
     threadId: thread.threadId,
     events,
   };
@@ -127,8 +128,8 @@ async function createThreadForRun(
   return thread;
 }
 
-/** Notes what a resuming run continues and answers, for its streams. On a busy thread that is not known yet. */
-async function relateToCurrentState(
+/** Records the checkpoint and interrupts that a run resumes, for its streams. A busy thread's are not known yet. */
+async function addResumeDetails(
   call: ApiCall,
   { threadId, status }: ThreadView,
   request: SubmitRequest,

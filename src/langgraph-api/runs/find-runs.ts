@@ -5,8 +5,10 @@ import { sleep } from "../../ports.ts";
 import type { RunStatus } from "../../run/record.ts";
 import { scheduledRunId } from "../../run/request/normalize-scheduled-run.ts";
 import type { ScheduleView } from "../../run/runs-api.ts";
-import { type ApiCall, ignoreNotFound, notFound, toPublicId, toStoredId } from "../request/api-call-context.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
+import { ignoreNotFound, notFound } from "../request/api-errors.ts";
 import { scanPages } from "../request/paging.ts";
+import { toPublicId, toStoredId } from "../request/zone-prefixed-ids.ts";
 import { authorizeThread } from "../threads/thread-access.ts";
 import { isGraphRun, type RunSummary } from "./run-views.ts";
 

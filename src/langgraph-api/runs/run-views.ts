@@ -5,8 +5,10 @@ import type { Json, JsonObject } from "../../run/request/json-types-and-limits.t
 import type { RunResult, RunView } from "../../run/runs-api.ts";
 import { defaultAssistantId } from "../assistants/assistant-records.ts";
 import { toClientValues } from "../graphs/message-conversion.ts";
-import { type ApiCall, toPublicId, toTimestamp } from "../request/api-call-context.ts";
+import { toTimestamp } from "../iso-timestamp.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
 import { toRunError } from "../request/error-responses.ts";
+import { toPublicId } from "../request/zone-prefixed-ids.ts";
 
 export type RunSummary = Pick<RunView, "runId" | "threadId" | "status" | "createdAtMs" | "metadata"> & {
   readonly graph: { readonly name: string };

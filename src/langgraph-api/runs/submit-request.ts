@@ -20,9 +20,9 @@ export interface RunDraft {
   readonly assistant: Assistant;
   readonly fields: RequestFields;
   readonly metadata: JsonObject;
-  /** What a stream of the run delivers by default. */
+  /** The stream modes that a client gets if it joins the run without naming any. */
   readonly streamModes: readonly string[];
-  /** What the worker emits. */
+  /** The stream modes that the worker emits, which may be more than `streamModes`. */
   readonly recordedModes: readonly string[];
   /** The ID as the client knows it. Absent for a cron. */
   readonly runId?: string;

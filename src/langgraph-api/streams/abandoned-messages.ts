@@ -21,7 +21,7 @@ const ttlMs = 3_600_000;
  * one state and is missing from the next. This class sends that pair of states. It stores the IDs, because the replica that
  * streamed them may die together with the worker.
  */
-export class AbandonedMessages {
+export class AbandonedMessageRemover {
   readonly #call: ApiCall;
   readonly #runId: string;
   #started: readonly StartedMessage[] = [];

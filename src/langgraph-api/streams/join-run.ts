@@ -1,10 +1,11 @@
 import type { JoinFrame, JoinOptions, ThreadState } from "../../run/runs-api.ts";
 import { findMessages, toClientValues } from "../graphs/message-conversion.ts";
-import { type ApiCall, ignoreNotFound } from "../request/api-call-context.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
+import { ignoreNotFound } from "../request/api-errors.ts";
 import { type FoundRun, waitUntilAdmitted } from "../runs/find-runs.ts";
 import { detailsOf } from "../runs/run-views.ts";
 
-/** Any number below the run's own commits will do, and a resumed thread has at least one earlier commit. */
+/** The fields of the events that repeat a resumed checkpoint. `seq` is 1, so that they precede the run's own commits. */
 const earlierCommit = {
   type: "event",
   id: "",

@@ -35,7 +35,7 @@ export function reasoningOf(message: FlatMessage | undefined): string {
   return isObject(extra) && typeof extra.reasoning_content === "string" ? extra.reasoning_content : "";
 }
 
-/** Incomplete arguments count as empty. */
+/** Parses a tool call's JSON arguments, or returns an empty object while they are still incomplete. */
 function parseArguments(text = ""): unknown {
   try {
     return text.trimEnd().endsWith("}") ? JSON.parse(text) : {};

@@ -11,7 +11,7 @@ const modelEnd: ServerSentEvent = {
  * Supplies the `on_chat_model_end` events that a v1 stream with the mode `events` lacks: a hosted graph's can be lost in a
  * failover, and a native graph has none. AG-UI clients fail a run in which a message or tool call never ends.
  */
-export class ModelEndEvents {
+export class ModelEndSynthesizer {
   readonly #isHosted: boolean;
   #isOpen: boolean;
   /** Clients ignore `messages` events once they have received tokens as `events`. */

@@ -1,5 +1,5 @@
 /** Tells this replica's thread streams about a new run at once. Other replicas find it by polling. */
-export class RunNotifier {
+export class NewRunNotifier {
   readonly #listeners: Map<string, Set<() => void>> = new Map();
 
   /** Returns a function that unsubscribes. */

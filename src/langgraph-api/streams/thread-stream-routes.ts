@@ -1,15 +1,14 @@
 /** The streams that span a thread's runs, and the commands of protocol v2. */
 import { Hono } from "hono";
-import { isTerminal } from "../../run/record.ts";
-import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
-import { readFields, readQuery, unsupported } from "../request/request-fields.ts";
-import type { FoundRun } from "../runs/find-runs.ts";
+import type { ApiEnv } from "../request/api-call-context.ts";
+import { unsupported } from "../request/api-errors.ts";
+import { readFields, readQuery } from "../request/request-fields.ts";
 import { authorizeThread, findThread } from "../threads/thread-access.ts";
-import { type EventBatches, eventStreamResponse } from "./event-stream-response.ts";
-import { streamRun } from "./v1-run-stream.ts";
+import { eventStreamResponse } from "./event-stream-response.ts";
+import { streamThreadV1 } from "./protocol-v1/thread-stream.ts";
 import { executeCommand } from "./v2-protocol-commands.ts";
-import { readSubscription, streamProtocol } from "./v2-thread-stream.ts";
-import { followThread } from "./watch-thread-for-runs.ts";
+import { readSubscription, streamThreadV2 } from "./v2-thread-stream.ts";
+import { watchThreadForRuns } from "./watch-thread-for-runs.ts";
 
 export function threadStreamRoutes(): Hono<ApiEnv> {
   const app = new Hono<ApiEnv>().basePath("/threads/:id");
@@ -24,7 +23,7 @@ export function threadStreamRoutes(): Hono<ApiEnv> {
     // Rejects another user's thread while the response can still have an error status.
     await findThread(call, id, filter);
     return eventStreamResponse(call, c.req.raw, (signal) =>
-      streamProtocol(call, followThread(call, id, signal), subscription, signal),
+      streamThreadV2(call, watchThreadForRuns(call, id, signal), subscription, signal),
     );
   });
   app.get("/stream", async (c) => {
@@ -38,35 +37,8 @@ export function threadStreamRoutes(): Hono<ApiEnv> {
       throw unsupported('A stream_mode other than "run_modes"', "Use client.threads.stream().");
     await authorizeThread(call, id);
     const open = (signal: AbortSignal) =>
-      streamRuns(call, followThread(call, id, signal), c.req.header("last-event-id"), signal);
+      streamThreadV1(call, watchThreadForRuns(call, id, signal), c.req.header("last-event-id"), signal);
     return eventStreamResponse(call, c.req.raw, open, { location: `/threads/${encodeURIComponent(id)}/stream` });
   });
   return app;
-}
-
-/** Concatenates the v1 streams of a thread's runs. An event ID is the run's ID and the position within that run. */
-async function* streamRuns(
-  call: ApiCall,
-  batches: AsyncIterable<FoundRun[]>,
-  lastEventId: string | undefined,
-  signal: AbortSignal,
-): EventBatches {
-  const [lastRunKey, position] = lastEventId?.split("/") ?? [];
-  const keyOf = ({ runId }: FoundRun) => encodeURIComponent(runId);
-  const selectReplay = (runs: FoundRun[]) =>
-    lastEventId
-      ? runs.slice(Math.max(0, runs.map(keyOf).indexOf(lastRunKey!)))
-      : runs.filter(({ status }) => !isTerminal(status));
-  let isReplay = true;
-  for await (const runs of batches) {
-    for (const run of isReplay ? selectReplay(runs) : runs) {
-      const options = {
-        onDisconnect: "continue",
-        lastEventId: keyOf(run) === lastRunKey ? position : undefined,
-      } as const;
-      for await (const events of streamRun(call, run, options, signal))
-        yield events.map((event) => ({ ...event, id: event.id && `${keyOf(run)}/${event.id}` }));
-    }
-    isReplay = false;
-  }
 }

@@ -1,20 +1,13 @@
 /** Stream protocol v1: the events of one run, which any replica can resume from `Last-Event-ID`. */
-import type { CheckpointEventData } from "../../checkpoint/checkpoint-body.ts";
 import { omitUndefined } from "../../http/request-body.ts";
-import { isObject } from "../../run/request/field-validators.ts";
-import type { JoinedEvent, OnDisconnect, RunResult } from "../../run/runs-api.ts";
-import { readCursor } from "../../service/events/cursor.ts";
-import { type FlatMessage, findMessages, toClientValues } from "../graphs/message-conversion.ts";
-import { type ApiCall, toPublicId } from "../request/api-call-context.ts";
-import { hasEntries } from "../request/authorizer.ts";
+import type { OnDisconnect } from "../../run/runs-api.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
 import type { FoundRun } from "../runs/find-runs.ts";
-import { detailsOf, failureOf, wireStatuses } from "../runs/run-views.ts";
-import { toCheckpoint } from "../threads/state-views.ts";
-import { ChunkDecoder, type DecodedChunk, type MessageTuple } from "./chunk-decoder.ts";
-import type { EventBatches, ServerSentEvent } from "./event-stream-response.ts";
+import { detailsOf } from "../runs/run-views.ts";
+import type { EventBatches } from "./event-stream-response.ts";
 import { joinRun, readResumedMessageIds } from "./join-run.ts";
-import { mergeMessageChunks } from "./merge-message-chunks.ts";
-import { ModelEndEvents } from "./model-end-events.ts";
+import { ModelEndSynthesizer } from "./model-end-events.ts";
+import { V1EventEncoder } from "./protocol-v1/event-encoder.ts";
 import { isMessagesMode, toEventKinds } from "./stream-modes.ts";
 
 export interface RunStreamOptions {
@@ -36,10 +29,10 @@ export async function* streamRun(
   const { onDisconnect, lastEventId, modes = detailsOf(run).streamModes ?? ["values"] } = options;
   if (lastEventId === finalEventId) return;
   const after = !lastEventId || lastEventId === "-1" ? undefined : lastEventId;
-  const encoder = new RunStreamEncoder(call, run, modes, after);
+  const encoder = new V1EventEncoder(call, run, modes, after);
   const isHosted = call.graphs.get(run.graph.name)?.plan.hosted === true;
   const modelEnds = modes.includes("events")
-    ? new ModelEndEvents({ isHosted, isResumed: after !== undefined })
+    ? new ModelEndSynthesizer({ isHosted, isResumed: after !== undefined })
     : undefined;
   const frames = joinRun(call, run, omitUndefined({ after, onDisconnect, events: toEventKinds(modes) }), signal);
   // Joining precedes the first event, so that a client that disconnects right after it still cancels the run.
@@ -57,192 +50,5 @@ export async function* streamRun(
     }
   } finally {
     await frames.return();
-  }
-}
-
-class RunStreamEncoder {
-  readonly #call: ApiCall;
-  readonly #run: FoundRun;
-  readonly #modes: readonly string[];
-  readonly #decoder: ChunkDecoder;
-  readonly #isResumed: boolean;
-  /** The messages streamed since the last commit. They are accumulated only for the mode `messages`. */
-  readonly #uncommitted: Map<string, FlatMessage> = new Map();
-  readonly #committedIds: Set<string> = new Set();
-  /**
-   * What the client has of the current superstep's tokens. After a gap, further tokens are withheld and the commit delivers
-   * whole messages, because a message with a hole is worse than a late one.
-   */
-  #tokens: "complete" | "resumed" | "missed";
-  #commitSeq = 0;
-  #lastValues: unknown;
-
-  constructor(call: ApiCall, run: FoundRun, modes: readonly string[], after: string | undefined) {
-    this.#call = call;
-    this.#run = run;
-    this.#modes = modes;
-    this.#isResumed = after !== undefined;
-    this.#decoder = new ChunkDecoder(call.graphs.get(run.graph.name));
-    this.#tokens = after && readCursor("Last-Event-ID", after).open ? "resumed" : "complete";
-  }
-
-  /** Marks messages as older than the run, so that they are not streamed if a node returns them. */
-  skipMessages(ids: readonly string[]): void {
-    for (const id of ids) this.#committedIds.add(id);
-  }
-
-  metadata(attempt: number): ServerSentEvent {
-    const [run_id, thread_id] = [this.#run.runId, this.#run.threadId].map((id) => toPublicId(this.#call, id));
-    return { event: "metadata", data: { run_id, thread_id, attempt } };
-  }
-
-  encode(event: JoinedEvent): ServerSentEvent[] {
-    this.#trackSuperstep(event);
-    const chunk = this.#decoder.decode(event);
-    if (!chunk) return [];
-    const { mode, path, data } = chunk;
-    switch (mode) {
-      case "retract":
-      case "gap":
-        return this.#discardTokens(event.attempt, mode === "gap" ? "missed" : "complete");
-      case "messages":
-        return this.#tokens === "missed" ? [] : this.#message(path, data as MessageTuple);
-      case "updates":
-        return [...(path.length === 0 ? this.#unstreamedMessages(event, data as object) : []), ...this.#event(chunk)];
-      case "values":
-        return [...this.#event(chunk), ...(path.length === 0 ? this.#acceptValues(data) : [])];
-      case "commit":
-        return this.#decoder.isHosted
-          ? []
-          : this.#event({
-              path,
-              mode: "checkpoints",
-              data: this.#nativeCheckpoint(data as CheckpointEventData, event.ns),
-            });
-      case "checkpoints":
-        return this.#event({ ...chunk, data: this.#hostedCheckpoint(data) });
-      case "debug":
-        return this.#event(
-          isObject(data) && data.type === "checkpoint"
-            ? { ...chunk, data: { ...data, payload: this.#hostedCheckpoint(data.payload) } }
-            : chunk,
-        );
-      case "protocol":
-        return [];
-      default:
-        return this.#event(chunk);
-    }
-  }
-
-  end({ run, output, interrupts }: RunResult): ServerSentEvent[] {
-    const events: ServerSentEvent[] = [];
-    const add = (mode: string, data: unknown) => events.push(...this.#event({ path: [], mode, data }));
-    const values = toClientValues(this.#call.graphs.get(run.graph.name), output);
-    if (run.status === "interrupted") {
-      // Tasks that finished in parallel with the interrupted one are not part of any commit yet.
-      if (isObject(values) && !hasEntries(this.#lastValues, values as never)) add("values", values);
-      add("updates", { __interrupt__: interrupts });
-      add("values", { __interrupt__: interrupts });
-    } else if (this.#lastValues === undefined && values !== null && !this.#isResumed) add("values", values);
-    const failure = failureOf(run);
-    if (failure) events.push({ event: "error", data: failure });
-    return [
-      ...events,
-      { event: "end", data: { run_id: toPublicId(this.#call, run.runId), status: wireStatuses[run.status] } },
-    ];
-  }
-
-  /** The mode `messages` reports each message again once it is part of the state. */
-  #acceptValues(values: unknown): ServerSentEvent[] {
-    const added = this.#modes.includes("messages") ? this.#newMessages(values) : [];
-    this.#lastValues = values;
-    return added.length > 0 ? [{ event: "messages/complete", data: added }] : [];
-  }
-
-  #newMessages(values: unknown): FlatMessage[] {
-    const known = new Set(findMessages(this.#lastValues).map(({ id }) => id));
-    return findMessages(values).filter(({ id }) => !known.has(id));
-  }
-
-  /** A superstep ends after the last event of its commit. */
-  #trackSuperstep({ ns, seq }: JoinedEvent): void {
-    if (this.#commitSeq !== 0 && seq !== this.#commitSeq) {
-      for (const id of this.#uncommitted.keys()) this.#committedIds.add(id);
-      this.#uncommitted.clear();
-      this.#tokens = "complete";
-    }
-    this.#commitSeq = ns === "" ? seq : 0;
-  }
-
-  /**
-   * Discards uncommitted tokens on the client. Resending `metadata` resets the SDK's partial messages, and resending
-   * `values` removes the messages that the next attempt does not stream again.
-   */
-  #discardTokens(attempt: number, tokens: "complete" | "missed"): ServerSentEvent[] {
-    const hasTokens = this.#uncommitted.size > 0 || this.#tokens === "resumed";
-    this.#uncommitted.clear();
-    this.#tokens = tokens;
-    if (!hasTokens) return [];
-    return [
-      this.metadata(attempt),
-      ...(this.#lastValues ? this.#event({ path: [], mode: "values", data: this.#lastValues }) : []),
-    ];
-  }
-
-  /** LangGraph streams every message that a node returns. A native graph streams only a model's tokens. */
-  #unstreamedMessages({ id, node }: JoinedEvent, update: object): ServerSentEvent[] {
-    const wasMissed = this.#tokens === "missed" || (id !== "" && !readCursor("id", id).buffered);
-    if (this.#decoder.isHosted && !wasMissed) return [];
-    return this.#newMessages(Object.values(update))
-      .filter(({ type }) => type === "tool" || (type === "ai" && this.#tokens !== "resumed"))
-      .filter((message) => !this.#committedIds.has(message.id) && !this.#uncommitted.has(message.id))
-      .flatMap((message) => this.#message([], [message, { langgraph_node: node, tags: [] }]));
-  }
-
-  #message(path: readonly string[], tuple: MessageTuple): ServerSentEvent[] {
-    const [chunk, metadata] = tuple;
-    const events: ServerSentEvent[] = this.#modes.includes("messages-tuple")
-      ? [{ event: this.#name("messages", path), data: tuple }]
-      : [];
-    const previous = this.#uncommitted.get(chunk.id);
-    const accumulates = this.#modes.includes("messages");
-    const message = accumulates ? mergeMessageChunks(previous, chunk) : chunk;
-    if (accumulates) {
-      if (!previous) events.push({ event: "messages/metadata", data: { [chunk.id]: { metadata } } });
-      if (chunk.type === "ai") events.push({ event: "messages/partial", data: [message] });
-    }
-    if (events.length > 0) this.#uncommitted.set(chunk.id, message);
-    return events;
-  }
-
-  #event({ path, mode, data }: DecodedChunk): ServerSentEvent[] {
-    return this.#modes.includes(mode) ? [{ event: this.#name(mode, path), data }] : [];
-  }
-
-  #name(mode: string, path: readonly string[]): string {
-    return detailsOf(this.#run).subgraphs ? [mode, ...path].join("|") : mode;
-  }
-
-  #nativeCheckpoint({ checkpointId, parentId, step, source, next, values }: CheckpointEventData, ns: string): object {
-    const config = (checkpoint_id: string) => ({ configurable: { checkpoint_id, checkpoint_ns: ns } });
-    const links = { config: config(checkpointId), parentConfig: parentId && config(parentId) };
-    return this.#hostedCheckpoint({ ...links, values, next, tasks: [], metadata: { step, source } });
-  }
-
-  /** Reduces the configs to checkpoint references, since they also hold the user's credentials. */
-  #hostedCheckpoint(payload: unknown): object {
-    const { config, parentConfig, ...fields } = payload as Readonly<Record<string, unknown>>;
-    const [checkpoint, parent] = [config, parentConfig].map((given) => {
-      if (!isObject(given) || !isObject(given.configurable)) return null;
-      const { checkpoint_id, checkpoint_ns } = given.configurable as Record<string, string>;
-      return toCheckpoint(toPublicId(this.#call, this.#run.threadId), checkpoint_id ?? null, checkpoint_ns);
-    });
-    return {
-      ...fields,
-      checkpoint,
-      parent_checkpoint: parent,
-      config: { configurable: checkpoint },
-      parent_config: parent && { configurable: parent },
-    };
   }
 }

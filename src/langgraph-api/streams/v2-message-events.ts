@@ -23,7 +23,7 @@ interface OpenMessage {
   message?: FlatMessage;
 }
 
-export class MessageEvents {
+export class MessageEventBuilder {
   /** The messages that are being built from chunks, by ID. */
   readonly #open: Map<string, OpenMessage> = new Map();
   /** The IDs of the messages that LangGraph is streaming, by namespace and model call. */

@@ -1,8 +1,10 @@
 /** The commands of stream protocol v2. */
 import { AgentmaticError } from "../../errors.ts";
 import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
-import { type ApiCall, ignoreNotFound, toPublicId } from "../request/api-call-context.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
+import { ignoreNotFound } from "../request/api-errors.ts";
 import { RequestFields } from "../request/request-fields.ts";
+import { toPublicId } from "../request/zone-prefixed-ids.ts";
 import { createRun } from "../runs/create-run.ts";
 import { detailsOf } from "../runs/run-views.ts";
 import { readWireState } from "../threads/state-views.ts";

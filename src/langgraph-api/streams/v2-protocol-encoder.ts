@@ -12,7 +12,7 @@ import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import { detailsOf, failureOf, type RunSummary } from "../runs/run-views.ts";
 import { toWireStep } from "../threads/state-views.ts";
 import { ChunkDecoder, type DecodedChunk, type MessageTuple } from "./chunk-decoder.ts";
-import { type EventDraft, type EventSource, MessageEvents } from "./v2-message-events.ts";
+import { type EventDraft, type EventSource, MessageEventBuilder } from "./v2-message-events.ts";
 
 export interface SequencedEvent extends EventDraft {
   readonly seq: number;
@@ -30,10 +30,10 @@ const seqsPerSuperstep = 1e6;
 /** The root graph's events of these kinds come from the store and from the run's status. */
 const storedMethods: readonly string[] = ["values", "updates", "checkpoints", "lifecycle"];
 
-export class ProtocolEncoder {
+export class V2EventEncoder {
   readonly #run: RunSummary;
   readonly #decoder: ChunkDecoder;
-  readonly #messages: MessageEvents = new MessageEvents();
+  readonly #messages: MessageEventBuilder = new MessageEventBuilder();
   readonly #occurrences: Map<string, number> = new Map();
   readonly #firstSeq: number;
   #seq: number;
@@ -57,21 +57,21 @@ export class ProtocolEncoder {
   start(): SequencedEvent[] {
     const { answered = [] } = detailsOf(this.#run);
     const answers = { key: "answered", method: "input.answered", namespace: [], data: { interrupt_ids: answered } };
-    return this.#number([this.#lifecycle("running"), ...(answered.length > 0 ? [answers] : [])]);
+    return this.#assignSeqs([this.#lifecycle("running"), ...(answered.length > 0 ? [answers] : [])]);
   }
 
   encode(event: JoinedEvent): SequencedEvent[] {
     // A new attempt of a hosted graph has new message IDs. Another `running` makes clients drop the old attempt's.
     const isRetry = this.#decoder.isHosted && event.attempt > this.#attempt;
     this.#attempt = Math.max(this.#attempt, event.attempt);
-    const events = isRetry ? this.#number([this.#lifecycle("running")]) : [];
+    const events = isRetry ? this.#assignSeqs([this.#lifecycle("running")]) : [];
     const chunk = this.#decoder.decode(event);
     if (!chunk) return events;
     if (chunk.mode === "commit" && event.ns === "") {
-      events.push(...this.#number(this.#messages.finishAll()));
+      events.push(...this.#assignSeqs(this.#messages.finishAll()));
       this.#seq = (Math.floor(this.#seq / seqsPerSuperstep) + 1) * seqsPerSuperstep;
     }
-    return [...events, ...this.#number(this.#convert(event, chunk))];
+    return [...events, ...this.#assignSeqs(this.#convert(event, chunk))];
   }
 
   end({ run, interrupts }: RunResult): SequencedEvent[] {
@@ -84,7 +84,7 @@ export class ProtocolEncoder {
     }));
     const failure = failureOf(run);
     const status = run.status === "succeeded" ? "completed" : "interrupted";
-    return this.#number([
+    return this.#assignSeqs([
       ...requests,
       { ...this.#lifecycle(failure ? "failed" : status, failure?.message), key: "end" },
     ]);
@@ -107,14 +107,16 @@ export class ProtocolEncoder {
         );
       }
       case "updates":
-        return Object.entries(data as object).flatMap(([node, values]) => this.#update({ ...source, node }, values));
+        return Object.entries(data as object).flatMap(([node, values]) =>
+          this.#convertUpdate({ ...source, node }, values),
+        );
       case "values":
         if (event.seq === 0) return [{ ...source, method: mode, data }];
         if (event.ns === "") this.#storedMessageIds = new Set(findMessages(data).map(({ id }) => id));
         this.#heldValues = { ...source, method: mode, data };
         return [];
       case "commit":
-        return this.#checkpoint(source, data as CheckpointEventData);
+        return this.#convertCheckpoint(source, data as CheckpointEventData);
       case "custom":
         return [{ ...source, method: mode, data: isObject(data) && "name" in data ? data : { payload: data } }];
       case "tasks":
@@ -143,7 +145,7 @@ export class ProtocolEncoder {
     return [{ ...draft, method: "custom", data: { name: method.replace(/^custom:/, ""), payload: params.data } }];
   }
 
-  #update(source: EventSource, values: unknown): EventDraft[] {
+  #convertUpdate(source: EventSource, values: unknown): EventDraft[] {
     const { key, node, namespace } = source;
     const hasToolEvents = this.#decoder.isHosted && detailsOf(this.#run).streamModes?.includes("protocol");
     const added = findMessages(values).filter(({ id }) => !this.#storedMessageIds.has(id));
@@ -163,7 +165,7 @@ export class ProtocolEncoder {
     return [...events, { ...source, method: "updates", data: values }];
   }
 
-  #checkpoint(
+  #convertCheckpoint(
     source: EventSource,
     { checkpointId: id, parentId, step, source: cause }: CheckpointEventData,
   ): EventDraft[] {
@@ -197,7 +199,7 @@ export class ProtocolEncoder {
     };
   }
 
-  #number(drafts: readonly EventDraft[]): SequencedEvent[] {
+  #assignSeqs(drafts: readonly EventDraft[]): SequencedEvent[] {
     return drafts.map((draft) => ({ ...draft, seq: ++this.#seq }));
   }
 }

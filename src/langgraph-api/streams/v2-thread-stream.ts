@@ -2,15 +2,16 @@
 import { invalid } from "../../errors.ts";
 import { isTerminal } from "../../run/record.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import { type ApiCall, toPublicId } from "../request/api-call-context.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
 import { RequestFields } from "../request/request-fields.ts";
+import { toPublicId } from "../request/zone-prefixed-ids.ts";
 import type { FoundRun } from "../runs/find-runs.ts";
 import { detailsOf } from "../runs/run-views.ts";
-import { AbandonedMessages } from "./abandoned-messages.ts";
+import { AbandonedMessageRemover } from "./abandoned-messages.ts";
 import type { EventBatches, ServerSentEvent } from "./event-stream-response.ts";
 import { joinRun, readResumedMessageIds } from "./join-run.ts";
 import { allEventKinds } from "./stream-modes.ts";
-import { ProtocolEncoder, type SequencedEvent } from "./v2-protocol-encoder.ts";
+import { type SequencedEvent, V2EventEncoder } from "./v2-protocol-encoder.ts";
 
 export interface Subscription {
   readonly channels: readonly string[];
@@ -35,7 +36,7 @@ export function readSubscription(fields: RequestFields): Subscription {
   };
 }
 
-export async function* streamProtocol(
+export async function* streamThreadV2(
   call: ApiCall,
   batches: AsyncIterable<FoundRun[]>,
   subscription: Subscription,
@@ -74,8 +75,8 @@ async function* encodeRun(
   signal: AbortSignal,
 ): AsyncGenerator<SequencedEvent[], void> {
   const graph = call.graphs.get(run.graph.name);
-  const encoder = new ProtocolEncoder(run, graph, ordinal);
-  const abandoned = showsMessages && graph?.plan.hosted ? new AbandonedMessages(call, run.runId) : undefined;
+  const encoder = new V2EventEncoder(run, graph, ordinal);
+  const abandoned = showsMessages && graph?.plan.hosted ? new AbandonedMessageRemover(call, run.runId) : undefined;
   await abandoned?.load();
   encoder.skipMessages(await readResumedMessageIds(call, run));
   // A queued run is not `running` until its first event.

@@ -1,7 +1,8 @@
 /** Finds a thread's runs in order, whichever replica accepts them. */
 import { isTerminal } from "../../run/record.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
-import { type ApiCall, toStoredId } from "../request/api-call-context.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
+import { toStoredId } from "../request/zone-prefixed-ids.ts";
 import { type FoundRun, listRuns } from "../runs/find-runs.ts";
 import { authorizeThread } from "../threads/thread-access.ts";
 
@@ -9,7 +10,7 @@ const minPollMs = 100;
 const maxPollMs = 1_000;
 /** The most finished runs that a new subscriber gets. Each one repeats the thread's state several times. */
 const maxReplayedRuns = 10;
-/** Replicas' clocks differ, so a new run may be listed behind this many known ones. */
+/** How many already seen runs a poll reads past. Replicas' clocks differ, so a new run may not be listed first. */
 const overlapRuns = 3;
 
 /**
@@ -17,7 +18,11 @@ const overlapRuns = 3;
  *
  * @throws `NotFound` if the user may not read a new run.
  */
-export async function* followThread(call: ApiCall, id: string, signal: AbortSignal): AsyncGenerator<FoundRun[], void> {
+export async function* watchThreadForRuns(
+  call: ApiCall,
+  id: string,
+  signal: AbortSignal,
+): AsyncGenerator<FoundRun[], void> {
   const threadId = toStoredId(call, id);
   const seen = new Set<string>();
   let changed = Promise.withResolvers<void>();

@@ -1,10 +1,13 @@
-/** Threads and their state in LangGraph's wire format. */
+/** Converts a thread's state to LangGraph's wire format. */
 import { omitUndefined } from "../../http/request-body.ts";
 import type { Json, JsonObject } from "../../run/request/json-types-and-limits.ts";
 import type { TaskView, ThreadState } from "../../run/runs-api.ts";
 import type { ThreadView } from "../../run/thread-search-and-store-api.ts";
 import { toClientValues } from "../graphs/message-conversion.ts";
-import { type ApiCall, ignoreNotFound, toPublicId, toTimestamp } from "../request/api-call-context.ts";
+import { toTimestamp } from "../iso-timestamp.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
+import { ignoreNotFound } from "../request/api-errors.ts";
+import { toPublicId } from "../request/zone-prefixed-ids.ts";
 import { graphOfThread } from "./thread-access.ts";
 
 export interface WireState extends Readonly<Record<string, unknown>> {
@@ -16,32 +19,6 @@ export interface StateQuery {
   readonly checkpointId?: string | undefined;
   readonly ns?: string | undefined;
   readonly subgraphs?: boolean | undefined;
-}
-
-export function toThreadSummary(
-  call: ApiCall,
-  { threadId, status, metadata, createdAtMs, updatedAtMs }: ThreadView,
-): JsonObject {
-  const updated = toTimestamp(updatedAtMs);
-  return {
-    thread_id: toPublicId(call, threadId),
-    status,
-    metadata,
-    config: {},
-    created_at: toTimestamp(createdAtMs),
-    updated_at: updated,
-    state_updated_at: updated,
-  };
-}
-
-export async function toWireThread(call: ApiCall, thread: ThreadView): Promise<Readonly<Record<string, unknown>>> {
-  const state = await call.runs.getState({ threadId: thread.threadId }).catch(ignoreNotFound);
-  const interrupted = (state ? tasksOf(state) : []).filter(({ interrupts }) => interrupts.length > 0);
-  return {
-    ...toThreadSummary(call, thread),
-    values: state ? toClientValues(graphOfThread(call, thread), state.values) : {},
-    interrupts: Object.fromEntries(interrupted.map(({ id, interrupts }) => [id, interrupts])),
-  };
 }
 
 /** A thread without checkpoints has an empty state. Throws `NotFound` for an unknown `checkpointId`. */
@@ -113,7 +90,7 @@ export function toCheckpoint(threadId: string, checkpointId: string | null, ns =
 }
 
 /** A native graph reports no tasks, but the IDs of its interrupts contain their node's name. */
-function tasksOf({ tasks, next, interrupts, checkpointId }: ThreadState): readonly TaskView[] {
+export function tasksOf({ tasks, next, interrupts, checkpointId }: ThreadState): readonly TaskView[] {
   if (tasks) return tasks;
   const taskIndex = (interruptId: string) =>
     Math.max(

@@ -3,10 +3,12 @@ import { AgentmaticError, invalid } from "../../errors.ts";
 import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
 import type { ThreadView } from "../../run/thread-search-and-store-api.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
-import { type ApiCall, ignoreNotFound, notFound, toPublicId, toStoredId } from "../request/api-call-context.ts";
-import { type AuthFilter, AuthRejection, matchesFilter } from "../request/authorizer.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
+import { ignoreNotFound, notFound } from "../request/api-errors.ts";
+import { type AuthFilter, matchesFilter } from "../request/metadata-filters.ts";
+import { toPublicId, toStoredId } from "../request/zone-prefixed-ids.ts";
 
-/** These IDs are predictable, so a user could otherwise own the thread that another user's cron is about to use. */
+/** Matches the predictable IDs of cron threads. They are reserved, so that no other user can create such a thread first. */
 const scheduledThreadId = /@[\d-]{10}T[\d:.]{12}Z$/;
 
 /** Throws `NotFound` if the thread does not exist or the user's filter excludes it. */
@@ -20,12 +22,6 @@ export async function authorizeThread(
   const thread = await findThread(call, id, filter);
   if (!thread) throw notFound("Thread", id);
   return thread;
-}
-
-/** For requests that span resources, in which one that is missing or denied must not fail the rest. */
-export function ignoreDenied(thrown: unknown): undefined {
-  const isRejected = thrown instanceof AuthRejection && [401, 403, 404].includes(thrown.init.status ?? 0);
-  return isRejected || AgentmaticError.is(thrown, "PermissionDenied") ? undefined : ignoreNotFound(thrown);
 }
 
 /** Resolves with undefined if the thread does not exist. Throws `NotFound` if the filter excludes it. */

@@ -7,8 +7,8 @@
  */
 
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { decodeChannel } from "../../checkpoint/decode-channel-values.ts";
 import { applyByteDeltas, isOpaqueValue } from "../../checkpoint/deltas/byte-deltas.ts";
-import { decodeChannel } from "../../checkpoint/load-run-result.ts";
 import type { EncodedValues, NewCheckpoint, StoredCommit } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { commitSize } from "./commit-size.ts";

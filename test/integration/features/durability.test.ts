@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { decodeBody } from "../../../src/checkpoint/checkpoint-body.ts";
-import { decodeValues } from "../../../src/checkpoint/load-run-result.ts";
+import { decodeValues } from "../../../src/checkpoint/decode-channel-values.ts";
 import type { Saver } from "../../../src/mod.ts";
 import { bundled } from "../../support/bundle.ts";
 import { run, start } from "../../support/process.ts";

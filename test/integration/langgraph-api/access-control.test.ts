@@ -2,7 +2,7 @@
 import { Auth, HTTPException } from "@langchain/langgraph-sdk/auth";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { tokenAccess } from "../../../adapters/cluster/mod.ts";
-import { matchesFilter } from "../../../src/langgraph-api/request/authorizer.ts";
+import { matchesFilter } from "../../../src/langgraph-api/request/metadata-filters.ts";
 import { erase } from "../../../src/savers/mod.ts";
 import { type Api, collect, post, startCluster, subscribe, type TestCluster, userInput } from "./test-cluster.ts";
 

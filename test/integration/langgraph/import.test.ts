@@ -8,7 +8,7 @@ import { type BaseCheckpointSaver, type CheckpointTuple, Command, type StateSnap
 import postgres from "postgres";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { openStore } from "../../../adapters/host/config/store-url.ts";
-import { keysPerPage, rowsPerPage } from "../../../adapters/langgraph/import/source-database-interface.ts";
+import { keysPerPage, rowsPerPage } from "../../../adapters/langgraph/import/checkpoint-key-pages.ts";
 import { AgentmaticSaver, importThreads, openSource } from "../../../adapters/langgraph/mod.ts";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";

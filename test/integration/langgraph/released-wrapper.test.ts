@@ -7,7 +7,7 @@ import { Command } from "@langchain/langgraph";
 import { expect, it, onTestFinished } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { decodeValues } from "../../../src/checkpoint/load-run-result.ts";
+import { decodeValues } from "../../../src/checkpoint/decode-channel-values.ts";
 import { pendingInterrupts } from "../../../src/checkpoint/read-interrupts-and-resumes.ts";
 import { handOff } from "../../../src/run/lifecycle/state-transitions.ts";
 import { executeAttempt } from "./execute-attempt.ts";

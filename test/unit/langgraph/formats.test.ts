@@ -3,12 +3,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import {
-  decodeNamespace,
-  encodeNamespace,
-  threadOf,
-  toStoredThreadId,
-} from "../../../adapters/langgraph/codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../../../adapters/langgraph/codec/thread-and-namespace-ids.ts";
 import { applyByteDeltas, createByteDelta } from "../../../src/checkpoint/deltas/byte-deltas.ts";
 import {
   computeDelta,
@@ -21,7 +16,9 @@ import {
   type SerializedValue,
   unpackEnvelope,
 } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
+import { decodeNamespace, encodeNamespace } from "../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import { piecesMax } from "../../../src/checkpoint/saver.ts";
+import { threadOf } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 import { givenSeed } from "../../support/seed.ts";
 

@@ -1,4 +1,23 @@
+/** The type of a compiled LangGraph.js graph, with helpers to copy one and to list its channels. */
 import type { Pregel } from "@langchain/langgraph";
+import { END } from "../../../../src/graph/execution-plan.ts";
 
 // biome-ignore lint/suspicious/noExplicitAny: the adapter accepts graphs with any node, state and context types
 export type CompiledLangGraph = Pregel<any, any, any, any, any, any>;
+
+/** Returns a copy of the graph with some properties replaced. The original may be serving other runs. */
+export function copyGraph(
+  graph: CompiledLangGraph,
+  overrides: Partial<Pick<CompiledLangGraph, "checkpointer" | "channels">>,
+): CompiledLangGraph {
+  return Object.assign(graph.withConfig({}), graph, overrides);
+}
+
+/** Names the channels of the graph's state. A state that is one value, as in an entrypoint, has the channel END. */
+export function stateChannels({ streamChannelsAsIs: names }: CompiledLangGraph): readonly string[] {
+  return Array.isArray(names) ? (names as string[]) : [END];
+}
+
+export function outputChannels({ outputChannels: names }: CompiledLangGraph): readonly string[] {
+  return Array.isArray(names) ? (names as string[]) : [END];
+}

@@ -1,9 +1,8 @@
 /** Describes a LangGraph.js graph for the assistant routes of the LangGraph API. */
 import { describeChannels, type GraphInspector } from "../../../../src/langgraph-api/graphs/served-graph-inspector.ts";
-import type { CompiledLangGraph } from "./compiled-graph-type.ts";
-import { stateChannels } from "./to-execution-plan.ts";
+import { type CompiledLangGraph, stateChannels } from "./compiled-graph-type.ts";
 
-export function inspectGraph(graph: CompiledLangGraph): GraphInspector {
+export function describeForAssistantApi(graph: CompiledLangGraph): GraphInspector {
   return {
     draw: async (xray) => (await graph.getGraphAsync({ xray } as never)).toJSON(),
     async schemas() {
@@ -19,7 +18,7 @@ export function inspectGraph(graph: CompiledLangGraph): GraphInspector {
     async subgraphs() {
       const found: [string, GraphInspector][] = [];
       for await (const [name, subgraph] of graph.getSubgraphsAsync())
-        found.push([name, inspectGraph(subgraph as CompiledLangGraph)]);
+        found.push([name, describeForAssistantApi(subgraph as CompiledLangGraph)]);
       return found;
     },
   };

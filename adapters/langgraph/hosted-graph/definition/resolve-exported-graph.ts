@@ -31,16 +31,3 @@ function toCompiledGraph(exported: unknown): CompiledLangGraph {
     "must be a LangGraph.js graph, an agent from createAgent(), or a function that returns one",
   );
 }
-
-/** Returns a copy of the graph with some properties replaced. The original may be serving other runs. */
-export function copyGraph(
-  graph: CompiledLangGraph,
-  overrides: Partial<Pick<CompiledLangGraph, "checkpointer" | "channels">>,
-): CompiledLangGraph {
-  return Object.assign(graph.withConfig({}), graph, overrides);
-}
-
-/** `@langchain/langgraph` is loaded on demand, because `AgentmaticSaver` works without it. */
-export function importLangGraph(): Promise<typeof import("@langchain/langgraph")> {
-  return import("@langchain/langgraph");
-}

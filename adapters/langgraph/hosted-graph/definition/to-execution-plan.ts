@@ -10,7 +10,7 @@ import {
   type PlanNode,
   START,
 } from "../../../../src/graph/execution-plan.ts";
-import type { CompiledLangGraph } from "./compiled-graph-type.ts";
+import { type CompiledLangGraph, stateChannels } from "./compiled-graph-type.ts";
 
 interface Edge {
   readonly source: string;
@@ -19,7 +19,7 @@ interface Edge {
 }
 
 /** Without a graph, as for a factory, the plan has no nodes or channels. */
-export function describeGraph(graph: CompiledLangGraph | undefined, name: string, version: string): Plan {
+export function toExecutionPlan(graph: CompiledLangGraph | undefined, name: string, version: string): Plan {
   const nodes = Object.keys(graph?.nodes ?? {}).filter((node) => node !== START);
   const edges = readEdges(graph).filter(({ target }) => target === END || nodes.includes(target));
   const describeNode = (node: string): PlanNode => ({
@@ -44,15 +44,6 @@ export function describeGraph(graph: CompiledLangGraph | undefined, name: string
     maxSteps: defaultMaxSteps,
     fanOutMax: defaultMaxFanOut,
   };
-}
-
-/** Names the channels of the graph's state. A state that is one value, as in an entrypoint, has the channel END. */
-export function stateChannels({ streamChannelsAsIs: names }: CompiledLangGraph): readonly string[] {
-  return Array.isArray(names) ? (names as string[]) : [END];
-}
-
-export function outputChannels({ outputChannels: names }: CompiledLangGraph): readonly string[] {
-  return Array.isArray(names) ? (names as string[]) : [END];
 }
 
 function readEdges(graph: CompiledLangGraph | undefined): readonly Edge[] {

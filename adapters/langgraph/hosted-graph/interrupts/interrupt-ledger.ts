@@ -1,5 +1,5 @@
 /**
- * Tracks a published checkpoint's interrupts and the resume values that callers have given so far. It uses the pending
+ * Tracks the pending interrupts of a hosted graph and the resume values that callers have given so far. It uses the pending
  * writes of native graphs, so that the service and retention treat both alike.
  */
 

@@ -8,60 +8,8 @@ import { invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { langgraphFeed } from "../../../../src/run/store/langgraph-thread-ids.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
-import type { Breakpoints } from "../interrupts/reapply-breakpoints.ts";
-import { fromWire, toWire, type WireValue } from "../state/wire-values.ts";
-
-type Fields = Readonly<Record<string, unknown>>;
-
-/** LangGraph options of a run that is submitted to the service. Pass them as `settings.context.__langgraph__`. */
-export interface LangGraphRunOptions {
-  readonly configurable?: Fields;
-  readonly metadata?: Fields;
-  readonly tags?: readonly string[];
-  readonly runName?: string;
-  /**
-   * Streams these LangGraph modes as `custom` events of the form `{ langgraph: [path, mode, data] }`. `events` stands for
-   * `streamEvents` version 2, and `protocol` for version 3. Default: the event kinds of native graphs.
-   */
-  readonly streamModes?: readonly string[];
-  /** The subgraph that a state update applies to. Default: the root graph. */
-  readonly checkpointNs?: string;
-}
-
-export interface StreamSettings {
-  /** Undefined for the event kinds of native graphs. */
-  readonly modes?: readonly string[] | undefined;
-  readonly subgraphs?: boolean | undefined;
-  /** Set by `LangGraphGraph.streamEvents`. Without `includesMode`, the graph's own chunks are not paired with their mode. */
-  readonly events?: { readonly version: "v1" | "v2" | "v3"; readonly includesMode: boolean };
-}
-
-/** What `fromLangGraph` sends as `context.langgraph`. */
-export interface ClientSettings extends StreamSettings {
-  readonly recursionLimit?: number | undefined;
-  readonly interruptBefore?: Breakpoints | undefined;
-  readonly interruptAfter?: Breakpoints | undefined;
-  readonly context?: WireValue;
-  readonly configurable?: WireValue;
-  /** `metadata`, `tags`, `runName` and `outputKeys`. Release 0.1 never sends this, and later releases always do. */
-  readonly options?: WireValue;
-  /** Identifies the options that stayed in the calling process. */
-  readonly localId?: string;
-}
-
-export interface InvocationConfig extends Fields {
-  readonly configurable: Fields;
-  readonly interruptAfter?: Breakpoints | undefined;
-}
-
-export interface HostedSettings {
-  /** The options to pass to LangGraph. */
-  readonly config: InvocationConfig;
-  readonly stream: StreamSettings;
-  /** The settings that `fromLangGraph` sent. Undefined if the run was started another way. */
-  readonly client?: ClientSettings;
-  readonly checkpointNs?: string | undefined;
-}
+import { toWire, type WireValue } from "../state/wire-values.ts";
+import type { HostedSettings } from "./decode-run-settings.ts";
 
 /** The parts of a caller's Command other than `resume`. */
 export interface LangGraphCommandFields {
@@ -85,67 +33,9 @@ export interface HostedRequest {
 }
 
 const inputKinds: readonly unknown[] = ["input", "command", "resume", "look", "go"] satisfies InvocationInput["kind"][];
-/** Callers must not redirect the graph to another thread or replace LangGraph's internals. */
-const reservedKey = /^(__pregel_|(thread_id|thread_ts|checkpoint_id|checkpoint_ns)$)/;
-
-export async function readHostedSettings(run: RuntimeContext): Promise<HostedSettings> {
-  const { runId, threadId, settings } = run.scope;
-  const client = hasPlainOptions(run) ? undefined : settings.context?.langgraph;
-  const read =
-    isObject(client) && Array.isArray(client.modes) ? await readClientSettings(client) : readPlainSettings(run);
-  const configurable = {
-    run_id: runId,
-    graph_id: run.plan.name,
-    ...omitReservedKeys(read.config.configurable),
-    thread_id: threadId,
-  };
-  const options = Object.entries({ ...read.config, maxConcurrency: settings.maxConcurrency });
-  // An explicit undefined would override the graph's own defaults.
-  return {
-    ...read,
-    config: { ...Object.fromEntries(options.filter(([, value]) => value !== undefined)), configurable },
-  };
-}
-
-/** A server that sets `LangGraphRunOptions` forwards its users' context and values, which must not override them. */
-export function hasPlainOptions({ scope }: RuntimeContext): boolean {
-  return scope.settings.context?.__langgraph__ !== undefined;
-}
-
-export function omitReservedKeys(configurable: Fields = {}): Fields {
-  return Object.fromEntries(Object.entries(configurable).filter(([key]) => !reservedKey.test(key)));
-}
-
-async function readClientSettings(client: ClientSettings): Promise<HostedSettings> {
-  const decode = async (wire: WireValue | undefined) => (wire && (await fromWire(wire))) as Fields | undefined;
-  const { recursionLimit, interruptBefore, interruptAfter } = client;
-  const { metadata, tags, runName, outputKeys } = (await decode(client.options)) ?? {};
-  const values = { context: await decode(client.context), configurable: (await decode(client.configurable)) ?? {} };
-  const config = { ...values, recursionLimit, interruptBefore, interruptAfter, metadata, tags, runName, outputKeys };
-  return { config, stream: client, client };
-}
-
-function readPlainSettings({ scope: { settings }, claim }: RuntimeContext): HostedSettings {
-  const { __langgraph__: options = {}, ...context } = settings.context ?? {};
-  if (!isObject(options)) throw invalid("context.__langgraph__", "must be an object");
-  const { configurable, metadata, tags, runName, streamModes, checkpointNs } = options as LangGraphRunOptions;
-  if (streamModes !== undefined && !Array.isArray(streamModes)) throw invalid("streamModes", "must be a list");
-  const breakpoints = (names: readonly string[] | undefined) => (names?.includes("*") ? "*" : names);
-  const config = {
-    configurable: configurable ?? context,
-    context: Object.keys(context).length > 0 ? context : undefined,
-    recursionLimit: claim.record.spec.maxSteps || undefined,
-    interruptBefore: breakpoints(settings.interruptBefore),
-    interruptAfter: breakpoints(settings.interruptAfter),
-    metadata,
-    tags,
-    runName,
-  } as const;
-  return { config, stream: { modes: streamModes, subgraphs: settings.subgraphs }, checkpointNs };
-}
 
 /** Decodes the input of a run that is not a state update. */
-export async function readHostedRequest(
+export async function decodeRunRequest(
   run: RuntimeContext,
   graph: CompiledLangGraph,
   { client }: HostedSettings,

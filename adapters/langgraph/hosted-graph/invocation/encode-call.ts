@@ -1,4 +1,4 @@
-/** Encodes a LangGraph call as the input and options of a run. `decode-run-request.ts` decodes them on the worker. */
+/** Encodes a LangGraph call as the input and options of a run. The worker decodes them again. */
 import type { RunnableConfig } from "@langchain/core/runnables";
 import type { BaseCache, BaseStore } from "@langchain/langgraph-checkpoint";
 import { type InvokeConfig, parseCheckpointRef } from "../../../../src/api/invoke-config.ts";
@@ -6,13 +6,8 @@ import { AgentmaticError, invalid } from "../../../../src/errors.ts";
 import { Command } from "../../../../src/graph/command.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { packResumeValue, toWire } from "../state/wire-values.ts";
-import {
-  type ClientSettings,
-  encodeCommandFields,
-  type InvocationInput,
-  omitReservedKeys,
-  type StreamSettings,
-} from "./decode-run-request.ts";
+import { encodeCommandFields, type InvocationInput } from "./decode-run-request.ts";
+import { type ClientSettings, omitReservedKeys, type StreamSettings } from "./decode-run-settings.ts";
 
 export interface LangGraphConfig extends InvokeConfig, Pick<RunnableConfig, "metadata" | "tags" | "runName"> {
   /** The LangGraph stream modes. Default: `values` for `invoke`, and the graph's `streamMode` for `stream`. */

@@ -6,18 +6,14 @@ import type { OpenInterrupt } from "../../../../src/checkpoint/read-interrupts-a
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
-import { importLangGraph } from "../definition/resolve-exported-graph.ts";
 import { unknownInterruptId } from "../interrupts/interrupt-ledger.ts";
 import { hitsInterruptAfter } from "../interrupts/reapply-breakpoints.ts";
+import { importLangGraph } from "../lazy-import-langgraph.ts";
 import { AttemptSaver, type AttemptSaverOptions } from "../persistence/attempt-saver.ts";
 import { fromWire, unpackResumeValue } from "../state/wire-values.ts";
 import { type LangGraphChunk, streamGraph } from "../streaming/stream-graph.ts";
-import type {
-  InvocationConfig,
-  InvocationInput,
-  LangGraphCommandFields,
-  StreamSettings,
-} from "./decode-run-request.ts";
+import type { InvocationInput, LangGraphCommandFields } from "./decode-run-request.ts";
+import type { InvocationConfig, StreamSettings } from "./decode-run-settings.ts";
 
 export interface Invocation extends Omit<AttemptSaverOptions, "beforeResume"> {
   readonly graph: CompiledLangGraph;

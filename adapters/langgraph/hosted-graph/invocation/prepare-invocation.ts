@@ -13,7 +13,7 @@ import {
   unanswered,
   unknownInterruptId,
 } from "../interrupts/interrupt-ledger.ts";
-import type { HostedThread } from "../persistence/companion-thread-sync.ts";
+import type { CompanionThreadSync } from "../persistence/companion-thread-sync.ts";
 import { findHostedRollback } from "../persistence/find-hosted-rollback.ts";
 import {
   type CheckpointMap,
@@ -38,7 +38,7 @@ export interface PreparedInvocation extends Pick<Invocation, "input" | "resume" 
  */
 export async function prepareInvocation(
   run: RuntimeContext,
-  thread: HostedThread,
+  thread: CompanionThreadSync,
   request: HostedRequest,
   checkpointMap: CheckpointMap | undefined,
 ): Promise<PreparedInvocation> {
@@ -74,7 +74,7 @@ export async function prepareInvocation(
 }
 
 async function applyAnswers(
-  thread: HostedThread,
+  thread: CompanionThreadSync,
   tuple: CheckpointTuple,
   { input, answers }: HostedRequest,
   runId: string,
@@ -104,11 +104,11 @@ async function findOpenInterrupts(
   const isUnstartedEdit =
     hasNewTaskIds && !tuple.pendingWrites?.length && ["update", "fork"].includes(tuple.metadata?.source ?? "");
   if (isUnstartedEdit) return { ...(await createLedger([{ id: unknownInterruptId, value: null }])), isEdited: true };
-  // Complete answers from another run mean that it was lost while using them. Only LangGraph knows how far it came.
+  // If another run answered every interrupt and then died, only LangGraph's checkpoint shows which are still open.
   return stored?.answers.length === 0 ? stored : await createLedger(interruptsOf(tuple, isFork));
 }
 
-function resumeIfComplete(thread: HostedThread, ledger: InterruptLedger): PreparedInvocation {
+function resumeIfComplete(thread: CompanionThreadSync, ledger: InterruptLedger): PreparedInvocation {
   if (unanswered(ledger).length > 0) return { input: { kind: "look" } };
   if (!ledger.isEdited || ledger.interrupts.length > 1) return toResume(ledger);
   // The interrupt's new ID is unknown, so the value goes to whichever comes first, and to no other in a later attempt.

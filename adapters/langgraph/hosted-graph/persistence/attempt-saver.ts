@@ -17,12 +17,14 @@ import {
   type PendingWrite,
   RESUME,
 } from "@langchain/langgraph-checkpoint";
+import { encodeNamespace } from "../../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import type { OpenInterrupt } from "../../../../src/checkpoint/read-interrupts-and-resumes.ts";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
+import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
-import { claimRunPrefix, encodeNamespace, toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
 import { addBreakpointSentinel, removeBreakpointSentinel } from "../interrupts/reapply-breakpoints.ts";
 
 export interface AttemptSaverOptions {
@@ -292,9 +294,4 @@ export class AttemptSaver extends AgentmaticSaver {
   #markerTaskId(taskId: string, label: string = this.#options.invoke.label): string {
     return `${label}/${taskId}`;
   }
-}
-
-/** Returns true if the claim's run belongs to any attempt of the invocation with this label. */
-export function belongsToInvocation(runId: string | null | undefined, label: string, threadId: string): boolean {
-  return runId?.startsWith(`${claimRunPrefix(label, threadId)}/`) ?? false;
 }

@@ -20,10 +20,9 @@ import { provisionalKinds } from "../../../../src/run/events/run-event.ts";
 import { langgraphDetails } from "../../../../src/run/store/langgraph-thread-ids.ts";
 import type { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
-import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
-import { outputChannels, stateChannels } from "../definition/to-execution-plan.ts";
+import { type CompiledLangGraph, outputChannels, stateChannels } from "../definition/compiled-graph-type.ts";
 import { readGraphState } from "../state/read-graph-state.ts";
-import { commonPrefixLength, isEqual, shareUnchanged } from "../state/reuse-unchanged-values.ts";
+import { commonPrefixLength, isEqual, reuseUnchangedValues } from "../state/reuse-unchanged-values.ts";
 import { toPlainData } from "../state/wire-values.ts";
 import type { StoredSuperstep } from "./attempt-saver.ts";
 
@@ -129,7 +128,7 @@ export class CheckpointPublisher {
     const channels = Object.entries(values).map(async ([name, value]) => {
       const isUnchanged =
         changed && !changed.includes(name) && name in this.#graph.channels && Object.hasOwn(before, name);
-      return [name, isUnchanged ? before[name] : shareUnchanged(before[name], await toPlainData(value))];
+      return [name, isUnchanged ? before[name] : reuseUnchangedValues(before[name], await toPlainData(value))];
     });
     const details: PublishedDetails = { tasks, output: outputChannels(this.#graph), ...options };
     return {

@@ -21,6 +21,7 @@ import { buildRunFinish, type Snapshot } from "../../../../src/engine/state/in-m
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
+import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
 import {
@@ -30,7 +31,7 @@ import {
   readLedger,
   toLedgerWrites,
 } from "../interrupts/interrupt-ledger.ts";
-import { belongsToInvocation, type StoredSuperstep } from "./attempt-saver.ts";
+import type { StoredSuperstep } from "./attempt-saver.ts";
 import { CheckpointPublisher, type PublishOptions } from "./checkpoint-publisher.ts";
 import {
   buildResultCheckpoint,
@@ -40,13 +41,13 @@ import {
   type WrapperInvocation,
 } from "./legacy-wrapper-threads.ts";
 
-export class HostedThread {
+export class CompanionThreadSync {
   readonly #run: RuntimeContext;
   readonly #reader: AgentmaticSaver;
   readonly #publisher: CheckpointPublisher;
   /** Whether the caller is an application of release 0.1. */
   readonly #isLegacyCall: boolean;
-  /** Set while the thread's latest checkpoint is the result of such a call. */
+  /** Set while the thread's latest checkpoint holds a result in the format of release 0.1. */
   #resultCheckpointId: string | undefined;
   #companionHead: ThreadHead | undefined;
   #wrapperInvocation: WrapperInvocation | undefined;

@@ -2,8 +2,9 @@ import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { findRollback } from "../../../../src/run/lifecycle/multitask-strategies.ts";
 import type { RunRecord } from "../../../../src/run/record.ts";
 import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
+import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
-import { belongsToInvocation, type HostedRollback } from "./attempt-saver.ts";
+import type { HostedRollback } from "./attempt-saver.ts";
 
 const pageSize = 20;
 

@@ -15,7 +15,6 @@ import { loadSnapshot } from "../../../../src/engine/state/load-snapshot.ts";
 import { END, type Plan, START } from "../../../../src/graph/execution-plan.ts";
 import { Annotation } from "../../../../src/graph/state/channels.ts";
 import { toLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
-import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
 import type { InterruptLedger } from "../interrupts/interrupt-ledger.ts";
 import type { InvocationInput } from "../invocation/decode-run-request.ts";
 
@@ -28,15 +27,6 @@ export interface WrapperInvocation {
   readonly label: string;
   readonly input: InvocationInput;
   readonly resume: Answers | undefined;
-}
-
-/** Returns the version that release 0.1 gave the graph, so that its queued runs still find a worker. */
-export function graphVersion(graph: CompiledLangGraph | undefined, name: string, version: string | undefined): string {
-  const versionSalt = JSON.stringify([
-    Object.keys(graph?.nodes ?? {}).sort(),
-    Object.keys(graph?.channels ?? {}).sort(),
-  ]);
-  return wrapperPlan({ name, ...(version === undefined ? { versionSalt } : { version }) }).version;
 }
 
 /** Returns the ID of the checkpoint from which the wrapper last invoked the graph, or was about to. */
@@ -105,7 +95,7 @@ function readWrapperState(stored: StoredCheckpoint): { readonly feed: Feed; read
 }
 
 /** The wrapper's structure and reducers. Its nodes never run. */
-function wrapperPlan(options: { name?: string; version?: string; versionSalt?: string }): Plan {
+export function wrapperPlan(options: { name?: string; version?: string; versionSalt?: string }): Plan {
   const state = {
     feed: Annotation<Feed>({ reducer: mergeFeed, default: () => ({ kind: "go" }) }),
     answers: Annotation<Answers>({ reducer: (before, more) => ({ ...before, ...more }), default: () => ({}) }),

@@ -2,11 +2,13 @@
  * Interprets the `checkpoint_map` of a subgraph's own config. LangGraph rewinds every subgraph that the map names and
  * discards its task results, so passing the same map to a retry would repeat finished tasks.
  */
+
+import { encodeNamespace } from "../../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { AgentmaticError, invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
-import { encodeNamespace, toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
-import { belongsToInvocation } from "./attempt-saver.ts";
+import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
+import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
 
 /** Checkpoint IDs by subgraph namespace. Never empty. */
 export type CheckpointMap = Readonly<Record<string, string>>;

@@ -1,7 +1,7 @@
 /** Compares plain data. The checkpoint builder finds changes by identity, which serializing a value loses. */
 
 /** Returns `after`, using the objects of `before` for an equal value or for the equal ends of a list. */
-export function shareUnchanged(before: unknown, after: unknown): unknown {
+export function reuseUnchangedValues(before: unknown, after: unknown): unknown {
   if (!Array.isArray(before) || !Array.isArray(after)) return isEqual(before, after) ? before : after;
   const prefix = commonPrefixLength(before, after);
   if (prefix === before.length && prefix === after.length) return before;

@@ -1,5 +1,6 @@
 /** Applies a state update or a thread fork to the companion thread, once across all of the run's attempts. */
 
+import { encodeNamespace } from "../../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { parseStateUpdate } from "../../../../src/engine/state/state-update-request.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
@@ -7,12 +8,11 @@ import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { hostedUpdateKey } from "../../../../src/run/store/langgraph-thread-ids.ts";
 import { copyThread } from "../../../../src/transfer/thread-transfer.ts";
 import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
-import { claimRunPrefix, encodeNamespace, toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
-import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
-import { copyGraph } from "../definition/resolve-exported-graph.ts";
-import { type HostedSettings, hasPlainOptions, omitReservedKeys } from "../invocation/decode-run-request.ts";
-import { belongsToInvocation } from "../persistence/attempt-saver.ts";
-import type { HostedThread } from "../persistence/companion-thread-sync.ts";
+import { belongsToInvocation, claimRunPrefix } from "../../checkpointer/claim-run-ids.ts";
+import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
+import { type CompiledLangGraph, copyGraph } from "../definition/compiled-graph-type.ts";
+import { type HostedSettings, hasPlainOptions, omitReservedKeys } from "../invocation/decode-run-settings.ts";
+import type { CompanionThreadSync } from "../persistence/companion-thread-sync.ts";
 import { fromWire, type WireValue } from "./wire-values.ts";
 
 export interface HostedUpdate {
@@ -36,7 +36,7 @@ export async function readClientUpdate(run: RuntimeContext): Promise<HostedUpdat
 export async function updateHostedState(
   run: RuntimeContext,
   graph: CompiledLangGraph,
-  thread: HostedThread,
+  thread: CompanionThreadSync,
   settings: HostedSettings,
 ): Promise<void> {
   const request = parseStateUpdate(run.input());
@@ -62,7 +62,7 @@ export async function updateHostedState(
 /** Copies the whole history, from which LangGraph rebuilds its `DeltaChannel`s. */
 async function copyCompanion(
   { saver, scope, claim }: RuntimeContext,
-  thread: HostedThread,
+  thread: CompanionThreadSync,
   sourceId: string,
 ): Promise<void> {
   const { threadId, ports } = scope;
@@ -77,7 +77,7 @@ async function copyCompanion(
 async function applyUpdate(
   { saver, scope: { threadId } }: RuntimeContext,
   graph: CompiledLangGraph,
-  thread: HostedThread,
+  thread: CompanionThreadSync,
   { values, asNode, checkpointId, ns = "", configurable }: HostedUpdate,
 ): Promise<void> {
   const { invoke } = thread;

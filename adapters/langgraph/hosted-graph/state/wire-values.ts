@@ -4,8 +4,8 @@
 
 import { JsonPlusSerializer } from "@langchain/langgraph-checkpoint";
 import { maxValueDepth } from "../../../../src/checkpoint/codec/path-and-size-tracker.ts";
-import { deserializeValue } from "../../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { parseSerialized, stringifySerialized } from "../../../../src/checkpoint/langgraph/plain-message-conversion.ts";
+import { deserializeValue } from "../../codec/deserialize-value.ts";
 
 /** A serialized value: its type name, and JSON text or bytes. */
 export type WireValue = readonly [type: string, data: string | Uint8Array];

@@ -2,7 +2,7 @@
 import { createEvent } from "../../../../src/engine/events/stream-events.ts";
 import type { RunScope } from "../../../../src/engine/execution/run-scope-types.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
-import type { HostedSettings } from "../invocation/decode-run-request.ts";
+import type { HostedSettings } from "../invocation/decode-run-settings.ts";
 import { toPlainData, toWire } from "../state/wire-values.ts";
 import type { LangGraphChunk } from "./stream-graph.ts";
 

@@ -1,8 +1,8 @@
 /** Runs a graph through whichever of LangGraph's streaming methods yields the requested modes. */
 import { invalid } from "../../../../src/errors.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
-import { importLangGraph } from "../definition/resolve-exported-graph.ts";
-import type { StreamSettings } from "../invocation/decode-run-request.ts";
+import type { StreamSettings } from "../invocation/decode-run-settings.ts";
+import { importLangGraph } from "../lazy-import-langgraph.ts";
 
 export type LangGraphChunk = readonly [path: readonly string[], mode: string, data: unknown];
 

@@ -3,7 +3,7 @@
  * lists the executions that wrote to it, so the checks do not rely on the store's unique keys.
  */
 import { decodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
-import { decodeChannel } from "../../../../src/checkpoint/load-run-result.ts";
+import { decodeChannel } from "../../../../src/checkpoint/decode-channel-values.ts";
 import type { Saver, StoredCheckpoint } from "../../../../src/checkpoint/saver.ts";
 import { isTerminal, type RunRecord } from "../../../../src/run/record.ts";
 import type { Effect, ExecutionLogEntry, ExecutionMark, NodeStart } from "./execution-log.ts";

@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
-import { MessageEvents } from "../../../../../src/langgraph-api/streams/v2-message-events.ts";
+import { MessageEventBuilder } from "../../../../../src/langgraph-api/streams/v2-message-events.ts";
 
 test("parallel tool calls without an index get separate content blocks", () => {
   const tool_call_chunks = ["a", "b"].map((id) => ({ id, name: "search", args: `{"q":"${id}"}` }));
-  const events = new MessageEvents().append(
+  const events = new MessageEventBuilder().append(
     { key: "k", namespace: [] },
     { type: "ai", id: "m", content: "", tool_call_chunks },
   );

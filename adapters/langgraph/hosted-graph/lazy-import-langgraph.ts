@@ -1,0 +1,4 @@
+/** `@langchain/langgraph` is loaded on demand, because `AgentmaticSaver` works without it. */
+export function importLangGraph(): Promise<typeof import("@langchain/langgraph")> {
+  return import("@langchain/langgraph");
+}
