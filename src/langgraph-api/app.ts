@@ -1,10 +1,9 @@
 /** The HTTP API of LangGraph's Agent Server, on top of the runs API. All durable state is in the store. */
 import { Hono } from "hono";
-import { bodyLimit } from "hono/body-limit";
 import type { Action } from "../auth/grant.ts";
 import type { CorsOptions } from "../http/cors.ts";
+import { limitBodySize } from "../http/limit-body-size.ts";
 import { checkOneOf } from "../run/request/field-validators.ts";
-import { inputTooLarge } from "../run/request/input-limits.ts";
 import { assistantRoutes } from "./assistants/assistant-routes.ts";
 import { cronRoutes } from "./cron-routes.ts";
 import type { ApiCall, ApiEnv, CallerScope } from "./request/api-call-context.ts";
@@ -74,9 +73,7 @@ export function createLangGraphApp({
     });
     await next();
   });
-  app.use(
-    bodyLimit({ maxSize: maxBodyBytes, onError: () => respondWithError(inputTooLarge("body", "bytes", maxBodyBytes)) }),
-  );
+  app.use(limitBodySize(maxBodyBytes));
   for (const [group, factories] of Object.entries(routeGroups)) {
     if (!disable.includes(group as RouteGroup)) for (const createRoutes of factories) app.route("/", createRoutes());
   }
