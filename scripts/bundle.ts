@@ -36,8 +36,8 @@ export async function bundle(folder: string): Promise<void> {
   ].map((file) => file.replace(/^\.\/dist\//, ""));
   const input = Object.fromEntries(files.map((file) => [file.replace(/\.js$/, ""), join(folder, file)]));
   const main = join(folder, "src/mod.js");
-  const light = ["adapters/edge/fetch.js", "src/graph/execution-plan.js", "src/util/region-names.js"].map((file) =>
-    join(folder, file),
+  const light = ["adapters/edge/fetch-rpc-clients.js", "src/graph/execution-plan.js", "src/util/region-names.js"].map(
+    (file) => join(folder, file),
   );
   // Development dependencies are not installed for users, so they are bundled.
   const packages = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies });

@@ -17,7 +17,7 @@ import { type ClientTls, checkTls } from "../host/auth/tls.ts";
 import { type Consensus, consensusBackends } from "../host/config/peer-options.ts";
 import { type ApplicationLogger, adaptLogger } from "../host/logging/application-logger.ts";
 import type { DnsOptions } from "../host/network/dns-discovery.ts";
-import type { DialProtocol } from "./transport/dialer.ts";
+import type { DialProtocol } from "./transport/rpc-connection.ts";
 
 /** Options for `ClusterConfig`. */
 export interface ClusterOptions {

@@ -1,7 +1,8 @@
 /** Adds network transport, telemetry and the runs API to the core coordinator. */
 import type { Saver } from "../../src/checkpoint/saver.ts";
+import type { AcceptedRun } from "../../src/coordinator/coordinator-core.ts";
 import { CoordinatorCore } from "../../src/coordinator/coordinator-core.ts";
-import type { AcceptedRun, CoordinatorOptions } from "../../src/coordinator/options.ts";
+import type { CoordinatorOptions } from "../../src/coordinator/options.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { resolveStrategy } from "../../src/placement/strategies.ts";
 import type { GatewayRouter } from "../../src/residency/cross-zone/gateway-router.ts";

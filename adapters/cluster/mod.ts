@@ -41,5 +41,6 @@ export type { ClusterOptions, FromDnsOptions } from "./cluster-options.ts";
 export { Coordinator } from "./coordinator.ts";
 export { type LangGraphFetchOptions, langGraphFetch } from "./langgraph-fetch.ts";
 export { connectRuns, type RunsClient } from "./runs-client.ts";
+export { runsFetch } from "./runs-fetch-handler.ts";
 export type { ServedRuns } from "./runs-server-dependencies.ts";
-export { type RunsServer, runsFetch, type ServeRunsOptions, serveRuns } from "./serve-runs.ts";
+export { type RunsServer, type ServeRunsOptions, serveRuns } from "./serve-runs.ts";

@@ -7,7 +7,7 @@ import { runClient } from "../../src/rpc/runs/client.ts";
 import { createFailoverRuns } from "../../src/rpc/runs/failover-runs-client.ts";
 import type { RunsApi } from "../../src/run/runs-api.ts";
 import { yieldToIo } from "../host/server/yield-to-io.ts";
-import { createConnectionFactory, type DialOptions, type RpcConnection } from "./transport/dialer.ts";
+import { createConnectionFactory, type DialOptions, type RpcConnection } from "./transport/rpc-connection.ts";
 
 /** Timeouts are shorter when failover is possible, because a false positive only costs a repeated call. */
 const failoverTimeouts = { pingIntervalMs: 500, pingTimeoutMs: 1_500, connectTimeoutMs: 1_500 } as const;

@@ -2,7 +2,7 @@
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import { formatLogLine } from "../host/logging/format-log-line.ts";
 
-export const ports: Ports = {
+export const edgePorts: Ports = {
   ...systemPorts,
   logger: {
     log(level, message, fields = {}) {

@@ -4,8 +4,8 @@
  * leaves unfinished runs in the store for a later one.
  */
 import type { Saver, StoreIdentity } from "../../src/checkpoint/saver.ts";
+import type { AcceptedRun } from "../../src/coordinator/coordinator-core.ts";
 import { CoordinatorCore } from "../../src/coordinator/coordinator-core.ts";
-import type { AcceptedRun } from "../../src/coordinator/options.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { type LoadBalancing, resolveStrategy, type Strategy } from "../../src/placement/strategies.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
@@ -25,8 +25,8 @@ import { RegionBoundary } from "../host/auth/caller-authorization.ts";
 import { collectPlans, type Graphs } from "../host/config/exported-graphs.ts";
 import { withCommitMetrics } from "../host/telemetry/commit-metrics.ts";
 import { coordinatorMetrics } from "../host/telemetry/deduplicate-run-metrics.ts";
-import { overFetch } from "./fetch.ts";
-import { ports as edgePorts } from "./ports.ts";
+import { overFetch } from "./fetch-rpc-clients.ts";
+import { edgePorts } from "./ports.ts";
 
 /** @deprecated Use `RequestScopeOptions`. */
 export type VisitOptions = RequestScopeOptions;

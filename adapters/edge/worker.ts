@@ -1,64 +1,12 @@
 /** Packages a worker and a coordinator as a fetch handler for edge platforms. */
 
-import type { ConnectRouter } from "@connectrpc/connect";
-import { Hono } from "hono";
-import { cors } from "hono/cors";
-import type { Access } from "../../src/auth/grant.ts";
-import { requiredActions } from "../../src/auth/route-permissions.ts";
-import { valueToJson } from "../../src/checkpoint/codec/to-lossy-json.ts";
-import { AgentmaticError, checkNames, type OptionNames } from "../../src/errors.ts";
-import { toErrorResponse } from "../../src/http/error-response.ts";
-import { createOperationsApp, type Health } from "../../src/http/health-and-metrics-routes.ts";
-import { createRunsApp } from "../../src/http/run-routes.ts";
-import { regionHeader } from "../../src/residency/cross-zone/redacted-runs-api.ts";
-import { detailsHeader, retryAfterHeader } from "../../src/rpc/conversion/errors.ts";
-import { rpcFetch } from "../../src/rpc/fetch-handler.ts";
-import { runRoutes } from "../../src/rpc/runs/routes.ts";
-import { workerRoutes } from "../../src/rpc/worker/routes.ts";
-import type { ContextOf, RunsApi } from "../../src/run/runs-api.ts";
-import { readQueueDepths } from "../../src/run/store/queue-depth-reports.ts";
-import { metricNames } from "../../src/telemetry/metrics/metric-definitions.ts";
+import { checkNames } from "../../src/errors.ts";
 import { TextMetrics } from "../../src/telemetry/metrics/prometheus-text.ts";
-import { authenticateCaller, type Caller, unauthenticatedError } from "../host/auth/caller-authorization.ts";
-import { revocableRuns } from "../host/auth/end-calls-on-revocation.ts";
-import { logCallError } from "../host/logging/log-call-error.ts";
 
 import { install } from "./async-context.ts";
-import { ports as edgePorts } from "./ports.ts";
-import { type IsolateState, RequestScope, type RequestScopeOptions } from "./request-scoped-cluster.ts";
-
-/** Options for `edgeWorker`. */
-export interface EdgeWorkerOptions extends RequestScopeOptions {
-  /**
-   * Authenticates requests: `tokenAccess`, `jwtAccess` or a custom function. Without it, anyone can start and read
-   * runs, and remote coordinators are rejected.
-   */
-  readonly access?: Access;
-  /** Derives a run's context from the request headers. */
-  readonly contextOf?: ContextOf;
-  /** Origins allowed by CORS, such as `https://app.example`, or `*` for all. Default: same origin only. */
-  readonly origins?: readonly string[] | "*";
-}
-
-const names: OptionNames<EdgeWorkerOptions> = {
-  access: true,
-  contextOf: true,
-  origins: true,
-  graphs: true,
-  store: true,
-  workers: true,
-  transport: true,
-  loadBalancing: true,
-  region: true,
-  zones: true,
-  labels: true,
-  name: true,
-  slots: true,
-  leaseMs: true,
-  pinVersions: true,
-  webhooks: true,
-  ports: true,
-};
+import { createApp } from "./http-routes.ts";
+import { type EdgeWorkerOptions, edgeWorkerOptionNames } from "./options.ts";
+import { type IsolateState, RequestScope } from "./request-scoped-cluster.ts";
 
 /** The platform's execution context, which keeps work running after the response is sent. */
 export interface EdgeContext {
@@ -77,11 +25,6 @@ export interface EdgeWorker<Env> {
 
 const maintenanceMs = 20_000;
 
-interface Bindings {
-  readonly options: EdgeWorkerOptions;
-  readonly scope: RequestScope;
-}
-
 /**
  * Creates the `fetch` and `scheduled` handlers of an edge worker. `open` is called for each request with the platform's
  * bindings. Create the store inside it, because edge runtimes share no connections between requests. If `open` throws,
@@ -98,7 +41,7 @@ export function edgeWorker<Env = unknown>(open: (env: Env) => EdgeWorkerOptions)
   return {
     async fetch(request, env, context) {
       const options = open(env as Env);
-      checkNames("", options, names);
+      checkNames("", options, edgeWorkerOptionNames);
       const scope = new RequestScope(options, shared);
       const { promise: responded, resolve: onResponded } = Promise.withResolvers<void>();
       // `waitUntil` is called before the first await, so that an early client disconnect cannot cancel the run.
@@ -121,128 +64,6 @@ export function edgeWorker<Env = unknown>(open: (env: Env) => EdgeWorkerOptions)
       }
     },
   };
-}
-
-function createApp(metrics: TextMetrics): Hono<{ Bindings: Bindings }> {
-  const app = new Hono<{ Bindings: Bindings }>();
-  app.use(
-    cors({
-      origin: (origin, { env }) => (isOriginAllowed(env.options.origins, origin) ? origin : null),
-      exposeHeaders: [
-        "location",
-        "grpc-status",
-        "grpc-message",
-        "grpc-status-details-bin",
-        retryAfterHeader,
-        detailsHeader,
-      ],
-      maxAge: 3_600,
-    }),
-  );
-  app.all("*", async ({ req, env }) => {
-    const { options } = env;
-    const { path } = req;
-    if (path === "/healthz" || path === "/readyz") return await operations(env, metrics).fetch(req.raw);
-    let caller: Caller = { resolvedRegion: "" };
-    let accessError: unknown;
-    try {
-      caller = await identifyCaller(req.raw, path, env);
-    } catch (thrown) {
-      accessError = thrown ?? unauthenticatedError();
-    }
-    const rpcResponse =
-      path.startsWith("/agentmatic.v1.") && rpcFetch(rpcRoutes(env, path, caller), accessError)(req.raw);
-    if (rpcResponse) return await rpcResponse;
-    if (accessError) return toErrorResponse(accessError);
-    if (path === "/metrics") return await operations(env, metrics).fetch(req.raw);
-    const { ports = edgePorts } = options;
-    return createRunsApp(runsForCaller(env, caller), { ...serviceOptions(options), timers: ports.timers }).fetch(
-      req.raw,
-    );
-  });
-  return app;
-}
-
-/**
- * Throws `Unauthenticated` or `PermissionDenied`. Edge workers are public, so coordinator calls always require
- * authentication.
- */
-async function identifyCaller(request: Request, path: string, { options, scope }: Bindings): Promise<Caller> {
-  const { access } = options;
-  const { method, headers } = request;
-  const needed = requiredActions(method, path, headers.get("accept"));
-  const region = headers.get(regionHeader);
-  const resolveRegion = async () => (region === null ? undefined : await scope.boundary.resolveRegion(region));
-  if (access) {
-    const caller = await authenticateCaller(access, headers, needed);
-    if (path !== "/metrics" || caller.tenant === undefined) return { ...caller, resolvedRegion: await resolveRegion() };
-    throw new AgentmaticError("PermissionDenied", "/metrics is not available to callers restricted to a tenant.");
-  }
-  if (!needed.includes("work")) return { resolvedRegion: await resolveRegion() };
-  throw new AgentmaticError(
-    "PermissionDenied",
-    "This edge worker rejects coordinator calls because its `access` option is not set.",
-  );
-}
-
-function rpcRoutes(env: Bindings, path: string, caller: Caller): (router: ConnectRouter) => void {
-  const { options, scope } = env;
-  if (!path.startsWith("/agentmatic.v1.WorkerService/"))
-    return runRoutes(runsForCaller(env, caller), serviceOptions(options));
-  return workerRoutes(scope.endpoint, { toJson: valueToJson, onError: errorLogger(options, "worker") });
-}
-
-function runsForCaller({ options, scope }: Bindings, caller: Caller): RunsApi {
-  const { ports = edgePorts } = options;
-  return revocableRuns(
-    scope.boundary.restrictRuns(scope.runs.api, caller, ports.ids),
-    caller.reauthorize,
-    ports.timers,
-  );
-}
-
-function serviceOptions(options: EdgeWorkerOptions) {
-  const { contextOf } = options;
-  return { ...(contextOf ? { contextOf } : {}), onError: errorLogger(options, "service") };
-}
-
-function operations({ options, scope }: Bindings, metrics: TextMetrics): Hono {
-  const ready = async (): Promise<Health> => {
-    try {
-      await scope.ready();
-      return { ok: true, reasons: [] };
-    } catch (thrown) {
-      return { ok: false, reasons: [`the store is unreachable (${AgentmaticError.from(thrown).code})`] };
-    }
-  };
-  return createOperationsApp({
-    health: () => ({ ok: true, reasons: [] }),
-    ready,
-    metrics: async () => {
-      metrics.gauge(metricNames.queueDepth, await readQueueDepth(options.store, scope));
-      return metrics.render();
-    },
-  });
-}
-
-/**
- * Returns the queue depth, or NaN if the store is unreachable, so that other metrics stay available during an outage.
- */
-async function readQueueDepth(store: EdgeWorkerOptions["store"], scope: RequestScope): Promise<number> {
-  try {
-    await scope.ready();
-    return (await readQueueDepths(store)).reduce((sum, { waiting }) => sum + waiting, 0);
-  } catch {
-    return Number.NaN;
-  }
-}
-
-function errorLogger({ ports = edgePorts }: EdgeWorkerOptions, component: string): (thrown: unknown) => void {
-  return (thrown) => logCallError(ports.logger, component, thrown);
-}
-
-function isOriginAllowed(origins: EdgeWorkerOptions["origins"], origin: string): boolean {
-  return origins === "*" || (origins?.includes(origin) ?? false);
 }
 
 /** Wraps a response to call `onEnd` when its body has been fully read or cancelled. */

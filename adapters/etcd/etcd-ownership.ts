@@ -5,11 +5,12 @@ import { checkZone } from "../../src/run/ids.ts";
 import type { Assignment, Ownership, OwnershipListener, PeerProcess } from "../../src/run/peer-ownership-interface.ts";
 import { FailoverClient } from "./failover-client.ts";
 import { FinishedRunCleaner } from "./finished-run-cleaner.ts";
-import { KeyLayout, type OwnedRun } from "./key-layout.ts";
+import { KeyLayout } from "./key-layout.ts";
 import { LeaseMembership } from "./lease-membership.ts";
 import { checkOptions, defaultLeaseMs, type EtcdOptions } from "./options.ts";
 import { OrphanAdopter } from "./orphan-adopter.ts";
 import { OwnershipWriter, type RunUpdater } from "./ownership-writer.ts";
+import type { OwnedRun } from "./value-codec.ts";
 
 /** How long a request waits for a quorum. This covers several elections at etcd's default settings. */
 const timeoutMs = 10_000;

@@ -4,7 +4,8 @@ import { type Ports, sleep } from "../../src/ports.ts";
 import type { Guard } from "../../src/rpc/etcd-client.ts";
 import type { PeerProcess } from "../../src/run/peer-ownership-interface.ts";
 import type { FailoverClient } from "./failover-client.ts";
-import { type KeyLayout, processFromText, processToText } from "./key-layout.ts";
+import type { KeyLayout } from "./key-layout.ts";
+import { processFromText, processToText } from "./value-codec.ts";
 
 /** The lease survives two failed renewals in a row. */
 const renewalsPerLease = 3;

@@ -8,8 +8,9 @@ import type { EtcdEntry } from "../../src/rpc/etcd-client.ts";
 import type { PeerProcess } from "../../src/run/peer-ownership-interface.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../src/util/backoff.ts";
 import type { FailoverClient } from "./failover-client.ts";
-import { type KeyLayout, processFromText, runFromEntry } from "./key-layout.ts";
+import type { KeyLayout } from "./key-layout.ts";
 import type { OwnershipWriter } from "./ownership-writer.ts";
+import { processFromText, runFromEntry } from "./value-codec.ts";
 
 const pageSize = 1_000;
 /** The backoff before scanning again, after a failure or while another peer has yet to adopt its share. */

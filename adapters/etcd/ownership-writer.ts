@@ -4,10 +4,11 @@
  */
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
-import type { EtcdChange, EtcdChangeResult, EtcdEntry } from "../../src/rpc/etcd-client.ts";
+import type { EtcdChange, EtcdChangeResult } from "../../src/rpc/etcd-client.ts";
 import type { FailoverClient } from "./failover-client.ts";
-import { epochOf, type KeyLayout, type OwnedRun, runFromEntry, runToText } from "./key-layout.ts";
+import type { KeyLayout } from "./key-layout.ts";
 import type { LeaseMembership } from "./lease-membership.ts";
+import { epochOf, type OwnedRun, runFromEntry, runToText } from "./value-codec.ts";
 
 /** etcd allows 128 operations per transaction (`--max-txn-ops`), and nested operations count toward that limit. */
 const maxBatchSize = 100;
@@ -88,11 +89,6 @@ export class OwnershipWriter {
       "Cannot update run ownership: this process has left the cluster.",
     );
     for (const { reject } of this.#queue.splice(0)) reject(this.#closed);
-  }
-
-  /** Caches an entry that the caller read from etcd. */
-  learn(entry: EtcdEntry): void {
-    this.#updateCache(this.#options.keys.runOf(entry.key), { revision: entry.revision, run: runFromEntry(entry) });
   }
 
   async #drainQueue(): Promise<void> {

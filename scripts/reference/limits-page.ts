@@ -21,7 +21,7 @@ import { maxNamespaceDepth } from "../../src/store/item-record.ts";
 import { maxContentChars } from "../../src/telemetry/tracing/content-recorder.ts";
 import { heartbeatIntervalMs } from "../../src/util/stream-keepalive.ts";
 import { maxPendingBytes, maxPendingSignals } from "../../src/waits/signal-inbox.ts";
-import { defaultHeartbeatMs, defaultWorkerLeaseMs } from "../../src/worker/run-execution-slots.ts";
+import { defaultHeartbeatMs, defaultWorkerLeaseMs } from "../../src/worker/options.ts";
 import { maxTunedSlots } from "../../src/worker/slot-tuner.ts";
 import { page, table } from "./markdown.ts";
 

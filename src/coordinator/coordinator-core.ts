@@ -33,13 +33,20 @@ import { ConsensusClient } from "./dispatch/consensus-client.ts";
 import { Dispatcher } from "./dispatch/dispatcher.ts";
 import type { TrackedRun } from "./dispatch/tracked-run.ts";
 import type { CoordinatorEvent } from "./events/cluster-event-types.ts";
-import { type AcceptedRun, type CoordinatorOptions, defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "./options.ts";
+import { type CoordinatorOptions, defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "./options.ts";
 import { explainWait } from "./queue/explain-wait.ts";
 import { checkQueue, defaultMaxQueued, limitsForKey, type QueueOptions } from "./queue/limits.ts";
 import { ActivityHistory } from "./throughput-history.ts";
 import { misconfigurationError } from "./workers/explain-connection-errors.ts";
 import { Fleet } from "./workers/fleet.ts";
 import type { WorkerLink } from "./workers/worker-link.ts";
+
+export interface AcceptedRun extends RunHandle {
+  /** False if a run with this ID already existed. */
+  readonly created: boolean;
+  /** The run's record at the time of admission. */
+  readonly record: RunRecord;
+}
 
 export class CoordinatorCore implements Runner {
   /** A random ID that changes with every restart. */

@@ -5,8 +5,6 @@ import type { Ports } from "../ports.ts";
 import type { EnforcementPoint } from "../residency/enforcement-points.ts";
 import type { Zones } from "../residency/zones.ts";
 import type { Ownership } from "../run/peer-ownership-interface.ts";
-import type { RunRecord } from "../run/record.ts";
-import type { RunHandle } from "../run/runner-interface.ts";
 import type { Dialer, GraphRef } from "../run/worker-protocol-types.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
 import type { Spans } from "../telemetry/tracing/tracing-interface.ts";
@@ -49,13 +47,6 @@ export interface CoordinatorOptions {
   readonly unsafeSkipEnforcement?: EnforcementPoint | undefined;
   /** Set if this process is a peer: the consensus backend and the ID of its in-process worker. */
   readonly peer?: { readonly ownership: Ownership; readonly workerId: string };
-}
-
-export interface AcceptedRun extends RunHandle {
-  /** False if a run with this ID already existed. */
-  readonly created: boolean;
-  /** The run's record at the time of admission. */
-  readonly record: RunRecord;
 }
 
 export const defaultHeartbeatTimeoutMs = 3_000;

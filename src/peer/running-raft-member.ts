@@ -62,7 +62,7 @@ export class ActiveMember {
       id: hello.id,
       log,
       stored,
-      stateMachine: stateMachine,
+      stateMachine,
       timing,
       snapshotBytes,
       ports,

@@ -1,3 +1,4 @@
+/** Applies the defaults to a Raft member's options and validates them. */
 import { invalid } from "../errors.ts";
 import type { RaftOptions } from "./types.ts";
 

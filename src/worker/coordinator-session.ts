@@ -138,29 +138,9 @@ export class CoordinatorSession {
         `frame: a worker connection must start with a "hello" frame, got "${frame.type}"`,
       );
     } else if (frame.type === "dispatch") {
-      this.#dispatchesReceived++;
-      const subscriber = this.#createSubscriber(frame.runId);
-      try {
-        this.#track(this.#worker.take(frame, subscriber), subscriber);
-        this.#send({ type: "accepted", runId: frame.runId, attempt: frame.attempt });
-      } catch (thrown) {
-        this.#rejectDispatch(frame.runId, frame.attempt, thrown);
-      }
+      this.#handleDispatch(frame);
     } else if (frame.type === "attach") {
-      const active = this.#worker.find(frame.runId);
-      if (!active || active.dispatch.attempt !== frame.attempt) {
-        this.#rejectDispatch(
-          frame.runId,
-          frame.attempt,
-          new AgentmaticError("NotFound", "This attempt of the run is not executing on this worker."),
-        );
-        return;
-      }
-      // A repeated attach, for example for more event kinds, reuses the subscriber.
-      const subscriber = this.#subscriptions.get(active) ?? this.#createSubscriber(frame.runId);
-      active.publisher.subscribe(subscriber, frame.events);
-      this.#track(active, subscriber);
-      this.#send({ type: "accepted", runId: frame.runId, attempt: frame.attempt });
+      this.#handleAttach(frame);
     } else if (frame.type === "cancel") {
       this.#worker.find(frame.runId)?.stop.cancel();
     } else if (frame.type === "replacements") {
@@ -172,6 +152,34 @@ export class CoordinatorSession {
       this.#worker.recordDemand();
       this.#listener.waiting();
     }
+  }
+
+  #handleDispatch(frame: ToWorker & { readonly type: "dispatch" }): void {
+    this.#dispatchesReceived++;
+    const subscriber = this.#createSubscriber(frame.runId);
+    try {
+      this.#track(this.#worker.take(frame, subscriber), subscriber);
+      this.#send({ type: "accepted", runId: frame.runId, attempt: frame.attempt });
+    } catch (thrown) {
+      this.#rejectDispatch(frame.runId, frame.attempt, thrown);
+    }
+  }
+
+  #handleAttach(frame: ToWorker & { readonly type: "attach" }): void {
+    const active = this.#worker.find(frame.runId);
+    if (!active || active.dispatch.attempt !== frame.attempt) {
+      this.#rejectDispatch(
+        frame.runId,
+        frame.attempt,
+        new AgentmaticError("NotFound", "This attempt of the run is not executing on this worker."),
+      );
+      return;
+    }
+    // A repeated attach, for example for more event kinds, reuses the subscriber.
+    const subscriber = this.#subscriptions.get(active) ?? this.#createSubscriber(frame.runId);
+    active.publisher.subscribe(subscriber, frame.events);
+    this.#track(active, subscriber);
+    this.#send({ type: "accepted", runId: frame.runId, attempt: frame.attempt });
   }
 
   #resumeRun(runId: string): void {

@@ -2,10 +2,11 @@
  * A worker claims and executes the runs dispatched to it and streams their events. All durable state is in the store.
  */
 import type { WorkerEndpoint } from "../run/worker-protocol-types.ts";
-import { type WorkerOptions, WorkerSlots } from "./run-execution-slots.ts";
+import type { WorkerOptions } from "./options.ts";
+import { WorkerSlots } from "./run-execution-slots.ts";
 import { LocalWorkerEndpoint } from "./worker-api-endpoint.ts";
 
-export type { WorkerOptions } from "./run-execution-slots.ts";
+export type { WorkerOptions } from "./options.ts";
 
 export class Worker extends WorkerSlots {
   /** The worker's API, called in-process or served over RPC. */

@@ -14,7 +14,7 @@ import { installedMetrics } from "../../../src/telemetry/metrics/metrics-interfa
 import type { Token } from "../../host/auth/bearer-interceptor.ts";
 import type { ClientTls } from "../../host/auth/tls.ts";
 import { connectRuns, type RunsClient } from "../runs-client.ts";
-import type { DialProtocol } from "../transport/dialer.ts";
+import type { DialProtocol } from "../transport/rpc-connection.ts";
 
 export interface PeerClientOptions {
   readonly peers: readonly string[];

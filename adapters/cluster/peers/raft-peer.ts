@@ -5,22 +5,18 @@ import type { PeerLoad, PeerStatus, PeersApi } from "../../../src/peer/admin-api
 import { resolveTiming } from "../../../src/peer/failure-detection-timeouts.ts";
 import { defaultLogSizes } from "../../../src/peer/log/disk-log.ts";
 import { parseInitialCluster } from "../../../src/peer/membership/bootstrap.ts";
-import { Peer as Member } from "../../../src/peer/peer.ts";
-import type { Introduction, PeerDialer, PeerFrame } from "../../../src/peer/transport/peer-protocol-types.ts";
+import { Peer } from "../../../src/peer/peer.ts";
+import type { Introduction, PeerFrame } from "../../../src/peer/transport/peer-protocol-types.ts";
 import type { Ports } from "../../../src/ports.ts";
-import { peerClient } from "../../../src/rpc/peer/client.ts";
-import { createFailoverPeers } from "../../../src/rpc/peer/failover-membership-client.ts";
 import { peerRoutes } from "../../../src/rpc/peer/routes.ts";
 import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";
 import type { DocumentStore } from "../../../src/run/store/document-store-interface.ts";
-import type { Token } from "../../host/auth/bearer-interceptor.ts";
-import type { ClientTls } from "../../host/auth/tls.ts";
 import { logCallError } from "../../host/logging/log-call-error.ts";
 import { parseAddress } from "../../host/network/address.ts";
 import { openDataDirectory } from "../../host/raft-storage/data-directory.ts";
-import { createConnectionFactory, type DialProtocol } from "../transport/dialer.ts";
+import { createRaftDialer, type RaftDialOptions } from "./raft-dialer.ts";
 
-export interface OpenPeerOptions {
+export interface OpenPeerOptions extends RaftDialOptions {
   /** This member's entry in `peers`. */
   readonly id: string;
   /**
@@ -37,12 +33,6 @@ export interface OpenPeerOptions {
   readonly documents: Pick<DocumentStore, "getDocument" | "putDocument">;
   /** On first start, take over a store whose previous cluster is permanently gone. */
   readonly newCluster?: boolean;
-  /** The protocol between peers. Default: `grpc`. */
-  readonly transport?: DialProtocol;
-  /** Enables TLS between peers. Default: plaintext. */
-  readonly tls?: ClientTls | undefined;
-  /** The bearer token sent to other peers. */
-  readonly token?: Token | undefined;
   /** The leader's heartbeat interval. Default: 200. */
   readonly heartbeatMs?: number;
   /** The election timeout. Default: 2,000. */
@@ -66,10 +56,6 @@ export interface RaftPeer extends PeersApi {
   close(): Promise<void>;
 }
 
-/** A connection to a frozen peer is dropped after the ping interval plus the ping timeout. */
-const pingIntervalMs = 500;
-const pingTimeoutMs = 2000;
-
 /**
  * Resolves once the data directory is open. The member joins in the background, and `ownership.enter` waits for a
  * quorum. Throws `InvalidArgument`, or `FailedPrecondition` if another process or peer uses the directory.
@@ -82,7 +68,7 @@ export async function openPeer(options: OpenPeerOptions): Promise<RaftPeer> {
   const dial = createRaftDialer(options);
   const folder = await openDataDirectory(dataDir, ports);
   const load = () => options.load();
-  const member = await Member.open({
+  const member = await Peer.open({
     address: id,
     initialCluster,
     zone,
@@ -92,7 +78,7 @@ export async function openPeer(options: OpenPeerOptions): Promise<RaftPeer> {
     sizes: defaultLogSizes,
     dial,
     documents,
-    newCluster: newCluster,
+    newCluster,
     ports,
     load,
   });
@@ -114,34 +100,6 @@ export async function openPeer(options: OpenPeerOptions): Promise<RaftPeer> {
     routes: peerRoutes({ ...api, ...memberHandlers }, (thrown) => logCallError(ports.logger, "peer", thrown)),
     status: () => member.status,
     close: () => member.close(),
-  };
-}
-
-/** Creates the membership client for `agentmatic peers`, which uses the first peer that responds. */
-export function connectPeers(
-  addresses: readonly string[],
-  options: Pick<OpenPeerOptions, "transport" | "tls" | "token"> = {},
-): PeersApi & { close(): Promise<void> } {
-  if (addresses.length === 0) throw invalid("peers", "must list at least one address");
-  const dial = createRaftDialer(options);
-  const peers = addresses.map(dial);
-  return {
-    ...createFailoverPeers(peers),
-    close: async () => {
-      for (const peer of peers) peer.disconnect();
-    },
-  };
-}
-
-function createRaftDialer({
-  transport = "grpc",
-  tls,
-  token,
-}: Pick<OpenPeerOptions, "transport" | "tls" | "token">): PeerDialer {
-  const open = createConnectionFactory({ transport, tls, token, pingIntervalMs, pingTimeoutMs });
-  return (address) => {
-    const connection = open(address);
-    return { ...peerClient(connection.transport), disconnect: connection.disconnect };
   };
 }
 

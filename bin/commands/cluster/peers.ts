@@ -1,6 +1,6 @@
 /** `agentmatic peers …`: manages the membership of a Raft cluster. */
 import type { Command } from "commander";
-import { connectPeers } from "../../../adapters/cluster/peers/raft-peer.ts";
+import { connectPeers } from "../../../adapters/cluster/peers/membership-admin-client.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { PeerMember, PeersApi, RemoveOptions } from "../../../src/peer/admin-api.ts";
 import { formatTable, type Output, outputFor } from "../output.ts";

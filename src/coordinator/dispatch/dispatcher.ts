@@ -24,7 +24,8 @@ import type { WorkerLink } from "../workers/worker-link.ts";
 import { MemoryStoreAffinity } from "./memory-store-affinity.ts";
 import type { Placer } from "./placer.ts";
 import { ResidencyGuard, type ResidencyGuardOptions } from "./residency-read-guard.ts";
-import { placementBackoffMs, RetrySleeper } from "./retry-delays.ts";
+import { placementBackoffMs } from "./retry-delays.ts";
+import { RetrySleeper } from "./retry-sleeper.ts";
 import { RunReconciler, type RunReconcilerOptions } from "./run-reconciler.ts";
 import { TrackedRun } from "./tracked-run.ts";
 import { TrackedRunIndex } from "./tracked-run-index.ts";
@@ -126,7 +127,7 @@ export class Dispatcher {
     });
     this.#depthReporters = new PerStore(saver, (zoneSaver, containsRun) => {
       const waiting = () => (saver.zones ? this.#runs.queued(containsRun).length : this.placer.queueDepth);
-      const isAlive = (id: string) => this.#sweepers.all.some((sweeper) => sweeper.isAlive(id));
+      const isAlive = (id: string) => this.#sweepers.all.some((sweeper) => sweeper.liveness.isAlive(id));
       const isIdle = () => this.#sweepers.all.every((sweeper) => sweeper.isIdle);
       return new QueueDepthReporter({ saver: zoneSaver, ports, coordinatorId, waiting, isAlive, isIdle });
     });
@@ -254,7 +255,7 @@ export class Dispatcher {
     // If only the stream broke and the worker process is the same, reattach instead of handing off (P14).
     const { view } = link;
     if (view) {
-      for (const sweeper of this.#sweepers.all) sweeper.markWorkerAlive(view.info.workerId);
+      for (const sweeper of this.#sweepers.all) sweeper.liveness.markWorkerAlive(view.info.workerId);
       this.planner.workerUp(view.info);
       this.mover.workerUp(view.info);
     }

@@ -20,7 +20,8 @@ import type { ConsensusClient } from "./consensus-client.ts";
 import { DispatchSender, type DispatchSenderOptions } from "./dispatch-sender.ts";
 import type { MemoryStoreAffinity } from "./memory-store-affinity.ts";
 import type { ResidencyGuard } from "./residency-read-guard.ts";
-import { placementBackoff, placementBackoffMs, type RetrySleeper, storeBackoff } from "./retry-delays.ts";
+import { placementBackoff, placementBackoffMs, storeBackoff } from "./retry-delays.ts";
+import type { RetrySleeper } from "./retry-sleeper.ts";
 import type { TrackedRun } from "./tracked-run.ts";
 
 export interface PlacerOptions extends DispatchSenderOptions {

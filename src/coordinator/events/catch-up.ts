@@ -7,7 +7,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { logNames } from "../../run/record.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
-import type { RetrySleeper } from "../dispatch/retry-delays.ts";
+import type { RetrySleeper } from "../dispatch/retry-sleeper.ts";
 import type { TrackedRun } from "../dispatch/tracked-run.ts";
 import { readMissedEvents } from "./rebuild-missed-events.ts";
 

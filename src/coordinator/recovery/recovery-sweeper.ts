@@ -16,6 +16,7 @@ import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
 import { anyone, type RunRecord } from "../../run/record.ts";
 import type { RunQuery } from "../../run/store/run-store-interface.ts";
 import type { TrackedRun } from "../dispatch/tracked-run.ts";
+import { ProcessLivenessTracker } from "./process-liveness-tracker.ts";
 
 export interface RecoveryOptions {
   readonly saver: Saver;
@@ -49,9 +50,6 @@ const ownSweepEvery = 4;
 const pageSize = 500;
 const maxPagesPerSweep = 20;
 
-/** The most dead processes remembered. Runs of older ones are judged by their leases alone. */
-const maxDeadProcesses = 1000;
-
 /** A paginated scan of run records, which may span several sweeps. */
 interface RunScan {
   readonly filter: Pick<RunQuery, "coordinator" | "notCoordinator">;
@@ -63,29 +61,15 @@ interface RunScan {
 
 export class RecoverySweeper {
   readonly #options: RecoveryOptions;
-  readonly #members: StallDetector;
+  readonly liveness: ProcessLivenessTracker;
   readonly #leases: StallDetector;
   readonly #otherRunsScan: RunScan;
   /** Finds this coordinator's untracked records, whose admission response was lost. */
   readonly #ownRunsScan: RunScan;
   /** Locally queued runs that the current scan of own records has not found yet. */
   readonly #unseenQueued: Map<string, TrackedRun> = new Map();
-  /** The other coordinators that have unfinished runs, and those of them that the current scan has found. */
-  #busy: Set<string> = new Set();
-  #busyInScan: Set<string> = new Set();
   /** Sweep intervals since the last sign of an unfinished run. */
   #quietSweeps = 0;
-  #dead: Set<string> = new Set();
-  /**
-   * Coordinators that the peers declared dead, with the first heartbeat count seen since. A higher count proves one
-   * alive.
-   */
-  readonly #declaredDead: Map<string, number | undefined> = new Map();
-  /** Workers that the peers declared dead. */
-  readonly #deadWorkers: Set<string> = new Set();
-  #known: ReadonlySet<string> = new Set();
-  /** The coordinators listed in the store, or undefined before the first sweep. */
-  #listed: ReadonlySet<string> | undefined;
   #cancelSweepTimer: (() => void) | undefined;
   #cancelHeartbeatTimer: (() => void) | undefined;
   #pendingHeartbeat: Promise<void> | undefined;
@@ -100,7 +84,7 @@ export class RecoverySweeper {
     this.#options = options;
     const { coordinatorId, takeoverMs, ports } = options;
     const watch = (limitMs: number) => new StallDetector(ports.clock, limitMs);
-    this.#members = watch(takeoverMs);
+    this.liveness = new ProcessLivenessTracker(ports.clock, takeoverMs);
     this.#leases = watch(takeoverMs);
     this.#otherRunsScan = createScan({ notCoordinator: coordinatorId }, this.#leases);
     this.#ownRunsScan = createScan({ coordinator: coordinatorId }, watch(takeoverMs * 2));
@@ -131,7 +115,7 @@ export class RecoverySweeper {
   #scheduleHeartbeat(): void {
     const { saver, ports, coordinatorId, takeoverMs, requestScoped, hasConsensus } = this.#options;
     this.#cancelHeartbeatTimer = ports.timers.after(takeoverMs / sweepsPerTimeout, () => {
-      for (const watch of [this.#members, this.#leases, this.#ownRunsScan.detector]) watch.checkForPause();
+      for (const watch of [this.liveness, this.#leases, this.#ownRunsScan.detector]) watch.checkForPause();
       if (this.#sweeping && !this.isIdle && !requestScoped && hasConsensus()) {
         // Send one heartbeat at a time. Errors are ignored because the sweep logs store failures.
         this.#pendingHeartbeat ??= saver
@@ -168,19 +152,9 @@ export class RecoverySweeper {
     if (!requestScoped) await saver.removeMember(coordinatorId).catch(() => undefined);
   }
 
-  /** Records that the peers declared a process dead, so its runs can be adopted without waiting for the timeout. */
-  markPeerDead({ coordinatorId, workerId }: PeerProcess): void {
-    this.#declaredDead.set(coordinatorId, undefined);
-    this.#deadWorkers.add(workerId);
+  markPeerDead(process: PeerProcess): void {
+    this.liveness.markPeerDead(process);
     this.wake();
-    for (const departed of [this.#declaredDead, this.#deadWorkers]) {
-      const [oldest] = departed.keys();
-      if (departed.size > maxDeadProcesses) departed.delete(oldest!);
-    }
-  }
-
-  markWorkerAlive(workerId: string): void {
-    this.#deadWorkers.delete(workerId);
   }
 
   /**
@@ -190,29 +164,12 @@ export class RecoverySweeper {
     const isStalled = this.#leases.isStalled(spec.runId, leaseVersion(state), readStartMs);
     const { coordinator } = state;
     if (coordinator === anyone) return true;
-    if (coordinator !== null && this.#declaredDead.has(coordinator)) return true;
-    if (coordinator === null || !this.#known.has(coordinator)) return isStalled;
-    this.#markBusy(coordinator);
-    return this.#dead.has(coordinator);
-  }
-
-  /** An idle coordinator sends no heartbeats, so its silence counts only from when it is seen to have a run. */
-  #markBusy(coordinator: string): void {
-    this.#busyInScan.add(coordinator);
-    if (this.#busy.has(coordinator)) return;
-    this.#busy.add(coordinator);
-    this.#members.restart(coordinator);
-    if (this.#listed?.has(coordinator)) this.#dead.delete(coordinator);
-  }
-
-  /** Assumes that every coordinator is alive until the first sweep. */
-  isAlive(memberId: string): boolean {
-    return !this.#listed || (this.#listed.has(memberId) && !this.#dead.has(memberId));
+    return coordinator === null ? isStalled : (this.liveness.checkOwnerDead(coordinator) ?? isStalled);
   }
 
   /** `readStartMs` is when the read of the record began, if it was read outside a sweep. */
   leaseExpired({ spec, state }: RunRecord, readStartMs?: number): boolean {
-    if (state.owner !== null && this.#deadWorkers.has(state.owner)) return true;
+    if (state.owner !== null && this.liveness.isWorkerDead(state.owner)) return true;
     return this.#leases.isStalled(spec.runId, leaseVersion(state), readStartMs);
   }
 
@@ -227,7 +184,7 @@ export class RecoverySweeper {
       // runs.
       if (hasConsensus()) {
         if (!requestScoped) await saver.beat(coordinatorId);
-        await this.#watchMembers();
+        await this.liveness.refresh(saver);
         if (!requestScoped) await this.#sweepAll();
       }
       for (const tracked of this.#options.waiting()) this.#options.reconcile(tracked);
@@ -259,7 +216,7 @@ export class RecoverySweeper {
         if (this.#isAbandonedInvoke(record)) abandoned.push(record);
       } else if (this.#shouldAdopt(record)) this.#options.adopt(record);
     });
-    if (this.#otherRunsScan.after === undefined) [this.#busy, this.#busyInScan] = [this.#busyInScan, new Set()];
+    if (this.#otherRunsScan.after === undefined) this.liveness.finishScan();
     for (const record of abandoned) await releaseAbandonedClaim(this.#options.saver, record);
     if (this.#sweeps++ % ownSweepEvery === 0) await this.#sweepOwn();
   }
@@ -282,27 +239,6 @@ export class RecoverySweeper {
     this.#unseenQueued.clear();
   }
 
-  async #watchMembers(): Promise<void> {
-    this.#members.beginPoll();
-    const members = await this.#options.saver.members();
-    const dead = new Set<string>();
-    for (const { id, beat } of members) {
-      if (this.#members.isStalled(id, String(beat))) dead.add(id);
-      if (!this.#declaredDead.has(id)) continue;
-      const before = this.#declaredDead.get(id);
-      if (before === undefined) this.#declaredDead.set(id, beat);
-      else if (before !== beat) this.#declaredDead.delete(id);
-    }
-    const listed = new Set(members.map(({ id }) => id));
-    // A coordinator that removed itself from the list has shut down.
-    const departed = [...this.#known].filter((id) => !listed.has(id)).slice(-maxDeadProcesses);
-    for (const id of departed) dead.add(id);
-    this.#known = new Set([...departed, ...listed]);
-    this.#members.retain(this.#known);
-    this.#dead = dead;
-    this.#listed = listed;
-  }
-
   async #continueScan(scan: RunScan, visit: (record: RunRecord) => void): Promise<void> {
     const { saver, isTracked } = this.#options;
     const { filter, detector, seen } = scan;
@@ -317,7 +253,7 @@ export class RecoverySweeper {
       for (const record of records) {
         const { runId } = record.spec;
         if (scan === this.#ownRunsScan) this.#unseenQueued.delete(runId);
-        else if (record.state.coordinator !== null) this.#markBusy(record.state.coordinator);
+        else if (record.state.coordinator !== null) this.liveness.markBusy(record.state.coordinator);
         if (isTracked(runId)) continue;
         seen.add(runId);
         visit(record);

@@ -1,7 +1,7 @@
 /** Applies committed Raft entries to the ownership state and notifies this process of the results. */
-import type { ConfChange } from "../../raft/types.ts";
+import type { ConfChange, MemberId } from "../../raft/types.ts";
 import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
-import { decodeChangeContext, isChangeApplicable, noChange } from "../membership/membership-change-payload.ts";
+import { type ChangeContext, decodeChangeContext } from "../membership/membership-change-payload.ts";
 import type { StateMachine } from "../raft-driver.ts";
 import { type Batch, decodeBatch } from "./ownership-commands.ts";
 import type { BatchOutcome, OwnershipState, ProcessState } from "./ownership-state.ts";
@@ -17,6 +17,8 @@ export interface StateMachineListener {
   /** Called after a snapshot replaced the whole state. */
   onRestored(): void;
 }
+
+const noChange: ConfChange = { transition: "auto", steps: [] };
 
 export class OwnershipStateMachine implements StateMachine {
   readonly #listener: StateMachineListener;
@@ -83,4 +85,16 @@ function diffStates(before: OwnershipState, after: OwnershipState): Pick<BatchOu
     else taken.set(coordinator.coordinatorId, [runId]);
   }
   return { departed, taken };
+}
+
+/** Returns false if an earlier log entry made the change obsolete. Every member computes the same result. */
+function isChangeApplicable(state: OwnershipState, { steps }: ConfChange, request: ChangeContext | undefined): boolean {
+  return steps.every(({ type, id }) => {
+    if (type === "add-learner") return request !== undefined && isNewMember(state, id, request.address);
+    return state.members.has(id);
+  });
+}
+
+function isNewMember(state: OwnershipState, id: MemberId, address: string): boolean {
+  return id > state.lastMemberId && [...state.members.values()].every((member) => member.address !== address);
 }

@@ -4,8 +4,9 @@
  */
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { KeyLayout, type OwnedRun, runFromEntry } from "../../../adapters/etcd/key-layout.ts";
+import { KeyLayout } from "../../../adapters/etcd/key-layout.ts";
 import { type EtcdOptions, openEtcdOwnership } from "../../../adapters/etcd/mod.ts";
+import { type OwnedRun, runFromEntry } from "../../../adapters/etcd/value-codec.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";

@@ -2,7 +2,7 @@
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import { ClusterConfig, connectRuns } from "../../../adapters/cluster/mod.ts";
-import { connectPeers } from "../../../adapters/cluster/peers/raft-peer.ts";
+import { connectPeers } from "../../../adapters/cluster/peers/membership-admin-client.ts";
 import type { Consensus } from "../../../adapters/host/config/peer-options.ts";
 import { AgentmaticError } from "../../../src/mod.ts";
 import type { Runner } from "../../../src/run/runner-interface.ts";

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
-import { connectPeers } from "../../../adapters/cluster/peers/raft-peer.ts";
+import { connectPeers } from "../../../adapters/cluster/peers/membership-admin-client.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Agent, Annotation, Command, MemorySaver, START, StateGraph } from "../../../src/mod.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { DiscoveredAddresses, missesBeforeRemoval } from "../../../src/placement/worker-discovery.ts";
+import { DiscoveredAddresses, missesBeforeRemoval } from "../../../src/placement/discovered-addresses.ts";
 
 const never = () => false;
 const always = () => true;

@@ -1,0 +1,20 @@
+import { invalid } from "../../../src/errors.ts";
+import type { PeersApi } from "../../../src/peer/admin-api.ts";
+import { createFailoverPeers } from "../../../src/rpc/peer/failover-membership-client.ts";
+import { createRaftDialer, type RaftDialOptions } from "./raft-dialer.ts";
+
+/** Creates the membership client for `agentmatic peers`, which uses the first peer that responds. */
+export function connectPeers(
+  addresses: readonly string[],
+  options: RaftDialOptions = {},
+): PeersApi & { close(): Promise<void> } {
+  if (addresses.length === 0) throw invalid("peers", "must list at least one address");
+  const dial = createRaftDialer(options);
+  const peers = addresses.map(dial);
+  return {
+    ...createFailoverPeers(peers),
+    close: async () => {
+      for (const peer of peers) peer.disconnect();
+    },
+  };
+}

@@ -1,0 +1,28 @@
+/** Creates RPC clients for the members of a Raft cluster. */
+
+import type { PeerDialer } from "../../../src/peer/transport/peer-protocol-types.ts";
+import { peerClient } from "../../../src/rpc/peer/client.ts";
+import type { Token } from "../../host/auth/bearer-interceptor.ts";
+import type { ClientTls } from "../../host/auth/tls.ts";
+import { createConnectionFactory, type DialProtocol } from "../transport/rpc-connection.ts";
+
+export interface RaftDialOptions {
+  /** The protocol between peers. Default: `grpc`. */
+  readonly transport?: DialProtocol;
+  /** Enables TLS between peers. Default: plaintext. */
+  readonly tls?: ClientTls | undefined;
+  /** The bearer token sent to other peers. */
+  readonly token?: Token | undefined;
+}
+
+/** A connection to a frozen peer is dropped after the ping interval plus the ping timeout. */
+const pingIntervalMs = 500;
+const pingTimeoutMs = 2000;
+
+export function createRaftDialer({ transport = "grpc", tls, token }: RaftDialOptions): PeerDialer {
+  const open = createConnectionFactory({ transport, tls, token, pingIntervalMs, pingTimeoutMs });
+  return (address) => {
+    const connection = open(address);
+    return { ...peerClient(connection.transport), disconnect: connection.disconnect };
+  };
+}
