@@ -31,5 +31,3 @@ export async function withRunsClient<T>(
   await using runs = connectRuns(servers.length === 1 ? servers[0]! : servers, credentials());
   return await work(runs, outputFor(command));
 }
-
-export { parseJson } from "./json-arguments.ts";

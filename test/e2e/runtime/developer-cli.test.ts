@@ -2,7 +2,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
 import { connectRuns } from "../../../adapters/cluster/mod.ts";
-import { parseJson } from "../../../bin/commands/cluster/server-connection.ts";
+import { parseJson } from "../../../bin/commands/cluster/json-arguments.ts";
 import { parseFlags } from "../../../bin/worker-cli/flags.ts";
 import { addressFromPort } from "../../../bin/worker-cli/listen-address.ts";
 import { bundled } from "../../support/bundle.ts";
