@@ -61,7 +61,7 @@ function commitBytes({ checkpoint, writes }: CommitData): number {
 
 function channelBytes(values: EncodedValues | undefined): number {
   let total = 0;
-  if (values) for (const name in values) total += values[name]!.length;
+  if (values) for (const bytes of Object.values(values)) total += bytes.length;
   return total;
 }
 
