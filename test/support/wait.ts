@@ -24,11 +24,12 @@ export async function until<T>(condition: () => T | Promise<T>, options: UntilOp
   }
 }
 
-/** Returns the value once it has not changed for 200 event-loop iterations. Only suits work that needs no I/O or timer. */
+/** Returns the value once it has not changed for 100 event-loop iterations. Only suits work that needs no I/O. */
 export async function waitUntilStable(getValue: () => number): Promise<number> {
   let last = getValue();
-  for (let turns = 0; turns < 200; turns++) {
-    await new Promise((resolve) => setImmediate(resolve));
+  for (let turns = 0; turns < 100; turns++) {
+    // The engine yields through zero-delay timers, which any number of setImmediate() calls could overtake.
+    await new Promise((resolve) => setTimeout(resolve));
     if (getValue() !== last) turns = 0;
     last = getValue();
   }

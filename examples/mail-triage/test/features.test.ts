@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import { isLong } from "../../../test/support/seed.ts";
 import { openCorpus } from "../corpus.ts";
 import { languageFeatures, MAX_ANALYSED, namedEntities } from "../features.ts";
 import { parseMail } from "../parse.ts";
@@ -61,7 +62,7 @@ describe("namedEntities", () => {
 });
 
 describe("cost", () => {
-  it("stays far under 15 ms of CPU time per email", async () => {
+  it.runIf(isLong)("stays far under 15 ms of CPU time per email", async () => {
     const corpus = openCorpus();
     const mails = await Promise.all(
       Array.from({ length: 60 }, (_, i) => parseMail(corpus.read((i * 101) % corpus.size))),

@@ -77,8 +77,9 @@ describe("fleet", () => {
   });
 
   it("reports an unexpected exit", async () => {
-    const fleet = createFleet(`${listening} setTimeout(() => process.exit(1), 50);`);
+    const fleet = createFleet(`process.on("SIGTERM", () => process.exit(1)); ${listening}`);
     await fleet.start();
+    process.kill(fleet.up()[0]!.pid, "SIGTERM");
     await vi.waitFor(() => expect(fleet.state("w1")).toBe("dead"), 30_000);
     await expect(fleet.unexpectedExit).rejects.toThrow(/w1.*\b1\b/);
   });

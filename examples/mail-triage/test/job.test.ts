@@ -166,7 +166,10 @@ describe("FaultInjector", () => {
     await expect.poll(() => log).toEqual(["kill w2", "replace"]);
   });
 
-  it("waits for the warm-up runs to finish", async () => {
+  it.each([
+    { finished: 4, actions: 0 },
+    { finished: 5, actions: 2 },
+  ])("waits for the warm-up runs to finish: %o", async ({ finished, actions }) => {
     const { log, target } = createFakeFleet(2);
     const injector = new FaultInjector({
       plan: plan.slice(0, 1),
@@ -179,11 +182,10 @@ describe("FaultInjector", () => {
     });
     injector.advance(2);
     await new Promise((resolve) => setImmediate(resolve));
-    injector.advance(4);
-    await new Promise((resolve) => setTimeout(resolve, 10));
-    expect(log).toEqual([]);
-    injector.advance(5);
-    await expect.poll(() => log).toHaveLength(2);
+    injector.advance(finished);
+    // The injector looks for a victim once more before it finishes.
+    await injector.finish();
+    expect(log).toHaveLength(actions);
   });
 
   it("holds the job back while a replacement starts", async () => {

@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import { isLong } from "../../../test/support/seed.ts";
 import { openCorpus } from "../corpus.ts";
 import { decodeEntities, htmlToText } from "../html.ts";
 import { MAX_RAW, MAX_TEXT, parseMail } from "../parse.ts";
@@ -137,7 +138,7 @@ describe("htmlToText", () => {
     expect(decodeEntities("&lt;&#65;&#x1F600;&eacute;&nope;&#xD800;&#9999999;")).toBe("<A😀é&nope;\ufffd\ufffd");
   });
 
-  it("is linear in its input", () => {
+  it.runIf(isLong)("is linear in its input", () => {
     const cpuMs = (html: string) => {
       const start = process.cpuUsage();
       htmlToText(html);

@@ -14,7 +14,7 @@ import {
   StateGraph,
   type StreamMode,
 } from "../../../src/mod.ts";
-import { until } from "../../support/wait.ts";
+import { until, waitUntilStable } from "../../support/wait.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
@@ -120,7 +120,7 @@ test("passes run settings to nodes on the worker", async () => {
     })
     .addNode("part", async () => {
       maxRunning = Math.max(maxRunning, ++running);
-      await new Promise((resolve) => setImmediate(resolve));
+      await new Promise((resolve) => setTimeout(resolve));
       running--;
       return { log: ["part"] };
     })
@@ -185,21 +185,6 @@ function counterGraph(steps: number, makeEvent: (n: number) => unknown) {
   return { ran, graph };
 }
 
-/** Returns the value once it has not changed for 150 ms. */
-async function waitUntilStable(getValue: () => number): Promise<number> {
-  let last = -1;
-  let since = performance.now();
-  await until(
-    () => {
-      if (getValue() !== last) since = performance.now();
-      last = getValue();
-      return performance.now() - since > 150;
-    },
-    { what: "the run to wait for its reader" },
-  );
-  return last;
-}
-
 test.each(clientKinds)(
   "%s: a slow reader applies backpressure to the worker and loses no events",
   async (clientKind) => {
@@ -251,7 +236,7 @@ test("a superstep that overflows the buffer fails the stream but not the run", a
     .addNode("flood", async (_state, ctx) => {
       for (let i = 0; i < 60; i++) {
         ctx.stream("x".repeat(1_000_000));
-        await new Promise((resolve) => setTimeout(resolve, 1));
+        await new Promise((resolve) => setTimeout(resolve));
       }
       return { done: true };
     })

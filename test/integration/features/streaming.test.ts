@@ -20,6 +20,7 @@ import {
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { invalidField, mentioning } from "../../support/error-matchers.ts";
 import { requirePackages } from "../../support/tools.ts";
+import { waitUntilStable } from "../../support/wait.ts";
 
 /** The API that both libraries share. */
 interface Library {
@@ -208,17 +209,6 @@ function counterGraph(steps: number, bytes = 0) {
     .addEdge(START, "step")
     .addConditionalEdges("step", ({ n }) => (n < steps ? "step" : END));
   return { ran, graph };
-}
-
-/** Returns the value once it has not changed for 200 event-loop iterations. */
-async function waitUntilStable(getValue: () => number): Promise<number> {
-  let last = getValue();
-  for (let turns = 0; turns < 200; turns++) {
-    await new Promise((resolve) => setImmediate(resolve));
-    if (getValue() !== last) turns = 0;
-    last = getValue();
-  }
-  return last;
 }
 
 for (const hasCheckpointer of [false, true]) {

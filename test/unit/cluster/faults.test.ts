@@ -297,6 +297,39 @@ test("retracts the streamed events of an attempt that a drain aborted", async ()
   expect(events.map(({ kind, attempt }) => `${kind} ${attempt}`)).toEqual(["custom 1", "retract 1", "custom 2"]);
 });
 
+/** Starts a run whose first attempt never finishes its first step. */
+async function startStuckRun() {
+  const cluster = new TestCluster(stepsGraph((_name, ctx) => ctx.attempt === 1 && new Promise(() => {})));
+  const { worker, proc: workerProcess } = await cluster.addWorker("w0");
+  const { coordinator, proc: coordinatorProcess } = cluster.addCoordinator();
+  await cluster.settle(coordinator.start(cluster.request()));
+  await cluster.advance(1_000);
+  return { cluster, worker, processes: [workerProcess, coordinatorProcess] };
+}
+
+test("a draining worker keeps a running step until the drain timeout", async () => {
+  const { cluster, worker } = await startStuckRun();
+  const drained = worker.drain(10_000);
+  await cluster.advance(9_900);
+  expect(cluster.runState()).toMatchObject({ status: "running", history: [] });
+  await cluster.settle(drained, 2_000);
+  await cluster.advance(1_000);
+  expect(cluster.runState().history).toMatchObject([{ reason: "drained" }]);
+});
+
+test("a new coordinator observes an expired lease for the whole takeover timeout before it recovers the run", async () => {
+  const { cluster, processes } = await startStuckRun();
+  for (const proc of processes) proc.kill();
+  await cluster.addWorker("w1");
+  await cluster.advance(30_000);
+  const { coordinator } = cluster.addCoordinator({ takeoverMs: 6_000 });
+  const connected = coordinator.connect();
+  await cluster.advance(5_900);
+  expect(cluster.runState()).toMatchObject({ attempt: 1, history: [] });
+  await cluster.settle(connected);
+  expect(await cluster.until(() => cluster.runState().status === "succeeded")).toBe(true);
+});
+
 test("hands off a run even if an observer throws", async () => {
   let began = 0;
   const cluster = new TestCluster(

@@ -137,23 +137,14 @@ test("dead-letters a run that repeatedly crashes its process", async () => {
 
 test("executes two concurrent calls with the same runId once", async () => {
   let ran = 0;
-  let claims = 0;
-  const delayed = withLatency(new MemorySaver());
-  // The second claim reaches the store later than the first.
-  const saver = new Proxy<Saver>(delayed, {
-    get(target, name) {
-      const value = Reflect.get(target, name, target) as unknown;
-      if (name !== "claim") return value;
-      return async (request: Parameters<Saver["claim"]>[0]) => {
-        if (claims++ > 0) await new Promise((resolve) => setTimeout(resolve, 40));
-        return await target.claim(request);
-      };
-    },
-  });
+  const memory = new MemorySaver();
+  const saver = withLatency(memory);
+  const getRun = vi.spyOn(memory, "getRun");
   const graph = new StateGraph({ log: list() })
     .addNode("a", async () => {
       ran++;
-      await new Promise((resolve) => setTimeout(resolve, 100));
+      getRun.mockClear();
+      await until(() => getRun.mock.calls.length >= 2, { what: "the second call to poll the running run" });
       return { log: ["a"] };
     })
     .addEdge(START, "a")

@@ -1,9 +1,11 @@
 /** P6, P7, P20: processes that share a file and race, crash or freeze during commits. */
+
 import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { lockHolders, SqliteSaver, stuckHolders, writeLockHeld } from "../../../../adapters/sqlite/mod.ts";
+import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { bundled } from "../../../support/bundle.ts";
 import { type Child, start } from "../../../support/process.ts";
 import { isLong } from "../../../support/seed.ts";
@@ -234,20 +236,16 @@ onLinux(
 );
 
 test("P20: a lock wait times out as Unavailable without blocking the event loop", async () => {
-  const impatient = new SqliteSaver({ path, busyTimeoutMs: 1_500 });
+  const ports = virtualPorts();
+  const impatient = new SqliteSaver({ path, busyTimeoutMs: 1_500, ports });
   await impatient.setup();
   const a = await startChild("write", "a", "pause-at", 3);
   await a.line(/^inside a-3$/);
-  let ticks = 0;
-  const ticker = setInterval(() => ticks++, 1);
-  const began = performance.now();
-  await expect(impatient.beat("me")).rejects.toMatchObject({ code: "Unavailable" });
-  const waited = performance.now() - began;
-  clearInterval(ticker);
-  expect(waited).toBeGreaterThanOrEqual(1_500);
-  // A wait inside SQLite would block the event loop, and the timer with it.
-  expect(ticks).toBeGreaterThan(10);
+  const startMs = ports.clock.monotonicMs();
+  await expect(ports.settle(impatient.beat("me"))).rejects.toMatchObject({ code: "Unavailable" });
+  // Virtual time passes only while the saver waits on timers. A wait inside SQLite would not advance it.
+  expect(ports.clock.monotonicMs() - startMs).toBeGreaterThanOrEqual(1_500);
   await a.kill();
-  expect(await impatient.beat("me")).toBe(1);
+  expect(await ports.settle(impatient.beat("me"))).toBe(1);
   await impatient.close();
 });

@@ -1,8 +1,8 @@
 /** Runs agents against a local HTTP model server through a real AI SDK provider. */
 import { createOpenAICompatible } from "@ai-sdk/openai-compatible";
-import { afterEach, expect, test } from "vitest";
+import { afterEach, expect, test, vi } from "vitest";
 import { z } from "zod";
-import { Agent, type AgentBuilder, createReactAgent, MemorySaver, tool } from "../../../../src/mod.ts";
+import { Agent, createReactAgent, MemorySaver, systemPorts, tool } from "../../../../src/mod.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith, invalidField, mentioning } from "../../../support/error-matchers.ts";
 import { byTurn, ModelServer, type Script } from "../../../support/model-server.ts";
@@ -13,7 +13,7 @@ afterEach(async () => {
   for (const server of servers.splice(0)) await server[Symbol.asyncDispose]();
 });
 
-async function serve(script: Script, name = "agent"): Promise<{ server: ModelServer; agent: AgentBuilder }> {
+async function serve(script: Script, name = "agent") {
   const server = await ModelServer.listen(script);
   servers.push(server);
   const provider = createOpenAICompatible({
@@ -23,7 +23,8 @@ async function serve(script: Script, name = "agent"): Promise<{ server: ModelSer
     includeUsage: true,
     supportsStructuredOutputs: true,
   });
-  return { server, agent: Agent.builder(name).llm(provider("small")) };
+  const llm = provider("small");
+  return { server, llm, agent: Agent.builder(name).llm(llm) };
 }
 
 const weather = tool({
@@ -100,14 +101,21 @@ test("streams tokens before the response is complete", async () => {
 });
 
 test("waits as long as the Retry-After headers ask", async () => {
-  const { server, agent } = await serve([
+  const { server, llm } = await serve([
     { status: 429, headers: { "retry-after-ms": "40" } },
-    { status: 529, headers: { "retry-after": "0.04" } },
+    { status: 529, headers: { "retry-after": "0.07" } },
     { text: "at last" },
   ]);
-  const startMs = performance.now();
-  expect((await agent.build().invoke("go", { timeout: 60_000 })).text).toBe("at last");
-  expect(performance.now() - startMs).toBeGreaterThanOrEqual(79);
+  // Timers skip ahead, while the clock stands still during requests.
+  let nowMs = 0;
+  const clock = { monotonicMs: () => nowMs, wallMs: () => nowMs };
+  const after = vi.fn((delayMs: number, run: () => void) => {
+    nowMs += delayMs;
+    return systemPorts.timers.after(0, run);
+  });
+  const ports = { ...systemPorts, clock, timers: { after }, random: { next: () => 0 } };
+  await createReactAgent({ name: "a", llm, ports }).invoke({ messages: { role: "user", content: "go" } });
+  expect(after.mock.calls.map(([delayMs]) => delayMs)).toEqual([40, 70]);
   expect(server.requests).toHaveLength(3);
 });
 

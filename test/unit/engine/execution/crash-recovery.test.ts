@@ -19,7 +19,7 @@ const graph = new StateGraph({ log: list(), items: Annotation<string[]>(), total
     return recordExecution(ctx.taskId, { log: ["right"] });
   })
   .addNode<string>("work", async (item, ctx) => {
-    for (let i = 0; i < item.charCodeAt(0) - 119; i++) await new Promise((resolve) => setTimeout(resolve, 1));
+    for (let i = 0; i < item.charCodeAt(0) - 119; i++) await new Promise((resolve) => setImmediate(resolve));
     return recordExecution(ctx.taskId, { log: [item] });
   })
   .addNode("join", (s, ctx) => recordExecution(ctx.taskId, { total: s.log.length }))

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { Annotation, Command, END, MemorySaver, Send, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
-import { errorWith, mentioning } from "../../../support/error-matchers.ts";
+import { errorWith, invalidField, mentioning } from "../../../support/error-matchers.ts";
 import { until } from "../../../support/wait.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
@@ -234,7 +234,7 @@ test("reruns every task of a fork's first superstep", async () => {
       return { log: ["a"] };
     })
     .addNode("b", async () => {
-      await new Promise((resolve) => setTimeout(resolve, 5));
+      await new Promise((resolve) => setImmediate(resolve));
       ran.push("b");
       return { log: ["b"] };
     })
@@ -360,7 +360,7 @@ test("keeps the order of more than 10,000 Send tasks", async () => {
       .addNode("a", () => undefined)
       .addEdge(START, "a")
       .compile({ fanOutMax: 100_001 }),
-  ).toThrow("fanOutMax");
+  ).toThrow(invalidField("fanOutMax"));
 });
 
 test.each(["sync", "async"] as const)("lets a node catch a subgraph's serialization error: %s", async (durability) => {
