@@ -4,6 +4,7 @@ import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, END, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { copyThread } from "../../../src/transfer/mod.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 import { harness as memory } from "./memory.ts";
 import { harness as postgres } from "./postgres.ts";
 import { harness as redis } from "./redis.ts";
@@ -33,7 +34,9 @@ describe.each([memory, sqlite, postgres, redis, s3].map((entry) => [entry.name, 
       const { log } = await buildGrowingGraph(from).invoke({ log: [] }, { threadId: "a" });
       await from.prune({ threadId: "a" });
       const graph = buildGrowingGraph(saver);
-      await expect(graph.invoke({ log: [] }, { threadId: "a", signal: AbortSignal.abort() })).rejects.toThrow();
+      await expect(graph.invoke({ log: [] }, { threadId: "a", signal: AbortSignal.abort() })).rejects.toThrow(
+        errorWith("Cancelled"),
+      );
       await copyThread(saver, "a", { threadId: "b" });
       expect(await saver.threads({ limit: 10 })).toEqual(["a", "b"]);
 

@@ -6,7 +6,7 @@ import { beforeAll, describe, expect, it } from "vitest";
 import { install } from "../../../adapters/node/mod.ts";
 import * as ours from "../../../src/mod.ts";
 import { CompiledGraph, type NodeContext, StateGraph } from "../../../src/mod.ts";
-import { mentioning } from "../../support/error-matchers.ts";
+import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
 import { root } from "../../support/imports.ts";
 import { requirePackages } from "../../support/tools.ts";
 import { programs } from "./langgraph-programs.ts";
@@ -207,8 +207,10 @@ describe("documented behaviour differences", () => {
       code: "InvalidGraph",
       details: { channel: "y" },
     });
-    await expect(graph(() => ({})).invoke({ y: 1 } as never)).rejects.toThrow("input.y");
-    await expect(graph(() => new ours.Command({ goto: "nowhere" })).invoke({})).rejects.toThrow("nowhere");
+    await expect(graph(() => ({})).invoke({ y: 1 } as never)).rejects.toThrow(invalidField("input.y"));
+    await expect(graph(() => new ours.Command({ goto: "nowhere" })).invoke({})).rejects.toThrow(
+      errorWith("InvalidGraph", { node: "x" }, "nowhere"),
+    );
     await expect(graph(() => ({ x: () => 1 }), new MemorySaver()).invoke({}, thread)).rejects.toMatchObject({
       code: "StateNotSerializable",
       details: { path: "x" },
@@ -233,7 +235,9 @@ describe("documented behaviour differences", () => {
   it("rejects a resume value if no interrupt is pending", async () => {
     const stopped = graph(() => ({ x: "done" }), new MemorySaver());
     await stopped.invoke({}, { ...thread, interruptBefore: ["x"] });
-    await expect(stopped.invoke(new ours.Command({ resume: true }), thread)).rejects.toThrow("invoke(null");
+    await expect(stopped.invoke(new ours.Command({ resume: true }), thread)).rejects.toThrow(
+      errorWith("FailedPrecondition", {}, "invoke(null"),
+    );
     expect(await stopped.invoke(null, thread)).toEqual({ x: "done" });
   });
 

@@ -37,7 +37,7 @@ describe("a Send with a timeout", () => {
 
   it("rejects a negative timeout and a misspelled option", () => {
     expect(() => send("a", -1)).toThrow(invalidField("Send.timeout"));
-    expect(() => new Send("work", 1, { timeOut: 5 } as object)).toThrow("Send.timeOut");
+    expect(() => new Send("work", 1, { timeOut: 5 } as object)).toThrow(invalidField("Send.timeOut"));
   });
 });
 
@@ -275,7 +275,7 @@ it("a caller's Command with an invalid update leaves the thread unchanged", asyn
   await graph.invoke({}, thread);
   const answer = (update: Readonly<Record<string, unknown>>) =>
     graph.invoke(new Command({ resume: "ann", update }), thread);
-  await expect(answer({ sum: "much" })).rejects.toThrow("input.update.sum");
+  await expect(answer({ sum: "much" })).rejects.toThrow(invalidField("input.update.sum"));
   await expect(answer({ sum: -1 })).rejects.toThrow("negative amount");
   expect(await graph.getState(thread)).toMatchObject({ values: { sum: 0 }, next: ["ask"] });
   expect(await answer({ sum: 2 })).toEqual({ sum: 2, who: "ann" });

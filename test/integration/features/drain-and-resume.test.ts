@@ -1,6 +1,7 @@
 /** A drained run resumes from the superstep boundary at which it stopped. */
 import { describe, expect, it } from "vitest";
 import { Annotation, MemorySaver, RunControl, START, StateGraph } from "../../../src/mod.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 import { settle } from "../../unit/policy/async-helpers.ts";
 import { listChannel, thread } from "./helpers.ts";
 
@@ -60,6 +61,6 @@ describe("draining with a checkpointer", () => {
 
   it("rejects a control option that is not a RunControl", async () => {
     const { graph } = buildGraph("never");
-    await expect(graph.invoke({}, { ...thread, control: {} as RunControl })).rejects.toThrow("control");
+    await expect(graph.invoke({}, { ...thread, control: {} as RunControl })).rejects.toThrow(invalidField("control"));
   });
 });

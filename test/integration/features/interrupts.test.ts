@@ -15,7 +15,7 @@ import {
   START,
   StateGraph,
 } from "../../../src/mod.ts";
-import { invalidField, mentioning } from "../../support/error-matchers.ts";
+import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 import { collect, listChannel, thread } from "./helpers.ts";
 
@@ -99,7 +99,7 @@ describe("interrupt", () => {
       .addEdge(START, "ask")
       .compile();
     expect(await graph.invoke({ log: ["in"] })).toMatchObject({ log: ["in"], __interrupt__: [{ value: "?" }] });
-    await expect(graph.invoke(resume("a"))).rejects.toThrow("checkpointer");
+    await expect(graph.invoke(resume("a"))).rejects.toThrow(invalidField("checkpointer"));
   });
 
   it("the standalone interrupt() finds its node through the async context", async () => {
@@ -381,7 +381,9 @@ describe("breakpoints", () => {
       message: mentioning("careful"),
       cause: { name: "TypeError" },
     });
-    expect(() => buildGraph({ interruptBefore: ["nowhere"] })).toThrow("nowhere");
-    await expect(buildGraph().invoke({ n: 0 }, { ...thread, interruptAfter: ["nowhere"] })).rejects.toThrow("nowhere");
+    expect(() => buildGraph({ interruptBefore: ["nowhere"] })).toThrow(errorWith("InvalidGraph", { node: "nowhere" }));
+    await expect(buildGraph().invoke({ n: 0 }, { ...thread, interruptAfter: ["nowhere"] })).rejects.toThrow(
+      invalidField("interruptAfter", "nowhere"),
+    );
   });
 });

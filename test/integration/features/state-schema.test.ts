@@ -12,7 +12,7 @@ import {
   StateGraph,
   StateSchema,
 } from "../../../src/mod.ts";
-import { mentioning } from "../../support/error-matchers.ts";
+import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
 import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 
 const Order = z.object({
@@ -109,8 +109,10 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addEdge("draft", "answer")
       .compile(compileOptions());
     expect(await graph.invoke({ question: "tea" }, thread)).toEqual({ answer: "ABOUT TEA" });
-    await expect(graph.invoke({ question: "?" }, thread)).rejects.toThrow("input.question");
-    await expect(graph.invoke({ question: "tea", draft: "x" } as never, thread)).rejects.toThrow("input.draft");
+    await expect(graph.invoke({ question: "?" }, thread)).rejects.toThrow(invalidField("input.question"));
+    await expect(graph.invoke({ question: "tea", draft: "x" } as never, thread)).rejects.toThrow(
+      invalidField("input.draft"),
+    );
   });
 
   it("selects a node's input by channel names or by a validating schema", async () => {
@@ -142,7 +144,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       code: "InvalidArgument",
       message: expect.stringContaining("context.user"),
     });
-    await expect(graph.invoke({}, thread)).rejects.toThrow("context.user");
+    await expect(graph.invoke({}, thread)).rejects.toThrow(invalidField("context.user"));
   });
 
   it("keeps configurable keys that are not in the context schema", async () => {
@@ -194,7 +196,9 @@ it("validates an Overwrite of a ReducedValue with the value schema, from every s
   await expect(graph.invoke(bad, thread)).rejects.toMatchObject(zodTypeError("input.tags[0]"));
   expect((await graph.invoke({ tags: "in" }, thread)).tags).toEqual(["new"]);
   await expect(graph.updateState(thread, bad, "a")).rejects.toMatchObject(zodTypeError("tags[0]"));
-  await expect(graph.invoke(new Command({ update: bad }), thread)).rejects.toThrow("input.update.tags[0]");
+  await expect(graph.invoke(new Command({ update: bad }), thread)).rejects.toThrow(
+    invalidField("input.update.tags[0]"),
+  );
 });
 
 it("leaves the thread unchanged and resumable after an invalid update", async () => {
@@ -203,7 +207,9 @@ it("leaves the thread unchanged and resumable after an invalid update", async ()
     .addNode("fill", () => ({ items: [{ sku: "a", count: count as number }] }))
     .addEdge(START, "fill")
     .compile({ checkpointer: new MemorySaver() });
-  await expect(graph.invoke({ items: [] }, thread)).rejects.toThrow("items[0].count");
+  await expect(graph.invoke({ items: [] }, thread)).rejects.toThrow(
+    errorWith("NodeFailed", { field: "items[0].count" }),
+  );
   expect((await graph.getState(thread))?.values.items).toEqual([]);
   count = 2;
   expect((await graph.invoke(null, thread)).items).toEqual([{ sku: "a", count: 2 }]);

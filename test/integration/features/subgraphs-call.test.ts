@@ -14,7 +14,7 @@ import {
   StateGraph,
   systemPorts,
 } from "../../../src/mod.ts";
-import { mentioning } from "../../support/error-matchers.ts";
+import { invalidField, mentioning, nodeFailedWith } from "../../support/error-matchers.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
 import { checkpointerModes, collect, listChannel, thread } from "./helpers.ts";
 
@@ -63,8 +63,12 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addEdge(START, "n")
       .compile({ name: "strict" }) as unknown as typeof echoUser;
     expect((await invokeAsSubgraph(strict, { context: { user: "Bob" } })).answer).toBe("Bob");
-    await expect(invokeAsSubgraph(strict, { context: { user: 7 } })).rejects.toThrow(/context/);
-    await expect(invokeAsSubgraph(strict, { configurable: { user: 7 } })).rejects.toThrow(/context/);
+    await expect(invokeAsSubgraph(strict, { context: { user: 7 } })).rejects.toThrow(
+      nodeFailedWith(invalidField("context.user")),
+    );
+    await expect(invokeAsSubgraph(strict, { configurable: { user: 7 } })).rejects.toThrow(
+      nodeFailedWith(invalidField("context.user")),
+    );
   });
 
   it.each<InvokeConfig>([
@@ -83,8 +87,12 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   });
 
   it("validates maxConcurrency and budget", async () => {
-    await expect(invokeAsSubgraph(echoUser, { maxConcurrency: 0 })).rejects.toThrow(/maxConcurrency/);
-    await expect(invokeAsSubgraph(echoUser, { budget: { tokens: -1 } })).rejects.toThrow(/budget\.tokens/);
+    await expect(invokeAsSubgraph(echoUser, { maxConcurrency: 0 })).rejects.toThrow(
+      nodeFailedWith(invalidField("maxConcurrency")),
+    );
+    await expect(invokeAsSubgraph(echoUser, { budget: { tokens: -1 } })).rejects.toThrow(
+      nodeFailedWith(invalidField("budget.tokens")),
+    );
   });
 
   it("applies timeout, signal and maxSteps to the subgraph only", async () => {
@@ -264,7 +272,9 @@ describe("invalid resume values", () => {
       .compile({ checkpointer: new MemorySaver() });
     const { __interrupt__: open = [] } = await graph.invoke({}, thread);
     const [a, b] = open.map(({ id }) => id) as [string, string];
-    await expect(graph.invoke(new Command({ resume: { [a]: "x", [b]: "y" } }), thread)).rejects.toThrow(/resume/);
+    await expect(graph.invoke(new Command({ resume: { [a]: "x", [b]: "y" } }), thread)).rejects.toThrow(
+      invalidField(`resume.${a}`),
+    );
     expect((await graph.getState(thread))?.interrupts.map(({ id }) => id)).toEqual([a, b]);
     expect((await graph.invoke(new Command({ resume: { [a]: 1 } }), thread)).__interrupt__).toMatchObject([{ id: b }]);
     expect((await graph.invoke(new Command({ resume: { [b]: 2 } }), thread)).log).toEqual(["a 1", "b 2"]);

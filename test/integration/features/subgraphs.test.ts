@@ -15,7 +15,7 @@ import {
   systemPorts,
 } from "../../../src/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
-import { mentioning } from "../../support/error-matchers.ts";
+import { invalidField, mentioning, nodeFailedWith } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
 import { checkpointerModes, collect, listChannel, thread } from "./helpers.ts";
@@ -384,8 +384,8 @@ describe("a copy of the node's context", () => {
 
   it("runs the graph as a subgraph and validates the added options", async () => {
     expect(await called({ recursionLimit: 5 })).toEqual({ answer: "inner of t" });
-    await expect(called({ recursionLimit: 0 })).rejects.toThrow(/maxSteps/);
-    await expect(called({ recursionlimit: 5 })).rejects.toThrow(/recursionlimit/);
+    await expect(called({ recursionLimit: 0 })).rejects.toThrow(nodeFailedWith(invalidField("maxSteps")));
+    await expect(called({ recursionlimit: 5 })).rejects.toThrow(nodeFailedWith(invalidField("recursionlimit")));
   });
 
   it("starts an independent run if it sets another threadId", async () => {

@@ -19,7 +19,7 @@ import {
   StateGraph,
   type StateSnapshot,
 } from "../../../src/mod.ts";
-import { invalidField, mentioning } from "../../support/error-matchers.ts";
+import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { integrationOnly } from "../../support/tier.ts";
 
@@ -104,7 +104,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect(await steps({ filter: { run_id: `${config.threadId}-1`, step: 2 } })).toEqual([2]);
     expect(await steps({ filter: { run_id: "unknown" } })).toEqual([]);
     expect(await steps({ before: { configurable: { checkpoint_id: "unknown" } } })).toEqual([]);
-    await expect(steps({ limit: 0 })).rejects.toThrow(/limit/);
+    await expect(steps({ limit: 0 })).rejects.toThrow(invalidField("limit"));
     expect(await graph.getState({ ...config, checkpointId: "unknown" })).toBeUndefined();
     await expect(graph.getState({})).rejects.toMatchObject(invalidField("threadId"));
   });
@@ -238,7 +238,9 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     await wide.invoke({}, other);
     await expect(wide.updateState(other, { log: ["?"] })).rejects.toMatchObject(invalidField("asNode"));
     await expect(wide.updateState(other, { log: ["?"] }, "z")).rejects.toMatchObject(invalidField("asNode", "z"));
-    await expect(wide.updateState(other, { unknown: 1 } as never, "x")).rejects.toThrow(/unknown/);
+    await expect(wide.updateState(other, { unknown: 1 } as never, "x")).rejects.toThrow(
+      errorWith("InvalidGraph", { node: "x", channel: "unknown" }),
+    );
     await expect(wide.updateState(other, [1] as never, "x")).rejects.toMatchObject(invalidField("values"));
     expect((await wide.getState(other))?.values.log).toEqual(["x", "y"]);
   });
@@ -496,7 +498,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     expect(await collect(graph.getStateHistory({ ...config, ...subgraphConfig }))).toHaveLength(1);
     await expect(
       graph.getState({ configurable: { thread_id: config.threadId, checkpoint_ns: "nobody:1" } }),
-    ).rejects.toThrow("checkpoint_ns");
+    ).rejects.toThrow(invalidField("configurable.checkpoint_ns"));
     expect((await graph.invoke(new Command({ resume: "yes" }), config)).log).toEqual(["given", "given", "yes"]);
   });
 
@@ -551,7 +553,9 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
     release();
     expect(await running).toEqual({ n: 1 });
     const before = await collect(graph.getStateHistory(config));
-    await expect(graph.updateState(config, { n: () => 1 } as never, "slow")).rejects.toThrow("values.n");
+    await expect(graph.updateState(config, { n: () => 1 } as never, "slow")).rejects.toThrow(
+      errorWith("StateNotSerializable", {}, "values.n"),
+    );
     expect(await collect(graph.getStateHistory(config))).toEqual(before);
   });
 });

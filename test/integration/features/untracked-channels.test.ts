@@ -2,6 +2,7 @@
 import { describe, expect, it, vi } from "vitest";
 import { Annotation, Command, MemorySaver, Send, START, StateGraph, untracked } from "../../../src/mod.ts";
 import { checkCrashes, virtualPorts } from "../../../src/testing/mod.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 import { listChannel, recordingSaver, thread } from "./helpers.ts";
 
@@ -101,7 +102,9 @@ it("a Send's serialization error names the tracked field, not the untracked one"
     .addEdge(START, "send")
     .addConditionalEdges("send", () => new Send("use", { key: new Socket(), other: new Socket() }), ["use"])
     .compile({ checkpointer: new MemorySaver() });
-  await expect(graph.invoke({}, thread)).rejects.toThrow('Send("use").args.other');
+  await expect(graph.invoke({}, thread)).rejects.toThrow(
+    errorWith("StateNotSerializable", { path: 'Send("use").args.other' }),
+  );
 });
 
 it("rejects an untracked value for a cluster run before submitting it", async () => {
@@ -129,5 +132,7 @@ it("checkCrashes detects a graph that needs an untracked input after a crash", a
     .addNode("use", ({ key }) => ({ log: [key ? "has it" : "lacks it"] }))
     .addEdge(START, "use")
     .compile({ name: "keyed" });
-  await expect(checkCrashes({ graph, input: { key: secret }, ports: () => virtualPorts() })).rejects.toThrow(/has it/);
+  await expect(checkCrashes({ graph, input: { key: secret }, ports: () => virtualPorts() })).rejects.toThrow(
+    errorWith("FailedPrecondition", { graph: "keyed" }, "has it"),
+  );
 });

@@ -19,7 +19,7 @@ import {
   systemPorts,
 } from "../../../src/mod.ts";
 import { buildUnversioned, buildVersion1, buildVersion3, migrate } from "../../fixtures/threads/graphs.ts";
-import { mentioning } from "../../support/error-matchers.ts";
+import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { run } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { isQuick } from "../../support/tier.ts";
@@ -264,7 +264,9 @@ describe("migrations that fail", () => {
       },
     });
     const before = await dump("before-publish");
-    await expect(graph.invoke(null, { threadId: "before-publish" })).rejects.toThrow(/tags\[0\]/);
+    await expect(graph.invoke(null, { threadId: "before-publish" })).rejects.toThrow(
+      errorWith("StateNotSerializable", { path: "tags[0]" }),
+    );
     expect(((await dump("before-publish")) as unknown[])[1]).toEqual((before as unknown[])[1]);
   });
 });

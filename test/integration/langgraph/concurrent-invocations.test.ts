@@ -257,7 +257,7 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))("fen
     const aborted = chainGraph(saver, "", node).invoke({ log: ["more"] }, { ...config, signal: stop.signal });
     await Promise.all([node.reached, commit.reached]);
     stop.abort();
-    await expect(aborted).rejects.toThrow();
+    await expect(aborted).rejects.toThrow(expect.objectContaining({ name: "AbortError" }));
     const next = chainGraph(saver).invoke({ log: ["next"] }, config);
     commit.open();
     await next;

@@ -15,6 +15,7 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { Annotation, encodeValue, interrupt, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
 import { checkValueCount, maxInputValues } from "../../../src/run/request/input-limits.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 
 const nested = (levels: number): unknown => (levels === 0 ? "bottom" : { a: nested(levels - 1) });
 const zeros = (count: number): number[] => new Array(count).fill(0);
@@ -63,7 +64,9 @@ const wideJson = Buffer.from(`{"graph":"deep","input":{"data":[${"{},".repeat(ma
 test("the limit counts values exactly, and ignores punctuation in strings", () => {
   const check = (value: unknown) => () => checkValueCount("input", Buffer.from(JSON.stringify(value, null, 1)));
   expect(check([{}, { a: [] }, '\\",[{\\', zeros(maxInputValues - 6)])).not.toThrow();
-  expect(check([{}, { a: [] }, '\\",[{\\', zeros(maxInputValues - 5)])).toThrow();
+  expect(check([{}, { a: [] }, '\\",[{\\', zeros(maxInputValues - 5)])).toThrow(
+    errorWith("ResourceExhausted", { reason: "tooLarge", max: maxInputValues }),
+  );
 });
 
 test("HTTP answers 413 for too many values or bytes", async () => {

@@ -4,6 +4,7 @@ import type { PeerFrame } from "../../../src/peer/transport/peer-protocol-types.
 import type { Entry, Message } from "../../../src/raft/types.ts";
 import { ExchangeRequestSchema, RaftMessageSchema } from "../../../src/rpc/gen/agentmatic/v1/raft_pb.ts";
 import { frameFromWire, frameToWire } from "../../../src/rpc/peer/proto-conversion.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 
 const sent = { from: 1, to: 2, term: 2 ** 40 };
 const committed = { commit: 6, commitTerm: 2 };
@@ -74,6 +75,6 @@ describe("peer frames", () => {
     const entries = [{ content: { case: "change", value: {} } }] as const;
     const message = create(RaftMessageSchema, { body: { case: "propose", value: { entries: [...entries] } } });
     const wrong = create(ExchangeRequestSchema, { frame: { case: "messages", value: { messages: [message] } } });
-    expect(() => frameFromWire(wrong)).toThrow(/messages\[0\]\.entries\[0\]/);
+    expect(() => frameFromWire(wrong)).toThrow(invalidField("messages[0].entries[0]"));
   });
 });

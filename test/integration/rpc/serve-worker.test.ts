@@ -146,7 +146,7 @@ describe("serveWorker", () => {
     await closing;
     // No coordinator reassigns a direct call, so the caller gets Unavailable and the run stays queued in the store.
     expect(await run).toMatchObject({ code: "Unavailable" });
-    await expect(get(server, "/healthz")).rejects.toThrow();
+    await expect(get(server, "/healthz")).rejects.toThrow("fetch failed");
   });
 
   it("rejects an invalid option and names it", async () => {

@@ -13,6 +13,7 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { type ListenOptions, listen } from "../../../adapters/host/server/rpc-server.ts";
 import { type Logger, silentLogger } from "../../../src/ports.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 import { sampled } from "../../support/seed.ts";
 import { certificate } from "../../support/tls.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
@@ -167,7 +168,7 @@ it.each<[string, Parameters<typeof checkTls>, string, string]>([
 });
 
 it("rejects an http:// address if TLS is configured", () => {
-  expect(() => dial("http://worker-1:9090", { ca: authority })).toThrow(/^address: .*TLS/);
+  expect(() => dial("http://worker-1:9090", { ca: authority })).toThrow(invalidField("address", "TLS"));
 });
 
 function subjectAt(address: string): Promise<string | undefined> {

@@ -19,6 +19,7 @@ import { peerOptionsFrom } from "../../../bin/worker-cli/peer-options.ts";
 import { tlsFrom } from "../../../bin/worker-cli/tls-options.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger } from "../../../src/ports.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 
 const token = (name: string) => `${name}-0123456789abcdef`;
 const tokenList = `
@@ -202,5 +203,5 @@ it("an empty flag does not override security settings from the environment", () 
   checkSecure(flags, env);
   expect(accessFrom(flags, env, silentLogger)).toBeDefined();
   expect(tlsFrom(env, flags)).toEqual({ ca: "/tls/ca.crt" });
-  expect(() => checkSecure(flags, {})).toThrow("--secure: ");
+  expect(() => checkSecure(flags, {})).toThrow(errorWith("FailedPrecondition", {}, "--secure"));
 });

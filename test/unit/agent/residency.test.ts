@@ -22,7 +22,7 @@ import {
   type Tool,
   tool,
 } from "../../../src/mod.ts";
-import { errorWith, mentioning } from "../../support/error-matchers.ts";
+import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
 import { type Answer, scripted, toolCallPart } from "./model-helpers.ts";
 
 const mark = "4111-1111";
@@ -74,8 +74,8 @@ test("calls a model in an allowed region and validates the region options", asyn
       .llm(scripted(["done"]), location)
       .build().graph.plan;
   expect(built({ region: "eu-north-1" }).name).toBe("a");
-  expect(() => built({ region: "" })).toThrow("llm.region");
-  expect(() => createPayingAgent({ llmRegion: "" })).toThrow("llmRegion");
+  expect(() => built({ region: "" })).toThrow(invalidField("llm.region"));
+  expect(() => createPayingAgent({ llmRegion: "" })).toThrow(invalidField("llmRegion"));
 });
 
 test("fails the run instead of calling a tool in another region", async () => {

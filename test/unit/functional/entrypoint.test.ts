@@ -53,7 +53,9 @@ describe("input and output", () => {
       inner: { go: () => 1 },
     }));
     await expect(persistent.invoke(1, thread)).rejects.toMatchObject({ code: "StateNotSerializable" });
-    await expect(persistent.invoke({ go: () => 1 } as never, { threadId: "u" })).rejects.toThrow("input.go");
+    await expect(persistent.invoke({ go: () => 1 } as never, { threadId: "u" })).rejects.toThrow(
+      errorWith("StateNotSerializable", { path: "input.go" }),
+    );
   });
 
   test("an error names the graph", async () => {
@@ -246,8 +248,8 @@ describe("context and options", () => {
     expect(() => make("g", 5)).toThrow(invalidField('entrypoint "g"', "function"));
     expect(() => make("g", function* () {})).toThrow(invalidField('entrypoint "g"', "generator"));
     expect(() => make("g", async function* () {})).toThrow(invalidField('entrypoint "g"', "generator"));
-    expect(() => make({ name: "g", version: "" })).toThrow("version");
-    expect(() => make({ name: "g", timeout: -1 })).toThrow("timeout");
+    expect(() => make({ name: "g", version: "" })).toThrow(invalidField("version"));
+    expect(() => make({ name: "g", timeout: -1 })).toThrow(errorWith("InvalidGraph", { node: "g" }, "timeout"));
     expect(() => make({ name: "g", checkpointer: {} })).toThrow(invalidField("checkpointer"));
   });
 

@@ -111,7 +111,7 @@ describe("a task", () => {
   test("rejects an unserializable result with its path", async () => {
     const bad = task("bad", async () => ({ deep: [{ go: () => 1 }] }));
     const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, () => bad());
-    await expect(graph.invoke(1, thread)).rejects.toThrow(/"bad".*deep\[0\]\.go/);
+    await expect(graph.invoke(1, thread)).rejects.toThrow(errorWith("NodeFailed", { task: "bad" }, "deep[0].go"));
   });
 
   test("fails and names both tasks if the call order changes on replay", async () => {

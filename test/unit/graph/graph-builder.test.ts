@@ -140,8 +140,10 @@ describe("setNodeDefaults", () => {
   });
 
   test("rejects an invalid default and names the field", () => {
-    expect(() => builder().setNodeDefaults({ timeout: -1 })).toThrow(/timeout/);
-    expect(() => builder().setNodeDefaults(null as never)).toThrow(/setNodeDefaults/);
+    expect(() => builder().setNodeDefaults({ timeout: -1 })).toThrow(
+      errorWith("InvalidGraph", { node: "*" }, "timeout"),
+    );
+    expect(() => builder().setNodeDefaults(null as never)).toThrow(invalidField("setNodeDefaults"));
   });
 
   test("does not apply to the nodes of subgraphs", async () => {

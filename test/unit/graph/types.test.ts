@@ -8,6 +8,7 @@ import type { Message, MessagesAnnotation, MessagesOf } from "../../../src/graph
 import { topic } from "../../../src/graph/state/specialized-channels.ts";
 import { MessagesValue, ReducedValue, StateSchema, UntrackedValue } from "../../../src/graph/state/state-schema.ts";
 import { CompiledGraph, END, START, StateGraph } from "../../../src/mod.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 
 const spec = {
   text: Annotation<string>,
@@ -131,9 +132,9 @@ test("infers types from { state, input, output, context }", async () => {
   // @ts-expect-error the output has no text
   result.text;
   // @ts-expect-error the input must have text
-  await expect(graph.invoke({ count: 5 })).rejects.toThrow(/input\.text/);
+  await expect(graph.invoke({ count: 5 })).rejects.toThrow(invalidField("input.text"));
   // @ts-expect-error user must be a string
-  await expect(graph.invoke({ text: "t" }, { context: { user: 5 } })).rejects.toThrow(/context\.user/);
+  await expect(graph.invoke({ text: "t" }, { context: { user: 5 } })).rejects.toThrow(invalidField("context.user"));
 });
 
 test("infers input and output types from the second argument", async () => {

@@ -140,6 +140,6 @@ describe("getGraphAsync", () => {
       conditional: true,
     });
     expect(drawable.drawMermaid()).toContain("subgraph research_search");
-    await expect(graphOf([[START, "a"]]).getGraphAsync({ xray: -1 })).rejects.toThrow("xray");
+    await expect(graphOf([[START, "a"]]).getGraphAsync({ xray: -1 })).rejects.toThrow(invalidField("xray"));
   });
 });

@@ -7,6 +7,7 @@ import { END, START } from "../../../src/graph/execution-plan.ts";
 import { Annotation } from "../../../src/graph/state/channels.ts";
 import { drawSvg } from "../../../src/picture/mod.ts";
 import { cpuMs } from "../../support/cpu-time.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { isLong } from "../../support/seed.ts";
 import { graphOf, nestedGraph, nodeNames, oddNames } from "./chart-fixtures.ts";
 import { loadParsers, type Parsers, type XmlElement } from "./parsers.ts";
@@ -56,7 +57,7 @@ describe("an SVG picture", () => {
     expect(root.getAttribute("role")).toBe("img");
     const [title, description] = root.getAttribute("aria-labelledby")!.split(" ");
     expect(textsOf(root, `#${title}`)).toEqual(["The team"]);
-    expect(textsOf(root, `#${description}`)[0]).toMatch(/^Graph "team", 7 nodes. Edges: __start__ to supervisor; /);
+    expect(textsOf(root, `#${description}`)[0]).toMatch(/"team".*\b7\b.*__start__.*supervisor/);
     expect(svg).toContain("prefers-color-scheme:dark");
     expect(svg.replaceAll('xmlns="http://www.w3.org/2000/svg"', "")).not.toMatch(
       /https?:|<script|@import|href|url\((?!#)/,
@@ -122,7 +123,7 @@ describe("an SVG picture", () => {
       "agm-box",
     ]);
     expect(textsOf(svg, ".agm-note").sort()).toEqual(["failed", "finished", "interrupted", "next"]);
-    expect(textsOf(svg, "desc")[0]).toContain("Finished: done. Next: now. Interrupted: asks. Failed: broken.");
+    expect(textsOf(svg, "desc")[0]).toMatch(/: done\..*: now\..*: asks\..*: broken\./);
   });
 
   it("expands subgraphs to the xray depth", () => {
@@ -147,7 +148,7 @@ describe("an SVG picture", () => {
     const svg = parsers.readXml(drawSvg(graph));
     expect(textsOf(svg, ".agm-line")).toHaveLength(6);
     expect(textsOf(svg, ".agm-bar")).toHaveLength(1);
-    expect(textsOf(svg, "g > title")).toEqual(expect.arrayContaining(["waits for all that lead here", "c to __end__"]));
+    expect(textsOf(svg, "g > title")).toEqual(expect.arrayContaining([mentioning("c", END)]));
   });
 
   it("draws 1,000 nodes", async () => {

@@ -32,7 +32,7 @@ test.each(["eu", "eu=", "=x", "eu eu-west-1", "eu=eu-west-1 eu-north-1", "eu=eu-
 );
 
 test("rejects invalid zone names and region lists", () => {
-  expect(() => new Zones({ "E U": ["x"] })).toThrow(/zones\.E U/);
-  expect(() => new Zones({ eu: "eu-west-1" as never })).toThrow(/zones\.eu/);
-  expect(() => new Zones({ eu: [""] })).toThrow(/zones\.eu/);
+  expect(() => new Zones({ "E U": ["x"] })).toThrow(invalidField("zones.E U"));
+  expect(() => new Zones({ eu: "eu-west-1" as never })).toThrow(invalidField("zones.eu"));
+  expect(() => new Zones({ eu: [""] })).toThrow(invalidField("zones.eu"));
 });

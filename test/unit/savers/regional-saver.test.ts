@@ -137,9 +137,9 @@ test("rejects mismatched, missing and nested zone stores before use", async () =
   await expect(swapped.setup()).rejects.toThrow(errorWith("ResidencyViolation", { zone: "eu", theirs: "us" }));
   const untagged = new RegionalSaver({ eu: new MemorySaver() });
   await expect(untagged.setup()).rejects.toMatchObject({ code: "ResidencyViolation" });
-  expect(() => new RegionalSaver({})).toThrow(/savers/);
-  expect(() => new RegionalSaver({ EU: savers.eu! })).toThrow(/savers\.EU/);
-  expect(() => new RegionalSaver({ eu: new RegionalSaver({ us: savers.us! }) })).toThrow(/savers\.eu/);
+  expect(() => new RegionalSaver({})).toThrow(invalidField("savers"));
+  expect(() => new RegionalSaver({ EU: savers.eu! })).toThrow(invalidField("savers.EU"));
+  expect(() => new RegionalSaver({ eu: new RegionalSaver({ us: savers.us! }) })).toThrow(invalidField("savers.eu"));
   expect(() => compressed(new RegionalSaver({ eu: savers.eu! }))).toThrow(invalidField("saver", "RegionalSaver"));
 });
 

@@ -4,7 +4,7 @@ import { checkSizes, defaultMaxCommitBytes } from "../../../src/checkpoint/size-
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import { limited } from "../../../src/savers/mod.ts";
 import { admitAndClaim, commitStep, nextCommit, taskWrites } from "../../../src/testing/conformance/fixtures.ts";
-import { errorWith } from "../../support/error-matchers.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 
 const bytes = (length: number) => new Uint8Array(length).fill(1);
 
@@ -36,9 +36,11 @@ test("rejects only the oversized entries of a batch, and keeps the order of resu
 
 test("limits can only be lowered", () => {
   for (const maxValueBytes of [0, 1.5, Number.NaN, 17 * 1024 * 1024]) {
-    expect(() => limited(new MemorySaver(), { maxValueBytes })).toThrow("maxValueBytes");
+    expect(() => limited(new MemorySaver(), { maxValueBytes })).toThrow(invalidField("maxValueBytes"));
   }
-  expect(() => limited(new MemorySaver(), { maxCommitBytes: defaultMaxCommitBytes + 1 })).toThrow("maxCommitBytes");
+  expect(() => limited(new MemorySaver(), { maxCommitBytes: defaultMaxCommitBytes + 1 })).toThrow(
+    invalidField("maxCommitBytes"),
+  );
 });
 
 test("counts a checkpoint's body and deltas", () => {

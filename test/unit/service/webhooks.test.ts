@@ -11,6 +11,7 @@ import type { RunResult, RunView } from "../../../src/run/runs-api.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { Webhooks, type WebhooksOptions } from "../../../src/service/webhooks/webhooks.ts";
 import { VirtualClock } from "../../../src/testing/virtual-clock.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 import { listChannel, TestCluster } from "../cluster/test-cluster.ts";
 
@@ -178,7 +179,7 @@ test("validates the URL before storing anything", async () => {
     await expect(webhooks.add("r1", invalid)).rejects.toMatchObject({ code: "InvalidArgument" });
   }
   expect(await webhooks.list()).toEqual([]);
-  expect(() => createWebhooks(saver, {}, clock, { secret: "short" })).toThrow("webhooks.secret");
+  expect(() => createWebhooks(saver, {}, clock, { secret: "short" })).toThrow(invalidField("webhooks.secret"));
 });
 
 test.each([
@@ -218,7 +219,9 @@ test.each([
 test("rejects invalid host regions", () => {
   const invalid: Record<string, string>[] = [{ "https://a.example": "eu" }, { "a.example": "" }];
   for (const regions of invalid)
-    expect(() => createWebhooks(new MemorySaver(), {}, new VirtualClock(), { regions })).toThrow("webhooks.regions");
+    expect(() => createWebhooks(new MemorySaver(), {}, new VirtualClock(), { regions })).toThrow(
+      errorWith("InvalidArgument", {}, "webhooks.regions"),
+    );
 });
 
 test("a host name is resolved once and keeps its Host header", async () => {

@@ -150,6 +150,7 @@ describe("checkCrashes detects", () => {
       }),
     );
     expect(error).toEqual(checkFailure("shop", "before", 3, "run-1.2", "succeeded", "effects().charges"));
+    expect(error.message).toMatch(/effects\(\)\.charges\D+2\D+1\b/);
   });
 
   test("a node that depends on process-local state", async () => {
@@ -163,6 +164,7 @@ describe("checkCrashes detects", () => {
     };
     const error = await catchError(checkCrashes({ graph, input: {}, reset }));
     expect(error).toEqual(checkFailure("counts", "before", 2, "state.n"));
+    expect(error.message).toMatch(/state\.n\D+2\D+1\b/);
   });
 
   test("a graph that is nondeterministic even without a crash", async () => {
@@ -212,13 +214,13 @@ describe("checkCrashes detects", () => {
   test("invalid options", async () => {
     const graph = effectful(() => {});
     await expect(checkCrashes({ graph: {} as never, input: {} })).rejects.toThrow(invalidField("graph"));
-    await expect(checkCrashes({ graph, input: {}, writesMax: 0 })).rejects.toThrow("writesMax");
+    await expect(checkCrashes({ graph, input: {}, writesMax: 0 })).rejects.toThrow(invalidField("writesMax"));
     let ran = 0;
     const few = { graph, input: {}, writesMax: 2, reset: () => void ran++ };
     await expect(checkCrashes(few)).rejects.toMatchObject({ code: "ResourceExhausted" });
     expect(ran).toBe(1);
     const { writes } = await checkCrashes({ graph, input: {} });
     expect(await checkCrashes({ graph, input: {}, writesMax: writes })).toMatchObject({ cuts: 2 * writes });
-    await expect(checkCrashes({ graph, input: { m: 1 } as never })).rejects.toThrow("input.m");
+    await expect(checkCrashes({ graph, input: { m: 1 } as never })).rejects.toThrow(invalidField("input.m"));
   });
 });

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { z } from "zod";
 import { createReactAgent, tool } from "../../../src/mod.ts";
 import { rateLimited, scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
-import { invalidField, mentioning } from "../../support/error-matchers.ts";
+import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
 
 const user = { role: "user", content: [{ type: "text", text: "hello" }] } as const;
 const assistant = { role: "assistant", content: [{ type: "text", text: "…" }] } as const;
@@ -48,11 +48,11 @@ describe("a scripted model", () => {
   test("throws if it has no response or an invalid option", async () => {
     const model = scriptedModel(["one"]);
     await expect(model.doGenerate(callAtTurn(1))).rejects.toMatchObject({
-      message: mentioning('"scripted"', "turn 1", '"text":"…"'),
+      message: mentioning('"scripted"', 1, '"text":"…"'),
     });
     expect(() => scriptedModel(["one"], { chunkChars: 0 })).toThrow(invalidField("chunkChars"));
     const silent = scriptedModel(() => undefined as never);
-    await expect(silent.doGenerate(callAtTurn())).rejects.toThrow("turn 0");
+    await expect(silent.doGenerate(callAtTurn())).rejects.toThrow(errorWith("NotFound", {}, 0));
   });
 
   test("throws scripted errors once or on every call", async () => {

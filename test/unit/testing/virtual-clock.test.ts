@@ -1,6 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { Annotation, START, StateGraph, sleep } from "../../../src/mod.ts";
 import { VirtualClock, virtualPorts } from "../../../src/testing/mod.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 
 describe("a virtual clock", () => {
   test("advances only on demand and fires timers in order at their due times", async () => {
@@ -43,7 +44,7 @@ describe("a virtual clock", () => {
     await expect(settle(Promise.reject(new Error("no")))).rejects.toThrow("no");
     await expect(settle(sleep(clock, 2_000), { limitMs: 1_000 })).rejects.toMatchObject({ code: "DeadlineExceeded" });
     await clock.runUntilIdle();
-    await expect(settle(new Promise(() => {}))).rejects.toThrow("timer");
+    await expect(settle(new Promise(() => {}))).rejects.toThrow(errorWith("DeadlineExceeded"));
   });
 
   test("runs until idle, within a limit", async () => {
@@ -60,8 +61,8 @@ describe("a virtual clock", () => {
   });
 
   test("rejects an invalid delay", () => {
-    expect(() => new VirtualClock().after(Number.NaN, () => {})).toThrow("NaN");
-    expect(() => new VirtualClock().after(-1, () => {})).toThrow("-1");
+    expect(() => new VirtualClock().after(Number.NaN, () => {})).toThrow(invalidField("delayMs", "NaN"));
+    expect(() => new VirtualClock().after(-1, () => {})).toThrow(invalidField("delayMs", -1));
   });
 });
 

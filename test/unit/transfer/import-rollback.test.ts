@@ -71,7 +71,9 @@ describe("the residency rule of a copy's destination", () => {
       expect(await rules.get("free")).toEqual({ regions: [eu] });
       return await tooBig();
     });
-    await expect(copyThread(saver, "strict", { threadId: "free", to: broken })).rejects.toThrow(/too large/);
+    await expect(copyThread(saver, "strict", { threadId: "free", to: broken })).rejects.toThrow(
+      errorWith("StateNotSerializable"),
+    );
     expect(await rules.get("free")).toBeUndefined();
     expect((await there.invoke({ n: 0 }, { threadId: "free" })).n).toBe(120);
   });
@@ -79,13 +81,17 @@ describe("the residency rule of a copy's destination", () => {
   test("returns to its previous value, unless another writer has relied on it meanwhile", async () => {
     const { saver, rules } = await setUp();
     await rules.narrow("a", { regions: [eu, us] });
-    await expect(copyThread(saver, "strict", { threadId: "a", to: failCommit(saver, 2, tooBig) })).rejects.toThrow();
+    await expect(copyThread(saver, "strict", { threadId: "a", to: failCommit(saver, 2, tooBig) })).rejects.toThrow(
+      errorWith("StateNotSerializable"),
+    );
     expect(await rules.get("a")).toEqual({ regions: [eu, us] });
     const relied = failCommit(saver, 2, async () => {
       await rules.narrow("b", { regions: [eu] });
       return await tooBig();
     });
-    await expect(copyThread(saver, "strict", { threadId: "b", to: relied })).rejects.toThrow();
+    await expect(copyThread(saver, "strict", { threadId: "b", to: relied })).rejects.toThrow(
+      errorWith("StateNotSerializable"),
+    );
     expect(await rules.get("b")).toEqual({ regions: [eu] });
   });
 
@@ -128,7 +134,7 @@ describe("a run on the destination of a failing import", () => {
         await saver.deleteThread(threadId, withRunId);
       },
     });
-    await expect(copyThread(saver, "a", { threadId: "b", to })).rejects.toThrow(/too large/);
+    await expect(copyThread(saver, "a", { threadId: "b", to })).rejects.toThrow(errorWith("StateNotSerializable"));
     expect(isActive).toBe(false);
     expect([await saver.head("b"), await saver.listRuns({ threadId: "b", limit: 10 })]).toEqual([undefined, []]);
   });
@@ -145,7 +151,7 @@ describe("a run on the destination of a failing import", () => {
         throw new AgentmaticError("Unavailable", "out of reach");
       },
     });
-    await expect(copy(to)).rejects.toThrow(/too large/);
+    await expect(copy(to)).rejects.toThrow(errorWith("StateNotSerializable"));
     expect(second).toMatchObject({ code: "Conflict" });
     expect(await saver.head("b")).toBeUndefined();
     expect(await copy(saver)).toMatchObject({ checkpoints: 121 });
@@ -158,7 +164,7 @@ describe("a run on the destination of a failing import", () => {
     const to = overrideMethods<Saver>(failCommit(saver, 2, tooBig), {
       updateRun: (runId, next) => copy(saver).then(() => saver.updateRun(runId, next)),
     });
-    await expect(copy(to)).rejects.toThrow(/too large/);
+    await expect(copy(to)).rejects.toThrow(errorWith("StateNotSerializable"));
     expect(await linesOf(saver, "b")).toHaveLength((await linesOf(saver, "a")).length);
   });
 
@@ -173,7 +179,9 @@ describe("a run on the destination of a failing import", () => {
       await until(waits, { what: "the run to be queued" });
       return await tooBig();
     });
-    await expect(copyThread(saver, "a", { threadId: "b", to: broken })).rejects.toThrow(/too large/);
+    await expect(copyThread(saver, "a", { threadId: "b", to: broken })).rejects.toThrow(
+      errorWith("StateNotSerializable"),
+    );
     expect(await waiting).toBeInstanceOf(AgentmaticError);
     expect([await saver.head("b"), await saver.listRuns({ threadId: "b", limit: 10 })]).toEqual([undefined, []]);
     expect((await graph.invoke({ n: 0 }, { threadId: "b" })).n).toBe(120);
@@ -192,7 +200,9 @@ describe("a run on the destination of a failing import", () => {
       await queueManyRuns(saver, "b");
       return await tooBig();
     });
-    await expect(copyThread(saver, "a", { threadId: "b", to: broken, runId: "copy" })).rejects.toThrow(/too large/);
+    await expect(copyThread(saver, "a", { threadId: "b", to: broken, runId: "copy" })).rejects.toThrow(
+      errorWith("StateNotSerializable"),
+    );
     expect(activated).toEqual(["copy"]);
     expect(await saver.head("b")).toBeUndefined();
   });
@@ -202,7 +212,9 @@ describe("a thread whose only run was cancelled before its first step", () => {
   async function setUp() {
     const saver = new MemorySaver();
     const graph = counter(saver);
-    await expect(graph.invoke({ n: 0 }, { threadId: "b", signal: AbortSignal.abort() })).rejects.toThrow();
+    await expect(graph.invoke({ n: 0 }, { threadId: "b", signal: AbortSignal.abort() })).rejects.toThrow(
+      errorWith("Cancelled"),
+    );
     for (const threadId of ["a", "c"]) await graph.invoke({ n: 0 }, { threadId });
     return { saver, graph, threads: await saver.threads({ limit: 100 }) };
   }

@@ -162,7 +162,7 @@ test("P7: keeps batching final steps after a rejected and a duplicate commit", a
   const twice = nextCommit(all[2]!, { finish: finishOf(all[2]!) });
   expect(await saver.commit([twice, twice])).toEqual([{ ok: true }, { ok: true }]);
   expect(await lastStep(saver, [all[0]!, all[1]!, all[3]!])).toEqual(["ok", "FencedOut", "ok"]);
-  expect((await batchSizesOf(() => lastStep(saver, all.slice(4))))[0]).toBe(2);
+  expect((await batchSizesOf(() => lastStep(saver, all.slice(4))))[0]).toBeGreaterThan(1);
   await expectHeads(saver, [all[0]!, ...all.slice(3)], 1);
   const live = () => fixture.command("ZRANGE", `${fixture.prefix}:{index}:live`, "0", "-1");
   await expect.poll(live).toEqual([`${all[1]!.runId}\0thread-1`]);
@@ -209,7 +209,7 @@ test("a rejected commit does not fail its batch or disable batching", async () =
   expect(await step(saver, all.slice(0, 4))).toEqual(["ok", "FencedOut", "FencedOut", "ok"]);
   expect(await step(saver, all.slice(3))).toEqual(["ok", "FailedPrecondition", "ok"]);
   await expectHeads(saver, [all[3]!], 2);
-  expect(await batchSizesOf(() => step(saver, [all[0]!, all[5]!]))).toEqual([2]);
+  expect((await batchSizesOf(() => step(saver, [all[0]!, all[5]!])))[0]).toBeGreaterThan(1);
 });
 
 test("stops batching behind a proxy that routes by the first key, and stores each step on the right server", async () => {

@@ -21,6 +21,7 @@ import {
   requireRun,
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { createDataDirectory } from "../../../support/data-directory.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { definePlainSuperstepTests } from "../plain-superstep-tests.ts";
 
 let folder: string;
@@ -74,7 +75,7 @@ test("does not commit to a cached row ID that was rolled back and reused by anot
   const claimer = { owner: "worker", nonce: "the same" };
   const admit = (threadId: string) =>
     saver.admit({ spec: newSpec({ threadId }), coordinator: null, whenBusy: "reject", claimer });
-  await expect(admit("undone")).rejects.toThrow();
+  await expect(admit("undone")).rejects.toThrow(errorWith("Internal", {}, "the disk is full"));
   const { fence } = (await admit("other")).claim!;
   const commit = { ...nextCommit(await admitAndClaim(saver)), fence: { ...fence, threadId: "undone" } };
   expect(await saver.commit([commit])).toMatchObject([{ ok: false, error: { code: "FencedOut" } }]);

@@ -11,7 +11,7 @@ import type { RunSpec } from "../../../../src/run/record.ts";
 import { admitAndClaim, admitRun, nextCommit } from "../../../../src/testing/conformance/fixtures.ts";
 import { createDataDirectory } from "../../../support/data-directory.ts";
 import { restoreEnvironment } from "../../../support/environment.ts";
-import { errorWith } from "../../../support/error-matchers.ts";
+import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 
 let folder: string;
 let path: string;
@@ -111,7 +111,7 @@ describe("configuration", () => {
     try {
       delete process.env.AGENTMATIC_SQLITE_PATH;
       delete process.env.AGENTMATIC_STORE;
-      expect(() => SqliteSaver.fromEnv()).toThrow("AGENTMATIC_SQLITE_PATH");
+      expect(() => SqliteSaver.fromEnv()).toThrow(invalidField("AGENTMATIC_SQLITE_PATH"));
       process.env.AGENTMATIC_STORE = "sqlite:///var/b.db";
       expect(SqliteSaver.fromEnv().path).toBe("/var/b.db");
       process.env.AGENTMATIC_SQLITE_PATH = "/var/c.db";
@@ -319,7 +319,6 @@ describe("P20: stuck lock detection", () => {
 test("rejects a NaN timestamp, which would prevent expiry", async () => {
   const store = createSaver();
   await store.setup();
-  const invalidField = (field: string) => ({ code: "InvalidArgument", details: { field } });
   await expect(admitRun(store, { createdAtMs: Number.NaN })).rejects.toMatchObject(invalidField("createdAtMs"));
   const commit = nextCommit(await admitAndClaim(store));
   const results = await store.commit([{ ...commit, checkpoint: { ...commit.checkpoint!, atMs: Number.NaN } }]);

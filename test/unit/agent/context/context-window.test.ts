@@ -11,6 +11,7 @@ import {
   tool,
 } from "../../../../src/mod.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
+import { invalidField, nodeFailedWith } from "../../../support/error-matchers.ts";
 
 const rejection = (message: string) => Object.assign(new Error(message), { statusCode: 400 });
 const windowOf = (chars: number) => (prompt: string) => prompt.length > chars && "prompt is too long";
@@ -96,7 +97,7 @@ test("a file that expires after it was accepted is left out", async () => {
 test("an unsupported URL fails its turn unless the application downloads it", async () => {
   const file = pdfAt("app://uploads/a.pdf");
   const strict = chat();
-  await expect(strict.say(file)).rejects.toThrow(/download/);
+  await expect(strict.say(file)).rejects.toThrow(nodeFailedWith(invalidField("messages", "download")));
   await strict.say("Hello?");
   expect(strict.prompts).toEqual([expect.not.stringContaining("app://")]);
 

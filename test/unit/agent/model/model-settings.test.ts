@@ -3,6 +3,7 @@ import { z } from "zod/v3";
 import { Agent, Command, createReactAgent, MemorySaver, tool } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
+import { errorWith, nodeFailedWith } from "../../../support/error-matchers.ts";
 
 const failing = (statusCode: number) => scriptedModel([Object.assign(new Error("failed"), { statusCode })]);
 const builder = () => Agent.builder("a").rateLimit({ initialMs: 1 });
@@ -17,7 +18,9 @@ test.each([
   [401, {}, 1],
 ])("HTTP %i with %o is attempted %i times", async (status, settings, attempts) => {
   const llm = failing(status);
-  await expect(builder().llm(llm, settings).build().invoke("Hi")).rejects.toThrow();
+  const cause =
+    status === 429 ? errorWith("ResourceExhausted", { status }) : expect.objectContaining({ statusCode: status });
+  await expect(builder().llm(llm, settings).build().invoke("Hi")).rejects.toThrow(nodeFailedWith(cause));
   expect(llm.calls).toHaveLength(attempts);
 });
 
@@ -25,7 +28,7 @@ test("a retry policy replaces the default retries", async () => {
   const llm = failing(500);
   await expect(
     builder().llm(llm).retryPolicy({ maxAttempts: 2, initialInterval: 1 }).build().invoke("Hi"),
-  ).rejects.toThrow();
+  ).rejects.toThrow(nodeFailedWith(expect.objectContaining({ statusCode: 500 })));
   expect(llm.calls).toHaveLength(2);
 });
 

@@ -10,7 +10,7 @@ import {
   START,
   StateGraph,
 } from "../../../../src/mod.ts";
-import { mentioning } from "../../../support/error-matchers.ts";
+import { errorWith, mentioning } from "../../../support/error-matchers.ts";
 import { scripted } from "../model-helpers.ts";
 
 test("parses plain or fenced JSON and reports invalid output", async () => {
@@ -75,5 +75,5 @@ test("does not treat model output with an __overwrite__ key as an Overwrite", as
       .invoke(input);
   expect((await runAsSubgraph(Annotation<unknown>())).output).toEqual(response);
   const list = Annotation<unknown>({ reducer: (all, item) => [all, item].flat(), default: () => [] });
-  await expect(runAsSubgraph(list)).rejects.toThrow(/"output".*__overwrite__/);
+  await expect(runAsSubgraph(list)).rejects.toThrow(errorWith("NodeFailed", { node: "a" }, "output", "__overwrite__"));
 });

@@ -4,6 +4,7 @@ import type { Claim, Commit, Saver, WriteResult } from "../../../../src/checkpoi
 import { StoreJournal } from "../../../../src/engine/persistence/checkpoint-journal.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { systemPorts } from "../../../../src/ports.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 
 const fence = { threadId: "t", epoch: 1, nonce: "n" };
 const head = { commitId: null, seq: 0, checkpointId: null, runId: null };
@@ -48,7 +49,7 @@ it("can finish the run after the store rejects a commit", async () => {
   let isBig = true;
   const { committed, saver } = createAsyncStore(() => isBig);
   const journal = journalOn(saver);
-  await expect(journal.commit(entry)).rejects.toThrow();
+  await expect(journal.commit(entry)).rejects.toMatchObject({ error: errorWith("InvalidArgument") });
   isBig = false;
   expect(await journal.finish(entry)).toBe(1);
   expect(committed).toEqual([1]);

@@ -159,7 +159,7 @@ describe("in a graph", () => {
     const removal = new RemoveMessage({ id: "1" });
     expect(isRemoval(decodeValue(encodeValue([removal]) as Uint8Array<ArrayBuffer>) as unknown)).toBe(false);
     expect((decodeValue(encodeValue([removal])) as unknown[]).every(isRemoval)).toBe(true);
-    expect(() => new RemoveMessage({} as never)).toThrow(/RemoveMessage.id/);
+    expect(() => new RemoveMessage({} as never)).toThrow(invalidField("RemoveMessage.id"));
   });
 
   test("MessagesAnnotation and messagesChannel keep a conversation over runs", async () => {

@@ -4,7 +4,7 @@ import { z } from "zod";
 import { Annotation } from "../../../../src/graph/state/channels.ts";
 import { StateSchema } from "../../../../src/graph/state/state-schema.ts";
 import { MemorySaver, type Plan, START, StateGraph } from "../../../../src/mod.ts";
-import { errorWith } from "../../../support/error-matchers.ts";
+import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 
 const n = Annotation<number>();
 const log = Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
@@ -122,7 +122,7 @@ describe("channels declared only in an input or output", () => {
       end: { n: 1, log: ["told"] },
     });
     expect(result).toEqual({ log: ["told"], answer: "s" });
-    await expect(built.invoke({ log: [] } as never, { threadId: "t" })).rejects.toThrow(/input\.log/);
+    await expect(built.invoke({ log: [] } as never, { threadId: "t" })).rejects.toThrow(invalidField("input.log"));
   });
 
   test("must have the same kind in every declaration", () => {

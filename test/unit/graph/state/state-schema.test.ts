@@ -125,9 +125,9 @@ describe("graph input", () => {
       .addEdge(START, "n")
       .compile();
     expect(await graph.invoke({ a: 1 })).toEqual({ a: 1, b: 2, c: 3 });
-    await expect(graph.invoke({ a: 5 })).rejects.toThrow(/^input: a must be below b/);
-    await expect(graph.invoke({ c: 5 } as never)).rejects.toThrow(/input\.c/);
-    await expect(graph.invoke({} as never)).rejects.toThrow(/^input\.a: /);
+    await expect(graph.invoke({ a: 5 })).rejects.toThrow(invalidField("input", "a must be below b"));
+    await expect(graph.invoke({ c: 5 } as never)).rejects.toThrow(invalidField("input.c"));
+    await expect(graph.invoke({} as never)).rejects.toThrow(invalidField("input.a"));
   });
 
   test.each(["state", "output"])(
@@ -194,8 +194,8 @@ describe("an object schema as state", () => {
       .addEdge(START, "n")
       .compile();
     expect(await graph.invoke({ a: "x" })).toEqual({ a: "x", n: 4 });
-    await expect(graph.invoke({ deep: { x: "1" } } as never)).rejects.toThrow(/^input\.deep\.x: /);
-    await expect(graph.invoke({ b: 1 } as never)).rejects.toThrow(/input\.b/);
+    await expect(graph.invoke({ deep: { x: "1" } } as never)).rejects.toThrow(invalidField("input.deep.x"));
+    await expect(graph.invoke({ b: 1 } as never)).rejects.toThrow(invalidField("input.b"));
   });
 
   test("with valibot-style entries yields a channel per entry", () => {
@@ -216,7 +216,7 @@ describe("an object schema as state", () => {
     });
     const graph = graphReturning(schema, { a: "b" });
     expect(await graph.invoke({})).toEqual({ a: "b", n: 2 });
-    await expect(graph.invoke({ n: "x" })).rejects.toThrow(/^input\.n: expected a number$/);
+    await expect(graph.invoke({ n: "x" })).rejects.toThrow(invalidField("input.n", "expected a number"));
     await expect(graphReturning(schema, { a: 5 }).invoke({})).rejects.toThrow(
       errorWith("NodeFailed", { node: "n", path: "a" }, "expected text"),
     );
@@ -225,8 +225,8 @@ describe("an object schema as state", () => {
   test("without discoverable fields is rejected with a hint to use StateSchema", () => {
     const make = () => new StateGraph(fakeSchema(() => ({ value: {} })));
     expect(make).toThrow(expect.objectContaining({ code: "InvalidArgument", details: { field: "state" } }));
-    expect(make).toThrow(/new StateSchema/);
-    expect(() => new StateGraph(z.record(z.string(), z.number()))).toThrow(/new StateSchema/);
+    expect(make).toThrow(invalidField("state", "StateSchema"));
+    expect(() => new StateGraph(z.record(z.string(), z.number()))).toThrow(invalidField("state", "StateSchema"));
   });
 });
 

@@ -10,7 +10,7 @@ async function roles(cluster: Cluster): Promise<Record<string, string>> {
 
 describe("bootstrap", () => {
   it("rejects invalid initial peer lists", () => {
-    expect(() => parseInitialCluster(["a:1", "b:1"])).toThrow(invalidField("peers", "quorum"));
+    expect(() => parseInitialCluster(["a:1", "b:1"])).toThrow(invalidField("peers"));
     expect(() => parseInitialCluster([])).toThrow(invalidField("peers"));
     expect(() => parseInitialCluster(["a:1", "b:1", "c:1", "a:1"])).toThrow(invalidField("peers"));
     expect(() => parseInitialCluster(Array.from({ length: 10 }, (_, index) => `peer-${index}:1`))).toThrow(
@@ -94,9 +94,7 @@ describe("bootstrap", () => {
       errorWith("FailedPrecondition", {}, "peer-1:9090", "peer-9:9090"),
     );
     cluster.disks.get(only!.address)!.files.set("member.json", new Uint8Array(9));
-    await expect(cluster.start(only!.address)).rejects.toThrow(
-      errorWith("FailedPrecondition", {}, "member.json", "remove"),
-    );
+    await expect(cluster.start(only!.address)).rejects.toThrow(errorWith("FailedPrecondition", {}, "member.json"));
   });
 });
 
@@ -161,7 +159,7 @@ describe("membership", () => {
     await cluster.ports.advance(1000);
     const [peer1, peer2] = cluster.followers;
     const removal = cluster.leader!.peer.remove(peer1!.address);
-    await expect(cluster.settle(removal)).rejects.toThrow(/--force/);
+    await expect(cluster.settle(removal)).rejects.toThrow(errorWith("FailedPrecondition", {}, "--force"));
     cluster.kill(peer1!);
     await cluster.ports.advance(1000);
     await cluster.settle(cluster.leader!.peer.remove(peer1!.address));

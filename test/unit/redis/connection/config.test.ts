@@ -49,7 +49,7 @@ test("prefers the Upstash REST variables to REDIS_URL, and requires both of them
   expect(fromEnvironment({ ...rest, ...tcp })).toEqual({ url: "https://name.upstash.io", token: "token" });
   expect(fromEnvironment(tcp)).toEqual({ url: "redis://host" });
   expect(() => fromEnvironment({ ...tcp, UPSTASH_REDIS_REST_URL: rest.UPSTASH_REDIS_REST_URL })).toThrow(
-    "UPSTASH_REDIS_REST_TOKEN",
+    invalidField("UPSTASH_REDIS_REST_TOKEN"),
   );
   expect(() => fromEnvironment({})).toThrow(invalidField("REDIS_URL", "UPSTASH_REDIS_REST_URL"));
   expect(() => fromEnvironment({ REDIS_URL: "postgres://host" })).toThrow(invalidField("REDIS_URL", "redis://"));

@@ -38,10 +38,10 @@ test.each([
 test("rejects invalid prefixes, buckets and endpoints without revealing credentials", () => {
   for (const prefix of ["", "a", "a/b", "a/b/", "a.b_c-d"]) expect(() => checkPrefix(prefix)).not.toThrow();
   for (const prefix of ["/a", "a//b", "..", "a/../b", "é", "x".repeat(129)])
-    expect(() => checkPrefix(prefix)).toThrow("prefix");
-  for (const bucket of ["", "a", "a b", "-a"]) expect(() => checkBucket(bucket)).toThrow("bucket");
+    expect(() => checkPrefix(prefix)).toThrow(invalidField("prefix"));
+  for (const bucket of ["", "a", "a b", "-a"]) expect(() => checkBucket(bucket)).toThrow(invalidField("bucket"));
   expect(() => checkBucket("runs--euw1-az1--x-s3")).toThrow(invalidField("bucket", "S3 Express"));
-  expect(() => checkEndpoint("ftp://host")).toThrow("endpoint");
+  expect(() => checkEndpoint("ftp://host")).toThrow(invalidField("endpoint"));
   expect(() => checkEndpoint("https://key:secret@host")).toThrow(/^endpoint: (?!.*secret).*AWS_ACCESS_KEY_ID/);
 });
 
@@ -51,13 +51,15 @@ test("reads its options from the AGENTMATIC_S3_ and AWS_ variables", () => {
   expect(fromEnvironment(env)).toEqual({ bucket: "runs", prefix: "a", forcePathStyle: true });
   const aws = { AWS_ENDPOINT_URL: "http://a", AWS_ENDPOINT_URL_S3: "http://b", AWS_REGION: "auto" };
   expect(fromEnvironment({ ...env, ...aws })).toMatchObject({ endpoint: "http://b", bucketRegion: "auto" });
-  expect(() => fromEnvironment({ ...env, AGENTMATIC_S3_PATH_STYLE: "1" })).toThrow("AGENTMATIC_S3_PATH_STYLE");
+  expect(() => fromEnvironment({ ...env, AGENTMATIC_S3_PATH_STYLE: "1" })).toThrow(
+    invalidField("AGENTMATIC_S3_PATH_STYLE"),
+  );
 });
 
 test("the constructor rejects invalid options and names the field", () => {
-  expect(() => new S3Saver({ bucket: "" })).toThrow("bucket");
-  expect(() => new S3Saver({ bucket: "runs", connections: 0 })).toThrow("connections");
-  expect(() => new S3Saver({ bucket: "runs", timeoutMs: 0.5 })).toThrow("timeoutMs");
-  expect(() => new S3Saver({ bucket: "runs", zone: "EU" })).toThrow("zone");
-  expect(() => new S3Saver({ bucket: "runs", region: "eu west" })).toThrow("region");
+  expect(() => new S3Saver({ bucket: "" })).toThrow(invalidField("bucket"));
+  expect(() => new S3Saver({ bucket: "runs", connections: 0 })).toThrow(invalidField("connections"));
+  expect(() => new S3Saver({ bucket: "runs", timeoutMs: 0.5 })).toThrow(invalidField("timeoutMs"));
+  expect(() => new S3Saver({ bucket: "runs", zone: "EU" })).toThrow(invalidField("zone"));
+  expect(() => new S3Saver({ bucket: "runs", region: "eu west" })).toThrow(invalidField("region"));
 });

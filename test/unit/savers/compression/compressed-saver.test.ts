@@ -93,9 +93,11 @@ describe("compressed()", () => {
 
   it("can wrap an encrypted saver, but cannot be nested or wrapped by encryption", async () => {
     const keys = new KeyRing([{ id: "k1", key: new Uint8Array(32) }]);
-    expect(() => encrypted(compressed(new MemorySaver()), { keys })).toThrow("compressed(encrypted(");
+    expect(() => encrypted(compressed(new MemorySaver()), { keys })).toThrow(
+      invalidField("saver", "compressed(encrypted("),
+    );
     expect(() => compressed(compressed(new MemorySaver()))).toThrow(invalidField("saver", "compressed()"));
-    expect(() => compressed(new MemorySaver(), { minBytes: -1 })).toThrow("minBytes");
+    expect(() => compressed(new MemorySaver(), { minBytes: -1 })).toThrow(invalidField("minBytes"));
     const inner = new MemorySaver({ store: new MemoryStore() });
     const saver = compressed(encrypted(inner, { keys }));
     const holding = await admitAndClaim(saver);

@@ -93,7 +93,7 @@ describe("the worker's environment", () => {
       "compressed",
       "encrypted",
     ]);
-    expect(() => wrap(compressed(new MemorySaver()))).toThrow("compressed(encrypted(");
+    expect(() => wrap(compressed(new MemorySaver()))).toThrow(invalidField("saver", "compressed(encrypted("));
   });
 
   it.each([

@@ -4,6 +4,7 @@ import { auditRun } from "../../../../src/residency/audit/audit-runs.ts";
 import { erase, RunExpiry, refreshed, ThreadExpiry } from "../../../../src/savers/mod.ts";
 import { withoutRefresh } from "../../../../src/savers/retention/ttl-refreshing-saver.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 
 const dayMs = 86_400_000;
 const region = "eu-west-1";
@@ -120,7 +121,9 @@ describe("RunExpiry", () => {
       abort.abort();
       await expect(ports.settle(waiting)).rejects.toMatchObject({ code: "Cancelled" });
       // A rejected resume supersedes the wake run without changing the checkpoint.
-      await expect(graph.invoke(new Command({ resume: 1 }), { threadId: "t" })).rejects.toThrow();
+      await expect(graph.invoke(new Command({ resume: 1 }), { threadId: "t" })).rejects.toThrow(
+        errorWith("FailedPrecondition"),
+      );
       await age();
 
       const inner = withoutRefresh(saver);
