@@ -57,7 +57,7 @@ export interface PostgresSaverOptions {
   ports?: Ports;
 }
 
-export const names: OptionNames<PostgresSaverOptions> = {
+export const optionNames: OptionNames<PostgresSaverOptions> = {
   url: true,
   sql: true,
   shareConnections: true,
@@ -75,7 +75,7 @@ export const names: OptionNames<PostgresSaverOptions> = {
 };
 
 /** Throws `InvalidArgument` for an invalid option. */
-export function checkOptions(options: Resolved): void {
+export function checkOptions(options: ResolvedOptions): void {
   const { schema, connections, zone = "", region = "", statementTimeoutMs = 0 } = options;
   if (options.url !== undefined && options.sql) throw invalid("sql", "cannot be given together with url");
   if (options.sql && !options.sql.options)
@@ -96,7 +96,8 @@ export function checkOptions(options: Resolved): void {
 }
 
 /** The options after applying URL parameters and defaults. */
-interface Resolved extends Pick<PostgresSaverOptions, "url" | "sql" | "shareConnections" | "statementTimeoutMs"> {
+interface ResolvedOptions
+  extends Pick<PostgresSaverOptions, "url" | "sql" | "shareConnections" | "statementTimeoutMs"> {
   readonly schema: string;
   readonly connections: number;
   readonly commitConcurrency?: number;
@@ -110,7 +111,7 @@ function checkSchema(schema: string): void {
   if (!/^[a-z_][a-z0-9_]{0,62}$/.test(schema) || schema.startsWith("pg_")) {
     throw invalid(
       "schema",
-      "must be 1 to 63 lowercase letters, digits or underscores, and must not start with a digit or pg_",
+      `must be 1 to 63 lowercase letters, digits or underscores, and must not start with a digit or pg_, got "${schema}"`,
     );
   }
 }

@@ -41,19 +41,19 @@ import { BatchedCommit, checkClaimer, checkWrite } from "./batching/parameters.t
 import { createWriteBatchers, failedCommit, maxQueued, type WriteBatchers } from "./batching/write-batchers.ts";
 import { driverOptions } from "./connection/driver-options.ts";
 import type { NotificationListener } from "./connection/notification-listener.ts";
-import { Client, responseMarginMs } from "./connection/retrying-client.ts";
+import { RetryingClient, responseMarginMs } from "./connection/retrying-client.ts";
 import { parseUrl, urlFromEnv } from "./connection/url.ts";
 import { commits, get, head, list, namespaces, threads } from "./operations/checkpoint-reads.ts";
 import { deleteThread, expire, touch } from "./operations/delete-thread.ts";
 import { deleteDocument, getDocument, listDocuments, putDocument } from "./operations/documents.ts";
 import { beat, members, removeMember } from "./operations/member-heartbeats.ts";
 import { deleteRun, prune } from "./operations/prune.ts";
-import { renew } from "./operations/renew-leases.ts";
+import { renewLeases } from "./operations/renew-leases.ts";
 import { admit, getRun, listRuns, updateRun } from "./operations/runs.ts";
 import { createSearchIndex } from "./operations/search.ts";
-import { checkOptions, names, type PostgresSaverOptions } from "./options.ts";
+import { checkOptions, optionNames, type PostgresSaverOptions } from "./options.ts";
 import { checkTexts } from "./sql/validate-values.ts";
-import { PostgresStore } from "./store-setup.ts";
+import { StoreContext } from "./store-setup.ts";
 
 const defaultSchema = "agentmatic";
 const defaultConnections = 6;
@@ -75,8 +75,8 @@ export class PostgresSaver implements Saver {
   readonly kind = "postgres";
   readonly shared = true;
   readonly searchIndex: SearchIndex;
-  readonly #store: PostgresStore;
-  readonly #batches: WriteBatchers;
+  readonly #store: StoreContext;
+  readonly #batchers: WriteBatchers;
   /** Undefined behind a pooler, because LISTEN needs a dedicated session. */
   readonly #listener: NotificationListener | undefined;
 
@@ -86,7 +86,7 @@ export class PostgresSaver implements Saver {
    * @throws `InvalidArgument` for an invalid option or URL.
    */
   constructor(options: PostgresSaverOptions = {}) {
-    checkNames("", options, names, { connectionString: "url", max: "connections" });
+    checkNames("", options, optionNames, { connectionString: "url", max: "connections" });
     const { sql, ports = systemPorts } = options;
     const location = options.url === undefined ? undefined : parseUrl(options.url);
     const connections =
@@ -99,7 +99,7 @@ export class PostgresSaver implements Saver {
     const [zone, region] = [options.zone ?? location?.zone, (options.region ?? location?.region)?.trim()];
     checkOptions({ ...options, schema, zone, region, connections });
     const hasPlannerSettings = !sql && !pooler && options.prepare !== false;
-    const client = new Client({
+    const client = new RetryingClient({
       url: location?.url,
       sql,
       isShared: options.shareConnections === true,
@@ -114,7 +114,7 @@ export class PostgresSaver implements Saver {
       ports,
     });
     const unfenced = options.unsafeWithoutFence ?? false;
-    this.#store = new PostgresStore({
+    this.#store = new StoreContext({
       client,
       schema,
       zone,
@@ -124,9 +124,10 @@ export class PostgresSaver implements Saver {
       ids: ports.ids,
     });
     this.searchIndex = createSearchIndex(this.#store, schema);
-    this.#listener =
-      (options.pooler ?? location?.pooler ?? options.prepare === false) ? undefined : client.listener(schema);
-    this.#batches = createWriteBatchers(this.#store, commitConcurrency, hasPlannerSettings);
+    // Unless told otherwise, assume that prepared statements were disabled because of a pooler.
+    const mayBePooled = options.pooler ?? location?.pooler ?? options.prepare === false;
+    this.#listener = mayBePooled ? undefined : client.listener(schema);
+    this.#batchers = createWriteBatchers(this.#store, commitConcurrency, hasPlannerSettings);
     // biome-ignore lint/correctness/noConstructorReturn: hot reloads must share connections without changes to user code
     if (new.target === PostgresSaver) return reuseAcrossReloads("PostgresSaver", this, options);
   }
@@ -178,7 +179,7 @@ export class PostgresSaver implements Saver {
   }
 
   admit(admission: Admission): Promise<Admitted> {
-    return admit(this.#store, this.#batches.admits[admission.whenBusy], admission);
+    return admit(this.#store, this.#batchers.admits[admission.whenBusy], admission);
   }
 
   getRun(runId: string): Promise<RunRecord | undefined> {
@@ -226,22 +227,22 @@ export class PostgresSaver implements Saver {
     const { threadId, runId } = request;
     await this.#store.checkIds({ threadId, runId });
     checkClaimer(request);
-    return this.#batches.claims.add(request);
+    return this.#batchers.claims.add(request);
   }
 
   async renew(batch: readonly RenewRequest[]): Promise<readonly RenewResult[]> {
     for (const { fence, runId } of batch) checkTexts({ nonce: fence.nonce, threadId: fence.threadId, runId });
-    return renew(this.#store, batch);
+    return renewLeases(this.#store, batch);
   }
 
   async putWrites(batch: readonly TaskWritesRequest[]): Promise<readonly WriteResult[]> {
     await this.#store.ready();
     return Promise.all(
       batch.map((request) =>
-        settle(async () => {
+        catchAsResult(async () => {
           checkTexts({ nonce: request.fence.nonce, threadId: request.fence.threadId });
           request.writes.forEach(checkWrite);
-          return this.#batches.writes.add(request);
+          return this.#batchers.writes.add(request);
         }),
       ),
     );
@@ -267,7 +268,7 @@ export class PostgresSaver implements Saver {
     } catch (thrown) {
       return Promise.resolve(failedCommit(thrown));
     }
-    return this.#batches.commits.add(entry);
+    return this.#batchers.commits.add(entry);
   }
 
   head(threadId: string): Promise<ThreadHead | undefined> {
@@ -319,7 +320,7 @@ export class PostgresSaver implements Saver {
   }
 }
 
-async function settle(work: () => Promise<WriteResult>): Promise<WriteResult> {
+async function catchAsResult(work: () => Promise<WriteResult>): Promise<WriteResult> {
   try {
     return await work();
   } catch (thrown) {

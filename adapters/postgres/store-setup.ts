@@ -5,7 +5,7 @@ import { checkStoredRegion } from "../../src/checkpoint/validate-store-region.ts
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ids, Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
-import type { Client, Parameter, StatementOptions } from "./connection/retrying-client.ts";
+import type { Parameter, RetryingClient, StatementOptions } from "./connection/retrying-client.ts";
 import { toStoreError } from "./errors.ts";
 import { setupSearch } from "./operations/search-setup.ts";
 import { format, setupStatement } from "./sql/migrations.ts";
@@ -13,13 +13,13 @@ import { nameRow, type Row, type Rows } from "./sql/rows.ts";
 import { identityFields, type Statements, statements } from "./sql/statements.ts";
 
 /** Health probes fail fast, whereas startup waits longer for the server. */
-const probeTries = 1;
-const startTries = 8;
+const probeRetries = 1;
+const startupRetries = 8;
 /** Migrating a large store, or waiting for another process to do so, can take minutes. */
 const setupLimitMs = 10 * 60 * 1000;
 
-export interface PostgresStoreOptions {
-  readonly client: Client;
+export interface StoreContextOptions {
+  readonly client: RetryingClient;
   readonly schema: string;
   /** The expected zone. If undefined, the stored zone is accepted. */
   readonly zone: string | undefined;
@@ -30,7 +30,7 @@ export interface PostgresStoreOptions {
   readonly ids: Ids;
 }
 
-/** The subset of `Client` that the operations use. */
+/** The subset of `RetryingClient` that the operations use. */
 export interface StoreConnection {
   run(statement: string, parameters: readonly Parameter[], options?: StatementOptions): Promise<Rows>;
   readonly clock: Ports["clock"];
@@ -38,16 +38,16 @@ export interface StoreConnection {
   close(): Promise<void>;
 }
 
-export class PostgresStore {
+export class StoreContext {
   readonly client: StoreConnection;
   readonly statements: Statements;
-  readonly #options: PostgresStoreOptions;
-  #known: Promise<StoreIdentity> | undefined;
-  #found: StoreIdentity | undefined;
+  readonly #options: StoreContextOptions;
+  #pendingIdentity: Promise<StoreIdentity> | undefined;
+  #verifiedIdentity: StoreIdentity | undefined;
   /** The ID of the first verified store. Connections to any other store are rejected. */
   #id: string | undefined;
 
-  constructor(options: PostgresStoreOptions) {
+  constructor(options: StoreContextOptions) {
     this.#options = options;
     const { client } = options;
     const explain = (error: AgentmaticError) => this.#explain(error);
@@ -62,13 +62,13 @@ export class PostgresStore {
   }
 
   async setup(): Promise<void> {
-    const found = await this.#read(startTries);
+    const found = await this.#read(startupRetries);
     if (!found || found.format < format) {
       const { client, schema, zone = "", region = "", ids } = this.#options;
       const limitMs = setupLimitMs;
       await client.run(setupStatement(schema, { storeId: ids.next(), zone, region, limitMs }), [], { limitMs });
     }
-    await this.identity(startTries);
+    await this.identity(startupRetries);
     await setupSearch(this.#options.client, this.#options.schema, this.#options.pooler);
   }
 
@@ -76,7 +76,7 @@ export class PostgresStore {
    * Always queries the server, and fails fast by default, because health probes use it. Throws `FailedPrecondition` if
    * the format, zone or region does not match.
    */
-  async identity(connectionRetries: number = probeTries): Promise<StoreIdentity> {
+  async identity(connectionRetries: number = probeRetries): Promise<StoreIdentity> {
     const found = await this.#read(connectionRetries);
     const { schema, zone, region } = this.#options;
     if (!found) throw mismatch(schema, "is not set up: call setup() once", { reason: "not-set-up" });
@@ -104,27 +104,27 @@ export class PostgresStore {
 
   async setRegion(region: string): Promise<void> {
     const { schema } = this.#options;
-    if ((await this.#read(startTries))?.region === "") await this.client.run(this.statements.setRegion, [region]);
+    if ((await this.#read(startupRetries))?.region === "") await this.client.run(this.statements.setRegion, [region]);
     checkStoredRegion(`Postgres schema ${schema}`, (await this.identity()).region, region);
   }
 
   /** Verifies the identity once and caches it. Every operation awaits this first. */
   ready(): Promise<StoreIdentity> {
-    this.#known ??= this.#identify();
-    return this.#known;
+    this.#pendingIdentity ??= this.#identify();
+    return this.#pendingIdentity;
   }
 
-  /** `ready` has been resolved. */
+  /** Whether the identity is already verified, so that a caller can skip awaiting `ready()`. */
   get isReady(): boolean {
-    return this.#found !== undefined;
+    return this.#verifiedIdentity !== undefined;
   }
 
   async #identify(): Promise<StoreIdentity> {
     try {
-      this.#found = await this.identity(startTries);
-      return this.#found;
+      this.#verifiedIdentity = await this.identity(startupRetries);
+      return this.#verifiedIdentity;
     } catch (error) {
-      this.#known = undefined;
+      this.#pendingIdentity = undefined;
       throw error;
     }
   }
@@ -132,14 +132,14 @@ export class PostgresStore {
   /** Like `ready`, and also throws `InvalidArgument` or `ResidencyViolation` for IDs that this store cannot hold. */
   async checkIds(ids: Readonly<Record<string, string>>): Promise<StoreIdentity> {
     for (const field in ids) checkId(field, ids[field]);
-    const identity = this.#found ?? (await this.ready());
+    const identity = this.#verifiedIdentity ?? (await this.ready());
     for (const field in ids) checkZone(identity.zone, `${field} ${ids[field]}`, ids[field]!);
     return identity;
   }
 
   /** A missing table or column suggests that another process migrated the schema, which `identity` reports clearly. */
   async #explain(error: AgentmaticError): Promise<void> {
-    if (isSchemaMismatch(error)) await this.identity(startTries);
+    if (isSchemaMismatch(error)) await this.identity(startupRetries);
   }
 
   /** An address can start pointing to a different store, after a DNS change or a rebuilt host. */

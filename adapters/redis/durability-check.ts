@@ -30,7 +30,7 @@ const safeEvictionPolicy = /^(no[-_ ]?eviction$|volatile-)/i;
 const infoScript = "return redis.call('INFO', ARGV[1])";
 
 /** Throws `FailedPrecondition` for an unsafe setting, and logs a warning if the settings cannot be read. */
-export async function checkServer(
+export async function checkDurability(
   client: ScriptClient,
   key: string,
   durability: Durability,
@@ -44,10 +44,10 @@ export async function checkServer(
   }
   checkRole(info, durability, logger);
   const servers = await serversOf(client, info);
-  const all = servers.flatMap(({ settings, info }) =>
+  const [problem] = servers.flatMap(({ settings, info }) =>
     findUnsafeSettings(new Map([...policyIn(info), ...settings]), replicasOf(settings, info), durability),
   );
-  for (const problem of all) {
+  if (problem) {
     const text = `${problem.setting}: is "${problem.found}" on this server: ${problem.why}`;
     const advice = `set it to "${problem.wanted}", or accept the risk with durability: "${problem.level}"`;
     throw new AgentmaticError("FailedPrecondition", `${text}; ${advice}`, { details: { setting: problem.setting } });

@@ -45,7 +45,7 @@ import { beat, members, removeMember } from "./operations/member-heartbeats.ts";
 import { deleteRun, prune } from "./operations/prune.ts";
 import { admit } from "./operations/run-admission.ts";
 import * as runs from "./operations/runs-and-members.ts";
-import { checkOptions, type ScriptedSaverOptions } from "./options.ts";
+import { type CommonSaverOptions, checkOptions } from "./options.ts";
 import { RedisStore } from "./store-context.ts";
 
 const defaultPrefix = "agentmatic";
@@ -59,7 +59,7 @@ export class ScriptedSaver implements Saver {
   readonly #commitMutex: KeyedMutex = new KeyedMutex();
 
   /** @throws `InvalidArgument` if an option is invalid. */
-  constructor(options: ScriptedSaverOptions, open: (options: { timeoutMs: number; ports: Ports }) => Transport) {
+  constructor(options: CommonSaverOptions, open: (options: { timeoutMs: number; ports: Ports }) => Transport) {
     const { prefix = defaultPrefix, zone, durability = "always", timeoutMs = defaultTimeoutMs } = options;
     const region = options.region?.trim();
     checkOptions({ prefix, zone, region, durability, timeoutMs });

@@ -7,7 +7,7 @@ import { checkZoneName } from "../../src/run/ids.ts";
 import { checkPrefix } from "./connection/config.ts";
 import { type Durability, durabilities } from "./durability-check.ts";
 
-export interface ScriptedSaverOptions {
+export interface CommonSaverOptions {
   /** The prefix of all keys. Stores with different prefixes can share a server. Defaults to `agentmatic`. */
   prefix?: string;
   /** The store's residency zone. `setup()` records it along with `region`, and both are verified at every start. */
@@ -29,7 +29,7 @@ export interface ScriptedSaverOptions {
 }
 
 /** The options that all transports accept. */
-export const storeOptionNames: OptionNames<ScriptedSaverOptions> = {
+export const commonOptionNames: OptionNames<CommonSaverOptions> = {
   prefix: true,
   zone: true,
   region: true,
@@ -53,7 +53,7 @@ export function checkOptions({ prefix, zone = "", region = "", durability, timeo
   if (zone !== "") checkZoneName("zone", zone);
   if (region !== "") parseRegion(region);
   if (!(durabilities as readonly string[]).includes(durability)) {
-    throw invalid("durability", `must be one of ${durabilities.join(", ")}`);
+    throw invalid("durability", `must be one of ${durabilities.join(", ")}, got "${durability}"`);
   }
   if (!(Number.isFinite(timeoutMs) && timeoutMs > 0))
     throw invalid("timeoutMs", `must be greater than 0, got ${timeoutMs}`);

@@ -8,12 +8,10 @@ import { RestTransport } from "./connection/rest-transport.ts";
 import { TcpTransport } from "./connection/tcp-transport.ts";
 import type { Durability } from "./durability-check.ts";
 import { ScriptedSaver } from "./lua-saver-base.ts";
-import { type ScriptedSaverOptions, storeOptionNames } from "./options.ts";
-
-export type { Durability } from "./durability-check.ts";
+import { type CommonSaverOptions, commonOptionNames } from "./options.ts";
 
 /** Options for `RedisSaver`. */
-export interface RedisSaverOptions extends ScriptedSaverOptions {
+export interface RedisSaverOptions extends CommonSaverOptions {
   /**
    * The server: `redis://user:password@host:6379`, `rediss://…` for TLS, or a REST endpoint, given either as
    * `https://…` with `token` or as `upstash+https://:token@host`. The query parameters `agentmatic_prefix`,
@@ -27,7 +25,7 @@ export interface RedisSaverOptions extends ScriptedSaverOptions {
   cluster?: boolean;
 }
 
-const optionNames: OptionNames<RedisSaverOptions> = { ...storeOptionNames, url: true, token: true, cluster: true };
+const optionNames: OptionNames<RedisSaverOptions> = { ...commonOptionNames, url: true, token: true, cluster: true };
 
 /**
  * Stores runs and checkpoints in Redis 7 or later, Valkey, Redis Cluster or Upstash.
@@ -94,15 +92,15 @@ function resolveConnection({ url, token }: RedisSaverOptions): RedisConfig {
   return { url: unquote(url), token: unquote(token) };
 }
 
-function urlOptions({ prefix, zone, region, durability }: RedisConfig): ScriptedSaverOptions {
+function urlOptions({ prefix, zone, region, durability }: RedisConfig): CommonSaverOptions {
   return omitUndefined({ prefix, zone, region, durability: durability as Durability | undefined });
 }
 
 /** Returns the explicitly set options that override those in the URL. */
-function explicitOptions({ prefix, zone, region, durability }: RedisSaverOptions): ScriptedSaverOptions {
+function explicitOptions({ prefix, zone, region, durability }: RedisSaverOptions): CommonSaverOptions {
   return omitUndefined({ prefix, zone, region, durability });
 }
 
-function omitUndefined(options: Readonly<Record<string, string | undefined>>): ScriptedSaverOptions {
+function omitUndefined(options: Readonly<Record<string, string | undefined>>): CommonSaverOptions {
   return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
 }

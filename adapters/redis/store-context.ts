@@ -9,7 +9,7 @@ import { KeyedMutex } from "../../src/util/keyed-mutex.ts";
 import { ScriptBatcher } from "./connection/script-batcher.ts";
 import type { ScriptCallOptions, ScriptClient } from "./connection/script-client.ts";
 import type { Reply } from "./connection/transport-interface.ts";
-import { checkServer, type Durability } from "./durability-check.ts";
+import { checkDurability, type Durability } from "./durability-check.ts";
 import { makeKeys, type RedisKeys } from "./keys.ts";
 import { commitFinalSteps, commitSteps } from "./lua/fast-path-commits.ts";
 import { reserve, settle } from "./lua/indexes.ts";
@@ -28,7 +28,7 @@ export const format = 3;
 const probeRetries = 1;
 const startupRetries = 8;
 
-export interface RedisStoreOptions {
+export interface StoreContextOptions {
   readonly client: ScriptClient;
   readonly prefix: string;
   /** The expected zone, or undefined to accept the stored one. The same applies to `region`. */
@@ -50,26 +50,26 @@ export class RedisStore {
   readonly reservations: ScriptBatcher = new ScriptBatcher((args, _, weight) =>
     this.onIndex(reserve, args, { weight }),
   );
-  readonly settlements: ScriptBatcher = new ScriptBatcher((args, _, weight) =>
+  readonly tokenReleases: ScriptBatcher = new ScriptBatcher((args, _, weight) =>
     this.onIndex(settle, args, { maxRetries: 1, weight }),
   );
-  readonly steps: FastPathCommitter;
-  readonly finalSteps: FastPathCommitter;
+  readonly stepCommitter: FastPathCommitter;
+  readonly finalStepCommitter: FastPathCommitter;
   /**
    * Whether commits use the current format's fast path. Otherwise they use format 1, which every version reads. Set by
    * `ready()`.
    */
   usesFastPath = false;
-  readonly #options: RedisStoreOptions;
+  readonly #options: StoreContextOptions;
   #cachedIdentity: Promise<StoreIdentity> | undefined;
   /** The ID of the first store that was verified. A store with a different ID is never accessed. */
   #id: string | undefined;
 
-  constructor(options: RedisStoreOptions) {
+  constructor(options: StoreContextOptions) {
     this.#options = options;
     this.client = options.client;
-    this.steps = new FastPathCommitter(options.client, commitSteps);
-    this.finalSteps = new FastPathCommitter(options.client, commitFinalSteps);
+    this.stepCommitter = new FastPathCommitter(options.client, commitSteps);
+    this.finalStepCommitter = new FastPathCommitter(options.client, commitFinalSteps);
     this.unfenced = options.unfenced;
     this.ports = options.ports;
     this.keys = makeKeys(options.prefix);
@@ -79,7 +79,7 @@ export class RedisStore {
     const { client, durability, zone = "", region = "", ports } = this.#options;
     // Read first, so that setup fails if a known store was wiped or the user lacks permissions.
     await this.#read(startupRetries);
-    await checkServer(client, this.keys.meta[0]!, durability, ports.logger);
+    await checkDurability(client, this.keys.meta[0]!, durability, ports.logger);
     await client.run(createIdentity, this.keys.meta, [String(format), ports.ids.next(), zone, region]);
     await this.identity(startupRetries);
   }

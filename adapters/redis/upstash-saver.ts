@@ -3,16 +3,16 @@ import { environment } from "../host/config/environment.ts";
 import { unquote } from "../host/config/unquote.ts";
 import { RestTransport } from "./connection/rest-transport.ts";
 import { ScriptedSaver } from "./lua-saver-base.ts";
-import { type ScriptedSaverOptions, storeOptionNames } from "./options.ts";
+import { type CommonSaverOptions, commonOptionNames } from "./options.ts";
 
 /** Options for `UpstashSaver`. */
-export interface UpstashSaverOptions extends ScriptedSaverOptions {
+export interface UpstashSaverOptions extends CommonSaverOptions {
   /** The HTTPS endpoint of the REST service. */
   url: string;
   token: string;
 }
 
-const optionNames: OptionNames<UpstashSaverOptions> = { ...storeOptionNames, url: true, token: true };
+const optionNames: OptionNames<UpstashSaverOptions> = { ...commonOptionNames, url: true, token: true };
 
 /** Stores runs and checkpoints in Redis over Upstash's REST API. It can share a store with `RedisSaver`. */
 export class UpstashSaver extends ScriptedSaver {
@@ -32,7 +32,7 @@ export class UpstashSaver extends ScriptedSaver {
    *
    * @throws `InvalidArgument` if a variable is missing or invalid.
    */
-  static fromEnv(env: object = environment(), options: ScriptedSaverOptions = {}): UpstashSaver {
+  static fromEnv(env: object = environment(), options: CommonSaverOptions = {}): UpstashSaver {
     const variables = env as Record<string, string | undefined>;
     const url = unquote(variables.UPSTASH_REDIS_REST_URL ?? "");
     const token = unquote(variables.UPSTASH_REDIS_REST_TOKEN ?? "");

@@ -51,13 +51,13 @@ import { deleteThread, expire } from "./operations/delete-thread.ts";
 import { S3Documents } from "./operations/documents.ts";
 import { listRuns } from "./operations/list-runs.ts";
 import { threads } from "./operations/list-threads.ts";
-import { Members } from "./operations/member-heartbeats.ts";
+import { MemberHeartbeats } from "./operations/member-heartbeats.ts";
 import { deleteRun, prune } from "./operations/prune.ts";
 import { type Repaired, type RepairRequest, repair } from "./operations/repair.ts";
 import { admit } from "./operations/run-admission.ts";
 import { claim, getRun, updateRun } from "./operations/runs.ts";
 import { checkOptions, type S3SaverOptions } from "./options.ts";
-import { S3Store } from "./store-context.ts";
+import { StoreContext } from "./store-context.ts";
 
 type ExtraOptions = Omit<S3SaverOptions, "bucket" | "prefix" | "endpoint" | "client">;
 
@@ -79,8 +79,8 @@ export class S3Saver implements Saver {
   readonly shared = true;
   /** Limits the deltas read per channel. Small deltas share an S3 object, but each large one costs a request. */
   readonly piecesPerRead = 512;
-  readonly #store: S3Store;
-  readonly #members: Members;
+  readonly #store: StoreContext;
+  readonly #members: MemberHeartbeats;
   readonly #documents: S3Documents;
 
   /**
@@ -97,7 +97,7 @@ export class S3Saver implements Saver {
     const client = new BucketClient({ bucket, ...network, connections, timeoutMs, ports });
     const name = `S3 bucket ${bucket}${folder === "" ? "" : `, prefix ${folder}`}`;
     const unfenced = options.unsafeWithoutFence ?? false;
-    this.#store = new S3Store({
+    this.#store = new StoreContext({
       client,
       keys: new S3Keys(folder),
       name,
@@ -106,7 +106,7 @@ export class S3Saver implements Saver {
       unfenced,
       ports,
     });
-    this.#members = new Members(this.#store);
+    this.#members = new MemberHeartbeats(this.#store);
     this.#documents = new S3Documents(this.#store);
   }
 
@@ -179,7 +179,7 @@ export class S3Saver implements Saver {
 
   async members(): Promise<readonly Member[]> {
     await this.#store.ready();
-    return this.#members.all();
+    return this.#members.list();
   }
 
   async removeMember(memberId: string): Promise<void> {

@@ -28,7 +28,7 @@ interface StoredIdentity extends StoreIdentity {
   readonly bareEtags: boolean;
 }
 
-export interface S3StoreOptions {
+export interface StoreContextOptions {
   readonly client: BucketClient;
   readonly keys: S3Keys;
   /** Describes the bucket and prefix in error messages. */
@@ -40,28 +40,28 @@ export interface S3StoreOptions {
   readonly ports: Ports;
 }
 
-export class S3Store {
+export class StoreContext {
   readonly client: BucketClient;
   readonly keys: S3Keys;
   readonly heads: HeadStore;
-  readonly records: RunObjectStore;
+  readonly runObjects: RunObjectStore;
   readonly reader: HistoryReader;
   readonly unfenced: boolean;
   readonly ports: Ports;
-  readonly #options: S3StoreOptions;
+  readonly #options: StoreContextOptions;
   readonly #backgroundTasks: Set<Promise<void>> = new Set();
   #cachedIdentity: Promise<StoreIdentity> | undefined;
 
-  constructor(options: S3StoreOptions) {
+  constructor(options: StoreContextOptions) {
     const { client, keys, ports } = options;
     this.#options = options;
     this.client = client;
     this.keys = keys;
     this.unfenced = options.unfenced;
     this.ports = ports;
-    this.records = new RunObjectStore(client, keys);
+    this.runObjects = new RunObjectStore(client, keys);
     this.reader = new HistoryReader(client);
-    this.heads = new HeadStore({ client, keys, ports, settleRuns: (ends) => this.records.saveFinalStates(ends) });
+    this.heads = new HeadStore({ client, keys, ports, settleRuns: (ends) => this.runObjects.saveFinalStates(ends) });
   }
 
   get ids(): Ids {

@@ -53,7 +53,7 @@ export function isBusy(error: unknown): boolean {
 /**
  * Converts an error for the saver's callers. SQLite's messages are safe to include, since they never contain values.
  */
-export function toStoreError(path: string, error: unknown): AgentmaticError {
+export function toSaverError(path: string, error: unknown): AgentmaticError {
   if (error instanceof AgentmaticError) return error;
   const code = resultCode(error);
   const problem = error instanceof Error ? error.message : String(error);

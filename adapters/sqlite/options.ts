@@ -27,7 +27,7 @@ export interface SqliteSaverOptions {
   ports?: Ports;
 }
 
-const names: OptionNames<SqliteSaverOptions> = {
+const optionNames: OptionNames<SqliteSaverOptions> = {
   path: true,
   zone: true,
   region: true,
@@ -41,11 +41,13 @@ const names: OptionNames<SqliteSaverOptions> = {
 
 /** Throws `InvalidArgument` for an invalid option. */
 export function checkOptions(options: SqliteSaverOptions): void {
-  checkNames("", options, names, { filename: "path" });
+  checkNames("", options, optionNames, { filename: "path" });
   const { path, synchronous = "full", busyTimeoutMs = 0 } = options;
   if (typeof path !== "string" || path === "") throw invalid("path", "must be a non-empty file path");
   if (path === ":memory:")
     throw invalid("path", '":memory:" is not supported. Use a file, or MemorySaver for in-memory storage.');
-  if (synchronous !== "full" && synchronous !== "normal") throw invalid("synchronous", `must be "full" or "normal"`);
-  if (!(Number.isFinite(busyTimeoutMs) && busyTimeoutMs >= 0)) throw invalid("busyTimeoutMs", "must be 0 or more");
+  if (synchronous !== "full" && synchronous !== "normal")
+    throw invalid("synchronous", `must be "full" or "normal", got "${synchronous}"`);
+  if (!(Number.isFinite(busyTimeoutMs) && busyTimeoutMs >= 0))
+    throw invalid("busyTimeoutMs", `must be 0 or more, got ${busyTimeoutMs}`);
 }

@@ -58,9 +58,9 @@ import {
   type SqliteSession,
   type Synchronous,
 } from "./connection/connection.ts";
-import { FileGuard } from "./connection/replaced-file-guard.ts";
+import { ReplacedFileGuard } from "./connection/replaced-file-guard.ts";
 import { fromEnvironment, parseUrl } from "./connection/url.ts";
-import { toStoreError } from "./errors.ts";
+import { toSaverError } from "./errors.ts";
 import {
   getCheckpoint,
   listCheckpoints,
@@ -74,7 +74,7 @@ import * as documents from "./operations/documents.ts";
 import * as members from "./operations/member-heartbeats.ts";
 import { prune, removeRun } from "./operations/prune.ts";
 import * as runs from "./operations/runs.ts";
-import { scrub } from "./operations/scrub-deleted-data.ts";
+import { scrubDeletedData } from "./operations/scrub-deleted-data.ts";
 import { executeSearch } from "./operations/search.ts";
 import { findThread, headOf } from "./operations/thread-row.ts";
 import { checkOptions, type SqliteSaverOptions } from "./options.ts";
@@ -84,7 +84,7 @@ import { checkIdentity, checkStoredFormat, readIdentity, setMissingRegion } from
 import { createOrMigrate } from "./store-setup.ts";
 
 interface OpenStore {
-  readonly files: FileGuard;
+  readonly fileGuard: ReplacedFileGuard;
   readonly connection: SqliteConnection;
   readonly queue: WriteQueue;
   readonly identity: StoreIdentity;
@@ -133,7 +133,8 @@ export class SqliteSaver implements Saver {
   }
 
   /**
-   * Creates a saver from `sqlite:./file.db` or `sqlite:///folder/file.db?region=eu-west-1&zone=eu`.
+   * Creates a saver from `sqlite:./file.db` or `sqlite:///folder/file.db?region=eu-west-1&zone=eu`. URL parameters
+   * override options.
    *
    * @throws `InvalidArgument` for a malformed URL.
    */
@@ -151,8 +152,8 @@ export class SqliteSaver implements Saver {
   }
 
   async setup(): Promise<void> {
-    await this.#guard(async () => {
-      if (this.#opening) (await this.#opening.catch(() => undefined))?.files.check();
+    await this.#withSaverErrors(async () => {
+      if (this.#opening) (await this.#opening.catch(() => undefined))?.fileGuard.check();
       const connection = await this.#retry(() => openOrCreate(this.path, this.#synchronous));
       try {
         await createOrMigrate(connection, this.#retry, { ...this.#options, id: this.#ports.ids.next() });
@@ -169,8 +170,8 @@ export class SqliteSaver implements Saver {
 
   async setRegion(name: string): Promise<void> {
     const region = parseRegion(name);
-    await this.#guard(async () => {
-      // The usual connection cannot be opened if the options already name the region.
+    await this.#withSaverErrors(async () => {
+      // Use a separate connection, because the main one rejects a store that lacks the configured region.
       const connection = await this.#retry(() => openExisting(this.path, this.#synchronous));
       try {
         await this.#retry(() => setMissingRegion(connection, this.path, region));
@@ -358,7 +359,7 @@ export class SqliteSaver implements Saver {
   }
 
   scrub(): Promise<void> {
-    return this.#guard(async () => scrub((await this.#openVerified()).connection, this.#retry));
+    return this.#withSaverErrors(async () => scrubDeletedData((await this.#openVerified()).connection, this.#retry));
   }
 
   get #synchronous(): Synchronous {
@@ -372,27 +373,27 @@ export class SqliteSaver implements Saver {
   readonly #retry = <T>(body: () => T): Promise<Awaited<T>> =>
     retryWhileBusy(this.#ports, this.path, this.#busyTimeoutMs, body);
 
-  async #guard<T>(body: () => Promise<T>): Promise<T> {
+  async #withSaverErrors<T>(body: () => Promise<T>): Promise<T> {
     try {
       return await body();
     } catch (error) {
-      throw toStoreError(this.path, error);
+      throw toSaverError(this.path, error);
     }
   }
 
   /** Opens the file on first use. If that fails, the next call tries again. */
   #ready(): Promise<OpenStore> {
-    if (this.#closed) return Promise.reject(closed(this.path));
+    if (this.#closed) return Promise.reject(closedError(this.path));
     this.#opening ??= this.#openFile().catch((error) => {
       this.#opening = undefined;
-      throw toStoreError(this.path, error);
+      throw toSaverError(this.path, error);
     });
     return this.#opening;
   }
 
   async #openVerified(): Promise<OpenStore> {
     const open = await this.#ready();
-    open.files.check();
+    open.fileGuard.check();
     return open;
   }
 
@@ -401,15 +402,15 @@ export class SqliteSaver implements Saver {
     try {
       const identity = await this.#retry(() => readIdentity(connection, this.path));
       checkIdentity(this.path, identity, this.#options);
-      const files = new FileGuard(this.path, this.#ports.clock);
+      const fileGuard = new ReplacedFileGuard(this.path, this.#ports.clock);
       const queue = new WriteQueue(connection, {
-        files,
+        fileGuard,
         path: this.path,
-        waits: this.#ports,
+        ports: this.#ports,
         busyTimeoutMs: this.#busyTimeoutMs,
         inTransaction: this.#options.inTransaction,
       });
-      return { connection, queue, identity, files };
+      return { connection, queue, identity, fileGuard };
     } catch (error) {
       connection.close();
       throw error;
@@ -436,10 +437,10 @@ export class SqliteSaver implements Saver {
 
   /** Reads inside a transaction, for a consistent snapshot. */
   #read<T>(read: (session: SqliteSession) => T): Promise<T> {
-    return this.#guard(async () => {
+    return this.#withSaverErrors(async () => {
       const { connection } = await this.#openVerified();
       return this.#retry(() => {
-        if (this.#closed) throw closed(this.path);
+        if (this.#closed) throw closedError(this.path);
         connection.begin("DEFERRED");
         try {
           checkStoredFormat(connection, this.path);
@@ -456,6 +457,6 @@ function failedResult(error: unknown): FailedResult {
   return { ok: false, error: AgentmaticError.from(error) };
 }
 
-function closed(path: string): AgentmaticError {
-  return new AgentmaticError("FailedPrecondition", `SQLite ${path}: this saver is closed`);
+function closedError(path: string): AgentmaticError {
+  return new AgentmaticError("FailedPrecondition", `SQLite ${path}: this saver is closed. Create a new one.`);
 }

@@ -32,7 +32,7 @@ export function readIdentity(session: SqliteSession, path: string): StoreIdentit
 
 /** Throws `FailedPrecondition` if a newer version has migrated the file since it was opened. */
 export function checkStoredFormat(session: SqliteSession, path: string): void {
-  const row = session.sql<{ value: string | null }>(otherFormat).get();
+  const row = session.sql<{ value: string | null }>(selectFormatMismatch).get();
   if (row) checkFormat(path, Number(row.value ?? undefined));
 }
 
@@ -40,7 +40,7 @@ export function checkStoredFormat(session: SqliteSession, path: string): void {
  * Returns no row if the format matches. This runs in every transaction, and building a result row costs more than the
  * lookup.
  */
-const otherFormat = `
+const selectFormatMismatch = `
   SELECT value FROM (SELECT (SELECT value FROM agentmatic_meta WHERE name = 'format') AS value) WHERE value IS NOT '${format}'`;
 
 /** Throws `FailedPrecondition` if the configured zone or region differs from the stored one. */

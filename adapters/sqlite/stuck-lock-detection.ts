@@ -6,7 +6,7 @@
 import { readdir, readFile, readlink, realpath, stat } from "node:fs/promises";
 import { type Clock, sleep, systemPorts, type Timers } from "../../src/ports.ts";
 import { type Database, openDatabase } from "./connection/driver.ts";
-import { isBusy, toStoreError } from "./errors.ts";
+import { isBusy, toSaverError } from "./errors.ts";
 
 const pollIntervalMs = 20;
 /** Caps the time counted between two polls, since a longer gap means that this process or the machine was paused. */
@@ -45,7 +45,7 @@ export async function writeLockHeld(path: string, { forMs, ports = systemPorts }
       db.close();
     }
   } catch (error) {
-    throw toStoreError(path, error);
+    throw toSaverError(path, error);
   }
 }
 
@@ -92,7 +92,7 @@ export async function lockHolders(path: string): Promise<number[]> {
 }
 
 /**
- * Returns the PIDs in `among` that held the write lock for `forMs` without committing. If the system does not report
+ * Returns the PIDs in `candidatePids` that held the write lock for `forMs` without committing. If the system does not report
  * lock holders, the list is empty; use `writeLockHeld` there.
  */
 export async function stuckHolders(path: string, candidatePids: Iterable<number>, watch: LockWatch): Promise<number[]> {

@@ -152,7 +152,7 @@ export class Batcher<Entry, Result> {
     else if (result !== again) pending.resolve(result);
     else if (++pending.resends <= maxResends) return false;
     else {
-      const message = `The write lost to concurrent changes of its thread ${maxResends} times. Retry later.`;
+      const message = `Could not write thread ${pending.threadId}: it changed concurrently ${maxResends} times. Retry later.`;
       this.#fail(pending, new AgentmaticError("Unavailable", message));
     }
     return true;

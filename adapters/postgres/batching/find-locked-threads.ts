@@ -1,10 +1,10 @@
 import { AgentmaticError } from "../../../src/errors.ts";
 import { textArray } from "../sql/array-literals.ts";
-import type { PostgresStore } from "../store-setup.ts";
+import type { StoreContext } from "../store-setup.ts";
 
 /** After a statement timeout, finds which of its threads are locked by another transaction. Never throws. */
 export async function findLockedThreads(
-  store: PostgresStore,
+  store: StoreContext,
   threadIds: readonly string[],
   thrown: unknown,
 ): Promise<ReadonlySet<string>> {

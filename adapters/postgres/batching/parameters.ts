@@ -110,7 +110,7 @@ function commitValues({ commit, versions, written, outcome }: BatchedCommit, end
     checkpoint?.runId ?? null,
     checkpoint?.step ?? null,
     versions,
-    checkpoint ? sources(checkpoint, commit.seq) : null,
+    checkpoint ? encodeSources(checkpoint, commit.seq) : null,
     written,
     checkpoint?.body ?? null,
     checkpoint?.atMs === undefined ? null : toTimestamp(checkpoint.atMs),
@@ -139,7 +139,7 @@ function fenceColumns(entries: readonly { readonly fence: Fence }[]): string[] {
  * Encodes the other commits that a checkpoint references. A consecutive range is stored as its first number and its
  * negated last.
  */
-function sources(checkpoint: NewCheckpoint, ownSeq: number): string {
+function encodeSources(checkpoint: NewCheckpoint, ownSeq: number): string {
   if (!checkpoint.deltas && Object.values(checkpoint.versions).every((seq) => seq === ownSeq)) return "{}";
   const others = referencedCommits(checkpoint);
   others.delete(ownSeq);

@@ -16,7 +16,7 @@ import { acceptedSummaryFields, type CommitShape, claimFields, commitVerdictFiel
 import { type NamedRow, nameRow, nameRows, type Rows, toHead } from "../sql/rows.ts";
 import { nameRecordRow, type RecordField, toRecord } from "../sql/run-record.ts";
 import { admitFields } from "../sql/runs.ts";
-import type { PostgresStore } from "../store-setup.ts";
+import type { StoreContext } from "../store-setup.ts";
 import { again, Batcher } from "./batcher.ts";
 import { findLockedThreads } from "./find-locked-threads.ts";
 import {
@@ -56,7 +56,7 @@ export interface WriteBatchers {
  * and lock its rows in a different order from other statements (P18).
  */
 export function createWriteBatchers(
-  store: PostgresStore,
+  store: StoreContext,
   concurrency: number,
   hasPlannerSettings: boolean,
 ): WriteBatchers {
@@ -73,12 +73,12 @@ export function createWriteBatchers(
 }
 
 function commitBatcher(
-  store: PostgresStore,
+  store: StoreContext,
   concurrency: number,
   hasPlannerSettings: boolean,
 ): Batcher<BatchedCommit, readonly WriteResult[]> {
   return new Batcher<BatchedCommit, readonly WriteResult[]>({
-    ...limits(concurrency),
+    ...commonOptions(concurrency),
     threadId: ({ commit }) => commit.fence.threadId,
     bytes: ({ bytes }) => bytes,
     // A second commit of a thread builds on the first, which a statement cannot see while it writes it (P18).
@@ -134,9 +134,9 @@ function toCommitResult(commit: Commit, verdict: unknown): readonly WriteResult[
   return [fencedOutResult(commit.fence)];
 }
 
-function writesBatcher(store: PostgresStore, concurrency: number): Batcher<TaskWritesRequest, WriteResult> {
+function writesBatcher(store: StoreContext, concurrency: number): Batcher<TaskWritesRequest, WriteResult> {
   return new Batcher<TaskWritesRequest, WriteResult>({
-    ...limits(concurrency),
+    ...commonOptions(concurrency),
     threadId: ({ fence }) => fence.threadId,
     bytes: ({ writes }) => bytesOf(writes),
     findSuspects: (threadIds, thrown) => findLockedThreads(store, threadIds, thrown),
@@ -151,9 +151,9 @@ function writesBatcher(store: PostgresStore, concurrency: number): Batcher<TaskW
   });
 }
 
-function claimBatcher(store: PostgresStore, concurrency: number): Batcher<ClaimRequest, Claim> {
+function claimBatcher(store: StoreContext, concurrency: number): Batcher<ClaimRequest, Claim> {
   return new Batcher<ClaimRequest, Claim>({
-    ...limits(concurrency),
+    ...commonOptions(concurrency),
     threadId: ({ threadId }) => threadId,
     bytes: () => 0,
     canCombine: () => false,
@@ -173,14 +173,14 @@ function toClaim(
   if (!row) return staleAttempt(request, "it is not the thread's active run");
   const { verdict, storedStatus: status, storedAttempt: attempt } = row;
   if (verdict === "inactive") return staleAttempt(request, "it is not the thread's active run");
-  if (verdict === "ended") return staleAttempt(request, `it is ${String(status)}`);
-  if (verdict === "attempt") return staleAttempt(request, `its attempt is ${String(attempt)}`);
+  if (verdict === "ended") return staleAttempt(request, `the run is already ${String(status)}`);
+  if (verdict === "attempt") return staleAttempt(request, `the run is now on attempt ${String(attempt)}`);
   return { ...toTaken(request.threadId, request.nonce, row), record: toRecord(row) };
 }
 
-function admitBatcher(store: PostgresStore, concurrency: number, whenBusy: Admission["whenBusy"]): AdmitBatcher {
+function admitBatcher(store: StoreContext, concurrency: number, whenBusy: Admission["whenBusy"]): AdmitBatcher {
   return new Batcher<AdmitEntry, AdmitResult>({
-    ...limits(concurrency),
+    ...commonOptions(concurrency),
     threadId: ({ spec }) => spec.threadId,
     bytes: ({ encoded, spec }) => encoded.length + spec.input.length,
     canCombine: () => false,
@@ -217,7 +217,7 @@ function byOrdinal<R extends NamedRow<"ordinal">>(rows: readonly R[]): Map<numbe
   return new Map(rows.map((row) => [Number(row.ordinal), row]));
 }
 
-function limits(concurrency: number) {
+function commonOptions(concurrency: number) {
   return {
     concurrency,
     maxEntries: maxBatchEntries,

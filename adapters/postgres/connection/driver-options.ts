@@ -14,7 +14,7 @@ export interface DriverOptions {
   readonly database?: string;
 }
 
-/** Without a location, only the PG* variables count. Throws `InvalidArgument`, naming the parameter. */
+/** Without a URL, the options come from the PG* variables alone. Throws `InvalidArgument`, naming the parameter. */
 export function driverOptions(location: PostgresUrl | undefined, logger: Logger = silentLogger): DriverOptions {
   const env = environment();
   const { url, parameters = {} } = location ?? {};
@@ -41,7 +41,7 @@ export function driverOptions(location: PostgresUrl | undefined, logger: Logger 
   };
 }
 
-/** An empty value leaves the URL's own in force. The driver would read the variables too, but without trimming them. */
+/** For an empty option, the driver uses the URL. It would read the PG* variables too, but without trimming them. */
 function loginOptions(location: PostgresUrl | undefined): DriverOptions {
   const env = environment();
   const { url = "", parameters = {} } = location ?? {};

@@ -11,13 +11,13 @@ export interface PoolOptions {
   readonly settings: SocketSettings;
   readonly hosts: readonly HostPort[];
   /** The time limit for connecting to one host and verifying it. */
-  readonly openMs: number;
+  readonly openTimeoutMs: number;
   readonly ports: Ports;
   /** Throws if the connection reaches the wrong store. */
   readonly verifyStore: (sql: Sql) => Promise<void>;
 }
 
-const role = "SELECT pg_is_in_recovery(), current_setting('transaction_read_only') = 'on'";
+const serverRoleQuery = "SELECT pg_is_in_recovery(), current_setting('transaction_read_only') = 'on'";
 
 export class Pool {
   readonly #options: PoolOptions;
@@ -92,7 +92,7 @@ export class Pool {
   }
 
   async #openAt(address: HostPort, overrides: object, onEnd: (() => void) | undefined): Promise<Session> {
-    const { settings, hosts, openMs, ports, verifyStore } = this.#options;
+    const { settings, hosts, openTimeoutMs, ports, verifyStore } = this.#options;
     const session: Session = new Session({ ...settings, ...overrides }, address, ports, () => {
       this.#all.delete(session);
       this.#idle = this.#idle.filter((other) => other !== session);
@@ -101,12 +101,12 @@ export class Pool {
     this.#all.add(session);
     this.#opening.add(session);
     let timedOut = false;
-    const cancel = ports.timers.after(openMs, () => {
+    const cancel = ports.timers.after(openTimeoutMs, () => {
       timedOut = true;
       session.destroy();
     });
     try {
-      const [row] = await session.sql.unsafe(role).values();
+      const [row] = await session.sql.unsafe(serverRoleQuery).values();
       const { isStandby, isReadOnly } = nameRow(["isStandby", "isReadOnly"], row);
       // A standby serves stale reads. A single read-only server (after a full disk, for example) is still safe to read.
       if (isStandby || (isReadOnly && hosts.length > 1)) throw connectionError("READ_ONLY");

@@ -32,7 +32,7 @@ const maxContentionRetries = 5;
 /** How long past the server's statement timeout the client waits before it treats the connection as lost. */
 export const responseMarginMs = 1_000;
 
-export interface PostgresClientOptions {
+export interface RetryingClientOptions {
   readonly url: string | undefined;
   /** The application's pool, which this client never configures or closes. */
   readonly sql: Sql | undefined;
@@ -47,7 +47,7 @@ export interface PostgresClientOptions {
   readonly driver: DriverOptions;
   /** How long to wait for a response before dropping the connection. 0 disables the timeout. */
   readonly responseTimeoutMs: number;
-  /** 0 leaves the server's settings as they are. */
+  /** The server-side statement timeout. With 0, the server's own timeouts apply. */
   readonly statementTimeoutMs: number;
   readonly ports: Ports;
 }
@@ -73,8 +73,8 @@ export interface StatementOptions {
   readonly onLost?: () => void;
 }
 
-export class Client {
-  readonly #options: PostgresClientOptions;
+export class RetryingClient {
+  readonly #options: RetryingClientOptions;
   readonly #slots: Semaphore;
   readonly #longRunningSlots: Semaphore;
   readonly #watchdog: StatementWatchdog;
@@ -86,7 +86,7 @@ export class Client {
   /** Throws if a new connection reaches a different store from the one first seen. */
   verifyStore: (query: (statement: string) => Promise<Rows>) => Promise<void> = async () => {};
 
-  constructor(options: PostgresClientOptions) {
+  constructor(options: RetryingClientOptions) {
     const { sql, url, responseTimeoutMs, ports } = options;
     this.#options = options;
     this.#slots = new Semaphore({
@@ -105,7 +105,7 @@ export class Client {
         ? sql.options.host.map((host, at) => ({ host, port: sql.options.port[at]! }))
         : parseHosts(url, environment()),
       settings: sql?.options ?? resolveSettings(options),
-      openMs: connectTimeoutMs + (responseTimeoutMs || connectTimeoutMs),
+      openTimeoutMs: connectTimeoutMs + (responseTimeoutMs || connectTimeoutMs),
       ports,
       verifyStore: (fresh) => this.verifyStore((statement) => fresh.unsafe(statement).values()),
     });
@@ -122,28 +122,30 @@ export class Client {
     explain?: (error: AgentmaticError) => Promise<void>,
   ): Promise<Rows> {
     const { urgent = false, limitMs = this.#options.responseTimeoutMs } = options;
-    const maxCollisions = options.batch ? 0 : maxContentionRetries;
-    const maxLosses = options.connectionRetries ?? defaultConnectionRetries;
+    const maxContentionFailures = options.batch ? 0 : maxContentionRetries;
+    const maxConnectionFailures = options.connectionRetries ?? defaultConnectionRetries;
     const slots = options.longRunning ? this.#longRunningSlots : this.#slots;
     const send = (): Promise<Rows> => {
-      if (this.#closing.signal.aborted) throw closed();
+      if (this.#closing.signal.aborted) throw closedError();
       return options.longRunning
         ? this.#sendLongRunning(limitMs, statement, parameters)
         : this.#send(limitMs, statement, parameters);
     };
-    let lostMs: number | undefined;
-    for (let losses = 0, collisions = 0; ; ) {
+    let firstFailureMs: number | undefined;
+    for (let connectionFailures = 0, contentionFailures = 0; ; ) {
       try {
         return await slots.run(send, { urgent });
       } catch (thrown) {
         const nowMs = this.#options.ports.clock.monotonicMs();
         const hasTime =
-          losses < minConnectionRetries || nowMs - (lostMs ?? nowMs) < Math.max(retryWindowMs, options.limitMs ?? 0);
-        if (isConnectionError(thrown) && losses < maxLosses && hasTime) {
-          lostMs ??= nowMs;
+          connectionFailures < minConnectionRetries ||
+          nowMs - (firstFailureMs ?? nowMs) < Math.max(retryWindowMs, options.limitMs ?? 0);
+        if (isConnectionError(thrown) && connectionFailures < maxConnectionFailures && hasTime) {
+          firstFailureMs ??= nowMs;
           options.onLost?.();
-          await this.#wait(losses++);
-        } else if (isContention(thrown) && collisions < maxCollisions) await this.#wait(collisions++);
+          await this.#backOff(connectionFailures++);
+        } else if (isContention(thrown) && contentionFailures < maxContentionFailures)
+          await this.#backOff(contentionFailures++);
         else {
           const error = toStoreError(thrown);
           await explain?.(error);
@@ -190,7 +192,7 @@ export class Client {
 
   async close(): Promise<void> {
     if (this.#closing.signal.aborted) return;
-    this.#closing.abort(closed());
+    this.#closing.abort(closedError());
     await this.#pool.close();
     this.#watchdog.close();
   }
@@ -255,9 +257,13 @@ export class Client {
         }
         reject(connectionError("CONNECTION_CLOSED"));
       };
-      const usual = limitMs === this.#watchdog.limitMs;
+      const hasDefaultTimeout = limitMs === this.#watchdog.limitMs;
       const cancelTimeout =
-        limitMs === 0 ? undefined : usual ? this.#watchdog.add(onTimeout) : ports.timers.after(limitMs, onTimeout);
+        limitMs === 0
+          ? undefined
+          : hasDefaultTimeout
+            ? this.#watchdog.add(onTimeout)
+            : ports.timers.after(limitMs, onTimeout);
       query.then(
         (rows) => {
           cancelTimeout?.();
@@ -282,7 +288,7 @@ export class Client {
     } else if (session) this.#pool.release(session);
   }
 
-  async #wait(tries: number): Promise<void> {
+  async #backOff(tries: number): Promise<void> {
     const { random } = this.#options.ports;
     await this.pause(backoffDelayMs(retryBackoff, tries, random));
   }
@@ -291,8 +297,8 @@ export class Client {
 /** A LISTEN connection is idle by design and must not be recycled. */
 const listenSettings = { idle_timeout: 0, max_lifetime: 0 } as const;
 
-/** Has the driver resolve its settings, without connecting. */
-function resolveSettings(options: PostgresClientOptions): SocketSettings {
+/** Lets the driver merge the URL, the environment and our options into its settings. No connection is opened. */
+function resolveSettings(options: RetryingClientOptions): SocketSettings {
   const settings: Options<Record<string, never>> = {
     max: 1,
     prepare: options.prepare,
@@ -312,7 +318,7 @@ function resolveSettings(options: PostgresClientOptions): SocketSettings {
   }
 }
 
-function closed(): AgentmaticError {
+function closedError(): AgentmaticError {
   return new AgentmaticError("FailedPrecondition", "The Postgres saver is closed. Create a new one.", {
     details: { reason: "closed" },
   });

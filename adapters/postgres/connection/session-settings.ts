@@ -24,13 +24,13 @@ export function sessionSettings(
   return {
     application_name: "agentmatic",
     ...(hasPlannerSettings ? { ...plannerSettings, ...sessionDefaults } : {}),
-    ...serverLimits(statementTimeoutMs),
+    ...serverTimeouts(statementTimeoutMs),
   };
 }
 
 /**
  * The timeout should be below the heartbeat timeout, so that a lock wait ends before its worker is declared dead (P19).
  */
-function serverLimits(timeoutMs: number): Record<string, number> {
+function serverTimeouts(timeoutMs: number): Record<string, number> {
   return timeoutMs === 0 ? {} : { statement_timeout: timeoutMs, idle_in_transaction_session_timeout: timeoutMs };
 }

@@ -22,13 +22,13 @@ export class Session {
   #onEnd: (() => void) | undefined;
   #socket: Socket | undefined;
   #isDialled = false;
-  #endDial: (thrown: Error) => void = () => {};
+  #abortDial: (thrown: Error) => void = () => {};
 
   /** Connects on the first statement. `onEnd` is called exactly once, when the session ends for any reason. */
   constructor(settings: SocketSettings, address: HostPort, ports: Ports, onEnd: () => void) {
-    const { max_lifetime: life, pass } = settings;
-    const lifeS = typeof life === "function" ? (life as () => number)() : life;
-    this.expiresAtMs = lifeS ? ports.clock.monotonicMs() + lifeS * 1_000 : Number.POSITIVE_INFINITY;
+    const { max_lifetime: maxLifetime, pass } = settings;
+    const lifetimeSeconds = typeof maxLifetime === "function" ? (maxLifetime as () => number)() : maxLifetime;
+    this.expiresAtMs = lifetimeSeconds ? ports.clock.monotonicMs() + lifetimeSeconds * 1_000 : Number.POSITIVE_INFINITY;
     this.#ports = ports;
     this.#onEnd = onEnd;
     const hostSettings = { ...settings, host: [address.host], port: [address.port] };
@@ -60,7 +60,7 @@ export class Session {
   destroy(): void {
     const onEnd = this.#onEnd;
     this.#onEnd = undefined;
-    this.#endDial(connectionError("CONNECTION_CLOSED"));
+    this.#abortDial(connectionError("CONNECTION_CLOSED"));
     this.#socket?.destroy();
     onEnd?.();
   }
@@ -69,7 +69,7 @@ export class Session {
     if (this.#isDialled || this.isClosed) throw connectionError("CONNECTION_CLOSED");
     this.#isDialled = true;
     const { promise, resolve, reject } = Promise.withResolvers<Socket>();
-    this.#endDial = reject;
+    this.#abortDial = reject;
     const cancel = this.#ports.timers.after(connectTimeoutMs, () => reject(connectionError("CONNECT_TIMEOUT")));
     openSocket(settings, address, (socket) => {
       this.#socket = socket;

@@ -3,7 +3,7 @@ import { isIP } from "node:net";
 import { invalid } from "../../../src/errors.ts";
 import { normalizePem, readTextFile } from "../../host/config/read-text-file.ts";
 
-/** The driver's `ssl`. */
+/** The value of the driver's `ssl` option. */
 export type Tls = false | "prefer" | "require" | TlsFiles;
 
 interface TlsFiles {
@@ -17,7 +17,7 @@ interface TlsFiles {
   readonly checkServerIdentity?: () => undefined;
 }
 
-type Names = Readonly<Record<string, string | undefined>>;
+type Settings = Readonly<Record<string, string | undefined>>;
 
 const modes: readonly string[] = ["disable", "allow", "prefer", "require", "verify-ca", "verify-full"];
 
@@ -26,10 +26,14 @@ const modes: readonly string[] = ["disable", "allow", "prefer", "require", "veri
  * (https://www.postgresql.org/docs/current/libpq-ssl.html). Returns undefined if there are none, and throws
  * `InvalidArgument` for invalid ones.
  */
-export function resolveTls(parameters: Names = {}, env: Names = {}, hosts: readonly string[] = []): Tls | undefined {
-  const of = (name: string): string | undefined => parameters[name] || env[`PG${name.toUpperCase()}`];
+export function resolveTls(
+  parameters: Settings = {},
+  env: Settings = {},
+  hosts: readonly string[] = [],
+): Tls | undefined {
+  const setting = (name: string): string | undefined => parameters[name] || env[`PG${name.toUpperCase()}`];
   const mode = effectiveMode(parameters, env);
-  const [authority, certificate, key] = [of("sslrootcert"), of("sslcert"), of("sslkey")];
+  const [authority, certificate, key] = [setting("sslrootcert"), setting("sslcert"), setting("sslkey")];
   if (mode === undefined)
     return authority || certificate ? resolveTls({ ...parameters, sslmode: "verify-full" }, env, hosts) : undefined;
   if (mode === "disable") return false;
@@ -47,15 +51,16 @@ export function resolveTls(parameters: Names = {}, env: Names = {}, hosts: reado
   };
 }
 
-export function requiresChannelBinding(parameters: Names, env: Names): boolean {
+export function requiresChannelBinding(parameters: Settings, env: Settings): boolean {
   return (parameters.channel_binding || env.PGCHANNELBINDING) === "require";
 }
 
-function effectiveMode(parameters: Names, env: Names): string | undefined {
+function effectiveMode(parameters: Settings, env: Settings): string | undefined {
   const given = parameters.sslmode || env.PGSSLMODE || undefined;
   // `no-verify` is node-postgres' name for libpq's `require`.
   const mode = given === "no-verify" ? "require" : given;
-  if (mode !== undefined && !modes.includes(mode)) throw invalid("sslmode", `must be one of ${modes.join(", ")}`);
+  if (mode !== undefined && !modes.includes(mode))
+    throw invalid("sslmode", `must be one of ${modes.join(", ")}, got "${mode}"`);
   if (requiresChannelBinding(parameters, env)) {
     if (mode === "disable") throw invalid("channel_binding", '"require" needs TLS. Remove sslmode=disable.');
     // The driver lacks channel binding. Full verification is the other defence against a man in the middle.

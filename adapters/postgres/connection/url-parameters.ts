@@ -1,5 +1,5 @@
 /**
- * Sorts the query parameters of a Postgres URL. The driver sends every parameter that it does not know to the server as a
+ * Classifies the query parameters of a Postgres URL. The driver sends every parameter that it does not know to the server as a
  * setting, and the server rejects those that were meant for libpq, an ORM or a vendor's tools.
  */
 import { invalid } from "../../../src/errors.ts";

@@ -77,7 +77,10 @@ function usesPooler(hosts: string, parameters: UrlParameters["known"], field: st
   const { agentmatic_pooler, pgbouncer, pool_mode, supa, workaround } = parameters;
   const explicit = agentmatic_pooler ?? pgbouncer;
   if (explicit === "true" || explicit === "false") return explicit === "true";
-  if (explicit !== undefined) throw invalid(field, `has agentmatic_pooler=${explicit}, which must be true or false`);
+  if (explicit !== undefined) {
+    const name = agentmatic_pooler === undefined ? "pgbouncer" : "agentmatic_pooler";
+    throw invalid(field, `has ${name}=${explicit}, which must be true or false`);
+  }
   // Supabase's Vercel integration marks pooled URLs with `supa=base-pooler.x` or `workaround=supabase-pooler.vercel`.
   const isMarked = pool_mode === "transaction" || (supa ?? workaround)?.includes("pooler");
   return isMarked || poolerHosts.test(hosts) || undefined;

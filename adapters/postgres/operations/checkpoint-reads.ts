@@ -17,16 +17,16 @@ import { toCommits } from "../sql/list-commits.ts";
 import { nameRow, toHead } from "../sql/rows.ts";
 import { headFields } from "../sql/statements.ts";
 import { checkText, checkTexts } from "../sql/validate-values.ts";
-import type { PostgresStore } from "../store-setup.ts";
+import type { StoreContext } from "../store-setup.ts";
 
-export async function head(store: PostgresStore, threadId: string): Promise<ThreadHead | undefined> {
+export async function head(store: StoreContext, threadId: string): Promise<ThreadHead | undefined> {
   await store.checkIds({ threadId });
   const [row] = await store.client.run(store.statements.head, [threadId]);
   return row && toHead(nameRow(headFields, row));
 }
 
 export async function get(
-  store: PostgresStore,
+  store: StoreContext,
   threadId: string,
   ns: string,
   checkpointId?: string,
@@ -41,7 +41,7 @@ export async function get(
 }
 
 export async function list(
-  store: PostgresStore,
+  store: StoreContext,
   { threadId, ns = "", before, runId, limit }: CheckpointQuery,
 ): Promise<readonly StoredCheckpoint[]> {
   await store.checkIds({ threadId });
@@ -54,7 +54,7 @@ export async function list(
 }
 
 export async function namespaces(
-  store: PostgresStore,
+  store: StoreContext,
   { threadId, afterSeq, after, limit }: NamespaceQuery,
 ): Promise<readonly string[]> {
   await store.checkIds({ threadId });
@@ -66,7 +66,7 @@ export async function namespaces(
 }
 
 export async function commits(
-  store: PostgresStore,
+  store: StoreContext,
   { threadId, afterSeq, limit }: CommitsQuery,
 ): Promise<readonly StoredCommit[]> {
   await store.checkIds({ threadId });
@@ -74,7 +74,7 @@ export async function commits(
   return toCommits(await store.client.run(store.statements.commits, [threadId, afterSeq, limit]));
 }
 
-export async function threads(store: PostgresStore, { after = "", limit }: ThreadsQuery): Promise<readonly string[]> {
+export async function threads(store: StoreContext, { after = "", limit }: ThreadsQuery): Promise<readonly string[]> {
   checkLimit(limit, threadQueryMax);
   checkText("after", after);
   await store.ready();

@@ -13,7 +13,7 @@ import {
 import { hourMs } from "../sql/migrations.ts";
 import { nameRow } from "../sql/rows.ts";
 import { checkText, toTimestamp } from "../sql/validate-values.ts";
-import type { PostgresStore } from "../store-setup.ts";
+import type { StoreContext } from "../store-setup.ts";
 import { maxRaceRetries } from "./runs.ts";
 
 const expiryConcurrency = 4;
@@ -22,7 +22,7 @@ const minCandidates = 100;
 /** The polling interval while waiting for another deletion. */
 const pollMs = 200;
 
-export async function expire(store: PostgresStore, { beforeMs, limit }: ExpireRequest): Promise<readonly string[]> {
+export async function expire(store: StoreContext, { beforeMs, limit }: ExpireRequest): Promise<readonly string[]> {
   checkLimit(limit, threadQueryMax);
   await store.ready();
   // Stored times are integers, so rounding up preserves the comparison.
@@ -40,19 +40,19 @@ export async function expire(store: PostgresStore, { beforeMs, limit }: ExpireRe
   return idle.filter((threadId) => deleted.has(threadId));
 }
 
-export async function touch(store: PostgresStore, threadId: string, atMs: number): Promise<void> {
+export async function touch(store: StoreContext, threadId: string, atMs: number): Promise<void> {
   await store.checkIds({ threadId });
   const at = toTimestamp(atMs);
   await store.client.run(store.statements.touch, [threadId, at, Math.floor(at / hourMs)]);
 }
 
-export async function deleteThread(store: PostgresStore, threadId: string, withRunId?: string): Promise<void> {
+export async function deleteThread(store: StoreContext, threadId: string, withRunId?: string): Promise<void> {
   await store.checkIds({ threadId });
   checkText("withRunId", withRunId ?? "");
   await new Deletion(store, threadId, null).run(withRunId);
 }
 
-export function beingDeleted(threadId: string): AgentmaticError {
+export function beingDeletedError(threadId: string): AgentmaticError {
   return new AgentmaticError("Unavailable", `Thread ${threadId} is being deleted. Retry shortly.`, {
     retryAfterMs: pollMs,
     details: { reason: "being-deleted" },
@@ -60,7 +60,7 @@ export function beingDeleted(threadId: string): AgentmaticError {
 }
 
 class Deletion {
-  readonly #store: PostgresStore;
+  readonly #store: StoreContext;
   readonly #threadId: string;
   /** Set for expiry: the thread is deleted only if unused since this time. */
   readonly #beforeMs: number | null;
@@ -70,7 +70,7 @@ class Deletion {
     this.#responseLost = true;
   };
 
-  constructor(store: PostgresStore, threadId: string, beforeMs: number | null) {
+  constructor(store: StoreContext, threadId: string, beforeMs: number | null) {
     this.#store = store;
     this.#threadId = threadId;
     this.#beforeMs = beforeMs;
@@ -96,7 +96,7 @@ class Deletion {
       if (client.clock.monotonicMs() > untilMs) break;
       await client.pause(pollMs);
       // The ID may have been reused while we waited, and the new thread must not be deleted.
-      if (!(await this.#remains(seen))) return this.#responseLost;
+      if (!(await this.#hasOldData(seen))) return this.#responseLost;
     }
     throw new AgentmaticError(
       "Unavailable",
@@ -126,7 +126,7 @@ class Deletion {
     }
   }
 
-  async #remains({ epoch, tickets }: ThreadCounters): Promise<boolean> {
+  async #hasOldData({ epoch, tickets }: ThreadCounters): Promise<boolean> {
     const [row] = await this.#store.client.run(this.#store.statements.remains, [this.#threadId, epoch, tickets]);
     return nameRow(["remains"], row).remains === true;
   }

@@ -12,28 +12,28 @@ import type { Parameter } from "../connection/retrying-client.ts";
 import { byteLiteral, textArray } from "../sql/array-literals.ts";
 import { toDocument } from "../sql/documents.ts";
 import { checkText, toTimestamp } from "../sql/validate-values.ts";
-import type { PostgresStore } from "../store-setup.ts";
+import type { StoreContext } from "../store-setup.ts";
 import { explainMissingSearchSchema } from "./search.ts";
 
-export async function getDocument(store: PostgresStore, key: string): Promise<StoredDocument | undefined> {
+export async function getDocument(store: StoreContext, key: string): Promise<StoredDocument | undefined> {
   checkDocumentKey(key);
   await store.ready();
   const [row] = await store.client.run(store.statements.getDocument, [key]);
   return row && toDocument(row);
 }
 
-export async function putDocument(store: PostgresStore, put: DocumentPut): Promise<void> {
+export async function putDocument(store: StoreContext, put: DocumentPut): Promise<void> {
   checkDocument(put);
   const { key, version, expected, value } = put;
   checkText("version", expected ?? "");
   await store.ready();
-  const { makeDocument, changeDocument, makeIndexedDocument, changeIndexedDocument } = store.statements;
+  const { insertDocument, updateDocument, insertIndexedDocument, updateIndexedDocument } = store.statements;
   const indexed = searchColumns(put);
   const given = [key, version, byteLiteral(value), ...(indexed ?? [])];
   const writing =
     expected === null
-      ? store.client.run(indexed ? makeIndexedDocument : makeDocument, given)
-      : store.client.run(indexed ? changeIndexedDocument : changeDocument, [...given, expected]);
+      ? store.client.run(indexed ? insertIndexedDocument : insertDocument, given)
+      : store.client.run(indexed ? updateIndexedDocument : updateDocument, [...given, expected]);
   if ((await writing.catch(explainMissingSearchSchema)).length === 0) throw documentConflict(key);
 }
 
@@ -42,7 +42,7 @@ function searchColumns({ index, embedding }: DocumentPut): Parameter[] | undefin
   return embedding === undefined ? undefined : [null, null, embedding && `{${embedding.map(Math.fround)}}`];
 }
 
-export async function deleteDocument(store: PostgresStore, key: string, expected: string): Promise<void> {
+export async function deleteDocument(store: StoreContext, key: string, expected: string): Promise<void> {
   checkDocumentKey(key);
   checkText("version", expected);
   await store.ready();
@@ -50,7 +50,7 @@ export async function deleteDocument(store: PostgresStore, key: string, expected
   if (deleted.length === 0 && (await getDocument(store, key))) throw documentConflict(key);
 }
 
-export async function listDocuments(store: PostgresStore, query: DocumentsQuery): Promise<readonly StoredDocument[]> {
+export async function listDocuments(store: StoreContext, query: DocumentsQuery): Promise<readonly StoredDocument[]> {
   const { from, after, to } = documentRange(query);
   checkText("after", after);
   await store.ready();

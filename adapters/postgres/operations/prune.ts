@@ -22,8 +22,8 @@ import type { Parameter } from "../connection/retrying-client.ts";
 import { byteArray, intArray } from "../sql/array-literals.ts";
 import { headSnapshotFields, indexFields, removeFields, writtenFields } from "../sql/history.ts";
 import { bytes, json, nameRow, nameRows, type Row } from "../sql/rows.ts";
-import type { PostgresStore } from "../store-setup.ts";
-import { beingDeleted } from "./delete-thread.ts";
+import type { StoreContext } from "../store-setup.ts";
+import { beingDeletedError } from "./delete-thread.ts";
 import { getRun } from "./runs.ts";
 
 /** The limits per statement on rows and on rewritten value bytes. */
@@ -36,23 +36,23 @@ const maxPlans = 8;
 /** The limit including replans caused by concurrent prunes. It is higher because each of those makes progress. */
 const maxRounds = 1_000;
 
-export async function prune(store: PostgresStore, request: PruneRequest): Promise<number> {
+export async function prune(store: StoreContext, request: PruneRequest): Promise<number> {
   const { threadId } = request;
   await store.checkIds({ threadId });
   checkPrune(request);
   let deleted = 0;
-  const count = (more: number) => {
+  const onDeleted = (more: number) => {
     deleted += more;
   };
   await withHeadSnapshot(store, threadId, async (snapshot) => {
     const rows = await loadCommitIndex(store, threadId);
     const plan = planPrune(rows, snapshot.checkpointId, request);
-    return applyPrunePlan(store, threadId, snapshot, rows, plan, { count });
+    return applyPrunePlan(store, threadId, snapshot, rows, plan, { onDeleted });
   });
   return deleted;
 }
 
-export async function deleteRun(store: PostgresStore, runId: string): Promise<void> {
+export async function deleteRun(store: StoreContext, runId: string): Promise<void> {
   const threadId = (await getRun(store, runId))?.spec.threadId;
   if (threadId === undefined) return;
   const isDeleted = async () => (await getRun(store, runId))?.spec.threadId !== threadId;
@@ -72,7 +72,7 @@ export async function deleteRun(store: PostgresStore, runId: string): Promise<vo
 
 /** The state of a thread's head when a prune was planned. It never recurs, because a reset increments the epoch. */
 interface HeadSnapshot {
-  readonly seen: readonly Parameter[];
+  readonly counters: readonly Parameter[];
   /** The head's row version (`xmin`) after our last statement. Only this reveals concurrent prunes. */
   version: string;
   readonly checkpointId: string | null;
@@ -84,7 +84,7 @@ interface HeadSnapshot {
  * `ThreadBusy` if the thread has an unfinished run, or `Unavailable` if it keeps changing.
  */
 async function withHeadSnapshot(
-  store: PostgresStore,
+  store: StoreContext,
   threadId: string,
   work: (snapshot: HeadSnapshot) => Promise<boolean>,
 ): Promise<void> {
@@ -96,13 +96,13 @@ async function withHeadSnapshot(
     const { epoch, seq, tickets, touchedMs, checkpointId, activeRun, version } = nameRow(headSnapshotFields, row);
     checkIdle(threadId, activeRun as string | null);
     const snapshot: HeadSnapshot = {
-      seen: [epoch, seq, tickets, touchedMs].map(String),
+      counters: [epoch, seq, tickets, touchedMs].map(String),
       version: String(version),
       checkpointId: checkpointId as string | null,
       activeRun: activeRun as string | null,
     };
     if (await work(snapshot)) return;
-    heads.add(snapshot.seen.join());
+    heads.add(snapshot.counters.join());
   }
   throw new AgentmaticError(
     "Unavailable",
@@ -112,16 +112,16 @@ async function withHeadSnapshot(
 
 /** Returns the number of checkpoints deleted, or false if the head no longer matches the snapshot. */
 async function removeIfUnchanged(
-  store: PostgresStore,
+  store: StoreContext,
   threadId: string,
   snapshot: HeadSnapshot,
   more: readonly Parameter[],
   onLost: () => void,
 ): Promise<number | false> {
-  const [row] = await store.client.run(store.statements.remove, [threadId, ...snapshot.seen, ...more], { onLost });
+  const [row] = await store.client.run(store.statements.remove, [threadId, ...snapshot.counters, ...more], { onLost });
   const { verdict, activeRun, deleted, version } = nameRow(removeFields, row);
   if (verdict === "busy") checkIdle(threadId, activeRun as string | null);
-  if (verdict === "deleting") throw beingDeleted(threadId);
+  if (verdict === "deleting") throw beingDeletedError(threadId);
   if (verdict !== "ok") return false;
   snapshot.version = String(version);
   return Number(deleted);
@@ -162,7 +162,7 @@ class IndexRow implements HistoryRow {
 }
 
 /** Loads the metadata of all of a thread's commits, oldest first. */
-async function loadCommitIndex(store: PostgresStore, threadId: string): Promise<readonly IndexRow[]> {
+async function loadCommitIndex(store: StoreContext, threadId: string): Promise<readonly IndexRow[]> {
   const found: IndexRow[] = [];
   for (;;) {
     const rows = await store.client.run(store.statements.index, [threadId, found.at(-1)?.seq ?? 0, pageSize]);
@@ -171,7 +171,7 @@ async function loadCommitIndex(store: PostgresStore, threadId: string): Promise<
   }
 }
 
-interface Step {
+interface RowRemoval {
   readonly row: IndexRow;
   /** The channels to keep, or undefined to delete the whole row. */
   readonly needs: ReferencedChannels | undefined;
@@ -179,14 +179,14 @@ interface Step {
 
 interface ApplyOptions {
   /** Called after each statement with the number of checkpoints it deleted. */
-  readonly count?: ((deleted: number) => void) | undefined;
+  readonly onDeleted?: ((deleted: number) => void) | undefined;
   /** A run whose record is deleted with the last batch. */
   readonly runId?: string;
 }
 
 /** Applies the plan in batches. Returns false if the thread changed and a new plan is needed. */
 async function applyPrunePlan(
-  store: PostgresStore,
+  store: StoreContext,
   threadId: string,
   snapshot: HeadSnapshot,
   rows: readonly IndexRow[],
@@ -194,7 +194,7 @@ async function applyPrunePlan(
   options: ApplyOptions = {},
 ): Promise<boolean> {
   const removed = new Set(plan.removed);
-  const steps: Step[] = [];
+  const steps: RowRemoval[] = [];
   for (const row of rows.toReversed()) {
     const needs = plan.valuesOnly.get(row.seq);
     if (needs || removed.has(row.seq)) steps.push({ row, needs });
@@ -203,11 +203,11 @@ async function applyPrunePlan(
     const batch = batchFrom(steps, at);
     at += batch.length;
     if (at === steps.length) return applyBatch(store, threadId, snapshot, batch, options);
-    if (!(await applyBatch(store, threadId, snapshot, batch, { count: options.count }))) return false;
+    if (!(await applyBatch(store, threadId, snapshot, batch, { onDeleted: options.onDeleted }))) return false;
   }
 }
 
-function batchFrom(steps: readonly Step[], from: number): readonly Step[] {
+function batchFrom(steps: readonly RowRemoval[], from: number): readonly RowRemoval[] {
   let size = 0;
   let to = from;
   while (to < steps.length && to - from < maxBatchRows && size <= maxBatchBytes) {
@@ -219,11 +219,11 @@ function batchFrom(steps: readonly Step[], from: number): readonly Step[] {
 }
 
 async function applyBatch(
-  store: PostgresStore,
+  store: StoreContext,
   threadId: string,
   snapshot: HeadSnapshot,
-  batch: readonly Step[],
-  { count, runId }: ApplyOptions,
+  batch: readonly RowRemoval[],
+  { onDeleted, runId }: ApplyOptions,
 ): Promise<boolean> {
   const reduced = await loadReducedValues(store, threadId, batch.filter(needsRewrite));
   // Skip rows that are already pruned and have no more values to drop.
@@ -240,22 +240,22 @@ async function applyBatch(
   const deleted = await removeIfUnchanged(store, threadId, snapshot, parameters, () => {
     lost = true;
   });
-  if (deleted !== false) count?.(deleted);
+  if (deleted !== false) onDeleted?.(deleted);
   // Our own attempt, whose response was lost, may be what changed the head.
-  else if (lost) count?.(await countDeleted(store, threadId, steps));
+  else if (lost) onDeleted?.(await countDeleted(store, threadId, steps));
   return deleted !== false;
 }
 
-async function countDeleted(store: PostgresStore, threadId: string, steps: readonly Step[]): Promise<number> {
+async function countDeleted(store: StoreContext, threadId: string, steps: readonly RowRemoval[]): Promise<number> {
   const rows = await loadCommitIndex(store, threadId);
   const remaining = new Set(rows.filter(({ hollow }) => !hollow).map(({ seq }) => seq));
   return steps.filter(({ row }) => !row.hollow && !remaining.has(row.seq)).length;
 }
 
 /** Whether the row may contain unreferenced values, and must therefore be read and rewritten. */
-function needsRewrite({ row, needs }: Step): boolean {
+function needsRewrite({ row, needs }: RowRemoval): boolean {
   if (!needs) return false;
-  return row.hollow || !equal(writtenBy(row), needs);
+  return row.hollow || !sameChannels(writtenBy(row), needs);
 }
 
 /** Returns the channels for which this commit wrote a value or delta. */
@@ -265,7 +265,7 @@ function writtenBy({ seq, versions, deltas }: IndexRow): ReferencedChannels {
   return { values: new Set(values.map(([name]) => name)), changes: new Set(changes.map(([name]) => name)) };
 }
 
-function equal(a: ReferencedChannels, b: ReferencedChannels): boolean {
+function sameChannels(a: ReferencedChannels, b: ReferencedChannels): boolean {
   const same = (x: ReadonlySet<string>, y: ReadonlySet<string>) =>
     x.size === y.size && [...x].every((name) => y.has(name));
   return same(a.values, b.values) && same(a.changes, b.changes);
@@ -273,9 +273,9 @@ function equal(a: ReferencedChannels, b: ReferencedChannels): boolean {
 
 /** Returns the reduced value blobs by sequence number, omitting rows that would not shrink. */
 async function loadReducedValues(
-  store: PostgresStore,
+  store: StoreContext,
   threadId: string,
-  steps: readonly Step[],
+  steps: readonly RowRemoval[],
 ): Promise<Map<number, Uint8Array>> {
   const reduced = new Map<number, Uint8Array>();
   if (steps.length === 0) return reduced;

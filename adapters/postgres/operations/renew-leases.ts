@@ -8,19 +8,22 @@ import { renewParameters } from "../batching/parameters.ts";
 import { maxBatchEntries } from "../batching/write-batchers.ts";
 import { renewFields } from "../sql/fenced-writes.ts";
 import { nameRows } from "../sql/rows.ts";
-import type { PostgresStore } from "../store-setup.ts";
+import type { StoreContext } from "../store-setup.ts";
 
-export async function renew(store: PostgresStore, batch: readonly RenewRequest[]): Promise<readonly RenewResult[]> {
+export async function renewLeases(
+  store: StoreContext,
+  batch: readonly RenewRequest[],
+): Promise<readonly RenewResult[]> {
   await store.ready();
   const results: RenewResult[] = [];
   for (let from = 0; from < batch.length; from += maxBatchEntries) {
     const part = batch.slice(from, from + maxBatchEntries);
-    results.push(...(await send(store, part).catch((thrown) => withoutLocked(store, part, thrown))));
+    results.push(...(await send(store, part).catch((thrown) => retryWithoutLockedThreads(store, part, thrown))));
   }
   return results;
 }
 
-async function send(store: PostgresStore, part: readonly RenewRequest[]): Promise<RenewResult[]> {
+async function send(store: StoreContext, part: readonly RenewRequest[]): Promise<RenewResult[]> {
   const rows = await store.client.run(store.statements.renew, renewParameters(part), { urgent: true });
   const held = new Map(nameRows(renewFields, rows).map((row) => [Number(row.ordinal), row.cancelRequested === true]));
   return part.map(({ fence }, index) => {
@@ -29,8 +32,8 @@ async function send(store: PostgresStore, part: readonly RenewRequest[]): Promis
   });
 }
 
-async function withoutLocked(
-  store: PostgresStore,
+async function retryWithoutLockedThreads(
+  store: StoreContext,
   part: readonly RenewRequest[],
   thrown: unknown,
 ): Promise<RenewResult[]> {

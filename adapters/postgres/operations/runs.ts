@@ -17,12 +17,12 @@ import { encodeJson, type Row } from "../sql/rows.ts";
 import { nameRecordRow, toRecord } from "../sql/run-record.ts";
 import { confirmRunFields, updateRunFields } from "../sql/runs.ts";
 import { checkText } from "../sql/validate-values.ts";
-import type { PostgresStore } from "../store-setup.ts";
+import type { StoreContext } from "../store-setup.ts";
 
 /** The retry limit for a statement that was invalidated by a concurrent change. */
 export const maxRaceRetries = 64;
 
-export async function admit(store: PostgresStore, admits: AdmitBatcher, admission: Admission): Promise<Admitted> {
+export async function admit(store: StoreContext, admits: AdmitBatcher, admission: Admission): Promise<Admitted> {
   const { runId, threadId } = admission.spec;
   const { region } = await store.checkIds({ threadId, runId });
   checkStoreRegion(admission.spec.residency, region);
@@ -63,13 +63,13 @@ function existingAdmission({ spec, claimer }: Admission, values: Row): Admitted 
   return { record, created: false, ...(holds && { claim: toTaken(spec.threadId, claimer.nonce, row) }) };
 }
 
-export async function getRun(store: PostgresStore, runId: string): Promise<RunRecord | undefined> {
+export async function getRun(store: StoreContext, runId: string): Promise<RunRecord | undefined> {
   await store.checkIds({ runId });
   const [row] = await store.client.run(store.statements.getRun, [runId]);
   return row && toRecord(nameRecordRow(row));
 }
 
-export async function listRuns(store: PostgresStore, query: RunQuery): Promise<readonly RunRecord[]> {
+export async function listRuns(store: StoreContext, query: RunQuery): Promise<readonly RunRecord[]> {
   checkLimit(query.limit, maxRunsPerQuery);
   await store.ready();
   const { threadId } = query;
@@ -87,7 +87,7 @@ export async function listRuns(store: PostgresStore, query: RunQuery): Promise<r
   return rows.map((row) => toRecord(nameRecordRow(row)));
 }
 
-export async function updateRun(store: PostgresStore, runId: string, next: RunState): Promise<RunRecord> {
+export async function updateRun(store: StoreContext, runId: string, next: RunState): Promise<RunRecord> {
   await store.checkIds({ runId });
   const parameters = stateParameters(runId, next);
   let lost = false;

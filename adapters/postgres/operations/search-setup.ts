@@ -1,14 +1,14 @@
 /** Adds the search columns and indexes to a store that other processes may be using. */
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { Client } from "../connection/retrying-client.ts";
+import type { RetryingClient } from "../connection/retrying-client.ts";
 import { documentSearchSchema, runIndexes } from "../sql/search.ts";
 
 const limitMs = 60 * 60 * 1000;
-/** A smaller table is indexed within a second, during which admissions wait. */
+/** Up to this table size, indexes are built without CONCURRENTLY, which blocks admissions for under a second. */
 const maxBlockingBytes = 8 * 1024 * 1024;
 
 /** A role that does not own the tables skips this, so that it can still execute runs. */
-export async function setupSearch(client: Client, name: string, isBehindPooler: boolean): Promise<void> {
+export async function setupSearch(client: RetryingClient, name: string, isBehindPooler: boolean): Promise<void> {
   const schema = `"${name}"`;
   const listIndexes = `SELECT c.relname FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid
     WHERE i.indisvalid AND i.indrelid IN ('${schema}.specs'::regclass, '${schema}.documents'::regclass)`;

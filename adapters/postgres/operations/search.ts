@@ -7,9 +7,9 @@ import type { Parameter } from "../connection/retrying-client.ts";
 import { textArray } from "../sql/array-literals.ts";
 import { nameRow, nameRows } from "../sql/rows.ts";
 import { nearestStatement, searchDialect } from "../sql/search.ts";
-import type { PostgresStore } from "../store-setup.ts";
+import type { StoreContext } from "../store-setup.ts";
 
-export function createSearchIndex(store: PostgresStore, name: string): SearchIndex {
+export function createSearchIndex(store: StoreContext, name: string): SearchIndex {
   const schema = `"${name}"`;
   const query = (statement: string, parameters: SearchParameters) =>
     store.client.run(...bindParameters(statement, parameters)).catch(explainMissingSearchSchema);
@@ -41,7 +41,7 @@ export function explainMissingSearchSchema(thrown: unknown): never {
 }
 
 /** Returns the extension's quoted schema, and enables the extension first if the role may. */
-async function findPgvector({ client }: PostgresStore): Promise<string> {
+async function findPgvector({ client }: StoreContext): Promise<string> {
   const cause = await client
     .run("CREATE EXTENSION IF NOT EXISTS vector", [])
     .then(() => undefined, AgentmaticError.from);

@@ -4,11 +4,11 @@ import { bytes, nameRow, type Row } from "./rows.ts";
 
 export interface DocumentStatements {
   readonly getDocument: string;
-  readonly makeDocument: string;
-  readonly changeDocument: string;
+  readonly insertDocument: string;
+  readonly updateDocument: string;
   /** These also set the search columns. Other documents avoid them, so that they work before the columns exist. */
-  readonly makeIndexedDocument: string;
-  readonly changeIndexedDocument: string;
+  readonly insertIndexedDocument: string;
+  readonly updateIndexedDocument: string;
   readonly deleteDocument: string;
   readonly listDocuments: string;
 }
@@ -16,14 +16,14 @@ export interface DocumentStatements {
 export function documentStatements(schema: string): DocumentStatements {
   return {
     getDocument: `SELECT key, version, value FROM ${schema}.documents WHERE key = $1`,
-    makeDocument: `INSERT INTO ${schema}.documents AS d (key, version, value) VALUES ($1, $2, $3::text::bytea)
+    insertDocument: `INSERT INTO ${schema}.documents AS d (key, version, value) VALUES ($1, $2, $3::text::bytea)
       ON CONFLICT (key) DO UPDATE SET version = d.version WHERE d.version = excluded.version RETURNING d.key`,
-    changeDocument: `UPDATE ${schema}.documents SET version = $2, value = $3::text::bytea
+    updateDocument: `UPDATE ${schema}.documents SET version = $2, value = $3::text::bytea
       WHERE key = $1 AND version IN ($2, $4) RETURNING key`,
-    makeIndexedDocument: `INSERT INTO ${schema}.documents AS d (key, version, value, created_ms, terms, embedding)
+    insertIndexedDocument: `INSERT INTO ${schema}.documents AS d (key, version, value, created_ms, terms, embedding)
       VALUES ($1, $2, $3::text::bytea, $4::bigint, $5::text::text[], $6::text::real[])
       ON CONFLICT (key) DO UPDATE SET version = d.version WHERE d.version = excluded.version RETURNING d.key`,
-    changeIndexedDocument: `UPDATE ${schema}.documents SET version = $2, value = $3::text::bytea,
+    updateIndexedDocument: `UPDATE ${schema}.documents SET version = $2, value = $3::text::bytea,
       created_ms = $4::bigint, terms = $5::text::text[], embedding = $6::text::real[]
       WHERE key = $1 AND version IN ($2, $7) RETURNING key`,
     deleteDocument: `DELETE FROM ${schema}.documents WHERE key = $1 AND version = $2 RETURNING key`,

@@ -1,14 +1,14 @@
 /** SQL that plans and applies a prune. Statements that modify a thread lock its head first (P17). */
 import { deleteSpecsSql, notBeingDeleted } from "./delete-thread.ts";
 
-export interface HistoryStatements {
+export interface PruneStatements {
   readonly headSnapshot: string;
   readonly index: string;
   readonly written: string;
   readonly remove: string;
 }
 
-export function historyStatements(schema: string): HistoryStatements {
+export function pruneStatements(schema: string): PruneStatements {
   return {
     headSnapshot: `SELECT h.epoch, h.seq, h.tickets, h.touched_ms, h.checkpoint_id, h.active_run, h.xmin::text
       FROM ${schema}.threads h WHERE h.thread_id = $1`,

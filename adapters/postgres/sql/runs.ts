@@ -4,7 +4,7 @@ import { hourMs } from "./migrations.ts";
 import { recordColumns } from "./run-record.ts";
 import { notifySql, runsOf, setLastUsed, successorOf, unfinishedStatuses } from "./shared-fragments.ts";
 
-export interface RecordStatements {
+export interface RunStatements {
   /** One statement for each `whenBusy` policy. */
   readonly admit: { readonly enqueue: string; readonly reject: string };
   readonly getRun: string;
@@ -15,7 +15,7 @@ export interface RecordStatements {
   readonly updateRun: string;
 }
 
-export function recordStatements(schema: string): RecordStatements {
+export function runStatements(schema: string): RunStatements {
   // LATERAL forces index lookups. A join planned for small tables would scan all specs and threads.
   const joinSpecAndThread = `CROSS JOIN LATERAL (SELECT * FROM ${schema}.specs WHERE run_id = r.run_id LIMIT 1) s
       CROSS JOIN LATERAL (SELECT * FROM ${schema}.threads WHERE thread_id = r.thread_id LIMIT 1) h`;

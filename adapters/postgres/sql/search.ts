@@ -14,7 +14,7 @@ const textAfter = (marker: string, bytes: number) =>
 
 const maxGraphKeyBytes = 2_048;
 const createdAt = `(substring(${textAfter('"createdAtMs":', 16)}, '^[0-9]+')::bigint)`;
-/** Spelled differently, so that a search of one graph or tenant cannot be planned on the index of all runs. */
+/** The `+ 0` stops the planner from using the index of all runs for a search of one graph or tenant. */
 const groupedCreatedAt = `(${createdAt} + 0)`;
 const graphBytes = `${positionOf(',"version":')} - ${positionOf('"name":')}`;
 const graph = `substr(spec, ${positionOf('"name":')}, least(abs(${graphBytes}), ${maxGraphKeyBytes}))`;
@@ -90,7 +90,7 @@ export function searchDialect(schema: string): Omit<SearchDialect, "query"> {
   };
 }
 
-/** An exact search of one key range. `extension` is the quoted schema of pgvector. */
+/** Ranks every embedding in a key range by cosine similarity. `extension` is the quoted schema of pgvector. */
 export function nearestStatement(schema: string, extension: string): string {
   return `SELECT key, 1 - ${extension}.cosine_distance(embedding::${extension}.vector, (SELECT $3::text::${extension}.vector)) AS score
     FROM ${schema}.documents WHERE key >= $1 AND key < $2 AND cardinality(embedding) = $4::integer

@@ -4,17 +4,17 @@ import { type CheckpointStatements, checkpointStatements } from "./checkpoints.t
 import { type DeletionStatements, deletionStatements } from "./delete-thread.ts";
 import { type DocumentStatements, documentStatements } from "./documents.ts";
 import { type CommitShape, claim, commit, putWrites, renew } from "./fenced-writes.ts";
-import { type HistoryStatements, historyStatements } from "./history.ts";
+import { type PruneStatements, pruneStatements } from "./history.ts";
 import { listCommitsSql } from "./list-commits.ts";
 import { type MemberStatements, memberStatements } from "./member-heartbeats.ts";
-import { type RecordStatements, recordStatements } from "./runs.ts";
+import { type RunStatements, runStatements } from "./runs.ts";
 
 export interface Statements
   extends CheckpointStatements,
-    RecordStatements,
+    RunStatements,
     MemberStatements,
     DocumentStatements,
-    HistoryStatements,
+    PruneStatements,
     DeletionStatements {
   readonly identity: string;
   readonly setRegion: string;
@@ -34,7 +34,7 @@ export function statements(name: string, unfenced: boolean): Statements {
     identity: `SELECT format, store_id, zone, region, current_setting('synchronous_commit'),
       current_setting('bytea_output'), current_setting('array_nulls') FROM ${schema}.meta`,
     setRegion: `UPDATE ${schema}.meta SET region = $1::text WHERE region = ''`,
-    ...recordStatements(schema),
+    ...runStatements(schema),
     ...memberStatements(schema),
     ...documentStatements(schema),
     claim: claim(schema),
@@ -46,7 +46,7 @@ export function statements(name: string, unfenced: boolean): Statements {
     head: `SELECT commit_id, seq, checkpoint_id, run_id FROM ${schema}.threads WHERE thread_id = $1 AND seq > 0`,
     commits: listCommitsSql(schema),
     ...checkpointStatements(schema),
-    ...historyStatements(schema),
+    ...pruneStatements(schema),
     ...deletionStatements(schema),
   };
 }

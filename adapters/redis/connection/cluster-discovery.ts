@@ -36,7 +36,7 @@ export class ClusterDiscovery {
     this.#seed = nodeAt(addressOf(options.url));
   }
 
-  get isDue(): boolean {
+  get isRefreshDue(): boolean {
     return !this.#refreshing && this.#options.ports.clock.monotonicMs() - this.#refreshedMs > maxMapAgeMs;
   }
 

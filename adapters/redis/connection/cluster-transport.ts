@@ -43,7 +43,7 @@ export class ClusterTransport implements Transport {
   }
 
   async script(call: ScriptCall, trafficClass: TrafficClass): Promise<Reply> {
-    if (this.#discovery.isDue) void this.#refreshSlots();
+    if (this.#discovery.isRefreshDue) void this.#refreshSlots();
     const slot = slotOf(call.keys[0] ?? "");
     let node = this.#discovery.map?.owners[slot] ?? (await this.#discovery.refresh()).owners[slot];
     let asking = false;

@@ -93,6 +93,6 @@ export function fromEnvironment(env: Readonly<Record<string, string | undefined>
 /** Throws `InvalidArgument` for an unsafe prefix. Braces, for example, would override the keys' hash tags. */
 export function checkPrefix(prefix: string): void {
   if (!/^[A-Za-z0-9._:-]{1,64}$/.test(prefix)) {
-    throw invalid("prefix", "must be 1 to 64 characters from A-Z, a-z, 0-9, '.', '_', ':' and '-'");
+    throw invalid("prefix", `must be 1 to 64 characters from A-Z, a-z, 0-9, '.', '_', ':' and '-', got "${prefix}"`);
   }
 }

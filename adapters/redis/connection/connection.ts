@@ -77,7 +77,7 @@ export class RedisConnection {
     return this.#isOpen;
   }
 
-  /** The total weight of the calls that await a reply. */
+  /** The number of calls that await a reply, counting each call in a batch. */
   get calls(): number {
     return this.#calls;
   }

@@ -31,7 +31,7 @@ const errorsByCode: Readonly<Record<string, readonly [ErrorCode, string]>> = {
 
 const connectionLimit = /max number of clients|max concurrent connections|too many connections/i;
 
-/** How hosted services word a quota, rate or size limit. */
+/** Matches the messages of hosted services about a quota, rate or size limit. */
 const serviceLimit =
   /max (daily |monthly )?request|limit exceeded|too large|quota|rate.?limit|throttl|too many requests/i;
 

@@ -30,7 +30,7 @@ export interface Transport {
    */
   command(args: readonly string[]): Promise<readonly Reply[]>;
   /** Tells the transport how to verify that new connections and discovered nodes belong to this store. */
-  setIdentityCheck?(mark: IdentityCheck): void;
+  setIdentityCheck?(check: IdentityCheck): void;
   close(): Promise<void>;
 }
 

@@ -1,5 +1,5 @@
 /**
- * Scripts for the store-wide indexes, which share one hash tag. KEYS: runs, live, open, threads, touched.
+ * Scripts for the store-wide indexes of runs and threads, which share one hash tag. KEYS: runs, live, open, threads, touched.
  *
  * A run's index entry is written before its record, so every record has an entry; the record is the source of truth.
  * Each admission adds a token to `open`, stored as `<seconds>[!<mark>] <token> …`. The admission that created the

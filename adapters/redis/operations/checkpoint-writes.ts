@@ -44,9 +44,15 @@ export function commit(store: RedisStore, entry: Commit, encoded: EncodedCommit)
   if (!store.usesFastPath || !isFastPathCommit(entry)) return commitGeneral(store, entry, encoded);
   const fallback = () => commitGeneral(store, entry, encoded);
   const { threadId } = entry.fence;
-  if (!entry.finish) return store.steps.commit([store.keys.data(threadId)], stepArguments(entry, encoded), fallback);
+  if (!entry.finish)
+    return store.stepCommitter.commit([store.keys.data(threadId)], stepArguments(entry, encoded), fallback);
   const ended = (token: string) => releaseTokenInBackground(store, entry.checkpoint.runId, threadId, token);
-  return store.finalSteps.commit(store.keys.thread(threadId), finalStepArguments(entry, encoded), fallback, ended);
+  return store.finalStepCommitter.commit(
+    store.keys.thread(threadId),
+    finalStepArguments(entry, encoded),
+    fallback,
+    ended,
+  );
 }
 
 function stepArguments(entry: FastPathCommit, encoded: EncodedCommit): readonly string[] {

@@ -8,7 +8,7 @@ import * as index from "../lua/indexes.ts";
 import * as reads from "../lua/thread-reads.ts";
 import { removeThread, touch as touchScript } from "../lua/thread-writes.ts";
 import type { RedisStore } from "../store-context.ts";
-import { evict, unindexRun } from "./remove-run-index-entries.ts";
+import { removeRunIndexEntries, unindexRun } from "./remove-run-index-entries.ts";
 import { locateRun } from "./runs-and-members.ts";
 
 /** A sweep checks this many threads at a time, in ID order, out of at most `maxCandidates`. */
@@ -75,7 +75,7 @@ async function expireOne(
 /** Removes a deleted thread from the index, and restores the entry if the thread was recreated concurrently. */
 async function unindexThread(store: RedisStore, threadId: string, runs: readonly string[]): Promise<void> {
   for (const runId of runs) store.runThreads.delete(runId);
-  await evict(store, threadId, runs);
+  await removeRunIndexEntries(store, threadId, runs);
   await store.onIndex(index.removeThread, [threadId]);
   const reply = (await store.onThread(reads.head, threadId, [])) as readonly Reply[];
   const touchedMs = reply[4];

@@ -12,38 +12,38 @@ const maxBatchSize = 1_000;
 /** Larger evictions run one at a time. Hundreds at once would delay this client's commits by a second. */
 const serializeAbove = 50;
 
-interface EvictOptions {
+interface RemovalOptions {
   /** The token of an admission that no longer needs its entry. */
   readonly token?: string;
   /** Also evicts entries of in-flight admissions, adding a barrier so that they cannot write their record. */
-  readonly bar?: boolean;
+  readonly addBarrier?: boolean;
 }
 
 /** Removes the index entries of those given runs that have no record in the thread. */
-export async function evict(
+export async function removeRunIndexEntries(
   store: RedisStore,
   threadId: string,
   runIds: readonly string[],
-  options: EvictOptions = {},
+  options: RemovalOptions = {},
 ): Promise<void> {
   for (let from = 0; from < runIds.length; from += maxBatchSize) {
-    const step = () => evictBatch(store, threadId, runIds.slice(from, from + maxBatchSize), options);
+    const step = () => removeBatch(store, threadId, runIds.slice(from, from + maxBatchSize), options);
     await (runIds.length > serializeAbove ? store.evictions.run("", step) : step());
   }
 }
 
 export async function unindexRun(store: RedisStore, runId: string, threadId: string, token: string): Promise<void> {
   store.runThreads.delete(runId);
-  await evict(store, threadId, [runId], { token });
+  await removeRunIndexEntries(store, threadId, [runId], { token });
 }
 
-async function evictBatch(
+async function removeBatch(
   store: RedisStore,
   threadId: string,
   runIds: readonly string[],
-  options: EvictOptions,
+  options: RemovalOptions,
 ): Promise<void> {
-  const mode = options.bar ? "bar" : "";
+  const mode = options.addBarrier ? "bar" : "";
   const args = [threadId, mode, options.token ?? "", store.ports.ids.next(), ...runIds];
   const marked = (await store.onIndex(index.mark, args)) as readonly string[];
   if (marked.length === 0) return;

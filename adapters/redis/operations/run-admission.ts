@@ -18,7 +18,7 @@ import type { Reply } from "../connection/transport-interface.ts";
 import { touchThread } from "../lua/indexes.ts";
 import { admit as admitScript } from "../lua/thread-writes.ts";
 import type { RedisStore } from "../store-context.ts";
-import { evict } from "./remove-run-index-entries.ts";
+import { removeRunIndexEntries } from "./remove-run-index-entries.ts";
 import { readRecord, releaseTokenInBackground } from "./runs-and-members.ts";
 
 /**
@@ -31,16 +31,12 @@ const maxAttempts = 20;
 export async function admit(store: RedisStore, admission: Admission): Promise<Admitted> {
   const { spec, coordinator, whenBusy, claimer } = admission;
   const { runId, threadId } = spec;
-  await store.checkIds({ threadId, runId });
-  checkStoreRegion(spec.residency, (await store.ready()).region);
-  checkText("fromCheckpointId", spec.fromCheckpointId ?? "");
-  // Redis would reject the score and fail every admission batched into the same script.
-  if (!Number.isFinite(spec.createdAtMs)) throw invalid("createdAtMs", "must be a finite number");
-  if (claimer) checkClaimer(claimer);
+  await checkAdmission(store, admission);
   const state = encodeState(initialState(coordinator), spec.fromCheckpointId);
   const atMs = String(spec.createdAtMs);
   const args = [runId, whenBusy, encodeSpec(spec), state, atMs];
   const claimArgs = claimer ? [claimer.owner, claimer.nonce] : [];
+
   let token = store.ports.ids.next();
   let replaced = "";
   let barrierCount = "0";
@@ -53,9 +49,10 @@ export async function admit(store: RedisStore, admission: Admission): Promise<Ad
       // Without backoff, competing admissions could keep invalidating each other before any of them writes its record.
       if (tries > 0) await store.client.backOff(tries - 1);
       // An incomplete admission does not reserve the run ID, whether its writer is dead or only slow.
-      await evict(store, otherThreadId, [runId], { bar: true });
+      await removeRunIndexEntries(store, otherThreadId, [runId], { addBarrier: true });
       continue;
     }
+
     let lost = false;
     const onLost = () => {
       lost = true;
@@ -74,11 +71,12 @@ export async function admit(store: RedisStore, admission: Admission): Promise<Ad
     if (verdict === "busy") {
       // An unanswered call may still arrive, so it needs a barrier. If eviction fails, a later listing removes the
       // orphaned entry.
-      await evict(store, threadId, [runId], lost ? { bar: true } : { token }).catch(() => {});
+      await removeRunIndexEntries(store, threadId, [runId], lost ? { addBarrier: true } : { token }).catch(() => {});
       if (lost && (await readRecord(store, runId, threadId))) continue;
       throw threadBusy(threadId, String(found));
     }
     if (store.ports.clock.monotonicMs() - startedMs > maxEntryAgeMs) continue;
+
     store.runThreads.set(runId, threadId);
     const claim = claimer && head ? decodeClaim(threadId, claimer.nonce, head) : undefined;
     // A concurrent deleteThread may have removed the thread from the index between the two steps.
@@ -93,6 +91,17 @@ export async function admit(store: RedisStore, admission: Admission): Promise<Ad
     "Unavailable",
     `Could not admit run ${runId} after ${maxAttempts} attempts because of concurrent changes. Retry later.`,
   );
+}
+
+async function checkAdmission(store: RedisStore, { spec, claimer }: Admission): Promise<void> {
+  const { runId, threadId } = spec;
+  await store.checkIds({ threadId, runId });
+  checkStoreRegion(spec.residency, (await store.ready()).region);
+  checkText("fromCheckpointId", spec.fromCheckpointId ?? "");
+  // Redis would reject the score and fail every admission batched into the same script.
+  if (!Number.isFinite(spec.createdAtMs))
+    throw invalid("createdAtMs", `must be a finite number, got ${spec.createdAtMs}`);
+  if (claimer) checkClaimer(claimer);
 }
 
 /** Builds the new run's record locally, so that the script need not send the input back. */

@@ -10,7 +10,7 @@ import * as index from "../lua/indexes.ts";
 import { liveIds, record as recordScript, runIds } from "../lua/thread-reads.ts";
 import { update } from "../lua/thread-writes.ts";
 import type { RedisStore } from "../store-context.ts";
-import { evict } from "./remove-run-index-entries.ts";
+import { removeRunIndexEntries } from "./remove-run-index-entries.ts";
 
 /** One listing evicts at most this many index entries that have no record. */
 const maxOrphanEvictions = 20;
@@ -104,7 +104,7 @@ export async function listRuns(store: RedisStore, query: RunQuery): Promise<read
       const reply = replies[at]!;
       if (Array.isArray(reply)) found.push(toRecord(reply));
       else if (reply === null && orphans++ < maxOrphanEvictions && query.threadId === undefined)
-        await evict(store, threadId, [runId]);
+        await removeRunIndexEntries(store, threadId, [runId]);
       else if (live && reply !== null) {
         const [status, token] = String(reply).split(" ", 2);
         if (isTerminal(status as RunStatus)) releaseTokenInBackground(store, runId, threadId, token!);
@@ -159,5 +159,5 @@ export function releaseTokenInBackground(
   token: string,
   hasEnded = true,
 ): void {
-  store.settlements.add([runId, threadId, token, hasEnded ? "over" : ""]).catch(() => {});
+  store.tokenReleases.add([runId, threadId, token, hasEnded ? "over" : ""]).catch(() => {});
 }

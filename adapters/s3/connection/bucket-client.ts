@@ -329,13 +329,10 @@ export class BucketClient {
     const sdk = await loadSdk();
     const { client, endpoint, bucketRegion, forcePathStyle, connections, timeoutMs } = this.#options;
     if (client) return { client, sdk };
+    // S3-compatible endpoints expect us-east-1. For AWS, the SDK's provider chain resolves the region.
+    const region = bucketRegion ?? (endpoint === undefined ? undefined : "us-east-1");
     const settings = {
-      // S3-compatible endpoints expect us-east-1. For AWS, the SDK's provider chain resolves the region.
-      ...(bucketRegion !== undefined
-        ? { region: bucketRegion }
-        : endpoint !== undefined
-          ? { region: "us-east-1" }
-          : {}),
+      ...(region === undefined ? {} : { region }),
       ...(endpoint === undefined ? {} : { endpoint }),
       ...(forcePathStyle === undefined ? {} : { forcePathStyle }),
       // An SDK retry of a successful conditional write would be reported as a failed precondition.

@@ -94,7 +94,7 @@ export function checkEndpoint(endpoint: string): void {
 }
 
 function parseBoolean(value: string, field = "url"): boolean {
-  if (value !== "true" && value !== "false") throw invalid(field, "path_style must be true or false");
+  if (value !== "true" && value !== "false") throw invalid(field, `path_style must be true or false, got "${value}"`);
   return value === "true";
 }
 

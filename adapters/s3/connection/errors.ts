@@ -55,7 +55,7 @@ export function isUnchanged(thrown: unknown): boolean {
  */
 export function isTransient(thrown: unknown): boolean {
   if (thrown instanceof AgentmaticError) return thrown.code === "Unavailable";
-  if (lacksParser(thrown)) return false;
+  if (lacksXmlParser(thrown)) return false;
   const { status, name } = describeError(thrown);
   if (status === undefined) return !credentialErrors.test(name);
   if (status === 404) return !name.startsWith("NoSuch");
@@ -76,12 +76,13 @@ export function toSaverError(thrown: unknown, operation: string): AgentmaticErro
   const { status, name } = describeError(thrown);
   const details: Record<string, number> = status === undefined ? {} : { status };
   if (credentialErrors.test(name)) {
-    const text = "S3: no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give a client";
+    const text =
+      "S3: no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass the client option";
     return new AgentmaticError("Unauthenticated", text, { cause: redactError(thrown) });
   }
-  if (lacksParser(thrown)) {
+  if (lacksXmlParser(thrown)) {
     const text =
-      "S3: the SDK needs DOMParser and Node as globals here: take them from @xmldom/xmldom (docs/guides/integration/edge.md)";
+      "S3: this runtime lacks the globals DOMParser and Node, which the AWS SDK needs. Define them with @xmldom/xmldom (docs/guides/integration/edge.md)";
     return new AgentmaticError("FailedPrecondition", text, { cause: redactError(thrown) });
   }
   if (isTransient(thrown)) {
@@ -100,7 +101,7 @@ export function toSaverError(thrown: unknown, operation: string): AgentmaticErro
 }
 
 /** In an edge bundle the SDK parses XML with the browser's DOM API, without which it cannot read listings or errors. */
-function lacksParser(thrown: unknown): boolean {
+function lacksXmlParser(thrown: unknown): boolean {
   return thrown instanceof ReferenceError && /\b(DOMParser|Node)\b/.test(thrown.message);
 }
 

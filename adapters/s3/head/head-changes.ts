@@ -23,7 +23,7 @@ export const maxQueuedRuns = 1_000;
 /** Signals that an operation was based on stale data and must read again and retry. */
 export class StaleReadError extends Error {}
 
-/** A record without its spec. */
+/** The part of a run record that the head holds, which is everything except the spec. */
 export interface HeadRunView extends Omit<RunRecord, "spec"> {
   readonly token: string;
 }

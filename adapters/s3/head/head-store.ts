@@ -135,7 +135,7 @@ export class HeadStore {
       const before: Version = state.cached;
       const landed = before.thread?.stamps.find((stamp) => issued.has(stamp));
       if (landed !== undefined) return issued.get(landed)!;
-      const { thread, verdicts: outcomes } = applyChanges(before.thread, batch);
+      const { thread, outcomes } = applyChanges(before.thread, batch);
       if (thread === before.thread) {
         if (fresh) return outcomes;
         // These results came from the cached head, so confirm that it is current.
@@ -215,7 +215,7 @@ export class HeadStore {
 function applyChanges(
   thread: Thread | undefined,
   batch: readonly PendingChange[],
-): { thread: Thread | undefined; verdicts: Outcome[] } {
+): { thread: Thread | undefined; outcomes: Outcome[] } {
   let current = thread;
   const outcomes = batch.map(({ change }): Outcome => {
     try {
@@ -227,5 +227,5 @@ function applyChanges(
       return { error };
     }
   });
-  return { thread: current, verdicts: outcomes };
+  return { thread: current, outcomes };
 }

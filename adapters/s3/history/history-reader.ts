@@ -66,7 +66,7 @@ export class HistoryReader {
   /** Yields references to the matching pages, newest first. */
   async *pages({ tree }: Thread, filter: PageFilter = {}): AsyncGenerator<TreeRef> {
     for (let level = 0; level < tree.length; level++) {
-      for (const ref of tree[level]!.toReversed()) yield* this.#below(ref, level, filter);
+      for (const ref of tree[level]!.toReversed()) yield* this.#pagesUnder(ref, level, filter);
     }
   }
 
@@ -89,7 +89,7 @@ export class HistoryReader {
   async referencedKeys(thread: Thread): Promise<Set<string>> {
     const keys = new Set<string>();
     for (let level = 0; level < thread.tree.length; level++) {
-      for (const ref of thread.tree[level]!) await this.#nodesBelow(ref, level, keys);
+      for (const ref of thread.tree[level]!) await this.#collectKeysUnder(ref, level, keys);
     }
     for await (const part of this.scan(thread)) {
       for (const entry of part) if (entry.kind !== "end" && typeof entry.data === "string") keys.add(entry.data);
@@ -147,7 +147,7 @@ export class HistoryReader {
       }
     }
     const lists = [...newest].map(async ([key, tasks]) => {
-      const writes = await Promise.all([...tasks.values()].map((entry) => this.#write(entry)));
+      const writes = await Promise.all([...tasks.values()].map((entry) => this.#toTaskWrites(entry)));
       return [key, writes.sort(compareWrites)] as const;
     });
     return new Map(await Promise.all(lists));
@@ -182,19 +182,20 @@ export class HistoryReader {
     return bytes;
   }
 
-  async #write({ pos: _pos, kind: _kind, of, data, ...fields }: WriteEntry): Promise<TaskWrites> {
+  async #toTaskWrites({ pos: _pos, kind: _kind, of, data, ...fields }: WriteEntry): Promise<TaskWrites> {
     return { ...fields, kind: of, data: (await this.bytes(data)).slice() };
   }
 
-  async *#below(ref: TreeRef, level: number, filter: PageFilter): AsyncGenerator<TreeRef> {
+  async *#pagesUnder(ref: TreeRef, level: number, filter: PageFilter): AsyncGenerator<TreeRef> {
     if (!matchesFilter(ref, filter)) return;
     if (level === 0) yield ref;
-    else for (const child of (await this.#node(ref.key)).toReversed()) yield* this.#below(child, level - 1, filter);
+    else
+      for (const child of (await this.#node(ref.key)).toReversed()) yield* this.#pagesUnder(child, level - 1, filter);
   }
 
-  async #nodesBelow(ref: TreeRef, level: number, keys: Set<string>): Promise<void> {
+  async #collectKeysUnder(ref: TreeRef, level: number, keys: Set<string>): Promise<void> {
     keys.add(ref.key);
-    if (level > 0) for (const child of await this.#node(ref.key)) await this.#nodesBelow(child, level - 1, keys);
+    if (level > 0) for (const child of await this.#node(ref.key)) await this.#collectKeysUnder(child, level - 1, keys);
   }
 
   async #node(key: string): Promise<readonly TreeRef[]> {

@@ -12,10 +12,10 @@ import type { Thread } from "../head/thread-head.ts";
 import { type HistoryReader, retryIfRewritten } from "../history/history-reader.ts";
 import { type CommitEntry, checkpointKey, namespaceKey } from "../history/log-entries.ts";
 import { unpackCommit } from "../history/payloads.ts";
-import type { S3Store } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 
 export function get(
-  { heads, reader }: S3Store,
+  { heads, reader }: StoreContext,
   threadId: string,
   ns: string,
   checkpointId: string | undefined,
@@ -40,7 +40,7 @@ async function entryOf(
 }
 
 export function list(
-  { heads, reader }: S3Store,
+  { heads, reader }: StoreContext,
   { threadId, ns = "", before, runId, limit }: CheckpointQuery,
 ): Promise<readonly StoredCheckpoint[]> {
   return retryIfRewritten(threadId, async () => {
@@ -62,7 +62,7 @@ export function list(
 }
 
 export function namespaces(
-  { heads, reader }: S3Store,
+  { heads, reader }: StoreContext,
   { threadId, afterSeq, after, limit }: NamespaceQuery,
 ): Promise<readonly string[]> {
   return retryIfRewritten(threadId, async () => {
@@ -77,7 +77,7 @@ export function namespaces(
 }
 
 export function commits(
-  { heads, reader }: S3Store,
+  { heads, reader }: StoreContext,
   { threadId, afterSeq, limit }: CommitsQuery,
 ): Promise<readonly StoredCommit[]> {
   return retryIfRewritten(threadId, async () => {

@@ -6,10 +6,13 @@ import { checkSizes } from "../../../src/checkpoint/size-limits.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { appendCommit, appendWrites } from "../head/head-changes.ts";
 import { prepareCommit, prepareWrites } from "../history/payloads.ts";
-import type { S3Store } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { deleteLiveMarker } from "./runs.ts";
 
-export async function putWrites(store: S3Store, batch: readonly TaskWritesRequest[]): Promise<readonly WriteResult[]> {
+export async function putWrites(
+  store: StoreContext,
+  batch: readonly TaskWritesRequest[],
+): Promise<readonly WriteResult[]> {
   await store.ready();
   return prepareThenApply(batch, async ({ fence, writes }) => {
     const tooBig = checkSizes({ writes });
@@ -19,7 +22,7 @@ export async function putWrites(store: S3Store, batch: readonly TaskWritesReques
   });
 }
 
-export async function commit(store: S3Store, batch: readonly Commit[]): Promise<readonly WriteResult[]> {
+export async function commit(store: StoreContext, batch: readonly Commit[]): Promise<readonly WriteResult[]> {
   await store.ready();
   const order = batch.map((_, index) => index).sort((a, b) => batch[a]!.seq - batch[b]!.seq);
   const answers = await prepareThenApply(

@@ -6,20 +6,24 @@ import { noHead } from "../../../src/run/store/thread-claim-types.ts";
 import { replaceHead } from "../head/head-changes.ts";
 import type { Thread } from "../head/thread-head.ts";
 import { epochOf } from "../keys.ts";
-import type { S3Store } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { listIdleThreads } from "./list-threads.ts";
 import { processPendingDeletes, withPendingDeletes } from "./pending-deletes-manifest.ts";
 import { retryOnConflict } from "./retry-on-conflict.ts";
 import { deleteUnderPrefix } from "./scan-prefix.ts";
 
-interface Deletion {
+interface DeleteThreadOptions {
   /** Cancels the deletion if it returns true for the current head. */
   readonly unless?: (thread: Thread) => boolean;
   readonly withRunId?: string | undefined;
 }
 
 /** Returns whether the thread was deleted. */
-export function deleteThread(store: S3Store, threadId: string, { unless, withRunId }: Deletion): Promise<boolean> {
+export function deleteThread(
+  store: StoreContext,
+  threadId: string,
+  { unless, withRunId }: DeleteThreadOptions,
+): Promise<boolean> {
   return retryOnConflict(threadId, async () => {
     const thread = await store.heads.read(threadId);
     if (!thread || unless?.(thread)) return false;
@@ -29,7 +33,7 @@ export function deleteThread(store: S3Store, threadId: string, { unless, withRun
     for await (const part of store.reader.scan(thread)) {
       for (const entry of part) if (entry.kind === "end") runs.push({ runId: entry.run.runId, token: entry.run.token });
     }
-    const marks = live.map(({ runId, token }) => store.keys.liveRun(runId, token));
+    const markers = live.map(({ runId, token }) => store.keys.liveRun(runId, token));
     const epoch = thread.epoch + 1;
     const emptied: Partial<Thread> = {
       activeRun: null,
@@ -42,7 +46,7 @@ export function deleteThread(store: S3Store, threadId: string, { unless, withRun
       loose: false,
     };
     const tombstone: Thread = { ...thread, ...emptied, epoch, life: thread.life + 1, deleted: true };
-    await withPendingDeletes(store, thread, { runs, keys: marks }, () =>
+    await withPendingDeletes(store, thread, { runs, keys: markers }, () =>
       store.heads.change(threadId, replaceHead(thread, tombstone)),
     );
     await processPendingDeletes(store, threadId);
@@ -51,7 +55,7 @@ export function deleteThread(store: S3Store, threadId: string, { unless, withRun
   });
 }
 
-export async function expire(store: S3Store, request: ExpireRequest): Promise<readonly string[]> {
+export async function expire(store: StoreContext, request: ExpireRequest): Promise<readonly string[]> {
   const isUsed = (thread: Thread) =>
     thread.touchedMs >= request.beforeMs || thread.deleted || thread.activeRun !== null;
   const deleted: string[] = [];

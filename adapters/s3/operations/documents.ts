@@ -18,7 +18,7 @@ import { timerPrefix } from "../../../src/run/store/timer-documents.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import type { ListedObject } from "../connection/bucket-client.ts";
 import { pack, unpack } from "../object-format.ts";
-import type { S3Store } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { listAndLoad } from "./scan-prefix.ts";
 
 interface DocumentObject extends StoredDocument {
@@ -31,9 +31,9 @@ const maxAttempts = 8;
 const conflictBackoff: BackoffPolicy = { initialMs: 5, maxMs: 1_280, jitter: [0.5, 1.5] };
 
 export class S3Documents {
-  readonly #store: S3Store;
+  readonly #store: StoreContext;
 
-  constructor(store: S3Store) {
+  constructor(store: StoreContext) {
     this.#store = store;
   }
 
@@ -51,7 +51,7 @@ export class S3Documents {
     checkDocumentKey(key);
     const found = await this.#read(this.#store.keys.document(key));
     if (!found || found.gone) return;
-    // A timer is never rewritten, so it needs no tombstone. Every poll would have to read past those.
+    // A timer is never rewritten, so it can be deleted outright. Tombstones would slow down every timer poll.
     if (key.startsWith(timerPrefix) && found.version === expected)
       return await this.#store.client.delete([this.#store.keys.document(key)]);
     await this.#replace({ key, version: this.#store.ids.next(), expected, value: new Uint8Array(0) }, true);

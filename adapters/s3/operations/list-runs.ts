@@ -9,23 +9,23 @@ import type { Thread } from "../head/thread-head.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
 import type { HeadRun } from "../history/log-entries.ts";
 import { copySpec } from "../run-object-store.ts";
-import type { S3Store } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { findRun, toRecord } from "./runs.ts";
 import { listAndLoad, maxConcurrentReads } from "./scan-prefix.ts";
 
-export async function listRuns(store: S3Store, query: RunQuery): Promise<readonly RunRecord[]> {
+export async function listRuns(store: StoreContext, query: RunQuery): Promise<readonly RunRecord[]> {
   if (query.statuses?.length === 0) return [];
   if (query.threadId !== undefined) return runsOfThread(store, query.threadId, query);
   const onlyLive = query.statuses?.every((status) => !terminalStatuses.has(status)) ?? false;
   return onlyLive ? liveRuns(store, query) : allRuns(store, query);
 }
 
-async function liveRuns(store: S3Store, query: RunQuery): Promise<RunRecord[]> {
-  const { keys, records } = store;
+async function liveRuns(store: StoreContext, query: RunQuery): Promise<RunRecord[]> {
+  const { keys, runObjects } = store;
   const heads = new Map<string, Promise<Thread | undefined>>();
   const load = async ({ key: mark }: ListedObject): Promise<RunRecord | undefined> => {
     const { key, token } = keys.runOfLive(mark);
-    const runObject = await records.readAt(key, token);
+    const runObject = await runObjects.readAt(key, token);
     // The marker belongs to an admission that did not obtain the run ID, or to a deleted run.
     if (runObject?.token !== token || runObject.gone) return undefined;
     const { threadId, runId } = runObject.spec;
@@ -33,7 +33,7 @@ async function liveRuns(store: S3Store, query: RunQuery): Promise<RunRecord[]> {
     heads.set(threadId, reading);
     const thread = await reading;
     const view = thread?.life === runObject.life ? findRunView(thread, runId, token) : undefined;
-    const hasEnded = view ? isTerminal(view.state.status) : (await records.readAt(key))?.end !== undefined;
+    const hasEnded = view ? isTerminal(view.state.status) : (await runObjects.readAt(key))?.end !== undefined;
     // Delete the marker only if the run is known to have ended. An unknown run may be in the middle of admission.
     if (hasEnded) store.runInBackground(() => store.client.delete([mark]));
     return view && !hasEnded ? toRecord(copySpec(runObject.spec), view) : undefined;
@@ -42,17 +42,17 @@ async function liveRuns(store: S3Store, query: RunQuery): Promise<RunRecord[]> {
   return collectRuns(store, keys.live, start, query, load);
 }
 
-async function allRuns(store: S3Store, query: RunQuery): Promise<RunRecord[]> {
-  const { keys, records } = store;
+async function allRuns(store: StoreContext, query: RunQuery): Promise<RunRecord[]> {
+  const { keys, runObjects } = store;
   const load = async ({ key }: ListedObject): Promise<RunRecord | undefined> => {
-    const runObject = await records.readAt(key);
+    const runObject = await runObjects.readAt(key);
     return runObject && !runObject.gone ? findRun(store, runObject.spec.runId) : undefined;
   };
   return collectRuns(store, keys.runs, query.after === undefined ? undefined : keys.run(query.after), query, load);
 }
 
 async function collectRuns(
-  store: S3Store,
+  store: StoreContext,
   prefix: string,
   start: string | undefined,
   query: RunQuery,
@@ -68,7 +68,7 @@ async function collectRuns(
   return found;
 }
 
-async function runsOfThread(store: S3Store, threadId: string, query: RunQuery): Promise<RunRecord[]> {
+async function runsOfThread(store: StoreContext, threadId: string, query: RunQuery): Promise<RunRecord[]> {
   const candidates = await retryIfRewritten(threadId, async () => {
     const thread = await store.heads.read(threadId);
     if (!thread) return [];
@@ -88,7 +88,7 @@ async function runsOfThread(store: S3Store, threadId: string, query: RunQuery): 
   // Refill the page if runs were deleted concurrently, because callers treat a short page as the last.
   while (wanted.length > 0 && found.length < query.limit) {
     const group = wanted.splice(0, Math.min(maxConcurrentReads, query.limit - found.length));
-    const specs = await Promise.all(group.map(({ runId, view }) => store.records.specOf(runId, view.token)));
+    const specs = await Promise.all(group.map(({ runId, view }) => store.runObjects.specOf(runId, view.token)));
     for (const [at, spec] of specs.entries()) if (spec) found.push(toRecord(spec, group[at]!.view));
   }
   return found;

@@ -2,11 +2,11 @@
 
 import type { ExpireRequest, ThreadsQuery } from "../../../src/checkpoint/saver.ts";
 import { type Thread, unpackThread } from "../head/thread-head.ts";
-import type { S3Store } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { listAndLoad } from "./scan-prefix.ts";
 
 /** Lists the IDs of threads that have commits. */
-export async function threads(store: S3Store, { after, limit }: ThreadsQuery): Promise<readonly string[]> {
+export async function threads(store: StoreContext, { after, limit }: ThreadsQuery): Promise<readonly string[]> {
   const start = after === undefined ? undefined : store.keys.head(after);
   const ids: string[] = [];
   for await (const thread of allThreads(store, start)) {
@@ -17,7 +17,10 @@ export async function threads(store: S3Store, { after, limit }: ThreadsQuery): P
 }
 
 /** Lists threads that were last used before `beforeMs` and have no unfinished run. */
-export async function listIdleThreads(store: S3Store, { beforeMs, limit }: ExpireRequest): Promise<readonly string[]> {
+export async function listIdleThreads(
+  store: StoreContext,
+  { beforeMs, limit }: ExpireRequest,
+): Promise<readonly string[]> {
   const ids: string[] = [];
   for await (const thread of allThreads(store)) {
     if (thread.activeRun === null && thread.touchedMs < beforeMs && !thread.deleted) ids.push(thread.threadId);
@@ -27,7 +30,7 @@ export async function listIdleThreads(store: S3Store, { beforeMs, limit }: Expir
 }
 
 /** Yields every thread head, including tombstones. */
-export function allThreads(store: S3Store, start?: string): AsyncGenerator<Thread> {
+export function allThreads(store: StoreContext, start?: string): AsyncGenerator<Thread> {
   return listAndLoad(store, store.keys.heads, start, async ({ key }) => {
     const fetched = await store.client.get(key);
     return fetched === undefined || fetched === "same" ? undefined : unpackThread(fetched.body, key);

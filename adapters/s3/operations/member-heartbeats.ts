@@ -6,7 +6,7 @@ import { type Member, maxMembers } from "../../../src/run/store/run-store-interf
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import { KeyedMutex } from "../../../src/util/keyed-mutex.ts";
 import { type ListedObject, maxListKeys } from "../connection/bucket-client.ts";
-import type { S3Store } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { maxConcurrentReads } from "./scan-prefix.ts";
 
 interface StoredMember extends Member {
@@ -26,14 +26,14 @@ const maxListPages = 4;
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 
-export class Members {
-  readonly #store: S3Store;
+export class MemberHeartbeats {
+  readonly #store: StoreContext;
   /** Serializes each member's heartbeats within this process. */
   readonly #beatMutex: KeyedMutex = new KeyedMutex();
   #trimming: Promise<void> | undefined;
   #trimAgain: Promise<void> | undefined;
 
-  constructor(store: S3Store) {
+  constructor(store: StoreContext) {
     this.#store = store;
   }
 
@@ -41,7 +41,7 @@ export class Members {
     return this.#beatMutex.run(memberId, () => this.#beat(memberId));
   }
 
-  async all(): Promise<readonly Member[]> {
+  async list(): Promise<readonly Member[]> {
     const listed = await this.#list();
     const found: Member[] = [];
     for (let from = 0; from < listed.length; from += maxConcurrentReads) {

@@ -7,7 +7,7 @@ import { maxListKeys } from "../connection/bucket-client.ts";
 import { isDeleted } from "../head/head-changes.ts";
 import type { DeletedRun, Thread } from "../head/thread-head.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
-import type { S3Store } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { deleteUnderPrefix } from "./scan-prefix.ts";
 
 export interface PendingDeletes {
@@ -33,7 +33,7 @@ const decoder = new TextDecoder();
 
 /** Writes the manifest, then calls `replace` to replace the head `from`. */
 export async function withPendingDeletes(
-  store: S3Store,
+  store: StoreContext,
   from: Thread,
   pending: PendingDeletes,
   replace: () => Promise<void>,
@@ -54,7 +54,7 @@ export async function withPendingDeletes(
 }
 
 /** Processes the thread's manifests, deleting whatever the head no longer references. */
-export async function processPendingDeletes(store: S3Store, threadId: string): Promise<void> {
+export async function processPendingDeletes(store: StoreContext, threadId: string): Promise<void> {
   const { client, keys } = store;
   for (const { key } of await client.list(keys.pendingDeletes(threadId), maxListKeys)) {
     const fetched = await client.get(key);
@@ -68,7 +68,7 @@ export async function processPendingDeletes(store: S3Store, threadId: string): P
  * Returns false if the removal may still commit. If it lost to another change, only the objects that it wrote are
  * deleted.
  */
-async function processManifest(store: S3Store, threadId: string, manifest: Manifest): Promise<boolean> {
+async function processManifest(store: StoreContext, threadId: string, manifest: Manifest): Promise<boolean> {
   const thread = await store.heads.read(threadId);
   if (!thread || thread.stamps[0] === manifest.stamp) return false;
   if (manifest.made !== undefined) {
@@ -78,7 +78,9 @@ async function processManifest(store: S3Store, threadId: string, manifest: Manif
   } else if (thread.life > manifest.life && manifest.keys.length > 0) await store.client.delete(manifest.keys);
   const runs = manifest.runs.filter(({ token }) => thread.life > manifest.life || isDeleted(thread, token));
   for (let from = 0; from < runs.length; from += maxConcurrentTombstones) {
-    await Promise.all(runs.slice(from, from + maxConcurrentTombstones).map((run) => store.records.writeTombstone(run)));
+    await Promise.all(
+      runs.slice(from, from + maxConcurrentTombstones).map((run) => store.runObjects.writeTombstone(run)),
+    );
   }
   return true;
 }

@@ -2,7 +2,7 @@
 
 import { retryIfRewritten } from "../history/history-reader.ts";
 import { epochOf } from "../keys.ts";
-import type { S3Store } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { allThreads } from "./list-threads.ts";
 import { processPendingDeletes } from "./pending-deletes-manifest.ts";
 import { deleteUnderPrefix } from "./scan-prefix.ts";
@@ -27,7 +27,7 @@ export interface Repaired {
 
 const emptyBody = new Uint8Array(0);
 
-export async function repair(store: S3Store, { after, limit }: RepairRequest): Promise<Repaired> {
+export async function repair(store: StoreContext, { after, limit }: RepairRequest): Promise<Repaired> {
   let [seen, marked, dropped] = [0, 0, 0];
   const start = after === undefined ? undefined : store.keys.head(after);
   for await (const { threadId } of allThreads(store, start)) {
@@ -40,7 +40,7 @@ export async function repair(store: S3Store, { after, limit }: RepairRequest): P
   return { marked, dropped };
 }
 
-async function restoreMarkers(store: S3Store, threadId: string): Promise<number> {
+async function restoreMarkers(store: StoreContext, threadId: string): Promise<number> {
   const thread = await store.heads.read(threadId);
   let marked = 0;
   for (const { runId, token } of thread?.runs ?? []) {
@@ -56,10 +56,14 @@ async function restoreMarkers(store: S3Store, threadId: string): Promise<number>
  * Deletes unreferenced objects of older epochs only, because the current owner may be about to reference what it just
  * wrote.
  */
-async function deleteOrphans(store: S3Store, threadId: string): Promise<number> {
-  const { epoch, named } = await retryIfRewritten(threadId, async () => {
+async function deleteOrphans(store: StoreContext, threadId: string): Promise<number> {
+  const { epoch, named: referenced } = await retryIfRewritten(threadId, async () => {
     const thread = await store.heads.read(threadId);
     return { epoch: thread?.epoch ?? 0, named: thread ? await store.reader.referencedKeys(thread) : new Set<string>() };
   });
-  return deleteUnderPrefix(store, store.keys.thread(threadId), ({ key }) => epochOf(key) < epoch && !named.has(key));
+  return deleteUnderPrefix(
+    store,
+    store.keys.thread(threadId),
+    ({ key }) => epochOf(key) < epoch && !referenced.has(key),
+  );
 }

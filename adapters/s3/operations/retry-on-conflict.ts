@@ -18,6 +18,6 @@ export async function retryOnConflict<T>(id: string, work: () => Promise<T>): Pr
   }
   throw new AgentmaticError(
     "Unavailable",
-    `Could not remove data of ${id}: it changed concurrently ${maxConflictAttempts} times. Retry when the thread is idle.`,
+    `Could not delete data of thread or run ${id}: it changed concurrently ${maxConflictAttempts} times. Retry when the thread is idle.`,
   );
 }

@@ -7,14 +7,14 @@ import type { Thread } from "../head/thread-head.ts";
 import { type CommitEntry, checkpointKey, type LogEntry, type TreeRef } from "../history/log-entries.ts";
 import { appendPages, buildPages, type NewObject } from "../history/paged-log.ts";
 import { type PayloadTarget, packCommit, storePayload, unpackCommit } from "../history/payloads.ts";
-import type { S3Store } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { type PendingDeletes, withPendingDeletes } from "./pending-deletes-manifest.ts";
 
 const noBytes = new Uint8Array(0);
 
 /** Rewrites the history and replaces the head. `processPendingDeletes` removes the old objects afterwards. */
-export async function rebuild(
-  store: S3Store,
+export async function rewritePrunedHistory(
+  store: StoreContext,
   thread: Thread,
   plan: PrunePlan,
   run?: PendingDeletes["runs"][number],
@@ -29,7 +29,7 @@ export async function rebuild(
     thread,
     { runs: run ? [run] : [], keys, made: store.keys.data(threadId, epoch, token) },
     async () => {
-      const history = await rewriteHistory(
+      const history = await writeHistoryTree(
         store,
         target,
         thread,
@@ -42,8 +42,8 @@ export async function rebuild(
 }
 
 /** Writes the new history tree, reusing unaffected pages. */
-async function rewriteHistory(
-  store: S3Store,
+async function writeHistoryTree(
+  store: StoreContext,
   target: PayloadTarget,
   thread: Thread,
   removal: EntryFilter,
@@ -54,10 +54,10 @@ async function rewriteHistory(
   const objects: NewObject[] = [];
   const newKey = () => store.keys.data(thread.threadId, thread.epoch, target.ids.next());
   const refs: TreeRef[] = [];
-  let loose: LogEntry[] = [];
+  let unpaged: LogEntry[] = [];
   const flush = () => {
-    refs.push(...buildPages(loose, newKey, objects));
-    loose = [];
+    refs.push(...buildPages(unpaged, newKey, objects));
+    unpaged = [];
   };
   for (const ref of pages) {
     const entries = await store.reader.page(ref);
@@ -65,7 +65,7 @@ async function rewriteHistory(
     if (kept === entries) {
       flush();
       refs.push(ref);
-    } else loose.push(...kept);
+    } else unpaged.push(...kept);
   }
   flush();
   const tree = appendPages([], refs, newKey, objects);
@@ -75,17 +75,17 @@ async function rewriteHistory(
 }
 
 class EntryFilter {
-  readonly #store: S3Store;
+  readonly #store: StoreContext;
   readonly #target: PayloadTarget;
   readonly #thread: Thread;
   readonly #removed: ReadonlySet<number>;
-  readonly #stripCheckpoint: ReadonlyMap<number, ReferencedChannels>;
+  readonly #valuesOnly: ReadonlyMap<number, ReferencedChannels>;
   readonly #runId: string | undefined;
   /** The removed checkpoints, whose task writes are removed too. */
   readonly #removedCheckpoints: Set<string> = new Set();
 
   constructor(
-    store: S3Store,
+    store: StoreContext,
     target: PayloadTarget,
     thread: Thread,
     { removed, valuesOnly }: PrunePlan,
@@ -95,14 +95,14 @@ class EntryFilter {
     this.#target = target;
     this.#thread = thread;
     this.#removed = new Set(removed);
-    this.#stripCheckpoint = valuesOnly;
+    this.#valuesOnly = valuesOnly;
     this.#runId = runId;
   }
 
   collectRemoved(entries: readonly LogEntry[]): void {
     for (const entry of entries) {
       if (entry.kind !== "commit" || entry.hollow) continue;
-      if (this.#removed.has(entry.seq) || this.#stripCheckpoint.has(entry.seq))
+      if (this.#removed.has(entry.seq) || this.#valuesOnly.has(entry.seq))
         this.#removedCheckpoints.add(checkpointKey(entry));
     }
   }
@@ -114,7 +114,7 @@ class EntryFilter {
       if (entry.kind === "end" && entry.run.runId === this.#runId) continue;
       if (entry.kind === "write" && this.#removedCheckpoints.has(checkpointKey(entry))) continue;
       if (entry.kind === "commit" && this.#removed.has(entry.seq)) continue;
-      const needs = entry.kind === "commit" ? this.#stripCheckpoint.get(entry.seq) : undefined;
+      const needs = entry.kind === "commit" ? this.#valuesOnly.get(entry.seq) : undefined;
       kept.push(needs && entry.kind === "commit" ? await this.#trimCommit(entry, needs) : entry);
     }
     const same = kept.length === entries.length && kept.every((entry, index) => entry === entries[index]);

@@ -20,7 +20,7 @@ import {
 } from "../head/head-changes.ts";
 import type { Thread } from "../head/thread-head.ts";
 import { copySpec, type LoadedRunObject, type RunObject } from "../run-object-store.ts";
-import type { S3Store } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { maxConflictAttempts } from "./retry-on-conflict.ts";
 import { findRun, toRecord } from "./runs.ts";
 
@@ -29,7 +29,7 @@ class TokenSpentError extends StaleReadError {}
 
 const emptyBody = new Uint8Array(0);
 
-export async function admit(store: S3Store, admission: Admission): Promise<Admitted> {
+export async function admit(store: StoreContext, admission: Admission): Promise<Admitted> {
   const { runId, threadId } = admission.spec;
   await store.checkIds({ threadId, runId });
   checkStoreRegion(admission.spec.residency, (await store.ready()).region);
@@ -53,14 +53,19 @@ export async function admit(store: S3Store, admission: Admission): Promise<Admit
 }
 
 /** `isFresh` is true if no earlier attempt used this token. */
-async function tryToAdmit(store: S3Store, admission: Admission, token: string, isFresh: boolean): Promise<Admitted> {
+async function tryToAdmit(
+  store: StoreContext,
+  admission: Admission,
+  token: string,
+  isFresh: boolean,
+): Promise<Admitted> {
   const { spec, coordinator, whenBusy } = admission;
   const { runId, threadId } = spec;
-  const { heads, records, client, keys } = store;
+  const { heads, runObjects, client, keys } = store;
   let thread = await heads.readCached(threadId);
   if (whenBusy === "reject" && thread && thread.activeRun !== null) {
     // Check before writing, so that a rejected run leaves nothing behind. Resubmitting an existing run is not rejected.
-    const existing = await records.read(runId);
+    const existing = await runObjects.read(runId);
     if (existing && (await isCurrent(store, existing))) return joinExisting(store, admission, existing, thread.nextPos);
     thread = await heads.read(threadId);
     if (thread && findRunView(thread, runId)) throw new StaleReadError();
@@ -72,11 +77,11 @@ async function tryToAdmit(store: S3Store, admission: Admission, token: string, i
   const since = thread?.nextPos ?? 1;
   const object: RunObject = { spec, token, life };
   const [etag] = await Promise.all([
-    records.write(object, undefined),
+    runObjects.write(object, undefined),
     client.put(keys.liveRun(runId, token), emptyBody),
   ]);
   if (etag === undefined) {
-    const existing = await records.read(runId);
+    const existing = await runObjects.read(runId);
     if (!existing) throw new StaleReadError();
     const current = await isCurrent(store, existing);
     if (current && existing.token !== token) {
@@ -87,7 +92,7 @@ async function tryToAdmit(store: S3Store, admission: Admission, token: string, i
     if (current && existing.end) return { record: await requireRun(store, runId), created: true };
     // Deletions identify runs by token, so a token that may have been used cannot be reused.
     if (!current && (existing.token === token || !isFresh)) throw new TokenSpentError();
-    if (!current && (await records.write(object, existing)) === undefined) throw new StaleReadError();
+    if (!current && (await runObjects.write(object, existing)) === undefined) throw new StaleReadError();
   }
   return { record: await completeAdmission(store, object, { coordinator, whenBusy, since }), created: true };
 }
@@ -97,7 +102,7 @@ async function tryToAdmit(store: S3Store, admission: Admission, token: string, i
  * was read.
  */
 async function joinExisting(
-  store: S3Store,
+  store: StoreContext,
   admission: Admission,
   existing: LoadedRunObject,
   since: number,
@@ -119,7 +124,7 @@ async function joinExisting(
 
 /** Adds the run to the thread's head, and rolls the admission back if the thread rejects it. */
 async function completeAdmission(
-  store: S3Store,
+  store: StoreContext,
   { spec, token, life }: RunObject,
   options: Pick<AdmitRunOptions, "coordinator" | "whenBusy" | "since">,
 ): Promise<RunRecord> {
@@ -137,39 +142,39 @@ async function completeAdmission(
 }
 
 /** Rolls back another caller's partial admission, possibly on a different thread, unless it has completed. */
-async function rollBackCompetitor(store: S3Store, { spec, token }: RunObject): Promise<void> {
+async function rollBackCompetitor(store: StoreContext, { spec, token }: RunObject): Promise<void> {
   const thread = await store.heads.read(spec.threadId);
   if (thread && findRunView(thread, spec.runId, token)) return;
   // Read this after the head: an outcome that has left the head is already in the run object.
-  const partial = await store.records.read(spec.runId);
+  const partial = await store.runObjects.read(spec.runId);
   if (partial?.token === token && !partial.gone && !partial.end) await rollBack(store, partial, thread?.nextPos ?? 1);
 }
 
 /** Rolls back a partial admission. Returns the run instead if another process completed it first. */
 async function rollBack(
-  store: S3Store,
+  store: StoreContext,
   { spec, token, life }: RunObject,
   since: number,
 ): Promise<HeadRunView | undefined> {
   const { runId, threadId } = spec;
-  const { heads, records, client, keys } = store;
+  const { heads, runObjects, client, keys } = store;
   const before = (await heads.readCached(threadId))?.deletedRun;
-  if (before) await records.writeTombstone(before);
+  if (before) await runObjects.writeTombstone(before);
   const view = await heads.change(threadId, revokeAdmission({ threadId, runId, token, life, since, before }));
   if (view) return view;
-  await records.writeTombstone({ runId, token });
+  await runObjects.writeTombstone({ runId, token });
   await client.delete([keys.liveRun(runId, token)]);
   return undefined;
 }
 
 /** Returns false if the run or its thread was deleted, which frees the run ID. */
-async function isCurrent(store: S3Store, { spec, life, token, gone }: LoadedRunObject): Promise<boolean> {
+async function isCurrent(store: StoreContext, { spec, life, token, gone }: LoadedRunObject): Promise<boolean> {
   if (gone) return false;
   const thread: Thread | undefined = await store.heads.read(spec.threadId);
   return (thread?.life ?? 1) === life && !(thread && isDeleted(thread, token));
 }
 
-async function requireRun(store: S3Store, runId: string): Promise<RunRecord> {
+async function requireRun(store: StoreContext, runId: string): Promise<RunRecord> {
   const record = await findRun(store, runId);
   if (!record) throw new StaleReadError();
   return record;

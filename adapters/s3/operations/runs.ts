@@ -5,22 +5,22 @@ import { revisionConflict, runNotFound, staleAttempt } from "../../../src/checkp
 import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../../src/run/record.ts";
 import { claimRun, findRunView, type HeadRunView, isDeleted, updateRunState } from "../head/head-changes.ts";
 import { copySpec, type LoadedRunObject } from "../run-object-store.ts";
-import type { S3Store } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { maxConflictAttempts } from "./retry-on-conflict.ts";
 
-export async function getRun(store: S3Store, runId: string): Promise<RunRecord | undefined> {
+export async function getRun(store: StoreContext, runId: string): Promise<RunRecord | undefined> {
   await store.checkIds({ runId });
   return findRun(store, runId);
 }
 
 /** Finds a run with two reads, or one if its run object is cached. */
-export async function findRun(store: S3Store, runId: string): Promise<RunRecord | undefined> {
-  const cached = store.records.cached(runId);
+export async function findRun(store: StoreContext, runId: string): Promise<RunRecord | undefined> {
+  const cached = store.runObjects.cached(runId);
   const first = cached && (await resolveRecord(store, cached, true));
   if (first) return first;
   // Try twice, because the run may end and leave the head between the two reads.
   for (let tries = 0; tries < 2; tries++) {
-    const runObject = await store.records.read(runId);
+    const runObject = await store.runObjects.read(runId);
     if (!runObject || runObject.gone) return undefined;
     const record = await resolveRecord(store, runObject, false);
     if (record) return record;
@@ -33,7 +33,7 @@ export async function findRun(store: S3Store, runId: string): Promise<RunRecord 
  * been deleted.
  */
 async function resolveRecord(
-  store: S3Store,
+  store: StoreContext,
   runObject: LoadedRunObject,
   cached: boolean,
 ): Promise<RunRecord | undefined> {
@@ -46,14 +46,15 @@ async function resolveRecord(
   return toRecord(copySpec(spec), { ...end, token, active: false, headSeq: thread.head.seq });
 }
 
-export async function updateRun(store: S3Store, runId: string, next: RunState): Promise<RunRecord> {
+export async function updateRun(store: StoreContext, runId: string, next: RunState): Promise<RunRecord> {
   await store.checkIds({ runId });
   for (let tries = 0; tries < maxConflictAttempts; tries++) {
-    const runObject = (tries === 0 ? store.records.cached(runId) : undefined) ?? (await store.records.read(runId));
+    const runObject =
+      (tries === 0 ? store.runObjects.cached(runId) : undefined) ?? (await store.runObjects.read(runId));
     if (!runObject || runObject.gone) break;
     const { threadId } = runObject.spec;
     const view = await store.heads.change(threadId, updateRunState(runId, next));
-    const spec = view && (await store.records.specOf(runId, view.token));
+    const spec = view && (await store.runObjects.specOf(runId, view.token));
     if (view && spec) {
       deleteLiveMarker(store, runId, view);
       return toRecord(spec, view);
@@ -66,21 +67,21 @@ export async function updateRun(store: S3Store, runId: string, next: RunState): 
   throw runNotFound(runId);
 }
 
-export async function claim(store: S3Store, request: ClaimRequest): Promise<Claim> {
+export async function claim(store: StoreContext, request: ClaimRequest): Promise<Claim> {
   const { threadId, runId } = request;
   const [{ view, ...rest }] = await Promise.all([
     store.heads.change(threadId, claimRun(request)),
     // Prefetch the run object during the claim. If that fails, it is read again below.
-    store.records.cached(runId) ?? store.records.read(runId).catch(() => undefined),
+    store.runObjects.cached(runId) ?? store.runObjects.read(runId).catch(() => undefined),
   ]);
-  const spec = await store.records.specOf(runId, view.token);
+  const spec = await store.runObjects.specOf(runId, view.token);
   if (!spec) throw staleAttempt(request, "the run was not found in the store");
   return { ...rest, record: toRecord(spec, view) };
 }
 
 /** Deletes an ended run's marker in the background. If that fails, a later listing deletes it. */
 export function deleteLiveMarker(
-  store: S3Store,
+  store: StoreContext,
   runId: string,
   { token, state }: Pick<HeadRunView, "token" | "state">,
 ): void {

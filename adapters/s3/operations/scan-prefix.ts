@@ -1,12 +1,12 @@
 /** Pages through the objects under a key prefix, to load or delete them. */
 
 import { type ListedObject, maxListKeys } from "../connection/bucket-client.ts";
-import type { S3Store } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 
 export const maxConcurrentReads = 32;
 
 export async function* listAndLoad<T>(
-  store: S3Store,
+  store: StoreContext,
   prefix: string,
   start: string | undefined,
   load: (listed: ListedObject) => Promise<T | undefined>,
@@ -26,7 +26,7 @@ export async function* listAndLoad<T>(
 
 /** Deletes the matching objects under a prefix and returns their count. */
 export async function deleteUnderPrefix(
-  store: S3Store,
+  store: StoreContext,
   prefix: string,
   shouldDelete: (object: { readonly key: string; readonly modifiedMs: number }) => boolean,
 ): Promise<number> {

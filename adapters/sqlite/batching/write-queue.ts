@@ -8,10 +8,10 @@
 import { AgentmaticError } from "../../../src/errors.ts";
 import { sleep } from "../../../src/ports.ts";
 import { yieldToIo } from "../../host/server/yield-to-io.ts";
-import { delayMs, lockTimeoutError, type RetryPorts } from "../connection/busy-retry.ts";
+import { busyDelayMs, lockTimeoutError, type RetryPorts } from "../connection/busy-retry.ts";
 import type { SqliteConnection, SqliteSession } from "../connection/connection.ts";
-import type { FileGuard } from "../connection/replaced-file-guard.ts";
-import { isBusy, toStoreError } from "../errors.ts";
+import type { ReplacedFileGuard } from "../connection/replaced-file-guard.ts";
+import { isBusy, toSaverError } from "../errors.ts";
 import { checkStoredFormat } from "../store-identity.ts";
 
 /** Jobs beyond this queue length fail with `ResourceExhausted`. */
@@ -43,15 +43,15 @@ type Outcome = { readonly value: unknown } | { readonly error: unknown };
 
 export interface WriteQueueOptions {
   readonly path: string;
-  readonly waits: RetryPorts;
+  readonly ports: RetryPorts;
   readonly busyTimeoutMs: number;
-  readonly files: FileGuard;
+  readonly fileGuard: ReplacedFileGuard;
   /** Test hook, called inside every transaction, before its COMMIT. */
   readonly inTransaction?: () => void;
 }
 
 /** Thrown inside a transaction to run it again with savepoints. */
-const retryWithSavepoints: unique symbol = Symbol("again");
+const retryWithSavepoints: unique symbol = Symbol("retryWithSavepoints");
 
 export class WriteQueue {
   readonly #connection: SqliteConnection;
@@ -78,7 +78,7 @@ export class WriteQueue {
       return Promise.reject(new AgentmaticError("ResourceExhausted", message, { retryAfterMs: 100 }));
     }
     return new Promise<T>((resolve, reject) => {
-      const sinceMs = this.#options.waits.clock.monotonicMs();
+      const sinceMs = this.#options.ports.clock.monotonicMs();
       this.#entries.push({ job, sinceMs, resolve: resolve as (value: unknown) => void, reject });
       this.#draining ??= this.#drain();
     });
@@ -90,11 +90,11 @@ export class WriteQueue {
   }
 
   async #drain(): Promise<void> {
-    const { clock, timers, random } = this.#options.waits;
+    const { clock, timers, random } = this.#options.ports;
     let busyCount = 0;
     while (this.#entries.length > 0) {
-      if (this.#shouldYield()) await sleep(timers, fairnessPauseMs);
-      await this.#gather();
+      if (this.#shouldPauseForFairness()) await sleep(timers, fairnessPauseMs);
+      await this.#waitForMoreJobs();
       const startMs = clock.monotonicMs();
       if (this.#transact()) {
         busyCount = 0;
@@ -103,8 +103,8 @@ export class WriteQueue {
       }
       this.#lastBusyMs = startMs;
       this.#heldMs = 0;
-      this.#expire();
-      if (this.#entries.length > 0) await sleep(timers, delayMs(++busyCount, random));
+      this.#rejectTimedOut();
+      if (this.#entries.length > 0) await sleep(timers, busyDelayMs(++busyCount, random));
     }
     this.#draining = undefined;
   }
@@ -113,8 +113,8 @@ export class WriteQueue {
    * Yields to the event loop, so that writes triggered by the last transaction can join the next. A lone writer yields
    * less often.
    */
-  #gather(): Promise<void> | undefined {
-    const nowMs = this.#options.waits.clock.monotonicMs();
+  #waitForMoreJobs(): Promise<void> | undefined {
+    const nowMs = this.#options.ports.clock.monotonicMs();
     if (this.#isAlone && nowMs - this.#lastYieldMs < maxMsWithoutYield && this.#skippedYields++ < maxSkippedYields)
       return undefined;
     this.#lastYieldMs = nowMs;
@@ -122,10 +122,10 @@ export class WriteQueue {
     return yieldToIo();
   }
 
-  #shouldYield(): boolean {
+  #shouldPauseForFairness(): boolean {
     if (this.#heldMs < maxLockHoldMs) return false;
     this.#heldMs = 0;
-    return this.#options.waits.clock.monotonicMs() - this.#lastBusyMs < contentionWindowMs;
+    return this.#options.ports.clock.monotonicMs() - this.#lastBusyMs < contentionWindowMs;
   }
 
   /** Returns false if another process holds the lock. */
@@ -142,19 +142,19 @@ export class WriteQueue {
       // A storage failure, such as a full disk, affects every job. Nothing was committed.
       const taken = this.#entries;
       this.#entries = [];
-      for (const entry of taken) entry.reject(toStoreError(this.#options.path, error));
+      for (const entry of taken) entry.reject(toSaverError(this.#options.path, error));
       return true;
     }
     this.#isAlone = this.#entries.length === 1;
     this.#entries = this.#entries.slice(done.length);
     for (const [entry, outcome] of done) {
-      if ("error" in outcome) entry.reject(toStoreError(this.#options.path, outcome.error));
+      if ("error" in outcome) entry.reject(toSaverError(this.#options.path, outcome.error));
       else entry.resolve(outcome.value);
     }
     return true;
   }
 
-  /** An error here must not hide the one that led here; nothing was committed either way. */
+  /** Ignores a failed rollback, which would hide the original error. Nothing was committed either way. */
   #rollback(): void {
     try {
       this.#connection.rollback();
@@ -162,7 +162,7 @@ export class WriteQueue {
   }
 
   #begin(): void {
-    this.#options.files.check();
+    this.#options.fileGuard.check();
     this.#connection.begin("IMMEDIATE");
     checkStoredFormat(this.#connection, this.#options.path);
   }
@@ -179,7 +179,7 @@ export class WriteQueue {
   }
 
   #runJobs(runJob: (connection: SqliteConnection, job: Job<unknown>) => Outcome): [QueuedWrite, Outcome][] {
-    const { clock } = this.#options.waits;
+    const { clock } = this.#options.ports;
     const until = clock.monotonicMs() + maxTransactionMs;
     const done: [QueuedWrite, Outcome][] = [];
     for (const entry of this.#entries) {
@@ -190,9 +190,9 @@ export class WriteQueue {
   }
 
   /** Rejects the jobs that have waited longer than `busyTimeoutMs`. */
-  #expire(): void {
-    const { path, waits, busyTimeoutMs } = this.#options;
-    const now = waits.clock.monotonicMs();
+  #rejectTimedOut(): void {
+    const { path, ports, busyTimeoutMs } = this.#options;
+    const now = ports.clock.monotonicMs();
     const waiting: QueuedWrite[] = [];
     for (const entry of this.#entries) {
       if (now - entry.sinceMs < busyTimeoutMs) waiting.push(entry);

@@ -19,26 +19,26 @@ export interface RetryPorts {
 }
 
 /** Returns the delay after the given number of consecutive busy errors. */
-export function delayMs(busyCount: number, random: Random): number {
+export function busyDelayMs(busyCount: number, random: Random): number {
   const ceiling = busyCount < maxFastPolls ? fastPollMs : slowPollMs;
   return withJitter(ceiling, random);
 }
 
 /** Retries `body` while the database is busy. Throws `Unavailable` after `timeoutMs`. */
 export async function retryWhileBusy<T>(
-  waits: RetryPorts,
+  ports: RetryPorts,
   path: string,
   timeoutMs: number,
   body: () => T,
 ): Promise<Awaited<T>> {
-  const deadline = waits.clock.monotonicMs() + timeoutMs;
+  const deadline = ports.clock.monotonicMs() + timeoutMs;
   for (let busyCount = 1; ; busyCount++) {
     try {
       return await body();
     } catch (error) {
       if (!isBusy(error)) throw error;
-      if (waits.clock.monotonicMs() >= deadline) throw lockTimeoutError(path, timeoutMs, error);
-      await sleep(waits.timers, delayMs(busyCount, waits.random));
+      if (ports.clock.monotonicMs() >= deadline) throw lockTimeoutError(path, timeoutMs, error);
+      await sleep(ports.timers, busyDelayMs(busyCount, ports.random));
     }
   }
 }

@@ -9,7 +9,7 @@ import type { Ports } from "../../../src/ports.ts";
 /** A periodic check is enough: a deletion loses the earlier data anyway, and the aim is to stop further writes. */
 const checkIntervalMs = 100;
 
-export class FileGuard {
+export class ReplacedFileGuard {
   readonly #path: string;
   readonly #clock: Ports["clock"];
   readonly #known: readonly (readonly [path: string, id: string | undefined])[];

@@ -8,14 +8,14 @@ export interface SqliteUrl {
   region?: string;
 }
 
-const form = `must look like "sqlite:./file.db" or "sqlite:///folder/file.db?region=eu-west-1&zone=eu"`;
+const expectedFormat = `must look like "sqlite:./file.db" or "sqlite:///folder/file.db?region=eu-west-1&zone=eu"`;
 
 /** Throws `InvalidArgument` for a malformed URL. */
 export function parseUrl(url: string): SqliteUrl {
   const match = /^sqlite:(\/\/)?([^?#]+)(?:\?([^#]*))?$/.exec(unquote(url));
-  if (!match) throw invalid("store", form);
+  if (!match) throw invalid("store", expectedFormat);
   const [, authority, rawPath = "", query = ""] = match;
-  if (authority && !rawPath.startsWith("/")) throw invalid("store", `must not include a host; it ${form}`);
+  if (authority && !rawPath.startsWith("/")) throw invalid("store", `must not include a host; it ${expectedFormat}`);
   const location: SqliteUrl = { path: decodePath(rawPath) };
   for (const [name, value] of new URLSearchParams(query)) {
     if (name !== "zone" && name !== "region")

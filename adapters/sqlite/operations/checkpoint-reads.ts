@@ -22,15 +22,15 @@ import type {
 } from "../../../src/checkpoint/saver.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import {
-  selectAnyOf,
+  selectAnyInNamespace,
   selectBefore,
   selectChanged,
+  selectCheckpointById,
   selectCommits,
-  selectNamed,
   selectNamespaces,
   selectNewest,
   selectOfRunBefore,
-  selectRemain,
+  selectRetainedValues,
   selectTaskWrites,
   selectThreads,
 } from "../sql/statements.ts";
@@ -157,12 +157,12 @@ function findById(
   ns: string,
   checkpointId: string,
 ): CheckpointRow | undefined {
-  return session.sql<CheckpointRow>(selectNamed).get(thread.id, ns, checkpointId);
+  return session.sql<CheckpointRow>(selectCheckpointById).get(thread.id, ns, checkpointId);
 }
 
 function newestOf(session: SqliteSession, thread: ThreadRow, ns: string): CheckpointRow | undefined {
   // Every subgraph call looks up a new namespace. This index check avoids scanning the whole thread for it.
-  if (!session.sql(selectAnyOf).get(thread.id, ns)) return undefined;
+  if (!session.sql(selectAnyInNamespace).get(thread.id, ns)) return undefined;
   return session.sql<CheckpointRow>(selectNewest).get(thread.id, ns);
 }
 
@@ -184,7 +184,7 @@ function toStoredCheckpoint(
       seq: row.seq,
       epoch: row.epoch,
       ...versions,
-      ...gather(session, threadId, thread, row, versions),
+      ...loadChannelData(session, threadId, thread, row, versions),
       body: row.body,
       ...(row.at_ms ? { atMs: row.at_ms } : {}),
     },
@@ -202,7 +202,7 @@ export function taskWritesOf(
   return rows.map(({ task_id, path, kind, data }) => ({ ns, checkpointId, taskId: task_id, path, kind, data }));
 }
 
-function gather(
+function loadChannelData(
   session: SqliteSession,
   threadId: string,
   thread: ThreadRow,
@@ -215,7 +215,7 @@ function gather(
     if (known) return known;
     const found =
       session.sql<{ changed: Uint8Array }>(selectChanged).get(thread.id, seq) ??
-      session.sql<{ changed: Uint8Array }>(selectRemain).get(thread.id, seq);
+      session.sql<{ changed: Uint8Array }>(selectRetainedValues).get(thread.id, seq);
     if (!found) return undefined;
     const changed = unpackChanged(found.changed);
     changedBy.set(seq, changed);

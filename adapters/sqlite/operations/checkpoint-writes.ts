@@ -63,10 +63,10 @@ export const maxFastPathBytes = 4096;
 export function writeCommit(session: SqliteSession, prepared: PreparedCommit, unfenced: boolean): WriteResult {
   const { commit } = prepared;
   const { fence, checkpoint, writes, finish: end } = commit;
-  const held = checkCommitFast(session, commit);
-  const row = held ?? checkCommit(session, commit, unfenced);
+  const cachedRowId = checkCommitFast(session, commit);
+  const row = cachedRowId ?? checkCommit(session, commit, unfenced);
   if (row === undefined) return ok;
-  const skipsThreadUpdate = held !== undefined && !unfenced && canSkipThreadUpdate(prepared);
+  const skipsThreadUpdate = cachedRowId !== undefined && !unfenced && canSkipThreadUpdate(prepared);
   if (!skipsThreadUpdate) session.sql(setHead).run(...headColumns(commit, row));
   if (checkpoint) storeCheckpoint(session, row, prepared, unfenced, skipsThreadUpdate ? commit.commitId : null);
   if (writes) for (const write of writes) insertWrite(session, row, write);

@@ -4,8 +4,8 @@ import type { ExpireRequest } from "../../../src/checkpoint/saver.ts";
 import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import {
+  deleteAllRetainedValues,
   deleteCheckpoints,
-  deleteRemains,
   deleteRuns,
   deleteSpecs,
   deleteTaskWrites,
@@ -27,7 +27,7 @@ export function deleteThread(session: SqliteSession, threadId: string, withRunId
   session.sql(deleteSpecs).run(thread.id);
   session.sql(deleteRuns).run(thread.id);
   session.sql(deleteCheckpoints).run(thread.id);
-  session.sql(deleteRemains).run(thread.id);
+  session.sql(deleteAllRetainedValues).run(thread.id);
   session.sql(deleteTaskWrites).run(thread.id);
   session.sql(leaveTombstone).run(thread.id);
 }

@@ -18,11 +18,11 @@ import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import {
   deleteCheckpoint,
-  deleteRemain,
+  deleteRetainedValues,
   deleteRun,
   deleteSpec,
   deleteWritesOf,
-  replaceRemain,
+  replaceRetainedValues,
   selectCommit,
   selectHistory,
 } from "../sql/statements.ts";
@@ -72,8 +72,9 @@ function remove(session: SqliteSession, thread: ThreadRow, rows: readonly Histor
   // Decode everything before the first write, so that corrupt data cannot leave a partial prune.
   const remains = [...plan.valuesOnly].map(([seq, needs]) => loadRetainedValues(session, thread, seq, needs));
   const bySeq = new Map(rows.map((row) => [row.seq, row]));
-  for (const { seq, changed } of remains) session.sql(replaceRemain).run(changed, thread.id, seq, thread.id, seq);
-  for (const seq of plan.removed) session.sql(deleteRemain).run(thread.id, seq);
+  for (const { seq, changed } of remains)
+    session.sql(replaceRetainedValues).run(changed, thread.id, seq, thread.id, seq);
+  for (const seq of plan.removed) session.sql(deleteRetainedValues).run(thread.id, seq);
   for (const seq of [...plan.removed, ...plan.valuesOnly.keys()]) {
     const { ns, checkpointId, hollow } = bySeq.get(seq)!;
     if (hollow) continue;

@@ -16,7 +16,6 @@ import type { Admission, Admitted, RunQuery } from "../../../src/run/store/run-s
 import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import {
-  giveTicket,
   incrementLease,
   insertRun,
   insertSpec,
@@ -29,6 +28,7 @@ import {
   selectState,
   syncThreadRow,
   updateState,
+  updateThreadForAdmission,
 } from "../sql/statements.ts";
 import { indexRun, requireSearchSchema } from "./search.ts";
 import { cacheRowId, findThread, headOf, isFenceValid, newThread } from "./thread-row.ts";
@@ -74,7 +74,7 @@ export function admit(session: SqliteSession, { spec, coordinator, whenBusy, cla
   const specText = JSON.stringify(specJson(spec));
   const touched = Math.max(thread.touched, spec.createdAtMs);
   const columns = [epoch, nonce, ticket, thread.active ?? runId, touched];
-  if (found) session.sql(giveTicket).run(...columns, found.id);
+  if (found) session.sql(updateThreadForAdmission).run(...columns, found.id);
   const row = found?.id ?? session.sql(insertThread).insert(...columns, threadId);
   if (activeClaimer) cacheRowId(session, threadId, row);
   const id = session
@@ -127,8 +127,8 @@ export function claim(session: SqliteSession, request: ClaimRequest): Claim {
     throw staleAttempt(request, "it is not the thread's active run");
   }
   const { state } = run.record;
-  if (isTerminal(state.status)) throw staleAttempt(request, `it is ${state.status}`);
-  if (state.attempt !== request.attempt) throw staleAttempt(request, `its attempt is ${state.attempt}`);
+  if (isTerminal(state.status)) throw staleAttempt(request, `the run is already ${state.status}`);
+  if (state.attempt !== request.attempt) throw staleAttempt(request, `the run is now on attempt ${state.attempt}`);
   if (thread.nonce === request.nonce) {
     const fence = { threadId: request.threadId, epoch: thread.epoch, nonce: thread.nonce };
     return { fence, head: headOf(thread), record: run.record };
@@ -207,7 +207,7 @@ function recordOf(row: RunRow): RunRecord {
   const state = JSON.parse(row.state) as Omit<RunState, "lease">;
   return {
     spec: readSpec(JSON.parse(row.spec), row.input),
-    // JSON leaves `base: undefined` (not claimed yet) out.
+    // An unclaimed run has `base: undefined`, which JSON omits.
     state: { ...state, base: state.base, lease: row.lease },
     ticket: row.ticket,
     active: row.active === 1,

@@ -1,8 +1,8 @@
-/** Deleted rows remain in free pages and in the WAL until they are overwritten. */
+/** Erases the bytes of deleted rows, which otherwise remain in free pages and in the WAL. */
 import type { SqliteConnection } from "../connection/connection.ts";
 
 /** Rebuilds the file and truncates the WAL, retrying while other processes use the database. */
-export async function scrub(
+export async function scrubDeletedData(
   connection: SqliteConnection,
   retry: <T>(body: () => T) => Promise<Awaited<T>>,
 ): Promise<void> {

@@ -19,7 +19,7 @@ export interface ThreadRow {
   readonly seq: number;
   readonly checkpoint_id: string | null;
   readonly run_id: string | null;
-  /** Id of the active run. */
+  /** The ID of the active run. */
   readonly active: string | null;
   /** The admission number of the thread's latest run. */
   readonly tickets: number;

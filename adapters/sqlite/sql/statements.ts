@@ -19,7 +19,7 @@ const threadByName = "(SELECT id FROM agentmatic_threads WHERE thread = ?)";
 export const insertThread: string = `
   INSERT INTO agentmatic_threads (epoch, nonce, tickets, active, touched, thread, seq) VALUES (?, ?, ?, ?, ?, ?, 0)`;
 
-export const giveTicket: string = `
+export const updateThreadForAdmission: string = `
   UPDATE agentmatic_threads SET epoch = ?, nonce = ?, tickets = ?, active = ?, touched = ?, deleted = 0 WHERE id = ?`;
 
 export const raiseEpoch: string = `
@@ -167,10 +167,10 @@ const selectCheckpoint = `
   SELECT seq, ns, checkpoint_id, parent_id, run_id, step, epoch, versions, body, changed, at_ms
   FROM agentmatic_checkpoints`;
 
-export const selectNamed: string = `
+export const selectCheckpointById: string = `
   ${selectCheckpoint} WHERE thread = ? AND ns = ? AND checkpoint_id = ? ORDER BY seq DESC LIMIT 1`;
 
-export const selectAnyOf: string = `
+export const selectAnyInNamespace: string = `
   SELECT 1 FROM agentmatic_checkpoints WHERE thread = ? AND ns = ? LIMIT 1`;
 
 export const selectNewest: string = `
@@ -188,7 +188,7 @@ export const selectNamespaces: string = `
 export const selectChanged: string = `
   SELECT changed FROM agentmatic_checkpoints WHERE thread = ? AND seq = ?`;
 
-export const selectRemain: string = `
+export const selectRetainedValues: string = `
   SELECT changed FROM agentmatic_remains WHERE thread = ? AND seq = ?`;
 
 export const deleteCheckpoints: string = `
@@ -198,7 +198,7 @@ export const insertTaskWrite: string = `
   INSERT OR REPLACE INTO agentmatic_writes (thread, ns, checkpoint_id, task_id, kind, path, data)
   VALUES (?, ?, ?, ?, ?, ?, ?)`;
 
-/** Texts compare as their UTF-8 bytes, which is by code point. */
+/** SQLite sorts text by its UTF-8 bytes, which gives the code-point order that `Saver` requires. */
 export const selectTaskWrites: string = `
   SELECT task_id, path, kind, data FROM agentmatic_writes
   WHERE thread = ? AND ns = ? AND checkpoint_id = ? ORDER BY path, task_id, kind`;
@@ -235,7 +235,7 @@ export const selectCommits: string = commitsWhere("thread = ? AND seq > ?", "ORD
 export const selectCommit: string = commitsWhere("thread = ? AND seq = ?", "");
 
 /** Copies a commit into `agentmatic_remains` with a reduced value blob. */
-export const replaceRemain: string = `
+export const replaceRetainedValues: string = `
   INSERT OR REPLACE INTO agentmatic_remains
     (thread, seq, ns, checkpoint_id, parent_id, run_id, step, epoch, at_ms, changed)
   SELECT thread, seq, ns, checkpoint_id, parent_id, run_id, step, epoch, ${atMs}, ?
@@ -247,10 +247,10 @@ export const replaceRemain: string = `
 export const deleteCheckpoint: string = `
   DELETE FROM agentmatic_checkpoints WHERE thread = ? AND seq = ?`;
 
-export const deleteRemain: string = `
+export const deleteRetainedValues: string = `
   DELETE FROM agentmatic_remains WHERE thread = ? AND seq = ?`;
 
-export const deleteRemains: string = `
+export const deleteAllRetainedValues: string = `
   DELETE FROM agentmatic_remains WHERE thread = ?`;
 
 export const deleteWritesOf: string = `
