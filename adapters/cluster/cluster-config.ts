@@ -16,8 +16,8 @@ import { dnsDiscovery } from "../host/network/dns-discovery.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
 import { type ClusterOptions, checkClusterOptions, type FromDnsOptions, resolvePorts } from "./cluster-options.ts";
 import { Coordinator } from "./coordinator.ts";
-import { openDefaultSaver } from "./open-saver-from-env.ts";
-import { PeerClient } from "./peers/peer-client.ts";
+import { openSaverFromEnv } from "./open-saver-from-env.ts";
+import { PeerApplicationClient } from "./peers/peer-client.ts";
 import { connectRuns, type RunsClient } from "./runs-client.ts";
 
 /**
@@ -35,7 +35,7 @@ export class ClusterConfig implements ClusterBinding {
   readonly #clients: ReadonlyMap<string, RunsClient>;
   readonly #coordinators: Map<Saver, Coordinator> = new Map();
   #defaultSaver: Promise<Saver> | undefined;
-  #peers: PeerClient | undefined;
+  #peers: PeerApplicationClient | undefined;
 
   /** @throws `InvalidArgument` for an unknown or invalid option. */
   constructor(options: ClusterOptions) {
@@ -110,7 +110,7 @@ export class ClusterConfig implements ClusterBinding {
    * @throws `InvalidArgument` if none of the variables is set.
    */
   defaultSaver(): Promise<Saver> {
-    this.#defaultSaver ??= openDefaultSaver(resolvePorts(this.options).logger).catch((thrown) => {
+    this.#defaultSaver ??= openSaverFromEnv(resolvePorts(this.options).logger).catch((thrown) => {
       this.#defaultSaver = undefined;
       throw thrown;
     });
@@ -124,7 +124,7 @@ export class ClusterConfig implements ClusterBinding {
     return coordinator;
   }
 
-  #client(): PeerClient {
+  #client(): PeerApplicationClient {
     const { topology, peers = [], consensus, transport = "grpc", tls, token } = this.options;
     if (topology !== "p2p" || typeof transport !== "string")
       throw new AgentmaticError(
@@ -132,7 +132,7 @@ export class ClusterConfig implements ClusterBinding {
         `topology: config.runs is not available for ${topology}; use config.coordinator(saver).runs`,
       );
     const location = { region: this.region, zones: new Zones(this.zones) };
-    this.#peers ??= new PeerClient({
+    this.#peers ??= new PeerApplicationClient({
       peers,
       transport,
       tls,

@@ -7,7 +7,7 @@ import { openStore } from "../host/config/store-url.ts";
 import { storeUrlFromEnv } from "../host/config/store-url-from-env.ts";
 
 /** Opens the store that a worker with this environment would use, with the same encryption and compression. */
-export async function openDefaultSaver(logger: Logger): Promise<Saver> {
+export async function openSaverFromEnv(logger: Logger): Promise<Saver> {
   const env = environment();
   const url = storeUrlFromEnv(env);
   if (url === undefined) {

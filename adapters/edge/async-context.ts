@@ -9,7 +9,7 @@ interface WithBuiltins {
 }
 
 /** Enables `interrupt()` and similar functions if the runtime supports async context. Safe to call repeatedly. */
-export function install(): void {
+export function installAsyncContextIfSupported(): void {
   if (asyncContext()) return;
   const hooks = (globalThis as WithBuiltins).process?.getBuiltinModule?.("node:async_hooks");
   if (!hooks) return;

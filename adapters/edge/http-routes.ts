@@ -22,14 +22,14 @@ import { revocableRuns } from "../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
 import type { EdgeWorkerOptions } from "./options.ts";
 import { edgePorts } from "./ports.ts";
-import type { RequestScope } from "./request-scoped-cluster.ts";
+import type { RequestScopedCluster } from "./request-scoped-cluster.ts";
 
 interface Bindings {
   readonly options: EdgeWorkerOptions;
-  readonly scope: RequestScope;
+  readonly scope: RequestScopedCluster;
 }
 
-export function createApp(metrics: TextMetrics): Hono<{ Bindings: Bindings }> {
+export function createHttpRoutes(metrics: TextMetrics): Hono<{ Bindings: Bindings }> {
   const app = new Hono<{ Bindings: Bindings }>();
   app.use(
     cors({
@@ -48,7 +48,7 @@ export function createApp(metrics: TextMetrics): Hono<{ Bindings: Bindings }> {
   app.all("*", async ({ req, env }) => {
     const { options } = env;
     const { path } = req;
-    if (path === "/healthz" || path === "/readyz") return await operations(env, metrics).fetch(req.raw);
+    if (path === "/healthz" || path === "/readyz") return await operationsApp(env, metrics).fetch(req.raw);
     let caller: Caller = { resolvedRegion: "" };
     let accessError: unknown;
     try {
@@ -60,7 +60,7 @@ export function createApp(metrics: TextMetrics): Hono<{ Bindings: Bindings }> {
       path.startsWith("/agentmatic.v1.") && rpcFetch(rpcRoutes(env, path, caller), accessError)(req.raw);
     if (rpcResponse) return await rpcResponse;
     if (accessError) return toErrorResponse(accessError);
-    if (path === "/metrics") return await operations(env, metrics).fetch(req.raw);
+    if (path === "/metrics") return await operationsApp(env, metrics).fetch(req.raw);
     const { ports = edgePorts } = options;
     return createRunsApp(runsForCaller(env, caller), { ...serviceOptions(options), timers: ports.timers }).fetch(
       req.raw,
@@ -112,7 +112,7 @@ function serviceOptions(options: EdgeWorkerOptions) {
   return { ...(contextOf ? { contextOf } : {}), onError: errorLogger(options, "service") };
 }
 
-function operations({ options, scope }: Bindings, metrics: TextMetrics): Hono {
+function operationsApp({ options, scope }: Bindings, metrics: TextMetrics): Hono {
   const ready = async (): Promise<Health> => {
     try {
       await scope.ready();
@@ -134,7 +134,7 @@ function operations({ options, scope }: Bindings, metrics: TextMetrics): Hono {
 /**
  * Returns the queue depth, or NaN if the store is unreachable, so that other metrics stay available during an outage.
  */
-async function readQueueDepth(store: EdgeWorkerOptions["store"], scope: RequestScope): Promise<number> {
+async function readQueueDepth(store: EdgeWorkerOptions["store"], scope: RequestScopedCluster): Promise<number> {
   try {
     await scope.ready();
     return (await readQueueDepths(store)).reduce((sum, { waiting }) => sum + waiting, 0);

@@ -80,13 +80,13 @@ const localAddress = "here";
  * An accepted run waits this long for a client to join it. It then executes in that client's request, which sees every
  * token and keeps it alive.
  */
-const joinMs = 1_000;
+const joinWaitMs = 1_000;
 /** How long runs continue after the response has ended. Platforms stop background work after 30 s. */
 const lingerMs = 20_000;
 /** Additional time for the current superstep to finish. */
 const drainMs = 5_000;
 
-export class RequestScope {
+export class RequestScopedCluster {
   readonly runs: RunsService;
   readonly boundary: RegionBoundary;
   readonly #worker: Worker | undefined;
@@ -207,7 +207,7 @@ export class RequestScope {
   }
 
   async #startIfUnassigned(runId: string): Promise<void> {
-    await sleep(this.#ports.timers, joinMs);
+    await sleep(this.#ports.timers, joinWaitMs);
     const record = await this.#saver.getRun(runId);
     if (record?.state.coordinator !== anyone) return;
     const { end } = await this.#coordinator.join(runId);

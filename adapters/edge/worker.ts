@@ -3,10 +3,10 @@
 import { checkNames } from "../../src/errors.ts";
 import { TextMetrics } from "../../src/telemetry/metrics/prometheus-text.ts";
 
-import { install } from "./async-context.ts";
-import { createApp } from "./http-routes.ts";
+import { installAsyncContextIfSupported } from "./async-context.ts";
+import { createHttpRoutes } from "./http-routes.ts";
 import { type EdgeWorkerOptions, edgeWorkerOptionNames } from "./options.ts";
-import { type IsolateState, RequestScope } from "./request-scoped-cluster.ts";
+import { type IsolateState, RequestScopedCluster } from "./request-scoped-cluster.ts";
 
 /** The platform's execution context, which keeps work running after the response is sent. */
 export interface EdgeContext {
@@ -34,15 +34,15 @@ const maintenanceMs = 20_000;
  * export default edgeWorker((env: Env) => ({ graphs: [graph], store: createStore(env) }));
  */
 export function edgeWorker<Env = unknown>(open: (env: Env) => EdgeWorkerOptions): EdgeWorker<Env> {
-  install();
+  installAsyncContextIfSupported();
   const metrics = new TextMetrics();
   const shared: IsolateState = { metrics, active: 0 };
-  const app = createApp(metrics);
+  const app = createHttpRoutes(metrics);
   return {
     async fetch(request, env, context) {
       const options = open(env as Env);
       checkNames("", options, edgeWorkerOptionNames);
-      const scope = new RequestScope(options, shared);
+      const scope = new RequestScopedCluster(options, shared);
       const { promise: responded, resolve: onResponded } = Promise.withResolvers<void>();
       // `waitUntil` is called before the first await, so that an early client disconnect cannot cancel the run.
       const finished = responded.then(() => scope.end());
@@ -56,7 +56,7 @@ export function edgeWorker<Env = unknown>(open: (env: Env) => EdgeWorkerOptions)
     },
 
     async scheduled(_event, env) {
-      const scope = new RequestScope(open(env as Env), shared, false);
+      const scope = new RequestScopedCluster(open(env as Env), shared, false);
       try {
         await scope.runMaintenance(maintenanceMs);
       } finally {

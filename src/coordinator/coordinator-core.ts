@@ -36,7 +36,7 @@ import type { CoordinatorEvent } from "./events/cluster-event-types.ts";
 import { type CoordinatorOptions, defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "./options.ts";
 import { explainWait } from "./queue/explain-wait.ts";
 import { checkQueue, defaultMaxQueued, limitsForKey, type QueueOptions } from "./queue/limits.ts";
-import { ActivityHistory } from "./throughput-history.ts";
+import { ThroughputHistory } from "./throughput-history.ts";
 import { misconfigurationError } from "./workers/explain-connection-errors.ts";
 import { Fleet } from "./workers/fleet.ts";
 import type { WorkerLink } from "./workers/worker-link.ts";
@@ -53,7 +53,7 @@ export class CoordinatorCore implements Runner {
   readonly id: string;
   readonly saver: Saver;
   readonly ports: Ports;
-  readonly activity: ActivityHistory;
+  readonly activity: ThroughputHistory;
   readonly #fleet: Fleet;
   readonly #dispatcher: Dispatcher;
   readonly #consensus: ConsensusClient | undefined;
@@ -123,7 +123,7 @@ export class CoordinatorCore implements Runner {
           },
         },
       });
-    this.activity = new ActivityHistory(ports.clock, () => this.queueDepth);
+    this.activity = new ThroughputHistory(ports.clock, () => this.queueDepth);
     this.#dispatcher = new Dispatcher({
       activity: this.activity,
       ...(this.#consensus ? { consensus: this.#consensus } : {}),

@@ -2,7 +2,7 @@
 import type { Saver } from "../checkpoint/saver.ts";
 import { zoneOf } from "../run/ids.ts";
 
-export class PerStore<T> {
+export class PerZoneInstances<T> {
   readonly all: readonly T[];
   readonly #byZone: ReadonlyMap<string, T>;
 

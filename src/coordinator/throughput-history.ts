@@ -7,7 +7,7 @@ const intervalMs = 5_000;
 const maxSamples = 60;
 
 /** A coordinator's throughput and queue depth in the last five minutes. It samples when a run ends and when it is read. */
-export class ActivityHistory {
+export class ThroughputHistory {
   readonly #clock: Clock;
   readonly #samples: Mutable<ActivitySample>[] = [];
   readonly #readQueueDepth: () => number;

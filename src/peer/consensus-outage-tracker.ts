@@ -4,7 +4,7 @@ import type { Ports } from "../ports.ts";
 /** How long an outage goes unreported: longer than a typical election after the leader dies. */
 const graceMs = 1500;
 
-export class ConsensusHealth {
+export class ConsensusOutageTracker {
   readonly #ports: Ports;
   readonly #listeners: Set<() => void> = new Set();
   #problem: string | undefined = "this peer has not contacted the other peers yet";

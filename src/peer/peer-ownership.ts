@@ -2,7 +2,7 @@
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Logger } from "../ports.ts";
 import type { Assignment, Ownership, OwnershipListener, PeerProcess } from "../run/peer-ownership-interface.ts";
-import type { ConsensusHealth } from "./consensus-outage-tracker.ts";
+import type { ConsensusOutageTracker } from "./consensus-outage-tracker.ts";
 import type { Proposer } from "./proposer.ts";
 import type { OwnershipCommand } from "./state/ownership-commands.ts";
 import type { BatchOutcome, CommandResult } from "./state/ownership-state.ts";
@@ -14,16 +14,16 @@ interface Registration {
   readonly listener: OwnershipListener;
 }
 
-export class PeerOwnership implements Ownership {
+export class RaftOwnership implements Ownership {
   readonly #proposer: Proposer;
-  readonly #health: ConsensusHealth;
+  readonly #health: ConsensusOutageTracker;
   readonly #region: string;
   readonly #logger: Logger;
   #registration: Registration | undefined;
   /** The registration in progress: the first one, or a new one after this process was declared dead. */
   #registering: Promise<void> | undefined;
 
-  constructor(proposer: Proposer, health: ConsensusHealth, region: string, logger: Logger) {
+  constructor(proposer: Proposer, health: ConsensusOutageTracker, region: string, logger: Logger) {
     this.#proposer = proposer;
     this.#health = health;
     this.#region = region;
@@ -73,7 +73,7 @@ export class PeerOwnership implements Ownership {
     await this.#proposer.submit({ type: "leave" }, leaveTimeoutMs).catch(() => {});
   }
 
-  moved({ departed: gone, taken }: Pick<BatchOutcome, "departed" | "taken">): void {
+  onRunsMoved({ departed: gone, taken }: Pick<BatchOutcome, "departed" | "taken">): void {
     if (!this.#registration) return;
     const { owner, listener } = this.#registration;
     for (const departed of gone) this.#notifySafely(() => listener.departed(departed));

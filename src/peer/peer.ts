@@ -4,10 +4,10 @@ import type { Ports } from "../ports.ts";
 import { type MemberId, none } from "../raft/types.ts";
 import type { Ownership } from "../run/peer-ownership-interface.ts";
 import type { PeerLoad, PeerMember, PeerStatus, RemoveOptions } from "./admin-api.ts";
-import { ConsensusHealth } from "./consensus-outage-tracker.ts";
+import { ConsensusOutageTracker } from "./consensus-outage-tracker.ts";
 import { DiskLog, type LogSizes, type RecoveredLog } from "./log/disk-log.ts";
 import type { DataDirectory } from "./log/file-system-interface.ts";
-import { type ClaimStoreOptions, claimStore } from "./membership/bind-store-to-cluster.ts";
+import { type BindStoreOptions, claimStore } from "./membership/bind-store-to-cluster.ts";
 import {
   bootstrapIdentity,
   createInitialSnapshot,
@@ -16,10 +16,10 @@ import {
 } from "./membership/bootstrap.ts";
 import { JoinGuard } from "./membership/join-guard.ts";
 import { MemberIdentity } from "./membership/member-identity.ts";
-import { PeerOwnership } from "./peer-ownership.ts";
+import { RaftOwnership } from "./peer-ownership.ts";
 import { Proposer } from "./proposer.ts";
 import type { Timing } from "./raft-driver.ts";
-import { ActiveMember } from "./running-raft-member.ts";
+import { RunningRaftMember } from "./running-raft-member.ts";
 import { OwnershipState } from "./state/ownership-state.ts";
 import { OwnershipStateMachine } from "./state/ownership-state-machine.ts";
 import { decodeState } from "./state/snapshot-codec.ts";
@@ -42,7 +42,7 @@ export interface PeerCoreOptions {
   readonly sizes: LogSizes;
   readonly dial: PeerDialer;
   /** The document API of the store that holds the cluster's runs. */
-  readonly documents: ClaimStoreOptions["documents"];
+  readonly documents: BindStoreOptions["documents"];
   /** Lets a new cluster take over a store that another cluster owns. */
   readonly newCluster: boolean;
   readonly ports: Ports;
@@ -56,13 +56,13 @@ export class Peer implements PeerEndpoint {
   readonly #options: PeerCoreOptions;
   readonly #identity: MemberIdentity;
   readonly #log: DiskLog;
-  readonly #health: ConsensusHealth;
+  readonly #health: ConsensusOutageTracker;
   readonly #proposer: Proposer;
   readonly #stateMachine: OwnershipStateMachine;
   readonly #joinGuard: JoinGuard;
   readonly #closing: AbortController = new AbortController();
   readonly #starting: Promise<void>;
-  #member: ActiveMember | undefined;
+  #member: RunningRaftMember | undefined;
   #fail: (error: AgentmaticError) => void = () => {};
 
   /**
@@ -87,7 +87,7 @@ export class Peer implements PeerEndpoint {
     this.#options = options;
     this.#identity = identity;
     this.#log = log;
-    this.#health = new ConsensusHealth(ports);
+    this.#health = new ConsensusOutageTracker(ports);
     this.failure = new Promise((resolve) => {
       this.#fail = resolve;
     });
@@ -96,13 +96,13 @@ export class Peer implements PeerEndpoint {
       source: () => this.#identity.hello,
       propose: (data) => (this.#member ? this.#member.driver.propose(data) : "no-leader"),
     });
-    const ownership = new PeerOwnership(this.#proposer, this.#health, region, ports.logger);
+    const ownership = new RaftOwnership(this.#proposer, this.#health, region, ports.logger);
     this.ownership = ownership;
     this.#stateMachine = new OwnershipStateMachine(
       stored.snapshot ? decodeState(stored.snapshot.data) : new OwnershipState(),
       {
         onApplied: (batch, outcome) => this.#proposer.onApplied(batch, outcome),
-        onMoved: (moved) => ownership.moved(moved),
+        onMoved: (moved) => ownership.onRunsMoved(moved),
         onChange: (token, isApplied) => this.#onChange(token, isApplied),
         onRestored: () => this.#onRestored(),
       },
@@ -158,7 +158,7 @@ export class Peer implements PeerEndpoint {
     this.#proposer.close(new AgentmaticError("Unavailable", "This peer has stopped. Retry on another peer."));
   }
 
-  #requireMember(): ActiveMember {
+  #requireMember(): RunningRaftMember {
     if (this.#member) return this.#member;
     throw new AgentmaticError("Unavailable", this.#health.problem ?? "This peer has stopped. Retry on another peer.", {
       retryAfterMs: 1000,
@@ -169,7 +169,7 @@ export class Peer implements PeerEndpoint {
     const initialLog = this.#identity.isActive ? stored : await this.#bootstrap();
     if (!initialLog) return;
     const { timing, sizes, dial, ports, load } = this.#options;
-    this.#member = new ActiveMember({
+    this.#member = new RunningRaftMember({
       hello: this.#identity.hello,
       log: this.#log,
       stored: initialLog,

@@ -4,7 +4,7 @@ import type { Ports } from "../ports.ts";
 import { type MemberId, none, type SoftState } from "../raft/types.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../util/backoff.ts";
 import type { PeerLoad } from "./admin-api.ts";
-import type { ConsensusHealth } from "./consensus-outage-tracker.ts";
+import type { ConsensusOutageTracker } from "./consensus-outage-tracker.ts";
 import type { DiskLog, RecoveredLog } from "./log/disk-log.ts";
 import { FailureDetector } from "./membership/failure-detector.ts";
 import type { JoinGuard } from "./membership/join-guard.ts";
@@ -15,14 +15,14 @@ import type { OwnershipStateMachine } from "./state/ownership-state-machine.ts";
 import { PeerNetwork } from "./transport/peer-network.ts";
 import type { Hello, PeerDialer } from "./transport/peer-protocol-types.ts";
 
-export interface ActiveMemberOptions {
+export interface RunningRaftMemberOptions {
   readonly hello: Hello;
   readonly log: DiskLog;
   readonly stored: RecoveredLog;
   readonly stateMachine: OwnershipStateMachine;
   readonly proposer: Proposer;
   readonly joinGuard: JoinGuard;
-  readonly health: ConsensusHealth;
+  readonly health: ConsensusOutageTracker;
   readonly timing: Timing;
   readonly snapshotBytes: number;
   readonly dial: PeerDialer;
@@ -41,11 +41,11 @@ const startupStaggerMs = 250;
  */
 const electionBackoff: BackoffPolicy = { initialMs: 300, maxMs: 4_800, jitter: [1, 3] };
 
-export class ActiveMember {
+export class RunningRaftMember {
   readonly driver: RaftDriver;
   readonly network: PeerNetwork;
   readonly membership: MembershipManager;
-  readonly #options: ActiveMemberOptions;
+  readonly #options: RunningRaftMemberOptions;
   readonly #failureDetector: FailureDetector;
   /** The last term in which this member was the leader. */
   #ledTerm = none;
@@ -54,7 +54,7 @@ export class ActiveMember {
   #cancelElection: () => void = () => {};
   #stopChecks: () => void = () => {};
 
-  constructor(options: ActiveMemberOptions) {
+  constructor(options: RunningRaftMemberOptions) {
     const { hello, log, stored, stateMachine, joinGuard, timing, snapshotBytes, dial, ports, onFailure } = options;
     this.#options = options;
     this.#failureDetector = new FailureDetector(ports);

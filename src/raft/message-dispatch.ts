@@ -8,12 +8,12 @@ import { acceptProposals } from "./proposal-handlers.ts";
 import type { RaftState } from "./raft-state.ts";
 import { requestRead } from "./reads/read-index.ts";
 import { type Message, none } from "./types.ts";
-import { checkMessage } from "./validate-message.ts";
+import { validateMessage } from "./validate-message.ts";
 
 type FromLeader = Message & { readonly type: "append" | "heartbeat" | "snapshot" };
 
 export function step(state: RaftState, message: Message): void {
-  checkMessage(message);
+  validateMessage(message);
   // Ignore responses from removed members, whose higher term must not depose the leader.
   if (isMemberResponse(message) && !state.replicas.has(message.from)) return;
   if (message.type === "propose" || message.type === "read-index") {

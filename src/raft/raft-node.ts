@@ -24,7 +24,7 @@ import {
   type Refusal,
   type Status,
 } from "./types.ts";
-import { checkChange } from "./validate-message.ts";
+import { validateChange } from "./validate-message.ts";
 
 /**
  * A Raft member. Feed it ticks, messages and proposals, then process each `Ready`.
@@ -77,7 +77,7 @@ export class RaftNode implements RaftMachine {
   }
 
   proposeConfChange(change: ConfChange): Refusal | undefined {
-    checkChange(change);
+    validateChange(change);
     return this.#propose({ type: "conf-change", change });
   }
 

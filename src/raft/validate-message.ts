@@ -23,28 +23,28 @@ const integerFields: { readonly [Type in Message["type"]]: readonly (keyof (Mess
   "timeout-now": [],
 };
 
-export function checkMessage(message: Message): void {
+export function validateMessage(message: Message): void {
   const fields: readonly string[] | undefined = integerFields[message.type];
   if (!fields) throw invalid("message.type", `unknown Raft message type "${message.type}"`);
-  checkNumber("message.term", message.term);
-  for (const field of fields) checkNumber(`message.${field}`, message[field as "term"]);
-  if (message.type === "append") checkEntries(message.entries, message.prevIndex, message.prevTerm);
+  validateNumber("message.term", message.term);
+  for (const field of fields) validateNumber(`message.${field}`, message[field as "term"]);
+  if (message.type === "append") validateEntries(message.entries, message.prevIndex, message.prevTerm);
   if (message.type === "snapshot") {
-    checkNumber("message.snapshot.index", message.snapshot.index);
-    checkNumber("message.snapshot.term", message.snapshot.term);
+    validateNumber("message.snapshot.index", message.snapshot.index);
+    validateNumber("message.snapshot.term", message.snapshot.term);
   }
   if (message.type === "propose") {
-    for (const proposal of message.entries) if (proposal.type === "conf-change") checkChange(proposal.change);
+    for (const proposal of message.entries) if (proposal.type === "conf-change") validateChange(proposal.change);
   }
 }
 
 /** Checks that indexes are contiguous and terms never decrease. */
-function checkEntries(entries: readonly Entry[], prevIndex: number, prevTerm: number): void {
+function validateEntries(entries: readonly Entry[], prevIndex: number, prevTerm: number): void {
   let index = prevIndex;
   let term = prevTerm;
   for (const entry of entries) {
     index++;
-    checkNumber("message.entries", entry.term);
+    validateNumber("message.entries", entry.term);
     if (entry.index !== index || entry.term < term) {
       throw invalid(
         "message.entries",
@@ -55,14 +55,14 @@ function checkEntries(entries: readonly Entry[], prevIndex: number, prevTerm: nu
   }
 }
 
-export function checkChange(change: ConfChange): void {
+export function validateChange(change: ConfChange): void {
   for (const { id } of change.steps) {
     if (!Number.isSafeInteger(id) || id < 1)
       throw invalid("change.steps", `a member ID must be a positive integer, got ${id}`);
   }
 }
 
-function checkNumber(field: string, value: number | undefined): void {
+function validateNumber(field: string, value: number | undefined): void {
   if (!Number.isSafeInteger(value) || Number(value) < 0)
     throw invalid(field, `must be a non-negative safe integer, got ${value}`);
 }

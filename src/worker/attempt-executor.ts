@@ -18,7 +18,7 @@ import { metricNames } from "../telemetry/metrics/metric-definitions.ts";
 import { type Metrics, noMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { noSpans } from "../telemetry/tracing/tracing-interface.ts";
 import { CheckpointCache } from "./checkpoint-cache.ts";
-import type { Quarantine } from "./crash-quarantine.ts";
+import type { CrashQuarantine } from "./crash-quarantine.ts";
 import type { DrainPolicy } from "./drain-policy.ts";
 import { logRunFailure } from "./log-run-failure.ts";
 import type { WorkerOptions } from "./options.ts";
@@ -42,12 +42,12 @@ type ClaimedAttempt = Pick<Parameters<typeof executeRun>[0], "plan" | "claim" | 
 export class AttemptExecutor {
   readonly #worker: ExecutingWorker;
   readonly #options: WorkerOptions;
-  readonly #quarantine: Quarantine;
+  readonly #quarantine: CrashQuarantine;
   readonly #metrics: Metrics;
   readonly #leases: LeaseKeeper;
   readonly #checkpointCache: CheckpointCache = new CheckpointCache();
 
-  constructor(worker: ExecutingWorker, quarantine: Quarantine, options: WorkerOptions) {
+  constructor(worker: ExecutingWorker, quarantine: CrashQuarantine, options: WorkerOptions) {
     this.#worker = worker;
     this.#options = options;
     this.#quarantine = quarantine;

@@ -9,7 +9,7 @@ import { checkSameStore } from "../run/store/check-same-store.ts";
 import type { RunEnd, StoreRef, ToCoordinator, ToWorker } from "../run/worker-protocol-types.ts";
 import { TokenWindow } from "./model-token-batching.ts";
 import type { RunSubscriber } from "./run-event-publisher.ts";
-import type { ActiveRun, WorkerSlots } from "./run-execution-slots.ts";
+import type { ActiveRun, RunExecutionSlots } from "./run-execution-slots.ts";
 
 /** With this many unread frames, the coordinator's runs pause at their next superstep. */
 const maxOutboundFrames = 1_024;
@@ -21,14 +21,14 @@ const maxBatchBytes = 1024 * 1024;
 
 export interface SessionListener {
   /** Called on each heartbeat, to rotate unused permits. */
-  beat(): void;
+  onHeartbeat(): void;
   /** Called when the coordinator reports runs that wait for a slot. */
-  waiting(): void;
+  onRunsWaiting(): void;
 }
 
 export class CoordinatorSession {
   readonly out: AsyncQueue<ToCoordinator> = new AsyncQueue(maxOutboundFrames);
-  readonly #worker: WorkerSlots;
+  readonly #worker: RunExecutionSlots;
   readonly #listener: SessionListener;
   readonly #subscriptions: Map<ActiveRun, RunSubscriber> = new Map();
   /** Runs paused by backpressure from the coordinator. */
@@ -37,19 +37,19 @@ export class CoordinatorSession {
   #takesPackedTokens = false;
   #batch: RunEvent[] = [];
   #batchBytes = 0;
-  #waitForCapacity: Promise<void> | undefined;
-  #cancelBeat: (() => void) | undefined;
-  #cancelWatch: (() => void) | undefined;
+  #pendingSend: Promise<void> | undefined;
+  #cancelHeartbeat: (() => void) | undefined;
+  #cancelDrainWatch: (() => void) | undefined;
   #dispatchesReceived = 0;
   readonly #backlog: EventBacklog = new EventBacklog();
-  #free = -1;
-  #sentSeen = -1;
-  #beats = 0;
+  #grantedPermits = -1;
+  #dispatchesAcknowledged = -1;
+  #heartbeatsSent = 0;
   #lastReceivedMs = 0;
   #sentDraining = false;
   #closed = false;
 
-  constructor(worker: WorkerSlots, listener: SessionListener) {
+  constructor(worker: RunExecutionSlots, listener: SessionListener) {
     this.#worker = worker;
     this.#listener = listener;
     this.#tokenWindow = new TokenWindow({
@@ -66,27 +66,27 @@ export class CoordinatorSession {
 
   /** True once the handshake has completed. No permits are granted before that. */
   get isConnected(): boolean {
-    return this.#cancelWatch !== undefined;
+    return this.#cancelDrainWatch !== undefined;
   }
 
   /** True if this coordinator has a run here, including a dispatch that is still being accepted. */
   get hasRuns(): boolean {
-    return this.#subscriptions.size > 0 || this.#dispatchesReceived !== this.#sentSeen;
+    return this.#subscriptions.size > 0 || this.#dispatchesReceived !== this.#dispatchesAcknowledged;
   }
 
   #handleHello(store: StoreRef): void {
     checkSameStore(store, this.#worker.info.store);
     this.#send({ type: "welcome", worker: this.#worker.info });
-    this.#cancelWatch ??= this.#worker.onChange(() => this.#watchDrain());
+    this.#cancelDrainWatch ??= this.#worker.onChange(() => this.#watchDrain());
     this.#watchDrain();
-    this.#cancelBeat?.();
+    this.#cancelHeartbeat?.();
     this.#sendHeartbeat(this.#worker.ports.clock.monotonicMs());
   }
 
   close(error?: AgentmaticError): void {
     this.#closed = true;
-    this.#cancelBeat?.();
-    this.#cancelWatch?.();
+    this.#cancelHeartbeat?.();
+    this.#cancelDrainWatch?.();
     this.#tokenWindow.close();
     this.#worker.drainPolicy.forget(this);
     for (const [active, subscriber] of this.#subscriptions) active.publisher.unsubscribe(subscriber);
@@ -122,9 +122,9 @@ export class CoordinatorSession {
   }
 
   grantPermits(free: number): void {
-    if (free === this.#free && this.#dispatchesReceived === this.#sentSeen) return;
-    this.#free = free;
-    this.#sentSeen = this.#dispatchesReceived;
+    if (free === this.#grantedPermits && this.#dispatchesReceived === this.#dispatchesAcknowledged) return;
+    this.#grantedPermits = free;
+    this.#dispatchesAcknowledged = this.#dispatchesReceived;
     this.#send({ type: "permits", seen: this.#dispatchesReceived, free });
   }
 
@@ -150,7 +150,7 @@ export class CoordinatorSession {
       else if (!this.#pausedRuns.has(frame.runId)) this.#pausedRuns.set(frame.runId, Promise.withResolvers());
     } else if (frame.type === "heartbeat" && frame.waiting > 0) {
       this.#worker.recordDemand();
-      this.#listener.waiting();
+      this.#listener.onRunsWaiting();
     }
   }
 
@@ -191,7 +191,7 @@ export class CoordinatorSession {
     const waitForCapacity = () =>
       waitForBoth(
         this.#pausedRuns.get(runId)?.promise,
-        waitForBoth(this.#waitForCapacity, this.#backlog.waitForCapacity()),
+        waitForBoth(this.#pendingSend, this.#backlog.waitForCapacity()),
       );
     return { event: (event) => this.#tokenWindow.add(event), end: (end) => this.#sendEnd(end), waitForCapacity };
   }
@@ -207,7 +207,7 @@ export class CoordinatorSession {
   #rejectDispatch(runId: string, attempt: number, thrown: unknown): void {
     this.#send({ type: "refusal", runId, attempt, error: errorValue(AgentmaticError.from(thrown)) });
     // Return the permit that the rejected dispatch used.
-    this.grantPermits(this.#free);
+    this.grantPermits(this.#grantedPermits);
   }
 
   /** Batches events that are emitted synchronously into one frame. */
@@ -251,16 +251,16 @@ export class CoordinatorSession {
     if (this.out.push(frame)) return;
     // Sends complete in order, so waiting for the newest one is enough.
     const sent = this.out.send(frame).catch(() => undefined);
-    this.#waitForCapacity = sent;
+    this.#pendingSend = sent;
     void sent.then(() => {
-      if (this.#waitForCapacity === sent) this.#waitForCapacity = undefined;
+      if (this.#pendingSend === sent) this.#pendingSend = undefined;
     });
   }
 
   #sendHeartbeat(plannedMs: number): void {
     const { ports, heartbeatMs, active } = this.#worker;
     const nowMs = ports.clock.monotonicMs();
-    if (this.#beats === 0) this.#lastReceivedMs = nowMs;
+    if (this.#heartbeatsSent === 0) this.#lastReceivedMs = nowMs;
     // A pause of this process must not count against the coordinator's heartbeat timeout.
     if (nowMs - plannedMs > heartbeatMs) this.#lastReceivedMs = nowMs;
     if (nowMs - this.#lastReceivedMs > heartbeatMs * maxMissedHeartbeats) {
@@ -269,9 +269,9 @@ export class CoordinatorSession {
     }
     const loopDelayMs = Math.max(0, Math.round(nowMs - plannedMs));
     // Drop the heartbeat if the buffer is full, since the next one supersedes it.
-    this.out.push({ type: "heartbeat", count: ++this.#beats, active, loopDelayMs, waiting: 0 });
-    this.#listener.beat();
-    this.#cancelBeat = ports.timers.after(heartbeatMs, () => this.#sendHeartbeat(nowMs + heartbeatMs));
+    this.out.push({ type: "heartbeat", count: ++this.#heartbeatsSent, active, loopDelayMs, waiting: 0 });
+    this.#listener.onHeartbeat();
+    this.#cancelHeartbeat = ports.timers.after(heartbeatMs, () => this.#sendHeartbeat(nowMs + heartbeatMs));
   }
 
   #watchDrain(): void {

@@ -25,7 +25,7 @@ const exclusionMs = 30_000;
 /** A suspect that survives this long stops blocking other suspects: it may be waiting for one of them. */
 const probationMs = 600_000;
 
-export interface QuarantineOptions {
+export interface CrashQuarantineOptions {
   readonly saver: Pick<Saver, "getRun">;
   readonly ports: Ports;
   /** The worker's slots. `active` includes the suspects. */
@@ -45,15 +45,15 @@ interface Suspect {
   clearingSinceMs?: number;
 }
 
-export class Quarantine {
-  readonly #options: QuarantineOptions;
+export class CrashQuarantine {
+  readonly #options: CrashQuarantineOptions;
   readonly #waiting: Map<string, Suspect> = new Map();
   /** Suspects that have started and not yet committed anything. */
   readonly #running: Map<string, { readonly suspect: Suspect; readonly sinceMs: number }> = new Map();
   #blocksNewRuns = false;
   #cancelTick: (() => void) | undefined;
 
-  constructor(options: QuarantineOptions) {
+  constructor(options: CrashQuarantineOptions) {
     this.#options = options;
   }
 

@@ -14,7 +14,7 @@ import { makeSpec } from "../run/request/build-run-spec.ts";
 import type { Admitted } from "../run/store/run-store-interface.ts";
 import type { Dispatch, NewRun, RunEnd } from "../run/worker-protocol-types.ts";
 import type { RunSubscriber } from "./run-event-publisher.ts";
-import type { ActiveRun, WorkerSlots } from "./run-execution-slots.ts";
+import type { ActiveRun, RunExecutionSlots } from "./run-execution-slots.ts";
 
 const pollIntervalMs = 200;
 
@@ -28,8 +28,8 @@ export interface AdmittedDirectRun {
  * Admits a run and starts it. A repeated `runId` returns the stored result or subscribes to the local execution. A run
  * on another process is taken over once its lease expires; until then this throws `Unavailable`.
  */
-export async function acceptDirectRun(
-  worker: WorkerSlots,
+export async function admitDirectRun(
+  worker: RunExecutionSlots,
   run: NewRun,
   subscriber: RunSubscriber,
   signal: AbortSignal,
@@ -37,7 +37,7 @@ export async function acceptDirectRun(
   const release = worker.reserve();
   let admitted: Admitted;
   try {
-    admitted = await admit(worker, run);
+    admitted = await storeRun(worker, run);
   } finally {
     release();
   }
@@ -54,7 +54,7 @@ export async function acceptDirectRun(
   }
 }
 
-async function admit(worker: WorkerSlots, run: NewRun): Promise<Admitted> {
+async function storeRun(worker: RunExecutionSlots, run: NewRun): Promise<Admitted> {
   const plan = worker.plans.get(run.graph);
   if (!plan) {
     const known = [...worker.plans.keys()].join(", ") || "none";
@@ -84,7 +84,7 @@ async function admit(worker: WorkerSlots, run: NewRun): Promise<Admitted> {
 }
 
 async function joinExisting(
-  worker: WorkerSlots,
+  worker: RunExecutionSlots,
   found: RunRecord,
   run: NewRun,
   subscriber: RunSubscriber,
@@ -118,7 +118,7 @@ async function joinExisting(
 
 /** Starts a new attempt, or dead-letters the run and returns undefined if it has lost too many workers (P14). */
 async function takeOver(
-  { saver, ports, id, enforcer }: WorkerSlots,
+  { saver, ports, id, enforcer }: RunExecutionSlots,
   record: RunRecord,
   run: NewRun,
 ): Promise<Dispatch | undefined> {

@@ -8,9 +8,9 @@ import { unpackTokens } from "../run/events/packed-model-tokens.ts";
 import { maxUnreadBytes } from "../run/events/run-event.ts";
 import { rethrowAsServiceError } from "../run/store/transient-errors.ts";
 import type { Dispatch, ExecuteFrame, NewRun, RunEnd } from "../run/worker-protocol-types.ts";
-import { acceptDirectRun } from "./direct-run-admission.ts";
+import { admitDirectRun } from "./direct-run-admission.ts";
 import type { RunSubscriber } from "./run-event-publisher.ts";
-import type { WorkerSlots } from "./run-execution-slots.ts";
+import type { RunExecutionSlots } from "./run-execution-slots.ts";
 
 /** An empty frame that shows the coordinator that an otherwise quiet run is alive. */
 const keepAliveFrame: ExecuteFrame = { type: "events", events: [] };
@@ -18,7 +18,7 @@ const keepAliveFrame: ExecuteFrame = { type: "events", events: [] };
 const maxBufferedFrames = 256;
 
 export async function* handleExecuteCall(
-  worker: WorkerSlots,
+  worker: RunExecutionSlots,
   run: NewRun | Dispatch,
   signal: AbortSignal,
 ): AsyncIterable<ExecuteFrame> {
@@ -52,7 +52,7 @@ export async function* handleExecuteCall(
   const taken =
     run.type === "dispatch"
       ? worker.take(run, subscriber)
-      : await acceptDirectRun(worker, run, subscriber, signal).catch(rethrowAsServiceError);
+      : await admitDirectRun(worker, run, subscriber, signal).catch(rethrowAsServiceError);
   if ("status" in taken) {
     yield taken;
     return;
@@ -88,7 +88,7 @@ export async function* handleExecuteCall(
  * Sends a keep-alive now, which acknowledges the dispatch, and then every heartbeat until the returned function is
  * called.
  */
-function startKeepAlive(worker: WorkerSlots, frames: AsyncQueue<ExecuteFrame>): () => void {
+function startKeepAlive(worker: RunExecutionSlots, frames: AsyncQueue<ExecuteFrame>): () => void {
   const { ports, heartbeatMs } = worker;
   let cancel = () => {};
   const beat = () => {

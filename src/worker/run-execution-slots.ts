@@ -14,7 +14,7 @@ import type { Dispatch, RunEnd, StoreRef, WorkerInfo } from "../run/worker-proto
 import { metricNames } from "../telemetry/metrics/metric-definitions.ts";
 import { type Metrics, noMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { AttemptExecutor } from "./attempt-executor.ts";
-import { Quarantine } from "./crash-quarantine.ts";
+import { CrashQuarantine } from "./crash-quarantine.ts";
 import { DrainPolicy } from "./drain-policy.ts";
 import {
   checkWorkerOptions,
@@ -38,7 +38,7 @@ export interface ActiveRun {
   readonly end: Promise<RunEnd>;
 }
 
-export class WorkerSlots {
+export class RunExecutionSlots {
   readonly id: string;
   readonly ports: Ports;
   readonly saver: Saver;
@@ -54,7 +54,7 @@ export class WorkerSlots {
   readonly #options: WorkerOptions;
   readonly #active: Map<string, ActiveRun> = new Map();
   readonly #executor: AttemptExecutor;
-  readonly #quarantine: Quarantine;
+  readonly #quarantine: CrashQuarantine;
   readonly #metrics: Metrics;
   readonly #regionChecker: RegionChecker;
   /** Resolves and checks the residency rules of threads and of directly submitted runs. */
@@ -92,7 +92,7 @@ export class WorkerSlots {
     });
     this.leaseMs = leaseMs ?? defaultWorkerLeaseMs;
     this.drainPolicy = new DrainPolicy(ports.clock);
-    this.#quarantine = new Quarantine({ saver: store, ports, worker: this, onChange: () => this.#notifyChange() });
+    this.#quarantine = new CrashQuarantine({ saver: store, ports, worker: this, onChange: () => this.#notifyChange() });
     this.#executor = new AttemptExecutor(this, this.#quarantine, options);
     this.#metrics.gauge(metricNames.slots, this.capacity);
   }
@@ -200,7 +200,7 @@ export class WorkerSlots {
    * `ResourceExhausted` (slots full), `FailedPrecondition` (graph or version not served), `ResidencyViolation`.
    */
   take(dispatch: Dispatch, subscriber?: RunSubscriber): ActiveRun {
-    this.#check(dispatch);
+    this.#checkDispatch(dispatch);
     this.recordDemand();
     const publisher = new RunEventPublisher();
     if (subscriber) publisher.subscribe(subscriber, dispatch.events);
@@ -245,7 +245,7 @@ export class WorkerSlots {
     await this.enforcer.auditWriter.flush();
   }
 
-  #check(dispatch: Dispatch): void {
+  #checkDispatch(dispatch: Dispatch): void {
     const { runId, graph, context } = dispatch;
     if (this.#draining) throw new AgentmaticError("Unavailable", "The worker is draining. Use another worker.");
     if (!this.#store) throw new AgentmaticError("Unavailable", "The worker is starting. Retry shortly.");

@@ -53,7 +53,7 @@ export class SlotTuner {
     return this.#capacity;
   }
 
-  /** Call when a run starts. Sampling continues until the worker is idle again. */
+  /** Starts sampling when a run arrives. Sampling continues until the worker is idle again. */
   wake(): void {
     if (!this.#cancelSample && !this.#closed) this.#scheduleSample(this.#options.readUsage());
   }

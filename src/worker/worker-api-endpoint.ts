@@ -12,14 +12,14 @@ import type {
 import { allocatePermits, turnOf } from "./allocate-slots-to-coordinators.ts";
 import { CoordinatorSession } from "./coordinator-session.ts";
 import { handleExecuteCall } from "./execute-call-handler.ts";
-import type { WorkerSlots } from "./run-execution-slots.ts";
+import type { RunExecutionSlots } from "./run-execution-slots.ts";
 
-export class LocalWorkerEndpoint implements WorkerEndpoint {
-  readonly #worker: WorkerSlots;
+export class WorkerApiEndpoint implements WorkerEndpoint {
+  readonly #worker: RunExecutionSlots;
   readonly #sessions: CoordinatorSession[] = [];
   #turn = 0;
 
-  constructor(worker: WorkerSlots) {
+  constructor(worker: RunExecutionSlots) {
     this.#worker = worker;
     worker.onChange(() => this.#distributePermits());
   }
@@ -31,9 +31,9 @@ export class LocalWorkerEndpoint implements WorkerEndpoint {
   async *link(inbound: AsyncIterable<ToWorker>, signal: AbortSignal): AsyncIterable<ToCoordinator> {
     const session: CoordinatorSession = new CoordinatorSession(this.#worker, {
       // Permits need to rotate only if there are fewer free slots than coordinators.
-      beat: () =>
+      onHeartbeat: () =>
         this.#distributePermits(this.#worker.free < this.#connectedSessions.length ? this.#turn + 1 : this.#turn),
-      waiting: () =>
+      onRunsWaiting: () =>
         this.#distributePermits(turnOf(this.#connectedSessions.indexOf(session), this.#connectedSessions.length)),
     });
     this.#sessions.push(session);

@@ -3,17 +3,17 @@
  */
 import type { WorkerEndpoint } from "../run/worker-protocol-types.ts";
 import type { WorkerOptions } from "./options.ts";
-import { WorkerSlots } from "./run-execution-slots.ts";
-import { LocalWorkerEndpoint } from "./worker-api-endpoint.ts";
+import { RunExecutionSlots } from "./run-execution-slots.ts";
+import { WorkerApiEndpoint } from "./worker-api-endpoint.ts";
 
 export type { WorkerOptions } from "./options.ts";
 
-export class Worker extends WorkerSlots {
+export class Worker extends RunExecutionSlots {
   /** The worker's API, called in-process or served over RPC. */
   readonly endpoint: WorkerEndpoint;
 
   constructor(options: WorkerOptions) {
     super(options);
-    this.endpoint = new LocalWorkerEndpoint(this);
+    this.endpoint = new WorkerApiEndpoint(this);
   }
 }

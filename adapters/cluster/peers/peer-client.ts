@@ -16,7 +16,7 @@ import type { ClientTls } from "../../host/auth/tls.ts";
 import { connectRuns, type RunsClient } from "../runs-client.ts";
 import type { DialProtocol } from "../transport/rpc-connection.ts";
 
-export interface PeerClientOptions {
+export interface PeerApplicationClientOptions {
   readonly peers: readonly string[];
   readonly transport: DialProtocol;
   readonly tls?: ClientTls | undefined;
@@ -29,13 +29,13 @@ export interface PeerClientOptions {
   readonly ports: Ports;
 }
 
-export class PeerClient {
+export class PeerApplicationClient {
   readonly runs: RunsClient;
-  readonly #options: PeerClientOptions;
+  readonly #options: PeerApplicationClientOptions;
   readonly #runners: Map<Saver, Runner> = new Map();
   readonly #regionChecker: RegionChecker = createRegionChecker(installedMetrics);
 
-  constructor(options: PeerClientOptions) {
+  constructor(options: PeerApplicationClientOptions) {
     const { peers, transport, tls, token, region, ports } = options;
     this.#options = options;
     // A random starting peer spreads applications across the cluster.

@@ -3,7 +3,7 @@ import { connect as connectTcp, type Socket } from "node:net";
 import { type ClientTls, connectTls } from "../../host/auth/tls.ts";
 
 /** The socket fails with `ETIMEDOUT` if it has not connected within `timeoutMs`. */
-export function connect(url: URL, tls?: ClientTls, timeoutMs?: number): Socket {
+export function connectSocket(url: URL, tls?: ClientTls, timeoutMs?: number): Socket {
   const host = url.hostname.replace(/^\[|\]$/g, "");
   const secure = url.protocol === "https:";
   const port = Number(url.port) || (secure ? 443 : 80);

@@ -1,7 +1,7 @@
 /** Subscribes to a worker's liveness thread, which reports while a graph node blocks the worker's event loop. */
 import type { WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
 import type { ClientTls } from "../../host/auth/tls.ts";
-import { connect } from "./connect-socket.ts";
+import { connectSocket } from "./connect-socket.ts";
 
 /** A valid line holds only a worker ID and a number, so a longer one ends the connection. */
 const maxLineChars = 200;
@@ -16,7 +16,7 @@ export async function* subscribeToLiveness(
   if (pulsePort === undefined || signal.aborted) return;
   const url = new URL(baseUrl);
   url.port = String(pulsePort);
-  const socket = connect(url, tls);
+  const socket = connectSocket(url, tls);
   socket.unref();
   // The worker ID selects the process if several share the port.
   socket.write(`pulse ${workerId}\n`);

@@ -12,7 +12,7 @@ import { certificateRegions } from "../../host/auth/certificate-region.ts";
 import type { ClientTls } from "../../host/auth/tls.ts";
 import { maxSessionMegabytes, trackAbandonedBytes } from "../../host/network/http2-shutdown.ts";
 import { processSettings } from "../../host/processes/detect-target-process.ts";
-import { connect } from "./connect-socket.ts";
+import { connectSocket } from "./connect-socket.ts";
 
 export interface SessionOptions {
   /** The index of the child process to reach, if the worker uses `--processes`. */
@@ -38,20 +38,20 @@ export class SessionManager extends Http2SessionManager {
   readonly #configured = new WeakSet<ClientHttp2Session>();
   readonly #host: string;
   readonly #regionsByPath = new Map<string, readonly string[]>();
-  #retired = 0;
+  #goawayCount = 0;
 
   constructor(baseUrl: string, { connectTimeoutMs, process, tls, ...pings }: SessionOptions) {
     super(baseUrl, pings, {
       settings: { enablePush: false, initialWindowSize: windowBytes, customSettings: processSettings(process) },
       maxSessionMemory: maxSessionMegabytes,
-      createConnection: (url) => recordCertificateRegions(connect(url, tls, connectTimeoutMs)),
+      createConnection: (url) => recordCertificateRegions(connectSocket(url, tls, connectTimeoutMs)),
     });
     this.#host = new URL(baseUrl).host;
   }
 
   /** The number of GOAWAY frames received so far. */
   get retired(): number {
-    return this.#retired;
+    return this.#goawayCount;
   }
 
   /** Returns the regions in the server certificate of the connection that last carried a request for `path`. */
@@ -74,7 +74,7 @@ export class SessionManager extends Http2SessionManager {
       session.setLocalWindowSize(windowBytes);
       // A ping that times out after the manager has let go of the connection would be an uncaught error otherwise.
       session.on("error", () => {});
-      session.on("goaway", () => this.#retired++);
+      session.on("goaway", () => this.#goawayCount++);
     }
     if (session) trackAbandonedBytes(session, stream, () => session.close());
     return stream;

@@ -13,9 +13,9 @@ import { type HandoffReason, isTerminal, type RunRecord } from "../../run/record
 import type { RunHandle } from "../../run/runner-interface.ts";
 import { transientCodes } from "../../run/store/transient-errors.ts";
 import type { RunEnd, ToCoordinator } from "../../run/worker-protocol-types.ts";
-import { VersionPlanner } from "../graph-versions/fallback-version-planner.ts";
+import { FallbackVersionPlanner } from "../graph-versions/fallback-version-planner.ts";
 import { RunMover } from "../graph-versions/run-mover.ts";
-import { PerStore } from "../per-zone-instances.ts";
+import { PerZoneInstances } from "../per-zone-instances.ts";
 import { BacklogStats } from "../queue/backlog-stats.ts";
 import { QueueDepthReporter } from "../queue/depth-reporter.ts";
 import { RecoverySweeper } from "../recovery/recovery-sweeper.ts";
@@ -23,7 +23,7 @@ import { misconfigurationError } from "../workers/explain-connection-errors.ts";
 import type { WorkerLink } from "../workers/worker-link.ts";
 import { MemoryStoreAffinity } from "./memory-store-affinity.ts";
 import type { Placer } from "./placer.ts";
-import { ResidencyGuard, type ResidencyGuardOptions } from "./residency-read-guard.ts";
+import { ResidencyReadGuard, type ResidencyReadGuardOptions } from "./residency-read-guard.ts";
 import { placementBackoffMs } from "./retry-delays.ts";
 import { RetrySleeper } from "./retry-sleeper.ts";
 import { RunReconciler, type RunReconcilerOptions } from "./run-reconciler.ts";
@@ -40,7 +40,7 @@ type InternalDependency =
   | "sleeper"
   | "onBacklog";
 
-export interface DispatcherOptions extends ResidencyGuardOptions, Omit<RunReconcilerOptions, InternalDependency> {
+export interface DispatcherOptions extends ResidencyReadGuardOptions, Omit<RunReconcilerOptions, InternalDependency> {
   readonly takeoverMs: number;
   /** True if the coordinator is request-scoped: it releases its unfinished runs when it closes. */
   readonly requestScoped: boolean;
@@ -59,22 +59,22 @@ export class Dispatcher {
   readonly backlog: BacklogStats = new BacklogStats();
   readonly reconciler: RunReconciler;
   readonly placer: Placer;
-  readonly planner: VersionPlanner;
+  readonly planner: FallbackVersionPlanner;
   readonly mover: RunMover;
   readonly #memoryAffinity: MemoryStoreAffinity;
-  readonly #sweepers: PerStore<RecoverySweeper>;
-  readonly #depthReporters: PerStore<QueueDepthReporter>;
+  readonly #sweepers: PerZoneInstances<RecoverySweeper>;
+  readonly #depthReporters: PerZoneInstances<QueueDepthReporter>;
   readonly #sleeper: RetrySleeper;
-  readonly #residencyGuard: ResidencyGuard;
+  readonly #residencyGuard: ResidencyReadGuard;
   #closed = false;
 
   constructor(options: DispatcherOptions) {
     this.#options = options;
-    this.#residencyGuard = new ResidencyGuard(options);
+    this.#residencyGuard = new ResidencyReadGuard(options);
     const { saver, ports, coordinatorId, takeoverMs, requestScoped, fleet } = options;
     this.#sleeper = new RetrySleeper(ports);
     this.#memoryAffinity = new MemoryStoreAffinity(saver, ports);
-    this.#sweepers = new PerStore(
+    this.#sweepers = new PerZoneInstances(
       saver,
       (zoneSaver, containsRun) =>
         new RecoverySweeper({
@@ -113,7 +113,7 @@ export class Dispatcher {
     });
     this.placer = this.reconciler.placer;
     const workers = () => fleet.views();
-    this.planner = new VersionPlanner({ saver, clock: ports.clock, enforcer: options.enforcer, workers });
+    this.planner = new FallbackVersionPlanner({ saver, clock: ports.clock, enforcer: options.enforcer, workers });
     this.mover = new RunMover({
       saver,
       ports,
@@ -125,7 +125,7 @@ export class Dispatcher {
       placeable: (record) => this.placer.placeable(record),
       requeue: (record) => this.#requeue(record),
     });
-    this.#depthReporters = new PerStore(saver, (zoneSaver, containsRun) => {
+    this.#depthReporters = new PerZoneInstances(saver, (zoneSaver, containsRun) => {
       const waiting = () => (saver.zones ? this.#runs.queued(containsRun).length : this.placer.queueDepth);
       const isAlive = (id: string) => this.#sweepers.all.some((sweeper) => sweeper.liveness.isAlive(id));
       const isIdle = () => this.#sweepers.all.every((sweeper) => sweeper.isIdle);

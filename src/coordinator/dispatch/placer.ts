@@ -19,7 +19,7 @@ import type { WorkerLink } from "../workers/worker-link.ts";
 import type { ConsensusClient } from "./consensus-client.ts";
 import { DispatchSender, type DispatchSenderOptions } from "./dispatch-sender.ts";
 import type { MemoryStoreAffinity } from "./memory-store-affinity.ts";
-import type { ResidencyGuard } from "./residency-read-guard.ts";
+import type { ResidencyReadGuard } from "./residency-read-guard.ts";
 import { placementBackoff, placementBackoffMs, storeBackoff } from "./retry-delays.ts";
 import type { RetrySleeper } from "./retry-sleeper.ts";
 import type { TrackedRun } from "./tracked-run.ts";
@@ -33,7 +33,7 @@ export interface PlacerOptions extends DispatchSenderOptions {
   readonly strategy: Strategy;
   readonly queue: QueueOptions;
   readonly cancel: (runId: string) => Promise<void>;
-  readonly residencyGuard: ResidencyGuard;
+  readonly residencyGuard: ResidencyReadGuard;
   readonly memoryAffinity: MemoryStoreAffinity;
   readonly sleeper: RetrySleeper;
   readonly unplaced: UnplacedRunHandler;

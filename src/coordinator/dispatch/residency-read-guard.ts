@@ -15,7 +15,7 @@ import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 import type { Fleet } from "../workers/fleet.ts";
 import type { TrackedRun } from "./tracked-run.ts";
 
-export interface ResidencyGuardOptions {
+export interface ResidencyReadGuardOptions {
   readonly enforcer: Pick<ResidencyEnforcer, "read" | "checkReader" | "checkRunReader" | "canBeExcluded">;
   readonly fleet: Fleet;
   readonly ports: Ports;
@@ -29,11 +29,11 @@ const maxExcludedRuns = 1_000;
 const maxRuleRetries = 40;
 const ruleBackoff: BackoffPolicy = { initialMs: 50, maxMs: 2_000 };
 
-export class ResidencyGuard {
-  readonly #options: ResidencyGuardOptions;
+export class ResidencyReadGuard {
+  readonly #options: ResidencyReadGuardOptions;
   readonly #excludedRuns: Set<string> = new Set();
 
-  constructor(options: ResidencyGuardOptions) {
+  constructor(options: ResidencyReadGuardOptions) {
     this.#options = options;
   }
 

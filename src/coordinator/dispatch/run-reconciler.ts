@@ -15,10 +15,10 @@ import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
 import { exponentialDelayMs } from "../../util/backoff.ts";
 import { catchUp } from "../events/catch-up.ts";
-import type { PerStore } from "../per-zone-instances.ts";
+import type { PerZoneInstances } from "../per-zone-instances.ts";
 import type { BacklogStats } from "../queue/backlog-stats.ts";
 import type { RecoverySweeper } from "../recovery/recovery-sweeper.ts";
-import type { ActivityHistory } from "../throughput-history.ts";
+import type { ThroughputHistory } from "../throughput-history.ts";
 import type { WorkerLink } from "../workers/worker-link.ts";
 import { Placer, type PlacerOptions, type UnplacedRunHandler } from "./placer.ts";
 import { placementBackoffMs, storeBackoff } from "./retry-delays.ts";
@@ -28,9 +28,9 @@ import type { TrackedRunIndex } from "./tracked-run-index.ts";
 export interface RunReconcilerOptions extends Omit<PlacerOptions, "unplaced"> {
   readonly runs: TrackedRunIndex;
   readonly backlog: BacklogStats;
-  readonly sweepers: PerStore<RecoverySweeper>;
+  readonly sweepers: PerZoneInstances<RecoverySweeper>;
   readonly onInterrupted: (end: RunEnd) => void;
-  readonly activity: ActivityHistory;
+  readonly activity: ThroughputHistory;
   readonly onHandoff: (runId: string, workerId: string, reason: HandoffReason) => void;
 }
 

@@ -9,7 +9,7 @@ import { logNames } from "../../run/record.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
 import type { RetrySleeper } from "../dispatch/retry-sleeper.ts";
 import type { TrackedRun } from "../dispatch/tracked-run.ts";
-import { readMissedEvents } from "./rebuild-missed-events.ts";
+import { rebuildMissedEvents } from "./rebuild-missed-events.ts";
 
 export interface CatchUpOptions {
   readonly saver: Saver;
@@ -39,7 +39,7 @@ export async function catchUp(tracked: TrackedRun, hasEnded: boolean, options: C
   for (let tries = 1; ; tries++) {
     try {
       await reconcileUnconfirmedCommits(tracked, hasEnded, saver);
-      events.finishReplay(canReplay ? await readMissedEvents(saver, { ...run, afterSeq: events.deliveredSeq }) : []);
+      events.finishReplay(canReplay ? await rebuildMissedEvents(saver, { ...run, afterSeq: events.deliveredSeq }) : []);
       return;
     } catch (thrown) {
       const { code } = AgentmaticError.from(thrown);

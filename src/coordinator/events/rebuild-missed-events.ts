@@ -37,7 +37,7 @@ export interface ReplayRange {
 }
 
 /** Returns the run's committed events after `afterSeq`, in order. Throws `ResourceExhausted` if there are too many. */
-export async function readMissedEvents(saver: Saver, range: ReplayRange): Promise<readonly RunEvent[]> {
+export async function rebuildMissedEvents(saver: Saver, range: ReplayRange): Promise<readonly RunEvent[]> {
   const { threadId, afterSeq, subgraphs } = range;
   // Usually nothing was missed. Returning early also avoids failing on a corrupt checkpoint.
   if (((await saver.head(threadId))?.seq ?? 0) <= afterSeq) return [];
@@ -45,12 +45,12 @@ export async function readMissedEvents(saver: Saver, range: ReplayRange): Promis
   if (namespaces.length === maxNamespaces) throw replayLimitError(`commits of more than ${maxNamespaces} graphs`);
   const budget = { checkpoints: maxReplayedCheckpoints, bytes: maxUnreadBytes };
   const events: RunEvent[] = [];
-  for (const ns of namespaces) await addMissed(saver, range, ns, budget, events);
+  for (const ns of namespaces) await addNamespaceEvents(saver, range, ns, budget, events);
   // The sort is stable, so events of one commit keep their order.
   return events.sort((a, b) => a.seq - b.seq);
 }
 
-async function addMissed(
+async function addNamespaceEvents(
   saver: Saver,
   range: ReplayRange,
   ns: string,

@@ -15,12 +15,12 @@ import {
   provisionalKinds,
   type RunEvent,
 } from "../../run/events/run-event.ts";
-import { EventSubscriber, maxUnreadEvents, slowSubscriberError } from "./subscriber-event-buffer.ts";
+import { maxUnreadEvents, SubscriberEventBuffer, slowSubscriberError } from "./subscriber-event-buffer.ts";
 
 export class RunEventStream {
   readonly #runId: string;
   readonly #sendFlowControl: (open: boolean) => void;
-  readonly #subscribers: Set<EventSubscriber> = new Set();
+  readonly #subscribers: Set<SubscriberEventBuffer> = new Set();
   /** False while a subscriber's buffer is full and the run has been asked to pause. */
   #flowOpen = true;
   #closed = false;
@@ -106,7 +106,7 @@ export class RunEventStream {
     startedAttempt: number | undefined,
     options: SubscriptionOptions = {},
   ): AsyncIterable<RunEvent> {
-    const subscriber = new EventSubscriber(kinds, options);
+    const subscriber = new SubscriberEventBuffer(kinds, options);
     if (startedAttempt !== undefined && hasProvisionalKind(kinds))
       subscriber.push(this.#notice("gap", { attempt: startedAttempt }));
     if (kinds.length > 0 && !this.#closed) this.#subscribers.add(subscriber);
@@ -247,7 +247,7 @@ export class RunEventStream {
     return true;
   }
 
-  #isWanted(event: RunEvent, { kinds, takesEarlyUpdates }: EventSubscriber): boolean {
+  #isWanted(event: RunEvent, { kinds, takesEarlyUpdates }: SubscriberEventBuffer): boolean {
     const { kind } = event;
     if (kind === "gap") return hasProvisionalKind([...kinds]);
     if (kind === "retract") return [...kinds].some((wanted) => this.#retractableKinds.has(wanted));

@@ -12,7 +12,7 @@ const lowWatermark = 256;
 /** The hard limit, at which the subscription fails. It leaves room for the rest of the superstep after a pause. */
 export const maxUnreadEvents = 4_096;
 
-export class EventSubscriber {
+export class SubscriberEventBuffer {
   readonly kinds: ReadonlySet<EventKind>;
   readonly takesEarlyUpdates: boolean;
   readonly #queue: AsyncQueue<RunEvent> = new AsyncQueue(maxUnreadEvents);

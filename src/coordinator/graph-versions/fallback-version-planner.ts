@@ -21,11 +21,11 @@ import {
   readCatalog,
 } from "../../run/store/graph-version-catalog.ts";
 import type { GraphRef, WorkerInfo } from "../../run/worker-protocol-types.ts";
-import { readPosition } from "./read-run-position.ts";
+import { readRunPosition } from "./read-run-position.ts";
 
 export type MovePlan = { readonly to: string } | { readonly obstacle: string };
 
-export interface VersionPlannerOptions {
+export interface FallbackVersionPlannerOptions {
   readonly saver: Saver;
   readonly clock: Clock;
   readonly enforcer: Pick<ResidencyEnforcer, "checkRunReader">;
@@ -35,13 +35,13 @@ export interface VersionPlannerOptions {
 const catalogTtlMs = 5_000;
 const maxCacheEntries = 1_000;
 
-export class VersionPlanner {
-  readonly #options: VersionPlannerOptions;
+export class FallbackVersionPlanner {
+  readonly #options: FallbackVersionPlannerOptions;
   readonly #catalogs: Map<string, { readonly catalog: GraphCatalog; readonly expiresMs: number }> = new Map();
   /** Versions known to have been deployed. Workers of earlier releases are not in the catalog. */
   readonly #deployed: Set<string> = new Set();
 
-  constructor(options: VersionPlannerOptions) {
+  constructor(options: FallbackVersionPlannerOptions) {
     this.#options = options;
   }
 
@@ -103,7 +103,7 @@ export class VersionPlanner {
       return { obstacle: "The run's version has not been deployed to any worker yet." };
     }
     await this.#options.enforcer.checkRunReader(record.spec);
-    const position = await readPosition(this.#options.saver, record, catalog[indexOfVersion(catalog, from)]);
+    const position = await readRunPosition(this.#options.saver, record, catalog[indexOfVersion(catalog, from)]);
     const findObstacle = mode === "forced" ? obstacleToForcedMove : obstacleToAutomaticMove;
     const obstacles: string[] = [];
     for (const to of [...versions].sort((a, b) => indexOfVersion(catalog, b) - indexOfVersion(catalog, a))) {

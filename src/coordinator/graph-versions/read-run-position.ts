@@ -13,7 +13,7 @@ import type { CatalogEntry } from "../../run/store/graph-version-catalog.ts";
 const maxSubgraphsRead = 200;
 
 /** `source` is the catalog entry of the run's current version, if there is one. */
-export async function readPosition(
+export async function readRunPosition(
   saver: Saver,
   { spec, active }: RunRecord,
   source: CatalogEntry | undefined,

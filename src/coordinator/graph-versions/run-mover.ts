@@ -16,7 +16,7 @@ import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import type { WorkerInfo } from "../../run/worker-protocol-types.ts";
 import { placementClass } from "../dispatch/placer.ts";
 import type { TrackedRun } from "../dispatch/tracked-run.ts";
-import { type VersionPlanner, versionKey } from "./fallback-version-planner.ts";
+import { type FallbackVersionPlanner, versionKey } from "./fallback-version-planner.ts";
 
 export interface RunMoverOptions {
   readonly saver: Saver;
@@ -24,7 +24,7 @@ export interface RunMoverOptions {
   readonly coordinatorId: string;
   /** How long a version must be missing before its runs move. Its worker may only be restarting or reconnecting. */
   readonly graceMs: number;
-  readonly planner: VersionPlanner;
+  readonly planner: FallbackVersionPlanner;
   readonly workers: () => readonly WorkerView[];
   readonly queued: () => readonly TrackedRun[];
   readonly placeable: (record: RunRecord) => Placeable;

@@ -5,7 +5,7 @@ import { acceptsRuns } from "../../placement/served-versions.ts";
 import { findCandidates } from "../../placement/worker-filters.ts";
 import type { RunRecord } from "../../run/record.ts";
 import type { RunWait } from "../../run/runs-api.ts";
-import type { VersionPlanner } from "../graph-versions/fallback-version-planner.ts";
+import type { FallbackVersionPlanner } from "../graph-versions/fallback-version-planner.ts";
 import { type ConnectionProblem, describeProblems } from "../workers/explain-connection-errors.ts";
 
 export interface PlacementContext {
@@ -17,7 +17,7 @@ export interface PlacementContext {
 }
 
 export interface WaitContext extends PlacementContext {
-  readonly planner: VersionPlanner;
+  readonly planner: FallbackVersionPlanner;
   readonly hasConsensus: boolean;
 }
 

@@ -5,7 +5,7 @@
 import type { Clock } from "../../ports.ts";
 import type { RemoteWorker, WorkerInfo } from "../../run/worker-protocol-types.ts";
 
-export interface LivenessMonitorOptions {
+export interface BlockedWorkerMonitorOptions {
   readonly clock: Clock;
   readonly endpoint: RemoteWorker;
   /** How long one liveness signal stays valid. */
@@ -14,13 +14,13 @@ export interface LivenessMonitorOptions {
   readonly onBlocked: () => void;
 }
 
-export class LivenessMonitor {
-  readonly #options: LivenessMonitorOptions;
+export class BlockedWorkerMonitor {
+  readonly #options: BlockedWorkerMonitorOptions;
   #listening: AbortController | undefined;
   #lastSignalMs = Number.NEGATIVE_INFINITY;
   #blockedForMs = 0;
 
-  constructor(options: LivenessMonitorOptions) {
+  constructor(options: BlockedWorkerMonitorOptions) {
     this.#options = options;
   }
 

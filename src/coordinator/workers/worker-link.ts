@@ -22,7 +22,7 @@ import type {
 } from "../../run/worker-protocol-types.ts";
 import { type BackoffPolicy, exponentialDelayMs, withJitter } from "../../util/backoff.ts";
 import { raceAbort } from "../../util/race-abort.ts";
-import { LivenessMonitor } from "./blocked-worker-monitor.ts";
+import { BlockedWorkerMonitor } from "./blocked-worker-monitor.ts";
 
 export interface LinkOptions {
   readonly address: string;
@@ -72,7 +72,7 @@ export class WorkerLink {
   readonly address: string;
   readonly #options: LinkOptions;
   readonly #endpoint: RemoteWorker;
-  readonly #liveness: LivenessMonitor;
+  readonly #liveness: BlockedWorkerMonitor;
   readonly #closed: AbortController = new AbortController();
   #outbound: AsyncQueue<ToWorker> | undefined;
   #connection: AbortController | undefined;
@@ -105,7 +105,7 @@ export class WorkerLink {
     this.firstAttempt = promise;
     this.#resolveFirstAttempt = resolve;
     this.#endpoint = options.dialer.dial(options.address);
-    this.#liveness = new LivenessMonitor({
+    this.#liveness = new BlockedWorkerMonitor({
       clock: options.ports.clock,
       endpoint: this.#endpoint,
       heartbeatTimeoutMs: options.heartbeatTimeoutMs,

@@ -6,7 +6,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import { type DocumentStore, damagedDocument, readDocument } from "../../run/store/document-store-interface.ts";
 
-export interface ClaimStoreOptions {
+export interface BindStoreOptions {
   readonly documents: Pick<DocumentStore, "getDocument" | "putDocument">;
   /** Takes over the store even if another cluster owns it. */
   readonly newCluster: boolean;
@@ -25,7 +25,7 @@ const retryMs = 1000;
  * Claims the store for `cluster`, the list of initial peer addresses. Throws `FailedPrecondition` if another cluster
  * owns it.
  */
-export async function claimStore(cluster: string, options: ClaimStoreOptions): Promise<void> {
+export async function claimStore(cluster: string, options: BindStoreOptions): Promise<void> {
   const { documents, newCluster, ports, signal, onProblem } = options;
   const version = ports.ids.next();
   const value = new TextEncoder().encode(JSON.stringify({ format, cluster }));

@@ -5,7 +5,7 @@ import type { ConfChangeStep, MemberId, Status } from "../../raft/types.ts";
 import type { PeerLoad, PeerMember, PeersApi, RemoveOptions } from "../admin-api.ts";
 import type { RaftDriver } from "../raft-driver.ts";
 import type { MemberState, OwnershipState } from "../state/ownership-state.ts";
-import { encodeChangeContext } from "./membership-change-payload.ts";
+import { encodeChangePayload } from "./membership-change-payload.ts";
 
 export interface MembershipOptions {
   readonly driver: RaftDriver;
@@ -174,7 +174,7 @@ export class MembershipManager implements PeersApi {
     const token = ports.ids.next();
     this.#proposed.set(token, undefined);
     try {
-      const context = encodeChangeContext({ token, address });
+      const context = encodeChangePayload({ token, address });
       if (driver.proposeChange({ transition: "auto", steps, context }) !== undefined) return false;
       const deadlineMs = ports.clock.monotonicMs() + reproposeMs;
       while (this.#proposed.get(token) === undefined && ports.clock.monotonicMs() < deadlineMs) {

@@ -1,7 +1,7 @@
 /** Applies committed Raft entries to the ownership state and notifies this process of the results. */
 import type { ConfChange, MemberId } from "../../raft/types.ts";
 import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
-import { type ChangeContext, decodeChangeContext } from "../membership/membership-change-payload.ts";
+import { type ChangePayload, decodeChangePayload } from "../membership/membership-change-payload.ts";
 import type { StateMachine } from "../raft-driver.ts";
 import { type Batch, decodeBatch } from "./ownership-commands.ts";
 import type { BatchOutcome, OwnershipState, ProcessState } from "./ownership-state.ts";
@@ -42,7 +42,7 @@ export class OwnershipStateMachine implements StateMachine {
   }
 
   change(change: ConfChange): ConfChange {
-    const request = change.context && decodeChangeContext(change.context);
+    const request = change.context && decodeChangePayload(change.context);
     const isApplied = isChangeApplicable(this.#state, change, request);
     if (isApplied) {
       for (const { type, id } of change.steps) {
@@ -88,7 +88,7 @@ function diffStates(before: OwnershipState, after: OwnershipState): Pick<BatchOu
 }
 
 /** Returns false if an earlier log entry made the change obsolete. Every member computes the same result. */
-function isChangeApplicable(state: OwnershipState, { steps }: ConfChange, request: ChangeContext | undefined): boolean {
+function isChangeApplicable(state: OwnershipState, { steps }: ConfChange, request: ChangePayload | undefined): boolean {
   return steps.every(({ type, id }) => {
     if (type === "add-learner") return request !== undefined && isNewMember(state, id, request.address);
     return state.members.has(id);
