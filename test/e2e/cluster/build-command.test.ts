@@ -11,6 +11,7 @@ import { writeImportMap } from "../../../bin/commands/executable/deno-import-map
 import { buildIfNeeded } from "../../../scripts/build.ts";
 import { run, start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
+import { waitForWorker } from "../../support/readiness.ts";
 import { findBinary } from "../../support/runtimes.ts";
 import { requireTool } from "../../support/tools.ts";
 import { until } from "../../support/wait.ts";
@@ -59,7 +60,7 @@ test(
       const flags = ["--listen", "127.0.0.1:0", "--metrics", "127.0.0.1:0", "--store", `sqlite://${folder}/runs.db`];
       expect((await run(join(folder, "alone", "agents"), ["--migrate", ...flags])).code).toBe(0);
       await using worker = await start(join(folder, "alone", "agents"), [...flags, ...extraFlags]);
-      const [, address] = await worker.line(/ listening on (\S+) /, { timeoutMs: 90_000 });
+      const { address } = await waitForWorker(worker, { timeoutMs: 90_000 });
       const response = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
         method: "POST",
         headers: { "content-type": "application/json" },
@@ -118,7 +119,10 @@ test.runIf(canIsolate)("the image's entry point and settings start a worker with
       PATH: [dirname(process.execPath), process.env.PATH].join(delimiter),
     },
   });
-  await worker.line(/ listening on 0\.0\.0\.0:9090 \(metrics 0\.0\.0\.0:9091\)/, { timeoutMs: 90_000 });
+  expect(await waitForWorker(worker, { timeoutMs: 90_000 })).toMatchObject({
+    address: "0.0.0.0:9090",
+    metrics: "0.0.0.0:9091",
+  });
 });
 
 test.runIf(canIsolate)(
@@ -166,7 +170,7 @@ test(
     expect((await readFile(executable)).includes("not-for-the-executable")).toBe(false);
     await rm(join(cwd, "agent.ts"));
     await using worker = await start(executable, ["--listen", "0", "--store", "memory:"]);
-    const [, address] = await worker.line(/ listening on (\S+) /, { timeoutMs: 90_000 });
+    const { address } = await waitForWorker(worker, { timeoutMs: 90_000 });
     const response = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
       method: "POST",
       headers: { "content-type": "application/json" },

@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { bundled } from "../../support/bundle.ts";
 import { type Child, run, start } from "../../support/process.ts";
+import { waitForDevServer, waitForReload } from "../../support/readiness.ts";
 import { until } from "../../support/wait.ts";
 
 const command = [process.execPath, "--no-warnings", bundled("bin/agentmatic.ts")] as const;
@@ -30,7 +31,7 @@ beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), "agentmatic-command-"));
   await writeFile(join(folder, "graphs.ts"), graphs("read"));
   dev = await start(command[0], [...command.slice(1), "dev", "graphs.ts", "--listen", "127.0.0.1:0"], { cwd: folder });
-  server = (await dev.line(/^serving mail on (\S+),/, { timeoutMs: 60_000 }))[1]!;
+  server = (await waitForDevServer(dev, { timeoutMs: 60_000 })).address;
 });
 
 afterAll(async () => {
@@ -99,7 +100,7 @@ test("fires, lists and deletes schedules", async () => {
 test("reloads changed code and resumes existing threads", async () => {
   await agentmatic("runs", "submit", "mail", "--input", '{"text":"old"}', "--thread", "t2", "--wait");
   await writeFile(join(folder, "graphs.ts"), graphs("heard"));
-  await dev.line(/^reloaded$/, { timeoutMs: 60_000 });
+  await waitForReload(dev, { timeoutMs: 60_000 });
   const output = (await agentmatic("runs", "resume", "t2", '"yes"', "--wait")).output;
   expect(output).toContain("read old");
   const fresh = await agentmatic("runs", "submit", "mail", "--input", '{"text":"new"}', "--thread", "t3", "--wait");
@@ -133,7 +134,7 @@ test("dev serves runs when AGENTMATIC_ENCRYPTION_KEYS is set", async () => {
     env,
   });
   try {
-    const [, names, address] = await encryptedDev.line(/^serving (.*) on (\S+),/, { timeoutMs: 60_000 });
+    const { graphNames: names, address } = await waitForDevServer(encryptedDev, { timeoutMs: 60_000 });
     expect(names).toBe("mail");
     const submit = ["--server", address!, "runs", "submit", "mail", "--input", '{"text":"hello"}', "--wait"];
     expect((await run(command[0], [...command.slice(1), ...submit], { cwd: folder })).output).toContain('"send it?"');

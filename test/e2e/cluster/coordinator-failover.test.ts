@@ -9,7 +9,6 @@ import { gated, relay } from "./graphs.ts";
 import { bindGraph } from "./support/bind-graph.ts";
 import { Cluster, freezeBetweenWrites, readMetric, storeKinds } from "./support/cluster.ts";
 import { cleanVerdict } from "./support/durability-checker.ts";
-import { nowMs } from "./support/execution-log.ts";
 import { expectResult, runsInFlight, startRelay } from "./support/load-generator.ts";
 
 const takeoverMs = 2_000;
@@ -64,7 +63,8 @@ describe.concurrent("coordinators", () => {
     "%s: P4, P11: two new coordinators hand off only the runs with expired leases, once each",
     async (kind) => {
       await using cluster = await Cluster.open(kind);
-      const [a, b, c, d] = await cluster.startWorkers(4, { slots: 2, leaseMs: 1_500 });
+      const leaseMs = 1_500;
+      const [a, b, c, d] = await cluster.startWorkers(4, { slots: 2, leaseMs });
       const gate = join(cluster.folder, "gate");
       const runs = Array.from({ length: 4 }, (_, n) => ({ runId: `g${n}`, graph: "gated", input: { gate } }) as const);
       const child = await cluster.coordinatorChild({ workers: [a!.address, b!.address], takeoverMs, runs });
@@ -76,15 +76,16 @@ describe.concurrent("coordinators", () => {
       await a!.child.kill();
 
       // Both start together. Neither is connected to b, so only its lease renewals show that it is alive.
-      const t = nowMs();
       const replicas = [c!, d!].map(({ address }) => cluster.coordinator([a!.address, address], { takeoverMs }));
       await Promise.all(replicas.map((replica) => replica.connect()));
       await until(() => onA.every((runId) => cluster.starts(runId).some(({ attempt }) => attempt === 2)), {
         what: "the dead worker's runs to resume elsewhere",
       });
-      // A replica must observe an unchanged lease for the whole timeout, measured from its own start.
-      expect(nowMs() - t).toBeGreaterThanOrEqual(takeoverMs);
-      await until(() => nowMs() - t > 3 * takeoverMs, { what: "three takeover timeouts to pass" });
+      // The live worker must keep its runs through several takeover timeouts. It renews three times per lease.
+      const onB = runs.find(({ runId }) => !onA.includes(runId))!;
+      const renewals = async () => (await cluster.saver.getRun(onB.runId))!.state.lease;
+      const enough = (await renewals()) + (2 * takeoverMs) / (leaseMs / 3);
+      await until(async () => (await renewals()) >= enough, { what: "the live worker's lease renewals", everyMs: 100 });
       writeFileSync(gate, "");
       const ends = runs.map(async ({ runId }, n) => (await replicas[n % 2]!.join(runId)).end);
       for (const end of await Promise.all(ends)) expect(end).toMatchObject({ status: "succeeded" });

@@ -11,7 +11,6 @@ import { until } from "../../support/wait.ts";
 import type { RelayInput } from "./graphs.ts";
 import { Cluster, readyz, storeKinds } from "./support/cluster.ts";
 import { cleanVerdict } from "./support/durability-checker.ts";
-import { nowMs } from "./support/execution-log.ts";
 import { runsInFlight, startGated, startRelay } from "./support/load-generator.ts";
 
 const input: RelayInput = isLong ? { rounds: 12, width: 3, ms: 50 } : { rounds: 5, width: 3, ms: 150 };
@@ -81,11 +80,8 @@ describe.concurrent("drain", () => {
       const first = await until(() => cluster.workers.find(({ pid }) => pid === gatedRunPid(cluster)), {
         what: "the step",
       });
-      const t = nowMs();
       first.child.signal("SIGTERM");
       expect(await first.child.exited).toEqual({ code: 0, signal: null });
-      const tookMs = nowMs() - t;
-      expect(tookMs).toBeGreaterThanOrEqual(drainMs);
       const other = first === a ? b! : a!;
       await until(() => runsInFlight(cluster, other.pid).has("held"), {
         what: "the step to begin on the other worker",

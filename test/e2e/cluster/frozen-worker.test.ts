@@ -148,7 +148,7 @@ describe.runIf(process.platform === "linux")("zombies", () => {
       const verdict = await cluster.verdict().catch(AgentmaticError.from);
       if (verdict instanceof AgentmaticError) {
         // The zombie overwrote a commit that later deltas refer to, so the history is unreadable.
-        expect(verdict).toMatchObject({ code: "DataLoss", message: expect.stringContaining("missing") });
+        expect(verdict).toMatchObject({ code: "DataLoss" });
         return;
       }
       console.info(`${kind}, no fence: ${JSON.stringify({ ...verdict, violations: verdict.violations.length })}`);

@@ -18,6 +18,7 @@ import { buildIfNeeded } from "../../../scripts/build.ts";
 import { pack } from "../../../scripts/package.ts";
 import { parseSource, root } from "../../support/imports.ts";
 import { run, start } from "../../support/process.ts";
+import { waitForWorker } from "../../support/readiness.ts";
 import { type RuntimeName, runtimes } from "../../support/runtimes.ts";
 import { sampled } from "../../support/seed.ts";
 import { requirePackages } from "../../support/tools.ts";
@@ -165,7 +166,7 @@ describe("the packed package", () => {
     const env = { PATH: `${dirname(process.execPath)}:${process.env.PATH}` };
     const flags = ["--listen", "127.0.0.1:0", "--graphs", "./graphs.js", "--store", "memory:"];
     const worker = await start(cmd, [...args, ...flags], { cwd: project, env });
-    const [, address] = await worker.line(/listening on (\S+)/, { timeoutMs: 60_000 });
+    const { address } = await waitForWorker(worker, { timeoutMs: 60_000 });
     const response = await fetch(`http://${address}/agentmatic.v1.WorkerService/Execute`, {
       method: "POST",
       headers: { "content-type": "application/json" },

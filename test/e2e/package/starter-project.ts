@@ -8,6 +8,7 @@ import { environment } from "../../../scripts/command.ts";
 import { freePort } from "../../support/free-port.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { type Child, run, start } from "../../support/process.ts";
+import { waitForWorker } from "../../support/readiness.ts";
 import { type RuntimeName, runtimes } from "../../support/runtimes.ts";
 
 const waitOptions = { timeoutMs: 90_000 };
@@ -64,7 +65,7 @@ export async function expectRefundToSurviveKill(cwd: string, runtime: RuntimeNam
     .find(({ name }) => name === runtime)!
     .command([workerFile, "--listen"]);
   const first = await launch(cwd, cmd, [...args, "0"]);
-  const [, firstAddress] = await first.line(/listening on (\S+)/, waitOptions);
+  const { address: firstAddress } = await waitForWorker(first, waitOptions);
   const secondAddress = `127.0.0.1:${await freePort()}`;
   configure(cwd, `AGENTMATIC_WORKERS=${firstAddress},${secondAddress}`);
   const post = await startBackend(cwd, runtime);
@@ -75,7 +76,7 @@ export async function expectRefundToSurviveKill(cwd: string, runtime: RuntimeNam
   // Only the second worker can finish the refund, so the kill cannot come too late.
   configure(cwd, "REFUND_DELAY_MS=0");
   const second = await launch(cwd, cmd, [...args, secondAddress]);
-  await second.line(/listening on/, waitOptions);
+  await waitForWorker(second, waitOptions);
   await first.kill();
   expect(await reply).toEqual({ text: "Order 7 is refunded.", approvals: [] });
   expect((await second.line(/with key (\S+)/))[1]).toBe(key);

@@ -9,6 +9,7 @@ import { freePort } from "../../support/free-port.ts";
 import { root } from "../../support/imports.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { type Child, run, start } from "../../support/process.ts";
+import { waitForWorker } from "../../support/readiness.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { requirePackages } from "../../support/tools.ts";
 
@@ -41,7 +42,7 @@ beforeAll(async () => {
   const store = await createDatabase();
   const args = ["--listen", "127.0.0.1:0", "--graphs", "./agent.js", "--store", store, "--origins", origin];
   worker = await start(process.execPath, [join(installed, "dist/bin/agentmatic-worker.js"), ...args], { cwd });
-  const [, address] = await worker.line(/listening on (\S+)/, { timeoutMs });
+  const { address } = await waitForWorker(worker, { timeoutMs });
   env = { DATABASE_URL: store, WORKER: address! };
 }, 300_000);
 

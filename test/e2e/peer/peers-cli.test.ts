@@ -8,6 +8,7 @@ import type { PeerMember } from "../../../src/peer/admin-api.ts";
 import { bundled } from "../../support/bundle.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { type Child, start } from "../../support/process.ts";
+import { waitForWorker } from "../../support/readiness.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { until } from "../../support/wait.ts";
 
@@ -29,7 +30,7 @@ async function startPeer(
   ]);
   const child = await start(cmd, args, { env: { AGENTMATIC_LOG: "error" } });
   children.set(address, child);
-  await child.line(/listening on/, { timeoutMs: startTimeoutMs });
+  await waitForWorker(child, { timeoutMs: startTimeoutMs });
   return child;
 }
 

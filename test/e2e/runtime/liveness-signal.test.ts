@@ -5,6 +5,7 @@ import { expect, test } from "vitest";
 import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
 import { collectFrames, newRun } from "../../integration/rpc/worker-protocol-cases.ts";
 import { start } from "../../support/process.ts";
+import { waitForWorker } from "../../support/readiness.ts";
 import { runtimes } from "../../support/runtimes.ts";
 
 const root = join(import.meta.dirname, "../../..");
@@ -17,7 +18,7 @@ test.each(runtimes())(
     const folder = mkdtempSync(join(tmpdir(), "agentmatic-pulse-"));
     const { cmd, args } = command([program, "--listen", "127.0.0.1:0", "--graphs", graphs, "--store", "memory:"]);
     await using child = await start(cmd, args, { cwd: folder });
-    const [, address = ""] = await child.line(/^agentmatic-worker listening on (\S+) /, { timeoutMs: 30_000 });
+    const { address } = await waitForWorker(child, { timeoutMs: 30_000 });
     const client = createDialer({ transport: "grpc" }).dial(address);
     const { worker } = await client.describe();
     const listening = new AbortController();

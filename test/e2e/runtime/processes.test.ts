@@ -8,6 +8,7 @@ import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
 import { AgentmaticError } from "../../../src/mod.ts";
 import { bundled } from "../../support/bundle.ts";
 import { start } from "../../support/process.ts";
+import { waitForWorker } from "../../support/readiness.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { until } from "../../support/wait.ts";
 
@@ -21,8 +22,8 @@ test.each(runtimes())("on $name, routes to each process, restarts a killed one a
     ...["--graphs", graphs, "--store", `sqlite:${join(folder, "runs.db")}`],
   ]);
   await using child = await start(cmd, args, { cwd: folder });
-  const line = /^agentmatic-worker listening on (\S+) \(metrics (\S+)\) id=(\S+),(\S+)$/;
-  const [, address = "", metrics = "", ...ids] = await child.line(line, { timeoutMs: 60_000 });
+  const { address, metrics, id } = await waitForWorker(child, { timeoutMs: 60_000 });
+  const ids = id.split(",");
   const clients = [0, 1].map((index) => createDialer({ transport: "grpc" }).dial(`${address}#${index}`));
   const idOf = async (index: number) => (await clients[index]!.describe()).worker.workerId;
   expect([await idOf(0), await idOf(1)]).toEqual(ids);

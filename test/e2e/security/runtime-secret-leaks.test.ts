@@ -13,6 +13,7 @@ import { bundled } from "../../support/bundle.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { run, start } from "../../support/process.ts";
+import { waitForWorker } from "../../support/readiness.ts";
 import { refusingAddress } from "../../support/unreachable.ts";
 import { until } from "../../support/wait.ts";
 import { CanarySecrets } from "./canary-secrets.ts";
@@ -93,7 +94,7 @@ test.each(["sqlite", "postgres"])(
     expect(migrated.code, migrated.output).toBe(0);
     const peers = ["--listen", listen, "--peers", listen, "--consensus", "store", "--metrics", "127.0.0.1:0"];
     await using peer = await start(process.execPath, [program, ...flags, ...peers], { env });
-    const [, metrics] = await peer.line(/ listening on \S+ \(metrics (\S+)\)/, { timeoutMs: 60_000 });
+    const { metrics } = await waitForWorker(peer, { timeoutMs: 60_000 });
     const operations = async (path: string) => await fetch(`http://${metrics}${path}`);
     await until(async () => (await operations("/readyz")).ok, { what: "the peer to be ready", timeoutMs: 30_000 });
 

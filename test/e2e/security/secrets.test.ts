@@ -162,16 +162,16 @@ const startupCases: Readonly<Record<string, StartupCase>> = {
   },
   "an unreachable Postgres": {
     args: () => worker("--migrate", "--store", unreachableUrl),
-    expected: /reach|ECONNREFUSED/i,
+    expected: /ECONNREFUSED/,
   },
   "a wrong Postgres password": {
     args: () =>
       worker("--migrate", "--store", `postgres://postgres:${encodedPassword}@${postgres.host}${postgres.pathname}`),
-    expected: /password|refused/i,
+    expected: /password/,
   },
   "an unreachable Redis": {
     args: () => worker("--migrate", "--store", `redis://me:${encodedPassword}@${refusingAddress}`),
-    expected: /reach/,
+    expected: /ECONNREFUSED/,
   },
   "a wrong Redis password": {
     args: () => worker("--migrate", "--store", `redis://alice:${encodedPassword}@${redis.host}`),
@@ -179,7 +179,7 @@ const startupCases: Readonly<Record<string, StartupCase>> = {
   },
   "an unreachable Upstash": {
     args: () => worker("--migrate", "--store", `upstash+http://:${encodedPassword}@${refusingAddress}`),
-    expected: /reach/,
+    expected: /ECONNREFUSED/,
   },
   "an unreachable S3": {
     args: () =>
@@ -188,7 +188,7 @@ const startupCases: Readonly<Record<string, StartupCase>> = {
         "--store",
         `s3://bucket?endpoint=${encodeURIComponent(`http://${refusingAddress}`)}&path_style=true`,
       ),
-    expected: /reach/,
+    expected: /S3 .*\bPUT\b/,
   },
   "S3 with a key in its endpoint": {
     args: () =>
@@ -250,7 +250,7 @@ const startupCases: Readonly<Record<string, StartupCase>> = {
   "a token as a subcommand": { args: () => command(token), expected: /unknown command/ },
   "dev with an unreachable store": {
     args: () => command("dev", graphs, "--store", unreachableUrl, "--listen", "127.0.0.1:0"),
-    expected: /reach/,
+    expected: /ECONNREFUSED/,
   },
   "a misspelled import flag": {
     args: () => ["agentmatic-import.ts", "--from", "sqlite:a", `--too=${unreachableUrl}`],

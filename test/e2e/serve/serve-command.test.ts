@@ -7,6 +7,7 @@ import { expect, it, vi } from "vitest";
 import { root } from "../../support/imports.ts";
 import { run } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
+import { waitForReload, waitForWorker } from "../../support/readiness.ts";
 import { cli, preparedBy, projectConfig, startServer, startupTimeout } from "./support/processes.ts";
 
 vi.setConfig({ testTimeout: 240_000 });
@@ -58,7 +59,7 @@ it("serves a native module with tokens and probes, and exits on SIGTERM despite 
   await expect(new Client({ apiUrl, apiKey: "wrong" }).threads.search()).rejects.toMatchObject({ status: 401 });
   expect((await fetch(new URL("/runs", apiUrl))).status).toBe(401);
   expect((await fetch(new URL("/runs", apiUrl), { headers: { authorization: `Bearer ${token}` } })).status).toBe(200);
-  const [, metrics] = await child.line(/metrics (\S+)\)/);
+  const { metrics } = await waitForWorker(child);
   await expect.poll(async () => (await fetch(`http://${metrics}/readyz`)).status, { timeout: 30_000 }).toBe(200);
   expect(await child.stop(60_000)).toMatchObject({ code: 0 });
 });
@@ -87,7 +88,7 @@ it("dev finds langgraph.json, and reloads both the workers and the graph descrip
   const nodes = async () => (await client.assistants.getGraph("agent")).nodes.map(({ id }) => id);
   expect(await nodes()).toContain("before");
   writeFileSync(join(cwd, "name.ts"), 'export const name = "after";');
-  await child.line(/^reloaded/, startupTimeout);
+  await waitForReload(child, startupTimeout);
   expect(await nodes()).toContain("after");
   expect(await client.runs.wait(null, "agent", { input: { name: "" } })).toEqual({ name: "after" });
 });

@@ -12,6 +12,7 @@ import { type Saver, systemPorts } from "../../../../src/mod.ts";
 import { bundled, isBundled } from "../../../support/bundle.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { type Child, start } from "../../../support/process.ts";
+import { waitForWorker } from "../../../support/readiness.ts";
 import { sharedRedis } from "../../../support/redis.ts";
 import { type Runtime, runtimes } from "../../../support/runtimes.ts";
 import { createBucket, sharedUrl } from "../../../support/s3.ts";
@@ -145,10 +146,9 @@ export class Cluster {
       if (value !== undefined) args.push(`--${name}`, String(value));
     }
     const child = await this.spawn([program, ...args], env, wrapper, runtime);
-    const pattern = /^agentmatic-worker listening on (\S+) \(metrics (\S+)\) id=(\S+)$/;
     // A multi-process worker needs twice as long, because it starts one process first to validate the settings.
     const timeoutMs = startTimeoutMs * (processes === undefined ? 1 : 2);
-    const [, address = "", metrics = "", id = ""] = await child.line(pattern, { timeoutMs });
+    const { address, metrics, id } = await waitForWorker(child, { timeoutMs });
     const worker = { child, pid: child.pid, id, address, metrics };
     this.workers.push(worker);
     return worker;

@@ -2,6 +2,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "../../../support/imports.ts";
 import { type Child, start } from "../../../support/process.ts";
+import { waitForLangGraphApi, waitForWorker } from "../../../support/readiness.ts";
 
 export const projectConfig = join(import.meta.dirname, "..", "project", "langgraph.json");
 export const cli = join(root, "bin", "agentmatic.ts");
@@ -22,13 +23,13 @@ export interface Server {
 /** Starts `agentmatic serve` or `agentmatic dev` on a free port. */
 export async function startServer(cwd: string, args: readonly string[]): Promise<Server> {
   const child = await start(process.execPath, [cli, ...args, "--listen", "0"], { cwd, env });
-  const [, apiUrl = ""] = await child.line(/^LangGraph API: (\S+)/, startupTimeout);
+  const apiUrl = await waitForLangGraphApi(child, startupTimeout);
   return { child, apiUrl };
 }
 
 export async function startWorker(cwd: string, args: readonly string[]): Promise<Child> {
   const child = await start(process.execPath, [join(root, "bin", "agentmatic-worker.ts"), ...args], { cwd, env });
-  await child.line(/listening on/, startupTimeout);
+  await waitForWorker(child, startupTimeout);
   return child;
 }
 
