@@ -10,7 +10,7 @@ import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Agent, Annotation, Command, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { minTunedSlots } from "../../../src/worker/slot-tuner.ts";
-import { mentioning } from "../../support/error-matchers.ts";
+import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 
 const state = () => ({
@@ -99,7 +99,7 @@ test("rejects a client whose store or consensus backend differs from the cluster
   const other = SqliteSaver.fromUrl(`sqlite://${folder}/other.db`);
   await expect(
     buildGraph({ checkpointer: other, cluster: config }).invoke({ at: new Date() }, { threadId: "o" }),
-  ).rejects.toThrow(/^checkpoint: /);
+  ).rejects.toThrow(errorWith("FailedPrecondition", {}, "checkpoint:"));
   await other.close();
   await using raft = new ClusterConfig({ topology: "p2p", peers: addresses, consensus: "raft" });
   await expect(
