@@ -15,7 +15,7 @@ import type { WebhookSettings } from "../../src/service/webhooks/webhook-setting
 import { installedMetrics } from "../../src/telemetry/metrics/metrics-interface.ts";
 import { otelSpans } from "../../src/telemetry/tracing/otel-spans.ts";
 import { environment } from "../host/config/environment.ts";
-import { coordinatorMetrics } from "../host/telemetry/deduplicate-run-metrics.ts";
+import { deduplicateRunMetrics } from "../host/telemetry/deduplicate-run-metrics.ts";
 import { isExportEnabled } from "../host/telemetry/otel-env.ts";
 import { type ClusterOptions, resolvePorts } from "./cluster-options.ts";
 import { createDialer } from "./transport/dialer.ts";
@@ -66,7 +66,7 @@ export class Coordinator extends CoordinatorCore {
       ports,
       strategy: resolveStrategy(loadBalancing),
       spans: otelSpans(),
-      metrics: coordinatorMetrics(installedMetrics),
+      metrics: deduplicateRunMetrics(installedMetrics),
       ...(discovery ? { discovery } : {}),
       heartbeatTimeoutMs,
       silentMs,

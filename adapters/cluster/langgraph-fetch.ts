@@ -18,13 +18,13 @@ import type { LangGraphCors } from "../../src/langgraph-api/request/cors.ts";
 import { checkOutboundCall } from "../../src/residency/check-outbound-call.ts";
 import { regionHeader } from "../../src/residency/cross-zone/redacted-runs-api.ts";
 import { dataApiOf } from "../../src/run/intercept-data-api-calls.ts";
-import { normalizeContext } from "../../src/run/request/normalize-run-context.ts";
+import { normalizeRunContext } from "../../src/run/request/normalize-run-context.ts";
 import type { ContextOf } from "../../src/run/runs-api.ts";
 import { rethrowAsServiceError } from "../../src/run/store/transient-errors.ts";
 import type { EmbeddingIndex } from "../../src/store/long-term-store.ts";
 import { noMetrics } from "../../src/telemetry/metrics/metrics-interface.ts";
 import { authenticateCaller, type Caller, RegionBoundary } from "../host/auth/caller-authorization.ts";
-import { revocableRuns } from "../host/auth/end-calls-on-revocation.ts";
+import { endCallsOnRevocation } from "../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
 import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
 
@@ -115,7 +115,7 @@ function createAuthenticator(
       resolvedRegion: region === null ? undefined : await boundary.resolveRegion(region),
     };
     const { tenant, reauthorize } = caller;
-    const context = normalizeContext({
+    const context = normalizeRunContext({
       ...(auth.user && { caller: auth.user.identity }),
       ...(await contextOf?.(headers)),
     });
@@ -123,7 +123,7 @@ function createAuthenticator(
     const zone = await resolveZone(rules.flat());
     const runs = restrict(caller);
     return {
-      runs: revocableRuns(runs, reauthorize, ports.timers),
+      runs: endCallsOnRevocation(runs, reauthorize, ports.timers),
       data: dataApiOf(runs),
       records: new RecordStore(
         dataApiOf(restrict({ ...caller, tenant: undefined })),

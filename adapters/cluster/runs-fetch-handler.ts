@@ -11,7 +11,7 @@ import { rpcFetch } from "../../src/rpc/fetch-handler.ts";
 import { runRoutes } from "../../src/rpc/runs/routes.ts";
 import type { RunsApi } from "../../src/run/runs-api.ts";
 import { authenticateCaller, RegionBoundary, unauthenticatedError } from "../host/auth/caller-authorization.ts";
-import { revocableRuns } from "../host/auth/end-calls-on-revocation.ts";
+import { endCallsOnRevocation } from "../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
 import { isConsolePath, serveConsoleFile } from "../host/server/web-console-files.ts";
 import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
@@ -69,7 +69,7 @@ export function runsFetch(
       const resolvedRegion = region === null ? undefined : await boundary.resolveRegion(region);
       if (caller || resolvedRegion !== undefined) {
         const allowed = boundary.restrictRuns(runs, { ...caller, resolvedRegion }, ports.ids);
-        handle = createHandlers(revocableRuns(allowed, caller?.reauthorize, ports.timers));
+        handle = createHandlers(endCallsOnRevocation(allowed, caller?.reauthorize, ports.timers));
       }
     } catch (thrown) {
       handle = createHandlers(runs, thrown ?? unauthenticatedError());

@@ -16,9 +16,9 @@ import { workerRoutes } from "../../src/rpc/worker/routes.ts";
 import type { RunsApi } from "../../src/run/runs-api.ts";
 import { readQueueDepths } from "../../src/run/store/queue-depth-reports.ts";
 import { metricNames } from "../../src/telemetry/metrics/metric-definitions.ts";
-import type { TextMetrics } from "../../src/telemetry/metrics/prometheus-text.ts";
+import type { PrometheusTextMetrics } from "../../src/telemetry/metrics/prometheus-text.ts";
 import { authenticateCaller, type Caller, unauthenticatedError } from "../host/auth/caller-authorization.ts";
-import { revocableRuns } from "../host/auth/end-calls-on-revocation.ts";
+import { endCallsOnRevocation } from "../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
 import type { EdgeWorkerOptions } from "./options.ts";
 import { edgePorts } from "./ports.ts";
@@ -29,7 +29,7 @@ interface Bindings {
   readonly scope: RequestScopedCluster;
 }
 
-export function createHttpRoutes(metrics: TextMetrics): Hono<{ Bindings: Bindings }> {
+export function createHttpRoutes(metrics: PrometheusTextMetrics): Hono<{ Bindings: Bindings }> {
   const app = new Hono<{ Bindings: Bindings }>();
   app.use(
     cors({
@@ -100,7 +100,7 @@ function rpcRoutes(env: Bindings, path: string, caller: Caller): (router: Connec
 
 function runsForCaller({ options, scope }: Bindings, caller: Caller): RunsApi {
   const { ports = edgePorts } = options;
-  return revocableRuns(
+  return endCallsOnRevocation(
     scope.boundary.restrictRuns(scope.runs.api, caller, ports.ids),
     caller.reauthorize,
     ports.timers,
@@ -112,7 +112,7 @@ function serviceOptions(options: EdgeWorkerOptions) {
   return { ...(contextOf ? { contextOf } : {}), onError: errorLogger(options, "service") };
 }
 
-function operationsApp({ options, scope }: Bindings, metrics: TextMetrics): Hono {
+function operationsApp({ options, scope }: Bindings, metrics: PrometheusTextMetrics): Hono {
   const ready = async (): Promise<Health> => {
     try {
       await scope.ready();

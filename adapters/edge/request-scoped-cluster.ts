@@ -24,7 +24,7 @@ import { Worker } from "../../src/worker/worker.ts";
 import { RegionBoundary } from "../host/auth/caller-authorization.ts";
 import { collectPlans, type Graphs } from "../host/config/exported-graphs.ts";
 import { withCommitMetrics } from "../host/telemetry/commit-metrics.ts";
-import { coordinatorMetrics } from "../host/telemetry/deduplicate-run-metrics.ts";
+import { deduplicateRunMetrics } from "../host/telemetry/deduplicate-run-metrics.ts";
 import { overFetch } from "./fetch-rpc-clients.ts";
 import { edgePorts } from "./ports.ts";
 
@@ -123,7 +123,7 @@ export class RequestScopedCluster {
     this.#coordinator = new RequestCoordinator(
       {
         ...parts,
-        metrics: coordinatorMetrics(parts.metrics),
+        metrics: deduplicateRunMetrics(parts.metrics),
         requestScoped,
         ...(region === undefined ? {} : { region }),
         workers: [...(graphs ? [localAddress] : []), ...workers],

@@ -1,7 +1,7 @@
 /** Packages a worker and a coordinator as a fetch handler for edge platforms. */
 
 import { checkNames } from "../../src/errors.ts";
-import { TextMetrics } from "../../src/telemetry/metrics/prometheus-text.ts";
+import { PrometheusTextMetrics } from "../../src/telemetry/metrics/prometheus-text.ts";
 
 import { installAsyncContextIfSupported } from "./async-context.ts";
 import { createHttpRoutes } from "./http-routes.ts";
@@ -35,7 +35,7 @@ const maintenanceMs = 20_000;
  */
 export function edgeWorker<Env = unknown>(open: (env: Env) => EdgeWorkerOptions): EdgeWorker<Env> {
   installAsyncContextIfSupported();
-  const metrics = new TextMetrics();
+  const metrics = new PrometheusTextMetrics();
   const shared: IsolateState = { metrics, active: 0 };
   const app = createHttpRoutes(metrics);
   return {

@@ -28,14 +28,17 @@ import {
   type ServeWorkerOptions,
 } from "./config/worker-options.ts";
 import type { Runtime } from "./create-runtime.ts";
-import { type LivenessReporter, startLivenessReporter } from "./liveness/blocked-event-loop-reporter.ts";
+import {
+  type BlockedEventLoopReporter,
+  startBlockedEventLoopReporter,
+} from "./liveness/blocked-event-loop-reporter.ts";
 import { createUsageReader } from "./liveness/resource-usage.ts";
 import { StoreHealthMonitor } from "./liveness/store-health-monitor.ts";
 import { logCallError } from "./logging/log-call-error.ts";
 import { type Address, parseAddress } from "./network/address.ts";
 import { packageVersion } from "./package-info.ts";
 import type { ProcessSlot } from "./processes/child-supervisor.ts";
-import { listenHttp } from "./server/operations-server.ts";
+import { startOperationsServer } from "./server/operations-server.ts";
 import { connectionQuota, type Listener, listen, type RpcListener } from "./server/rpc-server.ts";
 import { yieldToIo } from "./server/yield-to-io.ts";
 import { withCommitMetrics } from "./telemetry/commit-metrics.ts";
@@ -129,7 +132,7 @@ class Server implements WorkerServer {
   readonly #stopping = new AbortController();
   #rpc: RpcListener | undefined;
   #operations: Listener | undefined;
-  #liveness: LivenessReporter | undefined;
+  #liveness: BlockedEventLoopReporter | undefined;
   #peer: PeerServer | undefined;
   #closed: Promise<void> | undefined;
 
@@ -193,7 +196,7 @@ class Server implements WorkerServer {
   }
 
   fail(runId: string, error: AgentmaticError): void {
-    this.#worker.find(runId)?.stop.stop(error);
+    this.#worker.find(runId)?.cancellation.stop(error);
   }
 
   close({ drainMs = this.#options.drainMs ?? defaultDrainMs }: { drainMs?: number } = {}): Promise<void> {
@@ -217,7 +220,8 @@ class Server implements WorkerServer {
   ): Promise<void> {
     const { logger } = this.#runtime.ports;
     // The operations port opens first, so that probes can report why the worker is not ready.
-    if (operations) this.#operations = await listenHttp(operations, this.#operationsApp().fetch, slot?.secret);
+    if (operations)
+      this.#operations = await startOperationsServer(operations, this.#operationsApp().fetch, slot?.secret);
     const { readMaxBytes, tls, access, busyMs = defaultBusyMs } = this.#options;
     // With `--processes`, only the parent can tell clients apart.
     const connectionsMax = connectionQuota(this.#options.limits ?? {}).max;
@@ -227,7 +231,7 @@ class Server implements WorkerServer {
     };
     const { callerShare } = limits;
     const livenessOptions = { host: rpc.host, workerId: this.id, busyMs, tls, callerShare, secret: slot?.secret };
-    if (busyMs > 0) this.#liveness = await startLivenessReporter(livenessOptions, logger);
+    if (busyMs > 0) this.#liveness = await startBlockedEventLoopReporter(livenessOptions, logger);
     const pulsePort = this.#liveness && (slot?.port ?? this.#liveness.port);
     const { regionToken } = this.#options;
     this.#worker.served = () => ({
@@ -315,13 +319,13 @@ class Server implements WorkerServer {
 
   /** Loads the peer code on demand and opens the peer service once the store is reachable. */
   async #openPeerService(peerOptions: ResolvedPeerOptions): Promise<PeerServer> {
-    const { PeerService } = await import("../cluster/peers/peer-coordinator-service.ts");
+    const { PeerCoordinatorService } = await import("../cluster/peers/peer-coordinator-service.ts");
     await (await this.#startWorker()).started;
     const { metrics, spans } = this.#telemetry;
     const { region = "" } = this.#options;
     const parts = { worker: this.#worker, saver: this.#saver, ports: this.#runtime.ports, metrics, spans };
     const zones = this.#options.zones && new Zones(this.#options.zones);
-    return await PeerService.open({ peerOptions, region, zones, ...parts });
+    return await PeerCoordinatorService.open({ peerOptions, region, zones, ...parts });
   }
 
   /** Starts the worker. If the store is unreachable, retries in the background; any other error is thrown. */

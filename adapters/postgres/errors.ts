@@ -138,7 +138,7 @@ export function sqlState(thrown: unknown): string | undefined {
  * Converts a driver error for the saver's callers. The server's detail field is dropped because it may contain user
  * data. `details.sqlstate` is set if the server rejected the statement.
  */
-export function toStoreError(thrown: unknown): AgentmaticError {
+export function toSaverError(thrown: unknown): AgentmaticError {
   if (thrown instanceof AgentmaticError) return thrown;
   const { code, message } = fields(thrown);
   if (isConnectionError(thrown)) {

@@ -6,7 +6,7 @@ import { AgentmaticError } from "../../src/errors.ts";
 import type { Ids, Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
 import type { Parameter, RetryingClient, StatementOptions } from "./connection/retrying-client.ts";
-import { toStoreError } from "./errors.ts";
+import { toSaverError } from "./errors.ts";
 import { setupSearch } from "./operations/search-setup.ts";
 import { format, setupStatement } from "./sql/migrations.ts";
 import { nameRow, type Row, type Rows } from "./sql/rows.ts";
@@ -192,7 +192,7 @@ export class StoreContext {
 }
 
 function noneIfMissing(thrown: unknown): readonly Row[] {
-  if (isMissing(toStoreError(thrown))) return [];
+  if (isMissing(toSaverError(thrown))) return [];
   throw thrown;
 }
 

@@ -46,15 +46,15 @@ import { deleteRun, prune } from "./operations/prune.ts";
 import { admit } from "./operations/run-admission.ts";
 import * as runs from "./operations/runs-and-members.ts";
 import { type CommonSaverOptions, checkOptions } from "./options.ts";
-import { RedisStore } from "./store-context.ts";
+import { StoreContext } from "./store-context.ts";
 
 const defaultPrefix = "agentmatic";
 const defaultTimeoutMs = 2_000;
 
-export class ScriptedSaver implements Saver {
+export class LuaSaverBase implements Saver {
   readonly kind = "redis";
   readonly shared = true;
-  readonly #store: RedisStore;
+  readonly #store: StoreContext;
   /** Serializes each thread's commits, because each builds on the previous one and may be retried. */
   readonly #commitMutex: KeyedMutex = new KeyedMutex();
 
@@ -65,7 +65,7 @@ export class ScriptedSaver implements Saver {
     checkOptions({ prefix, zone, region, durability, timeoutMs });
     const { ports = systemPorts, unsafeWithoutFence: unfenced = false } = options;
     const client = new ScriptClient(open({ timeoutMs, ports }), ports);
-    this.#store = new RedisStore({ client, prefix, zone, region, durability, unfenced, ports });
+    this.#store = new StoreContext({ client, prefix, zone, region, durability, unfenced, ports });
   }
 
   setup(): Promise<void> {

@@ -7,7 +7,7 @@ import { fromEnvironment, parseUrl, type RedisConfig } from "./connection/config
 import { RestTransport } from "./connection/rest-transport.ts";
 import { TcpTransport } from "./connection/tcp-transport.ts";
 import type { Durability } from "./durability-check.ts";
-import { ScriptedSaver } from "./lua-saver-base.ts";
+import { LuaSaverBase } from "./lua-saver-base.ts";
 import { type CommonSaverOptions, commonOptionNames } from "./options.ts";
 
 /** Options for `RedisSaver`. */
@@ -37,7 +37,7 @@ const optionNames: OptionNames<RedisSaverOptions> = { ...commonOptionNames, url:
  * const graph = builder.compile({ checkpointer });
  * ```
  */
-export class RedisSaver extends ScriptedSaver {
+export class RedisSaver extends LuaSaverBase {
   /**
    * Creates a saver that connects on first use.
    *

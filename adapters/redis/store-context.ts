@@ -12,7 +12,7 @@ import type { Reply } from "./connection/transport-interface.ts";
 import { checkDurability, type Durability } from "./durability-check.ts";
 import { makeKeys, type RedisKeys } from "./keys.ts";
 import { commitFinalSteps, commitSteps } from "./lua/fast-path-commits.ts";
-import { reserve, settle } from "./lua/indexes.ts";
+import { releaseTokens, reserve } from "./lua/indexes.ts";
 import { createIdentity, readIdentity, setMissingRegion } from "./lua/store-identity.ts";
 import { FastPathCommitter } from "./operations/fast-path-committer.ts";
 import { RunThreadCache } from "./operations/run-thread-cache.ts";
@@ -39,7 +39,7 @@ export interface StoreContextOptions {
   readonly ports: Ports;
 }
 
-export class RedisStore {
+export class StoreContext {
   readonly client: ScriptClient;
   readonly keys: RedisKeys;
   readonly unfenced: boolean;
@@ -51,7 +51,7 @@ export class RedisStore {
     this.onIndex(reserve, args, { weight }),
   );
   readonly tokenReleases: ScriptBatcher = new ScriptBatcher((args, _, weight) =>
-    this.onIndex(settle, args, { maxRetries: 1, weight }),
+    this.onIndex(releaseTokens, args, { maxRetries: 1, weight }),
   );
   readonly stepCommitter: FastPathCommitter;
   readonly finalStepCommitter: FastPathCommitter;

@@ -2,7 +2,7 @@ import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { environment } from "../host/config/environment.ts";
 import { unquote } from "../host/config/unquote.ts";
 import { RestTransport } from "./connection/rest-transport.ts";
-import { ScriptedSaver } from "./lua-saver-base.ts";
+import { LuaSaverBase } from "./lua-saver-base.ts";
 import { type CommonSaverOptions, commonOptionNames } from "./options.ts";
 
 /** Options for `UpstashSaver`. */
@@ -15,7 +15,7 @@ export interface UpstashSaverOptions extends CommonSaverOptions {
 const optionNames: OptionNames<UpstashSaverOptions> = { ...commonOptionNames, url: true, token: true };
 
 /** Stores runs and checkpoints in Redis over Upstash's REST API. It can share a store with `RedisSaver`. */
-export class UpstashSaver extends ScriptedSaver {
+export class UpstashSaver extends LuaSaverBase {
   /** @throws `InvalidArgument` if an option is invalid. */
   constructor(options: UpstashSaverOptions) {
     checkNames("", options, optionNames);

@@ -1,5 +1,5 @@
 /** Stores one object per run, holding its immutable spec and eventually its final state. */
-import { readSpec, specJson } from "../../src/checkpoint/codec/run-spec-json.ts";
+import { runSpecFromJson, runSpecToJson } from "../../src/checkpoint/codec/run-spec-json.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { RunSpec, RunState } from "../../src/run/record.ts";
 import type { BucketClient } from "./connection/bucket-client.ts";
@@ -64,7 +64,11 @@ export class RunObjectStore {
     }
     const { json, blobs } = unpack("run", fetched.body, key);
     const { spec, ...rest } = json as Omit<RunObject, "spec"> & { readonly spec: unknown };
-    const found: LoadedRunObject = { ...rest, spec: readSpec(spec, blobs[0] ?? new Uint8Array(0)), etag: fetched.etag };
+    const found: LoadedRunObject = {
+      ...rest,
+      spec: runSpecFromJson(spec, blobs[0] ?? new Uint8Array(0)),
+      etag: fetched.etag,
+    };
     this.#addToCache(found);
     return found;
   }
@@ -82,7 +86,7 @@ export class RunObjectStore {
    */
   async write(object: RunObject, previous: Pick<LoadedRunObject, "etag"> | undefined): Promise<string | undefined> {
     const { spec, ...rest } = object;
-    const body = pack("run", { ...rest, spec: specJson(spec) }, [spec.input]);
+    const body = pack("run", { ...rest, spec: runSpecToJson(spec) }, [spec.input]);
     const etag = await this.#client.putIfWithRetries(
       this.#keys.run(spec.runId),
       body,

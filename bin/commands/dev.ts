@@ -12,9 +12,9 @@ import { projectFiles } from "../langgraph-json/project-loader.ts";
 import { defaultModule } from "../loader/load-graphs.ts";
 import { accessPolicy, isLocalAddress } from "../server/access-policy.ts";
 import { startLocalCluster } from "../server/connect-or-start-cluster.ts";
-import { createDefaultStore } from "../server/default-sqlite-store.ts";
+import { createDefaultSqliteStore } from "../server/default-sqlite-store.ts";
 import { defaultLocalWorkers, maxLocalWorkers } from "../server/local-workers.ts";
-import { ReloadingApi } from "../server/reloading-api.ts";
+import { ReloadingLangGraphApi } from "../server/reloading-api.ts";
 import { langGraphPath, openProject, type ServedProject, warnIfIndexIsUnusable } from "../server/served-project.ts";
 import { listenForStopSignal } from "../server/stop-signal.ts";
 import type { WorkerCommand } from "../server/worker-process.ts";
@@ -48,7 +48,7 @@ async function runDev(project: ServedProject, flags: Flags, worker: WorkerComman
   const waitForStop = listenForStopSignal();
   const { path, config } = project;
   const { listen, origins } = flags;
-  const store = flags.store || (await createDefaultStore("dev.db"));
+  const store = flags.store || (await createDefaultSqliteStore("dev.db"));
   const cluster = await startLocalCluster({ ...flags, store }, { worker, module: path, logger: adaptLogger() });
   const { coordinator, localWorkers } = cluster;
   warnIfIndexIsUnusable(project, coordinator.saver);
@@ -57,7 +57,7 @@ async function runDev(project: ServedProject, flags: Flags, worker: WorkerComman
   const settings = { listen, origins, allowUnauthenticated: !isLocal };
   // On loopback, the console and the other commands work even if the project has `auth`.
   const { runsApi } = accessPolicy({ ...settings, config: isLocal ? undefined : config });
-  const api = new ReloadingApi(coordinator, project, settings);
+  const api = new ReloadingLangGraphApi(coordinator, project, settings);
   const mounts = { [langGraphPath]: (request: Request) => api.fetch(request) };
   const server = await serveRuns({ ...runsApi, listen, coordinator, mounts, console: true });
 

@@ -11,7 +11,7 @@ import { findStore, storeSetting } from "../settings/configured-store.ts";
 import { webhooksFrom } from "../settings/webhook-options.ts";
 import { jwtFrom } from "../worker-cli/auth-options.ts";
 import { tlsFrom } from "../worker-cli/tls-options.ts";
-import { createDefaultStore } from "./default-sqlite-store.ts";
+import { createDefaultSqliteStore } from "./default-sqlite-store.ts";
 import { defaultLocalWorkers, LocalWorkers, type LocalWorkersOptions } from "./local-workers.ts";
 import type { ServeFlags } from "./serve-flags.ts";
 
@@ -51,7 +51,9 @@ export async function startLocalCluster(
 ): Promise<Required<Cluster>> {
   if (flags.attested) throw invalid("--attested", "requires --dns or a list of --workers");
   const store =
-    flags.store || (await findStore(flags, environment(), process.cwd())) || (await createDefaultStore("serve.db"));
+    flags.store ||
+    (await findStore(flags, environment(), process.cwd())) ||
+    (await createDefaultSqliteStore("serve.db"));
   const saver = await openServerStore(store, logger);
   const region = flags.region === undefined ? [] : [`--region=${flags.region}`];
   const localWorkers = new LocalWorkers({

@@ -10,7 +10,7 @@ import { langGraphPath, loadApiOptions, type ServedProject } from "./served-proj
  * The LangGraph API of `agentmatic dev`. It imports the project on the first request after each change, so a project
  * that does not use this API runs only in the workers.
  */
-export class ReloadingApi {
+export class ReloadingLangGraphApi {
   readonly #coordinator: Coordinator;
   readonly #settings: Omit<AccessSettings, "config">;
   #project: ServedProject;

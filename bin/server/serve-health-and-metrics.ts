@@ -1,13 +1,13 @@
 import type { Coordinator } from "../../adapters/cluster/mod.ts";
 import { StoreHealthMonitor } from "../../adapters/host/liveness/store-health-monitor.ts";
 import { parseAddress } from "../../adapters/host/network/address.ts";
-import { listenHttp } from "../../adapters/host/server/operations-server.ts";
+import { startOperationsServer } from "../../adapters/host/server/operations-server.ts";
 import type { Listener } from "../../adapters/host/server/rpc-server.ts";
 import type { Telemetry } from "../../adapters/host/telemetry/telemetry.ts";
 import { createOperationsApp } from "../../src/http/health-and-metrics-routes.ts";
 
 /** Serves /healthz, /readyz and /metrics. Readiness ignores workers: without them, reads work and runs are queued. */
-export async function serveOperations(
+export async function serveHealthAndMetrics(
   address: string,
   { saver, ports }: Coordinator,
   telemetry: Telemetry,
@@ -19,7 +19,7 @@ export async function serveOperations(
     ready: () => ({ ok: store.problem === undefined, reasons: store.problem === undefined ? [] : [store.problem] }),
     metrics: () => telemetry.render(),
   });
-  const listener = await listenHttp(parseAddress("--metrics", address), app.fetch);
+  const listener = await startOperationsServer(parseAddress("--metrics", address), app.fetch);
   return {
     address: listener.address,
     close() {

@@ -15,7 +15,7 @@ import { tlsFrom } from "../worker-cli/tls-options.ts";
 import { type AccessSettings, accessPolicy, mayListenPublicly } from "./access-policy.ts";
 import { connectCluster, frontsCluster, startLocalCluster } from "./connect-or-start-cluster.ts";
 import type { ServeFlags } from "./serve-flags.ts";
-import { serveOperations } from "./serve-health-and-metrics.ts";
+import { serveHealthAndMetrics } from "./serve-health-and-metrics.ts";
 import {
   langGraphPath,
   loadApiOptions,
@@ -58,7 +58,7 @@ export async function runServer(given: string | undefined, flags: ServeFlags, wo
     limits: { connectionsMax: flags.maxConnections, clientConnectionsMax: flags.maxClientConnections },
     mounts: api && { [langGraphPath]: langGraphFetch(coordinator, { ...api, basePath: langGraphPath }) },
   });
-  const operations = flags.metrics ? await serveOperations(flags.metrics, coordinator, telemetry) : undefined;
+  const operations = flags.metrics ? await serveHealthAndMetrics(flags.metrics, coordinator, telemetry) : undefined;
   const address = formatAddress(server.address);
   const metrics = operations ? formatAddress(operations.address) : "none";
   console.log(`agentmatic listening on ${address} (metrics ${metrics}) store=${coordinator.saver.kind}`);

@@ -16,7 +16,7 @@ export interface WorkerSettings {
 }
 
 /** Loads the graphs and selects the store. Throws `InvalidArgument` with a one-line message that names the flag. */
-export async function settingsFrom(
+export async function resolveGraphsAndStore(
   flags: Flags,
   env: Env,
   folder: string,

@@ -5,7 +5,7 @@ import { zonesFrom } from "../../adapters/host/config/residency-zones.ts";
 import { defaultBusyMs, defaultDrainMs } from "../../adapters/host/config/worker-options.ts";
 import type { Runtime, Signal } from "../../adapters/host/create-runtime.ts";
 import { handleUncaughtErrors } from "../../adapters/host/liveness/uncaught-errors.ts";
-import { staggerLimit, watchMemory } from "../../adapters/host/liveness/watch-memory-usage.ts";
+import { staggerLimit, watchMemoryUsage } from "../../adapters/host/liveness/watch-memory-usage.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { formatAddress } from "../../adapters/host/network/address.ts";
 import { packageVersion } from "../../adapters/host/package-info.ts";
@@ -27,7 +27,7 @@ import { addressFromPort } from "./listen-address.ts";
 import { migrateStore } from "./migrate-store.ts";
 import { takeParentAccess } from "./parent-token.ts";
 import { peerOptionsFrom } from "./peer-options.ts";
-import { type EmbeddedGraphs, settingsFrom } from "./resolve-graphs-and-store.ts";
+import { type EmbeddedGraphs, resolveGraphsAndStore } from "./resolve-graphs-and-store.ts";
 import { tlsFrom } from "./tls-options.ts";
 
 /** One worker, or several behind one port. */
@@ -109,7 +109,7 @@ async function main(embeddedGraphs: EmbeddedGraphs | undefined): Promise<void> {
   if (flags.maxMemory !== undefined) {
     const maxBytes = slot ? staggerLimit(flags.maxMemory, slot) : flags.maxMemory;
     const onOver = (bytes: number) => shutdown(`${Math.round(bytes / 2 ** 20)} MiB of memory`);
-    watchMemory({ timers: runtime.ports.timers, maxBytes, onOver });
+    watchMemoryUsage({ timers: runtime.ports.timers, maxBytes, onOver });
   }
   onStopRequest(shutdown);
   if (slot) {
@@ -125,7 +125,7 @@ async function buildWorkerOptions(
   hasParent: boolean,
   parentAccess: Access | undefined,
 ) {
-  const { graphs, store } = await settingsFrom(flags, runtime.env, runtime.folder(), embeddedGraphs);
+  const { graphs, store } = await resolveGraphsAndStore(flags, runtime.env, runtime.folder(), embeddedGraphs);
   const { label, threadTtl, runTtl, telemetryContent: content, ...rest } = flags;
   const expiry = { threadTtlMs: threadTtl, runTtlMs: runTtl };
   const peer = peerOptionsFrom(flags, runtime.env);

@@ -18,7 +18,7 @@ import { EventBuffer } from "../local/event-buffer.ts";
 import type { DrawableGraph } from "../picture/drawable-graph.ts";
 import { type Ports, systemPorts } from "../ports.ts";
 import { checkStoreRegion } from "../residency/enforcement-points.ts";
-import { checkReader, ThreadRules } from "../residency/thread-rule-store.ts";
+import { checkReader, ThreadRuleStore } from "../residency/thread-rule-store.ts";
 import { Zones, type ZoneTable } from "../residency/zones.ts";
 import { pickDelivery, type SubscriptionOptions } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
@@ -309,7 +309,7 @@ export class CompiledGraph<
     const rule = resolveLocalResidency({}, this.plan, this.#zones, this.#region || (this.#cluster?.region ?? ""));
     if (rule) {
       checkStoreRegion(rule, (await saver.identity(threadId)).region);
-      await new ThreadRules(saver, this.#ports.ids).narrow(threadId, undefined, rule);
+      await new ThreadRuleStore(saver, this.#ports.ids).narrow(threadId, undefined, rule);
     }
     return await (await this.#openWaits()).signal({ threadId, name, payload, options });
   }
@@ -415,7 +415,7 @@ export class CompiledGraph<
         `thread ${requireThreadId(from)}: the checkpoint to branch from was not found; getStateHistory() lists the available ones`,
       );
     const edit = buildBranchRequest(this.plan, stored);
-    const residency = await new ThreadRules(saver, this.#ports.ids).get(requireThreadId(from));
+    const residency = await new ThreadRuleStore(saver, this.#ports.ids).get(requireThreadId(from));
     const branched = await this.#submitUpdate({ threadId, ...(residency ? { residency } : {}) }, edit);
     await forkThreadRecord(saver, requireThreadId(from), threadId, this.#ports);
     return branched;

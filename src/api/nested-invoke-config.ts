@@ -1,6 +1,6 @@
 /** Resolves the config of an `invoke` inside a node, which runs the graph as a subgraph of that node's run. */
 import type { Saver } from "../checkpoint/saver.ts";
-import { getRunHost } from "../engine/execution/worker-access-for-adapters.ts";
+import { getWorkerAccess } from "../engine/execution/worker-access-for-adapters.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import {
@@ -42,7 +42,7 @@ export async function checkNoSelfDeadlock(saver: Saver | undefined, config: Invo
   const { threadId } = parseCheckpointRef(config);
   const parent = currentContextOrNone();
   if (!parent || parent.threadId !== threadId || whenBusy !== "enqueue" || hasNodeEnded(parent)) return;
-  const host = getRunHost(parent);
+  const host = getWorkerAccess(parent);
   if (!host || !saver) return;
   const [store, parentStore] = await Promise.all([saver.identity(threadId), host.saver.identity(threadId)]);
   if (store.id !== parentStore.id) return;

@@ -2,7 +2,7 @@
 import { encodeValue } from "../checkpoint/codec/state-codec.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Plan } from "../graph/execution-plan.ts";
-import { checkUpdate } from "../graph/standard-schema.ts";
+import { parseWithSchema } from "../graph/standard-schema.ts";
 import { checkOneOf, checkSignal, isObject } from "../run/request/field-validators.ts";
 import { checkSettings, type RunSettings } from "../run/request/run-settings.ts";
 import { whenBusyNames } from "../run/runner-interface.ts";
@@ -52,7 +52,7 @@ async function validateContext(
   settings: RunSettings,
   extraKeys: Readonly<Record<string, unknown>> | undefined,
 ): Promise<RunSettings> {
-  const context = await checkUpdate(plan.contextSchema!, settings.context ?? {}, "context");
+  const context = await parseWithSchema(plan.contextSchema!, settings.context ?? {}, "context");
   if (!isObject(context))
     throw new AgentmaticError("InvalidArgument", "context: the context schema must produce an object");
   return { ...settings, context: { ...extraKeys, ...context } };

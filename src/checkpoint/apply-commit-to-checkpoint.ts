@@ -6,7 +6,10 @@ import type { EncodedValues, NewCheckpoint, TaskWrites } from "./commit-types.ts
 import type { Commit, StoredCheckpoint } from "./saver.ts";
 
 /** Returns undefined if the commit references data that `before` does not contain. */
-export function applyCommit(before: StoredCheckpoint | undefined, commit: Commit): StoredCheckpoint | undefined {
+export function applyCommitToCheckpoint(
+  before: StoredCheckpoint | undefined,
+  commit: Commit,
+): StoredCheckpoint | undefined {
   const { checkpoint, writes = [], fence, seq } = commit;
   if (checkpoint?.ns !== "") return before && withWrites(before, writes);
   const { changes = {}, ...own } = checkpoint;

@@ -4,7 +4,7 @@ import { applyListDeltas, decodeListDelta } from "./deltas/list-deltas.ts";
 import type { Checkpoint } from "./saver.ts";
 
 /** Decodes all channel values of a checkpoint. */
-export function decodeValues(checkpoint: Pick<Checkpoint, "values" | "pieces">): Record<string, unknown> {
+export function decodeChannelValues(checkpoint: Pick<Checkpoint, "values" | "pieces">): Record<string, unknown> {
   const { values, pieces: encodedDeltas } = checkpoint;
   return Object.fromEntries(
     Object.entries(values).map(([name, bytes]) => [

@@ -4,7 +4,7 @@ import type { RunState } from "../run/record.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { decodeBody, selectOutputValues } from "./checkpoint-body.ts";
 import { encodeOutcome } from "./codec/event-payload.ts";
-import { decodeValues } from "./decode-channel-values.ts";
+import { decodeChannelValues } from "./decode-channel-values.ts";
 import { isPublished, publishedOutput, readPendingState } from "./langgraph/hosted-graph-checkpoint-copy.ts";
 import { pendingInterrupts } from "./read-interrupts-and-resumes.ts";
 import type { Saver, StoredCheckpoint } from "./saver.ts";
@@ -30,6 +30,6 @@ export async function loadRunResult(saver: Saver, runId: string, threadId: strin
 
 function decodeOutput(stored: StoredCheckpoint): Readonly<Record<string, unknown>> {
   const { checkpoint } = stored;
-  if (isPublished(checkpoint)) return publishedOutput(decodeValues(checkpoint), readPendingState(stored));
-  return selectOutputValues(decodeBody(checkpoint), decodeValues(checkpoint));
+  if (isPublished(checkpoint)) return publishedOutput(decodeChannelValues(checkpoint), readPendingState(stored));
+  return selectOutputValues(decodeBody(checkpoint), decodeChannelValues(checkpoint));
 }

@@ -6,7 +6,7 @@ import type { Claim, Commit, Saver } from "./saver.ts";
  * Wraps the saver to write the closing residency audit entry before a run's final commit. Runs without a residency rule
  * use the saver directly.
  */
-export function auditedSaver(saver: Saver, { record }: Claim, auditWriter: AuditWriter, owner: string): Saver {
+export function residencyAuditedSaver(saver: Saver, { record }: Claim, auditWriter: AuditWriter, owner: string): Saver {
   if (!record.spec.residency) return saver;
   const commit: Saver["commit"] = (batch: readonly Commit[]) => {
     // A hosted LangGraph.js graph also finishes placeholder runs on its companion thread.

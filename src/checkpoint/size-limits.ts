@@ -21,7 +21,7 @@ const defaultLimits: Required<SizeLimits> = {
 };
 
 /** Applies the defaults. Throws `InvalidArgument` for a limit that is out of range. */
-export function sizeLimits({ maxValueBytes, maxCommitBytes }: SizeLimits): Required<SizeLimits> {
+export function resolveSizeLimits({ maxValueBytes, maxCommitBytes }: SizeLimits): Required<SizeLimits> {
   return {
     maxValueBytes: validateLimit("maxValueBytes", maxValueBytes, maxEncodedValueBytes) ?? defaultLimits.maxValueBytes,
     maxCommitBytes:

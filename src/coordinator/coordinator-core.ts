@@ -19,7 +19,7 @@ import { cancelOnAbort } from "../run/lifecycle/cancel-on-abort.ts";
 import { admitRun } from "../run/lifecycle/multitask-strategies.ts";
 import { end as endState, requestCancel } from "../run/lifecycle/state-transitions.ts";
 import { anyone, isTerminal, keyOf, logNames, type RunRecord, type RunSpec } from "../run/record.ts";
-import { makeSpec } from "../run/request/build-run-spec.ts";
+import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import { checkContext, checkMs } from "../run/request/field-validators.ts";
 import { checkValueCount } from "../run/request/input-limits.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-interface.ts";
@@ -258,7 +258,7 @@ export class CoordinatorCore implements Runner {
 
   async #storeRun(request: BoundRequest, coordinator: string): Promise<Admitted> {
     checkValueCount("input", request.input);
-    const requestedSpec = makeSpec(request, this.ports);
+    const requestedSpec = buildRunSpec(request, this.ports);
     await this.connect();
     const { runId, threadId, graph } = requestedSpec;
     const recorded = this.#fleet.serves(graph)

@@ -43,7 +43,7 @@ export async function validate<Output>(schema: StandardSchema<unknown, Output>, 
  * @param location Prefixes error messages, for example `input.messages`.
  * @throws `InvalidArgument` with the path in `details`.
  */
-export function checkUpdate(schema: StandardSchema, value: unknown, location: string): unknown {
+export function parseWithSchema(schema: StandardSchema, value: unknown, location: string): unknown {
   const result = runValidation(schema, value, location);
   return isThenable(result) ? unwrapAsyncResult(result, location) : unwrapResult(result, location);
 }

@@ -9,7 +9,7 @@ const encoder = new TextEncoder();
  * Responds with `result` as JSON. If it is slow, sends status 200 early and then newlines, which JSON parsers skip, so that
  * proxies keep the request open. An error after that point arrives as the body of `errorResponse`.
  */
-export async function longPoll(
+export async function keepAliveJsonResponse(
   result: Promise<object>,
   timers: Timers,
   errorResponse: (thrown: unknown) => Response,

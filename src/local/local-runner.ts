@@ -2,7 +2,7 @@
 
 import { loadRunResult } from "../checkpoint/load-run-result.ts";
 import { MemorySaver } from "../checkpoint/memory/memory-saver.ts";
-import { auditedSaver } from "../checkpoint/residency-audited-saver.ts";
+import { residencyAuditedSaver } from "../checkpoint/residency-audited-saver.ts";
 import type { Claim, Saver } from "../checkpoint/saver.ts";
 import { CancellationScope } from "../engine/execution/cancellation-scope.ts";
 import { executeRun } from "../engine/execution/run-attempt.ts";
@@ -22,7 +22,7 @@ import { StallDetector } from "../run/lifecycle/heartbeat-stall-detector.ts";
 import { admitRun, listRunsToCancel } from "../run/lifecycle/multitask-strategies.ts";
 import { deadState, end as endState, handOff, isPoison, requestCancel } from "../run/lifecycle/state-transitions.ts";
 import { currentGraph, isTerminal, type ResidencyRule, type RunRecord, type RunState } from "../run/record.ts";
-import { makeSpec } from "../run/request/build-run-spec.ts";
+import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-interface.ts";
 import type { Admitted } from "../run/store/run-store-interface.ts";
 import { isInfrastructureError } from "../run/store/transient-errors.ts";
@@ -98,7 +98,7 @@ export class LocalRunner implements Runner {
     const buffer = request.events.length > 0 ? new EventBuffer(request) : undefined;
     const spans = installedSpans();
     const admitted = await spans.admit(spanInfo, async (trace) => {
-      const unbound = makeSpec(trace ? { ...request, context: { ...context, trace } } : request, ports);
+      const unbound = buildRunSpec(trace ? { ...request, context: { ...context, trace } } : request, ports);
       const spec = mayHaveResidency() ? await this.#enforcer.bind(unbound, within) : unbound;
       const admission = { spec, coordinator: null, whenBusy: request.whenBusy ?? "enqueue", claimer } as const;
       const admit = () => admitRun(saver, admission);
@@ -275,7 +275,7 @@ export class LocalRunner implements Runner {
     try {
       const end = await executeRun({
         plan,
-        saver: auditedSaver(saver, claim, auditWriter, this.#incarnation),
+        saver: residencyAuditedSaver(saver, claim, auditWriter, this.#incarnation),
         documents: saver,
         claim,
         lease,

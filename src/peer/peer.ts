@@ -7,7 +7,7 @@ import type { PeerLoad, PeerMember, PeerStatus, RemoveOptions } from "./admin-ap
 import { ConsensusOutageTracker } from "./consensus-outage-tracker.ts";
 import { DiskLog, type LogSizes, type RecoveredLog } from "./log/disk-log.ts";
 import type { DataDirectory } from "./log/file-system-interface.ts";
-import { type BindStoreOptions, claimStore } from "./membership/bind-store-to-cluster.ts";
+import { type BindStoreOptions, bindStoreToCluster } from "./membership/bind-store-to-cluster.ts";
 import {
   bootstrapIdentity,
   createInitialSnapshot,
@@ -198,7 +198,7 @@ export class Peer implements PeerEndpoint {
       const isInitialMember = assigned.cluster === initialCluster.cluster && assigned.id === introduction.id;
       const snapshot = isInitialMember ? createInitialSnapshot(initialCluster) : undefined;
       if (snapshot) {
-        await claimStore(initialCluster.cluster, { documents, newCluster, ports, signal, onProblem });
+        await bindStoreToCluster(initialCluster.cluster, { documents, newCluster, ports, signal, onProblem });
         await this.#log.install(snapshot, initialHardState, []);
         this.#stateMachine.restore(snapshot.data);
       }

@@ -11,7 +11,7 @@ import { AuditWriter, type AuditWriterStore } from "./audit/audit-writer.ts";
 import type { RegionChecker } from "./enforcement-points.ts";
 import { allowsRegion, expandRule, intersectAllRules, intersectRules, narrowRule } from "./rule.ts";
 import { StoreLocator } from "./store-locator.ts";
-import { ThreadRules } from "./thread-rule-store.ts";
+import { ThreadRuleStore } from "./thread-rule-store.ts";
 import type { Zones } from "./zones.ts";
 
 export interface ResidencyEnforcerOptions {
@@ -30,12 +30,12 @@ export class ResidencyEnforcer {
   /** Writes the audit records of runs that have a residency rule. */
   readonly auditWriter: AuditWriter;
   readonly #options: ResidencyEnforcerOptions;
-  readonly #rules: ThreadRules;
+  readonly #rules: ThreadRuleStore;
   readonly #stores: StoreLocator;
 
   constructor(options: ResidencyEnforcerOptions) {
     this.#options = options;
-    this.#rules = new ThreadRules(options.store, options.ports.ids);
+    this.#rules = new ThreadRuleStore(options.store, options.ports.ids);
     this.#stores = new StoreLocator(options.store);
     this.auditWriter = new AuditWriter({ ...options, stores: this.#stores });
   }

@@ -40,7 +40,7 @@ const maxAttempts = 20;
 const prefix = "residency/";
 const encoder = new TextEncoder();
 
-export class ThreadRules {
+export class ThreadRuleStore {
   readonly #documents: Documents;
   readonly #ids: Ids;
 
@@ -136,7 +136,7 @@ export async function checkReader(
 ): Promise<void> {
   // A store without a region keeps no rules.
   if ((await store.identity(threadId)).region === "") return;
-  const rule = await new ThreadRules(store, ids).get(threadId);
+  const rule = await new ThreadRuleStore(store, ids).get(threadId);
   createRegionChecker(installedMetrics).check("claim", rule, "this process", region);
 }
 

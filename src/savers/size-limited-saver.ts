@@ -1,5 +1,5 @@
 import type { Commit, Saver, WriteResult } from "../checkpoint/saver.ts";
-import { checkSizes, type SizeLimits, sizeLimits } from "../checkpoint/size-limits.ts";
+import { checkSizes, resolveSizeLimits, type SizeLimits } from "../checkpoint/size-limits.ts";
 import { overrideMethods } from "../util/override-methods.ts";
 
 /**
@@ -10,7 +10,7 @@ import { overrideMethods } from "../util/override-methods.ts";
  * @throws `InvalidArgument` if a limit is invalid.
  */
 export function limited<S extends Saver>(saver: S, limits: SizeLimits): S {
-  const resolvedLimits = sizeLimits(limits);
+  const resolvedLimits = resolveSizeLimits(limits);
   const writeWithinLimits = async <T extends Pick<Commit, "checkpoint" | "writes">>(
     batch: readonly T[],
     write: (batch: readonly T[]) => ReturnType<Saver["commit"]>,

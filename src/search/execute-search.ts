@@ -28,7 +28,7 @@ export interface SearchSubject<Status, Hit, View> {
 }
 
 /** The cursor always names a returned result, so it reveals nothing that `load` withheld. Throws `InvalidArgument`. */
-export async function searchPage<Status extends string, Hit extends SearchHit, View>(
+export async function executeSearch<Status extends string, Hit extends SearchHit, View>(
   saver: Saver,
   request: SearchRequest<Status>,
   subject: SearchSubject<Status, Hit, View>,

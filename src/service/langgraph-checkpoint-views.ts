@@ -2,14 +2,14 @@
 
 import { decodeBody, selectOutputValues } from "../checkpoint/checkpoint-body.ts";
 import { toJson } from "../checkpoint/codec/to-lossy-json.ts";
-import { decodeValues } from "../checkpoint/decode-channel-values.ts";
+import { decodeChannelValues } from "../checkpoint/decode-channel-values.ts";
 import {
   applyPendingState,
   type HostedTask,
   readPendingState,
   readPublishedDetails,
 } from "../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
-import { readCompanionState } from "../checkpoint/langgraph/interpret-checkpoint.ts";
+import { interpretCheckpoint } from "../checkpoint/langgraph/interpret-checkpoint.ts";
 import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
 import { decodeNamespace } from "../checkpoint/langgraph/namespace-encoding.ts";
 import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
@@ -28,7 +28,7 @@ export function publishedThreadState(stored: StoredCheckpoint, isHistorical: boo
   if (isHistorical || !pending) return { ...state, tasks };
   const open = new Set(state.interrupts.map(({ id }) => id));
   const applyChanges = () =>
-    selectOutputValues(decodeBody(checkpoint), applyPendingState(decodeValues(checkpoint), pending));
+    selectOutputValues(decodeBody(checkpoint), applyPendingState(decodeChannelValues(checkpoint), pending));
   return {
     ...state,
     values: pending.changes.length > 0 ? stateToJson(applyChanges()) : state.values,
@@ -40,7 +40,7 @@ export function publishedThreadState(stored: StoredCheckpoint, isHistorical: boo
 /** Presents a checkpoint of the companion thread as one of `threadId`. No run of that thread is known to have written it. */
 export function companionThreadState(threadId: string, stored: StoredCheckpoint, isHistorical: boolean): ThreadState {
   const { checkpointId, parentId, step, ns, atMs } = stored.checkpoint;
-  const { source, values, tasks } = readCompanionState(stored);
+  const { source, values, tasks } = interpretCheckpoint(stored);
   const unfinished = tasks.filter(({ result }) => result === undefined);
   return {
     threadId,
@@ -64,7 +64,7 @@ export function addWrapperState(state: ThreadState, wrapper: StoredCheckpoint): 
   const raised = wrapper.writes.filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts);
   const answered = new Set(raised.filter(({ id }) => !open.has(id)).flatMap(({ id, alias }) => [id, alias]));
   const interrupts = state.interrupts.filter(({ id }) => !answered.has(id));
-  const serialized = wrapperOutput(decodeValues(wrapper.checkpoint));
+  const serialized = wrapperOutput(decodeChannelValues(wrapper.checkpoint));
   const output = serialized && parseSerialized(serialized);
   if (!isObject(output) || !isObject(state.values)) return { ...state, interrupts };
   return { ...state, interrupts, values: toJson({ ...output, __interrupt__: undefined, ...state.values }) };

@@ -4,7 +4,7 @@ import { decodeBody, selectOutputValues, sendTargets } from "../checkpoint/check
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import { toJson } from "../checkpoint/codec/to-lossy-json.ts";
 import { isDone } from "../checkpoint/commit-types.ts";
-import { decodeValues } from "../checkpoint/decode-channel-values.ts";
+import { decodeChannelValues } from "../checkpoint/decode-channel-values.ts";
 import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
 import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
 import { type OpenInterrupt, pendingInterrupts } from "../checkpoint/read-interrupts-and-resumes.ts";
@@ -85,7 +85,7 @@ export function threadState(stored: StoredCheckpoint, isHistorical: boolean): Th
     runId,
     step,
     source,
-    values: stateToJson(selectOutputValues(body, decodeValues(checkpoint))),
+    values: stateToJson(selectOutputValues(body, decodeChannelValues(checkpoint))),
     next: scheduled.filter(({ path }) => !done.has(path)).map(({ name }) => name),
     interrupts: pendingInterrupts(stored).map(interruptView),
     ns,

@@ -24,7 +24,7 @@ import type { EventKind } from "../run/events/run-event.ts";
 import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.ts";
 import { currentGraph, isTerminal, type RunRecord } from "../run/record.ts";
 import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/request/field-validators.ts";
-import { normalizeContext } from "../run/request/normalize-run-context.ts";
+import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
 import { type BoundRequest, whenBusyNames } from "../run/runner-interface.ts";
 import type {
@@ -66,10 +66,10 @@ import { deleteTemporaryThreads } from "./operations/delete-temporary-threads.ts
 import { prepareFork } from "./operations/fork-thread.ts";
 import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.ts";
 import { listThreadIds } from "./operations/list-thread-ids.ts";
-import { prepareRetry } from "./operations/prepare-retry-request.ts";
+import { prepareRetryRequest } from "./operations/prepare-retry-request.ts";
 import { readThreadHistory, readThreadState } from "./operations/read-thread-state.ts";
-import { resolveGraph } from "./operations/resolve-graph-version.ts";
-import { checkEncoded } from "./operations/validate-encoded-run.ts";
+import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
+import { validateEncodedRun } from "./operations/validate-encoded-run.ts";
 import { runResult, runView, withOutcome } from "./response-views.ts";
 import { Schedules } from "./schedules.ts";
 import { DataService } from "./thread-search-and-store-service.ts";
@@ -169,7 +169,7 @@ export class RunsService implements RunsApi {
     const { ids } = this.#coordinator.ports;
     const runId = request.runId ?? (request.threadId === undefined ? newRunId(ids) : undefined);
     const { threadId = runId!, checkpointId, input = {}, encoded } = request;
-    if (encoded) checkEncoded(encoded);
+    if (encoded) validateEncodedRun(encoded);
     return await this.#start({ ...request, ...(runId === undefined ? {} : { runId }) }, undefined, {
       threadId,
       ...(encoded ?? { kind: "input", input: encodeValue(input, "input") }),
@@ -257,7 +257,7 @@ export class RunsService implements RunsApi {
     // The derived ID makes the call idempotent: repeating it returns the same retry.
     const existing = await this.#saver.getRun(retryRunId);
     if (existing) return this.#view(existing);
-    const request = await prepareRetry(this.#coordinator, record, retryRunId, callerRule);
+    const request = await prepareRetryRequest(this.#coordinator, record, retryRunId, callerRule);
     return await this.#accept(request).catch((thrown: unknown) => {
       // The caller repeats this call with the original run ID, so the error must report that ID.
       throw mapErrorRunId(thrown, () => runId);
@@ -357,7 +357,7 @@ export class RunsService implements RunsApi {
     if (run?.webhook !== undefined) this.#webhooks?.checkUrl(run.webhook);
     if (!callerRule) return await this.#schedules.put(request);
     // The caller's rule is stored with the schedule, because the caller is unknown when it fires.
-    const given = normalizeContext(run?.context ?? {});
+    const given = normalizeRunContext(run?.context ?? {});
     const context = { ...given, residency: this.#coordinator.enforcer.resolveRule(given.residency, callerRule) };
     return await this.#schedules.put({ ...request, run: { ...run, context } });
   }
@@ -431,7 +431,9 @@ export class RunsService implements RunsApi {
     await this.#coordinator.connect();
     const last = previousRun?.spec.graph.name === name ? currentGraph(previousRun).version : undefined;
     const graph =
-      version === undefined ? await resolveGraph(this.#coordinator, name, runFields.threadId, last) : { name, version };
+      version === undefined
+        ? await resolveGraphVersion(this.#coordinator, name, runFields.threadId, last)
+        : { name, version };
     const { context, whenBusy, maxSteps, maxAttempts, deadlineMs, key, priority, webhook, events = [] } = options;
     checkKinds("events", events);
     const runId =
@@ -443,7 +445,7 @@ export class RunsService implements RunsApi {
       ...pickDelivery(options),
       earlyUpdates: true,
       ...(runId === undefined ? {} : { runId }),
-      ...(context ? { context: normalizeContext(context) } : {}),
+      ...(context ? { context: normalizeRunContext(context) } : {}),
       ...(whenBusy ? { whenBusy } : {}),
       ...(maxSteps === undefined ? {} : { maxSteps }),
       ...(maxAttempts === undefined ? {} : { maxAttempts }),

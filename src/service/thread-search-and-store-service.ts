@@ -15,7 +15,7 @@ import { type ResidencyRule, type RunRecord, runStatuses } from "../run/record.t
 import { checkContext, checkOneOf } from "../run/request/field-validators.ts";
 import type { JsonObject } from "../run/request/json-types-and-limits.ts";
 import { checkMetadata, definedEntries, metadataTerms } from "../run/request/metadata.ts";
-import { type CallerContext, normalizeContext } from "../run/request/normalize-run-context.ts";
+import { type CallerContext, normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
 import type { RunsPage, RunView } from "../run/run-response-types.ts";
 import { retryOnConflict } from "../run/store/document-store-helpers.ts";
@@ -48,8 +48,8 @@ import {
   threadStatuses,
 } from "../run/thread-search-and-store-api.ts";
 import type { GraphDescription, Timeline, TimelineRequest } from "../run/timeline-and-graph-api.ts";
-import { searchIndexOf, searchPage } from "../search/execute-search.ts";
-import { type ItemAccess, StoredItems } from "../store/document-backed-store.ts";
+import { executeSearch, searchIndexOf } from "../search/execute-search.ts";
+import { DocumentBackedStore, type ItemAccess } from "../store/document-backed-store.ts";
 import { deleteInbox } from "../waits/signal-inbox.ts";
 import { listGraphs } from "./operations/list-graphs.ts";
 import { readTimeline } from "./operations/read-timeline.ts";
@@ -82,7 +82,7 @@ export class DataService implements DataApi {
   }
 
   async searchRuns(request: SearchRunsRequest): Promise<RunsPage> {
-    const { views, ...cursor } = await searchPage(this.#saver, request, {
+    const { views, ...cursor } = await executeSearch(this.#saver, request, {
       statuses: runStatuses,
       find: (index, query) => index.runs(query),
       load: async ({ id }, { statuses = runStatuses }) => {
@@ -96,7 +96,7 @@ export class DataService implements DataApi {
   }
 
   async searchThreads(request: SearchThreadsRequest): Promise<ThreadsPage> {
-    const { views, ...cursor } = await searchPage(this.#saver, request, {
+    const { views, ...cursor } = await executeSearch(this.#saver, request, {
       statuses: threadStatuses,
       // The index cannot tell that a state update has made a stopped thread idle.
       find: (index, query) =>
@@ -223,8 +223,8 @@ export class DataService implements DataApi {
     return this.#items(request).listNamespaces(request);
   }
 
-  #items(request: DataRequest, writer: Writer = {}): StoredItems {
-    return new StoredItems(this.#saver, {
+  #items(request: DataRequest, writer: Writer = {}): DocumentBackedStore {
+    return new DocumentBackedStore(this.#saver, {
       ...writer,
       ports: this.#options.ports,
       allows: (rule) => this.#allows(request, rule),
@@ -234,7 +234,7 @@ export class DataService implements DataApi {
   /** Throws `ResidencyViolation` if the requested rule is wider than the caller's or excludes this process. */
   #resolveWriter(requested: CallerContext = {}): Writer {
     const { callerRule } = this.#options;
-    const context = normalizeContext(requested);
+    const context = normalizeRunContext(requested);
     checkContext(context);
     const residency = callerRule
       ? this.#enforcer.resolveRule(context.residency, callerRule)

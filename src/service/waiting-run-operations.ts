@@ -5,7 +5,7 @@ import { AgentmaticError } from "../errors.ts";
 import { checkId } from "../run/ids.ts";
 import type { RunRecord } from "../run/record.ts";
 import { checkContext } from "../run/request/field-validators.ts";
-import { normalizeContext } from "../run/request/normalize-run-context.ts";
+import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
 import type { RunView, RunWait } from "../run/runs-api.ts";
 import { encodeTimer, type Timer } from "../run/store/timer-documents.ts";
@@ -15,18 +15,18 @@ import { sendSignal } from "../waits/send-signal.ts";
 import { TimerScheduler } from "../waits/timer-scheduler.ts";
 import { buildWakeRequest, wakeRunId } from "../waits/wake-run-request.ts";
 import type { CallerRule } from "./caller-residency-wrapper.ts";
-import { resolveGraph } from "./operations/resolve-graph-version.ts";
-import { HeldWebhooks } from "./webhooks/waiting-run-webhooks.ts";
+import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
+import { WaitingRunWebhooks } from "./webhooks/waiting-run-webhooks.ts";
 
 export class WaitingRuns {
   readonly #coordinator: CoordinatorCore;
   readonly #scheduler: TimerScheduler;
-  readonly #webhooks: HeldWebhooks;
+  readonly #webhooks: WaitingRunWebhooks;
 
   constructor(coordinator: CoordinatorCore) {
     const { saver, ports } = coordinator;
     this.#coordinator = coordinator;
-    this.#webhooks = new HeldWebhooks(saver, ports.ids);
+    this.#webhooks = new WaitingRunWebhooks(saver, ports.ids);
     this.#scheduler = new TimerScheduler({
       saver,
       ports,
@@ -51,7 +51,7 @@ export class WaitingRuns {
   async signal(request: SignalRequest, callerRule: CallerRule): Promise<SignalReceipt> {
     const { saver, ports, enforcer } = this.#coordinator;
     const { threadId, name, payload, idempotencyKey } = request;
-    const context = normalizeContext(request.context ?? {});
+    const context = normalizeRunContext(request.context ?? {});
     checkId("threadId", threadId);
     checkContext(context);
     await this.#coordinator.connect();
@@ -140,7 +140,7 @@ export class WaitingRuns {
     const coordinator = this.#coordinator;
     const request = buildWakeRequest(run, cancel);
     await coordinator.connect();
-    const graph = await resolveGraph(coordinator, request.graph.name, request.threadId, request.graph.version);
+    const graph = await resolveGraphVersion(coordinator, request.graph.name, request.threadId, request.graph.version);
     try {
       const { end } = await coordinator.start({ ...request, graph });
       end.catch(() => undefined);

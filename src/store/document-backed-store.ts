@@ -65,7 +65,7 @@ interface Partition {
 /** A store's zone and region never change, and asking for them can cost a query. */
 const locations = new WeakMap<Saver, Pick<Partition, "zone" | "region">>();
 
-export class StoredItems implements ItemsApi {
+export class DocumentBackedStore implements ItemsApi {
   readonly #saver: Saver;
   readonly #access: ItemAccess;
 

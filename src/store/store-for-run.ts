@@ -38,10 +38,10 @@ export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => cal
       throw new AgentmaticError("FailedPrecondition", text);
     }
     // Loaded on demand, because most graphs do not use the store.
-    const { StoredItems } = await import("./document-backed-store.ts");
+    const { DocumentBackedStore } = await import("./document-backed-store.ts");
     return await guard(async () => {
       owner ??= { tenant: await findTenant(saver, run) };
-      return await forward(new StoredItems(saver, { ports, allows, residency, caller }), { ...request, ...owner });
+      return await forward(new DocumentBackedStore(saver, { ports, allows, residency, caller }), { ...request, ...owner });
     }, method);
   });
   const checkRegion = (region: string | undefined) =>

@@ -1,7 +1,7 @@
 import type { Saver } from "../checkpoint/saver.ts";
 import { type Ports, systemPorts } from "../ports.ts";
 import { allowsRegion } from "../residency/rule.ts";
-import { StoredItems } from "./document-backed-store.ts";
+import { DocumentBackedStore } from "./document-backed-store.ts";
 import { LongTermStore, type LongTermStoreOptions } from "./long-term-store.ts";
 
 /** Options for opening a saver's long-term memory outside a run. */
@@ -16,5 +16,8 @@ export function longTermStore(
   saver: Saver,
   { region = "", ports = systemPorts, ...options }: SaverStoreOptions = {},
 ): LongTermStore {
-  return new LongTermStore(new StoredItems(saver, { ports, allows: (rule) => allowsRegion(rule, region) }), options);
+  return new LongTermStore(
+    new DocumentBackedStore(saver, { ports, allows: (rule) => allowsRegion(rule, region) }),
+    options,
+  );
 }

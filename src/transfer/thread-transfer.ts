@@ -3,7 +3,7 @@ import { findCompanionThread } from "../checkpoint/langgraph/companion-thread.ts
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import { type Ports, systemPorts } from "../ports.ts";
-import { ThreadRules } from "../residency/thread-rule-store.ts";
+import { ThreadRuleStore } from "../residency/thread-rule-store.ts";
 import { checkCopy, newRunId, zoneOf } from "../run/ids.ts";
 import { langgraphThread } from "../run/store/langgraph-thread-ids.ts";
 import type { ExportRecord } from "./export/export-record-types.ts";
@@ -89,7 +89,7 @@ async function copyWithCompanion(
 async function rollBackCompanion(saver: Saver, { threadId, runId }: ImportedThread, { ids }: Ports): Promise<void> {
   if ((await saver.head(threadId))?.runId !== runId) return;
   await saver.deleteThread(threadId);
-  await new ThreadRules(saver, ids).rollBack(threadId, runId);
+  await new ThreadRuleStore(saver, ids).rollBack(threadId, runId);
 }
 
 async function* parseRecords(lines: AsyncIterable<string> | Iterable<string>): AsyncGenerator<ExportRecord, void> {

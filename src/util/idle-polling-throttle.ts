@@ -5,7 +5,7 @@ const idleIntervalMs = 30_000;
 const watchedAgeRatio = 0.25;
 
 /** Slows down a periodic store read while nothing depends on it, because hosted stores charge for each request. */
-export class IdleThrottle {
+export class IdlePollingThrottle {
   readonly #clock: Clock;
   readonly #isNeeded: () => boolean;
   #lastReadMs = Number.NEGATIVE_INFINITY;

@@ -1,6 +1,6 @@
 /** Executes run attempts on a worker: checks residency, claims the thread and runs the graph under a lease. */
 import { loadRunResult } from "../checkpoint/load-run-result.ts";
-import { auditedSaver } from "../checkpoint/residency-audited-saver.ts";
+import { residencyAuditedSaver } from "../checkpoint/residency-audited-saver.ts";
 import type { Claim, Saver } from "../checkpoint/saver.ts";
 import { TimelineRecorder } from "../engine/events/timeline-recorder.ts";
 import type { CancellationScope } from "../engine/execution/cancellation-scope.ts";
@@ -12,7 +12,7 @@ import type { Ports } from "../ports.ts";
 import type { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
 import { handOff } from "../run/lifecycle/state-transitions.ts";
 import { isTerminal, logNames, type ResidencyRule, type RunState } from "../run/record.ts";
-import { makeSpec } from "../run/request/build-run-spec.ts";
+import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import type { Dispatch, InlineRun, RunEnd, WorkerInfo } from "../run/worker-protocol-types.ts";
 import { metricNames } from "../telemetry/metrics/metric-definitions.ts";
 import { type Metrics, noMetrics } from "../telemetry/metrics/metrics-interface.ts";
@@ -121,7 +121,7 @@ export class AttemptExecutor {
     { plan, claim, lease, cancellation, residency }: ClaimedAttempt,
   ): Promise<RunEnd> {
     const { saver, ports, enforcer, id } = this.#worker;
-    const audited = auditedSaver(saver, claim, enforcer.auditWriter, id);
+    const audited = residencyAuditedSaver(saver, claim, enforcer.auditWriter, id);
     const { config } = this.#options;
     const { workerId, name: workerName, region } = this.#worker.info;
     return executeRun({
@@ -154,7 +154,7 @@ export class AttemptExecutor {
   async #admitInline(dispatch: Dispatch, { maxSteps, ...inline }: InlineRun): Promise<RunState> {
     const { runId, threadId, graph, context } = dispatch;
     const stepLimit = maxSteps === 0 ? {} : { maxSteps };
-    const spec = makeSpec({ runId, threadId, graph, context, ...inline, ...stepLimit }, this.#worker.ports);
+    const spec = buildRunSpec({ runId, threadId, graph, context, ...inline, ...stepLimit }, this.#worker.ports);
     const { record } = await this.#worker.saver.admit({ spec, coordinator: null, whenBusy: "enqueue" });
     return record.state;
   }

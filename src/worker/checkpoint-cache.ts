@@ -4,7 +4,7 @@
  * deletion changes one of the two.
  */
 
-import { applyCommit, withWrites } from "../checkpoint/apply-commit-to-checkpoint.ts";
+import { applyCommitToCheckpoint, withWrites } from "../checkpoint/apply-commit-to-checkpoint.ts";
 import { memoizeDecoding, minMemoizedBytes } from "../checkpoint/codec/memoized-decode.ts";
 import type { Claim, Commit, Saver, StoredCheckpoint, TaskWritesRequest, WriteResult } from "../checkpoint/saver.ts";
 import { overrideMethods } from "../util/override-methods.ts";
@@ -144,7 +144,7 @@ class CheckpointTracker {
 
   #onCommitted(commit: Commit): void {
     const { checkpoint, finish, commitId } = commit;
-    const stored = applyCommit(this.#stored, commit);
+    const stored = applyCommitToCheckpoint(this.#stored, commit);
     this.#stored = stored && bytesOf(stored) <= this.#maxBytes ? stored : undefined;
     if (checkpoint?.ns === "") this.#currentId = checkpoint.checkpointId;
     if (!finish || this.#unconfirmedWrites.size > 0 || this.#stored?.checkpoint.checkpointId !== this.#currentId)

@@ -7,7 +7,7 @@ import { concatTokens, unpackTokens } from "../run/events/packed-model-tokens.ts
 import { maxUnreadBytes, type RunEvent } from "../run/events/run-event.ts";
 import { checkSameStore } from "../run/store/check-same-store.ts";
 import type { RunEnd, StoreRef, ToCoordinator, ToWorker } from "../run/worker-protocol-types.ts";
-import { TokenWindow } from "./model-token-batching.ts";
+import { ModelTokenBatcher } from "./model-token-batching.ts";
 import type { RunSubscriber } from "./run-event-publisher.ts";
 import type { ActiveRun, RunExecutionSlots } from "./run-execution-slots.ts";
 
@@ -33,7 +33,7 @@ export class CoordinatorSession {
   readonly #subscriptions: Map<ActiveRun, RunSubscriber> = new Map();
   /** Runs paused by backpressure from the coordinator. */
   readonly #pausedRuns: Map<string, PromiseWithResolvers<void>> = new Map();
-  readonly #tokenWindow: TokenWindow;
+  readonly #tokenBatcher: ModelTokenBatcher;
   #takesPackedTokens = false;
   #batch: RunEvent[] = [];
   #batchBytes = 0;
@@ -52,7 +52,7 @@ export class CoordinatorSession {
   constructor(worker: RunExecutionSlots, listener: SessionListener) {
     this.#worker = worker;
     this.#listener = listener;
-    this.#tokenWindow = new TokenWindow({
+    this.#tokenBatcher = new ModelTokenBatcher({
       timers: worker.ports.timers,
       maxMs: worker.tokenWindowMs,
       activeRuns: () => worker.active,
@@ -87,7 +87,7 @@ export class CoordinatorSession {
     this.#closed = true;
     this.#cancelHeartbeat?.();
     this.#cancelDrainWatch?.();
-    this.#tokenWindow.close();
+    this.#tokenBatcher.close();
     this.#worker.drainPolicy.forget(this);
     for (const [active, subscriber] of this.#subscriptions) active.publisher.unsubscribe(subscriber);
     this.#subscriptions.clear();
@@ -142,7 +142,7 @@ export class CoordinatorSession {
     } else if (frame.type === "attach") {
       this.#handleAttach(frame);
     } else if (frame.type === "cancel") {
-      this.#worker.find(frame.runId)?.stop.cancel();
+      this.#worker.find(frame.runId)?.cancellation.cancel();
     } else if (frame.type === "replacements") {
       this.#worker.drainPolicy.report(this, frame.replacements);
     } else if (frame.type === "flow") {
@@ -193,7 +193,7 @@ export class CoordinatorSession {
         this.#pausedRuns.get(runId)?.promise,
         waitForBoth(this.#pendingSend, this.#backlog.waitForCapacity()),
       );
-    return { event: (event) => this.#tokenWindow.add(event), end: (end) => this.#sendEnd(end), waitForCapacity };
+    return { event: (event) => this.#tokenBatcher.add(event), end: (end) => this.#sendEnd(end), waitForCapacity };
   }
 
   #track(active: ActiveRun, subscriber: RunSubscriber): void {
@@ -242,7 +242,7 @@ export class CoordinatorSession {
   }
 
   #sendEnd(end: RunEnd): void {
-    this.#tokenWindow.flush(end.runId);
+    this.#tokenBatcher.flush(end.runId);
     this.#flush();
     this.#send(end);
   }

@@ -10,7 +10,7 @@ import { graphRefOf } from "../run/graph-version.ts";
 import { StallDetector } from "../run/lifecycle/heartbeat-stall-detector.ts";
 import { deadState, end as endState, handOff, isPoison } from "../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../run/record.ts";
-import { makeSpec } from "../run/request/build-run-spec.ts";
+import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import type { Admitted } from "../run/store/run-store-interface.ts";
 import type { Dispatch, NewRun, RunEnd } from "../run/worker-protocol-types.ts";
 import type { RunSubscriber } from "./run-event-publisher.ts";
@@ -62,7 +62,7 @@ async function storeRun(worker: RunExecutionSlots, run: NewRun): Promise<Admitte
   }
   const resumes = run.resume !== undefined;
   if (resumes && run.input !== undefined) throw invalid("resume", "cannot be combined with input");
-  const spec = makeSpec(
+  const spec = buildRunSpec(
     {
       ...(run.runId === "" ? {} : { runId: run.runId }),
       threadId: run.threadId === "" ? worker.ports.ids.next() : run.threadId,

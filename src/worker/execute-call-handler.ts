@@ -60,7 +60,7 @@ export async function* handleExecuteCall(
   const { active, created } = "active" in taken ? taken : { active: taken, created: false };
   // A directly submitted run is cancelled when the caller that created it disconnects.
   const onAbort = () => {
-    if (created) active.stop.cancel();
+    if (created) active.cancellation.cancel();
     active.publisher.unsubscribe(subscriber);
     backlog.clear();
     frames.close();

@@ -7,7 +7,7 @@ import type { Timers } from "../ports.ts";
 import { concatTokens } from "../run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../run/events/run-event.ts";
 
-export interface TokenWindowOptions {
+export interface ModelTokenBatcherOptions {
   readonly timers: Timers;
   /** The longest window. With 0, nothing is held. */
   readonly maxMs: number;
@@ -28,15 +28,15 @@ const windowMsPerRun = 5;
 const maxHeldBytes = 16 * 1024;
 const maxHeldEvents = 64;
 
-export class TokenWindow {
-  readonly #options: TokenWindowOptions;
+export class ModelTokenBatcher {
+  readonly #options: ModelTokenBatcherOptions;
   /** The runs that have streamed during this window or the previous one. */
   readonly #streaming: Map<string, HeldEvents> = new Map();
   /** The templates of messages whose first token has been sent. */
   readonly #started: WeakSet<Uint8Array> = new WeakSet();
   #cancelTimer: (() => void) | undefined;
 
-  constructor(options: TokenWindowOptions) {
+  constructor(options: ModelTokenBatcherOptions) {
     this.#options = options;
   }
 

@@ -22,7 +22,7 @@ import { hash } from "../util/string-hash.ts";
 const maxManifestChars = 16_000;
 
 /** Throws `Unavailable`. Other failures are logged: the worker can execute runs without a catalog entry. */
-export async function registerGraphs(
+export async function registerGraphsInCatalog(
   store: Saver,
   ports: Ports,
   plans: readonly Plan[],

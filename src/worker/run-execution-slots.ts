@@ -23,7 +23,7 @@ import {
   defaultWorkerLeaseMs,
   type WorkerOptions,
 } from "./options.ts";
-import { registerGraphs } from "./register-graphs-in-catalog.ts";
+import { registerGraphsInCatalog } from "./register-graphs-in-catalog.ts";
 import { RunEventPublisher, type RunSubscriber } from "./run-event-publisher.ts";
 import { maxTunedSlots, SlotTuner } from "./slot-tuner.ts";
 
@@ -34,7 +34,7 @@ const drainPollMs = 20;
 export interface ActiveRun {
   readonly dispatch: Dispatch;
   readonly publisher: RunEventPublisher;
-  readonly stop: CancellationScope;
+  readonly cancellation: CancellationScope;
   readonly end: Promise<RunEnd>;
 }
 
@@ -112,7 +112,7 @@ export class RunExecutionSlots {
     await saver.setup();
     const { id, zone, region } = await saver.identity();
     this.enforcer.warnAboutUnknownRegions(region);
-    await registerGraphs(saver, this.ports, this.#options.graphs, this.#options.pinVersions ?? false);
+    await registerGraphsInCatalog(saver, this.ports, this.#options.graphs, this.#options.pinVersions ?? false);
     this.#store = { id, kind: saver.kind, zone, region, shared: saver.shared };
     this.#notifyChange();
   }
@@ -204,9 +204,9 @@ export class RunExecutionSlots {
     this.recordDemand();
     const publisher = new RunEventPublisher();
     if (subscriber) publisher.subscribe(subscriber, dispatch.events);
-    const stop = new CancellationScope();
-    const end = this.#executor.execute(dispatch, publisher, stop);
-    const active: ActiveRun = { dispatch, publisher, stop, end };
+    const cancellation = new CancellationScope();
+    const end = this.#executor.execute(dispatch, publisher, cancellation);
+    const active: ActiveRun = { dispatch, publisher, cancellation, end };
     this.#active.set(dispatch.runId, active);
     this.#notifyChange();
     void end.then((frame) => {

@@ -4,7 +4,7 @@ import { createRegionChecker } from "../../src/residency/enforcement-points.ts";
 import { ResidencyEnforcer } from "../../src/residency/residency-enforcer.ts";
 import { Zones } from "../../src/residency/zones.ts";
 import type { RunRecord, RunStatus } from "../../src/run/record.ts";
-import { makeSpec } from "../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../src/run/request/build-run-spec.ts";
 import type { JsonObject } from "../../src/run/request/json-types-and-limits.ts";
 import type { DataApi } from "../../src/run/thread-search-and-store-api.ts";
 import { runView } from "../../src/service/response-views.ts";
@@ -56,7 +56,7 @@ export async function seedRun(saver: Saver, run: SeededRun): Promise<RunRecord> 
   const { runId, atMs, threadId = runId, graph: name = "chat", status = "succeeded", kind = "input" } = run;
   const fields = { ...run, threadId, graph: { name, version: "1" }, kind, input: new Uint8Array(1) } as const;
   const { record } = await saver.admit({
-    spec: makeSpec(
+    spec: buildRunSpec(
       fields,
       portsAt(() => atMs),
     ),

@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { systemPorts } from "../../src/ports.ts";
-import { makeSpec } from "../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../src/run/request/build-run-spec.ts";
 
 const name = fc.oneof(
   fc.string({ unit: fc.constantFrom("a", "b"), minLength: 1, maxLength: 256, size: "max" }),
@@ -19,7 +19,7 @@ test("the input hash is the SHA-256 of the length-prefixed names and input bytes
         hash.update(`${Buffer.byteLength(part)}:`).update(part);
       }
       const fields = { graph: { name: graph, version: "1" }, threadId, fromCheckpointId, input };
-      expect(makeSpec({ ...fields, kind: "input" }, systemPorts).inputHash).toBe(hash.digest("hex"));
+      expect(buildRunSpec({ ...fields, kind: "input" }, systemPorts).inputHash).toBe(hash.digest("hex"));
     }),
     { numRuns: 1_000 },
   );

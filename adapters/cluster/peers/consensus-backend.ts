@@ -8,7 +8,7 @@ import type { Ports } from "../../../src/ports.ts";
 import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";
 import type { ResolvedPeerOptions } from "../../host/config/peer-options.ts";
 import type { RaftMetrics } from "../../host/telemetry/metrics-sampler.ts";
-import type { OpenPeerOptions } from "./raft-peer.ts";
+import type { RaftPeerOptions } from "./raft-peer.ts";
 
 export interface ConsensusBackend {
   /** Assigns runs to peers. Absent if ownership relies on the store's leases alone. */
@@ -29,7 +29,7 @@ export interface ConsensusBackend {
 export interface ConsensusBackendOptions {
   readonly peerOptions: ResolvedPeerOptions;
   readonly store: Pick<StoreIdentity, "id" | "zone">;
-  readonly documents: OpenPeerOptions["documents"];
+  readonly documents: RaftPeerOptions["documents"];
   readonly region: string;
   readonly ports: Ports;
   load(): PeerLoad;
@@ -52,8 +52,8 @@ export async function openConsensusBackend(options: ConsensusBackendOptions): Pr
 
 async function openRaftBackend(options: ConsensusBackendOptions, dataDir: string): Promise<ConsensusBackend> {
   const { peerOptions, store, ...others } = options;
-  const { openPeer } = await import("./raft-peer.ts");
-  const peer = await openPeer({
+  const { openRaftPeer } = await import("./raft-peer.ts");
+  const peer = await openRaftPeer({
     ...others,
     zone: store.zone,
     id: peerOptions.self,

@@ -1,10 +1,10 @@
 import { invalid } from "../../../src/errors.ts";
 import type { PeersApi } from "../../../src/peer/admin-api.ts";
-import { createFailoverPeers } from "../../../src/rpc/peer/failover-membership-client.ts";
+import { createFailoverMembershipClient } from "../../../src/rpc/peer/failover-membership-client.ts";
 import { createRaftDialer, type RaftDialOptions } from "./raft-dialer.ts";
 
 /** Creates the membership client for `agentmatic peers`, which uses the first peer that responds. */
-export function connectPeers(
+export function createMembershipAdminClient(
   addresses: readonly string[],
   options: RaftDialOptions = {},
 ): PeersApi & { close(): Promise<void> } {
@@ -12,7 +12,7 @@ export function connectPeers(
   const dial = createRaftDialer(options);
   const peers = addresses.map(dial);
   return {
-    ...createFailoverPeers(peers),
+    ...createFailoverMembershipClient(peers),
     close: async () => {
       for (const peer of peers) peer.disconnect();
     },

@@ -5,7 +5,7 @@ import type { Ports } from "../../../src/ports.ts";
 import { storeAccessSuffix, unknownRegion } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { createRegionChecker, type RegionChecker } from "../../../src/residency/enforcement-points.ts";
 import { expandRule, intersectAllRules } from "../../../src/residency/rule.ts";
-import { ThreadRules } from "../../../src/residency/thread-rule-store.ts";
+import { ThreadRuleStore } from "../../../src/residency/thread-rule-store.ts";
 import type { Zones } from "../../../src/residency/zones.ts";
 import type { ResidencyRule } from "../../../src/run/record.ts";
 import type { BoundRequest, RunHandle, Runner } from "../../../src/run/runner-interface.ts";
@@ -93,7 +93,7 @@ export class PeerApplicationClient {
     this.#regionChecker.check("admission", requestedRule ?? intersectAllRules(within), "this application", region);
     // A store without a region cannot hold threads with a residency rule.
     if ((await saver.identity(threadId)).region === "") return undefined;
-    const rule = await new ThreadRules(saver, ports.ids).get(threadId);
+    const rule = await new ThreadRuleStore(saver, ports.ids).get(threadId);
     this.#regionChecker.check("admission", rule, "this application", region);
     return rule;
   }

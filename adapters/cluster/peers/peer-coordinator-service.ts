@@ -24,14 +24,14 @@ import { logCallError } from "../../host/logging/log-call-error.ts";
 import { packageVersion } from "../../host/package-info.ts";
 import type { Fallback, Handlers } from "../../host/server/request-listener.ts";
 import { yieldToIo } from "../../host/server/yield-to-io.ts";
-import { coordinatorMetrics } from "../../host/telemetry/deduplicate-run-metrics.ts";
+import { deduplicateRunMetrics } from "../../host/telemetry/deduplicate-run-metrics.ts";
 import type { RaftMetrics } from "../../host/telemetry/metrics-sampler.ts";
 import { createDialer } from "../transport/dialer.ts";
 import { createRegionVerifier, withRegionAttestation } from "../transport/region-attestation.ts";
 import { webhookNetwork } from "../webhook-network.ts";
 import { type ConsensusBackend, openConsensusBackend } from "./consensus-backend.ts";
 
-export interface PeerServiceOptions {
+export interface PeerCoordinatorServiceOptions {
   readonly peerOptions: ResolvedPeerOptions;
   /** The worker of this process, which its coordinator reaches without the network. */
   readonly worker: Pick<Worker, "id" | "endpoint" | "info" | "active" | "capacity">;
@@ -47,7 +47,7 @@ export interface PeerServiceOptions {
 /** Retry interval while the store is unreachable at start-up. */
 const startRetryMs = 1_000;
 
-export class PeerService implements PeerServer {
+export class PeerCoordinatorService implements PeerServer {
   readonly #ports: Ports;
   readonly #backend: ConsensusBackend;
   readonly #coordinator: CoordinatorCore;
@@ -60,9 +60,9 @@ export class PeerService implements PeerServer {
   readonly resolveRegion: (region: string) => Promise<string | undefined>;
 
   /** Call this after the worker has reached its store. Throws the errors of `openConsensusBackend`. */
-  static async open(options: PeerServiceOptions): Promise<PeerService> {
+  static async open(options: PeerCoordinatorServiceOptions): Promise<PeerCoordinatorService> {
     const { peerOptions, worker, saver, region, ports } = options;
-    let service: PeerService | undefined;
+    let service: PeerCoordinatorService | undefined;
     const load = () => ({ active: worker.active, slots: worker.capacity, queued: service?.queueDepth ?? 0 });
     const backend = await openConsensusBackend({
       peerOptions,
@@ -72,12 +72,12 @@ export class PeerService implements PeerServer {
       store: worker.info.store,
       documents: saver,
     });
-    service = new PeerService(options, backend);
+    service = new PeerCoordinatorService(options, backend);
     return service;
   }
 
   private constructor(
-    { peerOptions, worker, saver, region, zones, ports, metrics, spans }: PeerServiceOptions,
+    { peerOptions, worker, saver, region, zones, ports, metrics, spans }: PeerCoordinatorServiceOptions,
     backend: ConsensusBackend,
   ) {
     const { heartbeatTimeoutMs, silentMs, takeoverMs, queue, loadBalancing, webhooks, contextOf } = peerOptions;
@@ -96,7 +96,7 @@ export class PeerService implements PeerServer {
       ...(discovery ? { discovery } : {}),
       ...(ownership ? { peer: { ownership, workerId: worker.id } } : {}),
       dialer: createPeerDialer(peerOptions, worker.endpoint, ports.logger),
-      metrics: coordinatorMetrics(metrics),
+      metrics: deduplicateRunMetrics(metrics),
       strategy: loadBalancing ? resolveStrategy(loadBalancing) : preferLocalWorker(worker.id, leastLoaded()),
       ...(queue ? { queue } : {}),
       heartbeatTimeoutMs,

@@ -16,7 +16,7 @@ import { parseAddress } from "../../host/network/address.ts";
 import { openDataDirectory } from "../../host/raft-storage/data-directory.ts";
 import { createRaftDialer, type RaftDialOptions } from "./raft-dialer.ts";
 
-export interface OpenPeerOptions extends RaftDialOptions {
+export interface RaftPeerOptions extends RaftDialOptions {
   /** This member's entry in `peers`. */
   readonly id: string;
   /**
@@ -60,7 +60,7 @@ export interface RaftPeer extends PeersApi {
  * Resolves once the data directory is open. The member joins in the background, and `ownership.enter` waits for a
  * quorum. Throws `InvalidArgument`, or `FailedPrecondition` if another process or peer uses the directory.
  */
-export async function openPeer(options: OpenPeerOptions): Promise<RaftPeer> {
+export async function openRaftPeer(options: RaftPeerOptions): Promise<RaftPeer> {
   const { id, peers, dataDir, zone, region, ports, heartbeatMs, electionMs, documents, newCluster = false } = options;
   const initialCluster = parseInitialCluster(peers.map((peer) => checkPeerAddress("peers", peer)));
   if (!peers.includes(id)) throw invalid("id", `"${id}" matches no peer; use one of ${peers.join(", ")}`);

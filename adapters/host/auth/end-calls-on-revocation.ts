@@ -8,7 +8,7 @@ import type { RunsApi } from "../../../src/run/runs-api.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 
 /** Ends `wait` and `join` when their credentials stop being valid. For fetch handlers, which do not own the connection. */
-export function revocableRuns(runs: RunsApi, reauthorize: Reauthorize | undefined, timers: Timers): RunsApi {
+export function endCallsOnRevocation(runs: RunsApi, reauthorize: Reauthorize | undefined, timers: Timers): RunsApi {
   if (!reauthorize) return runs;
   const watch = (caller: AbortSignal | undefined): RevocationWatch => {
     const { signal, stop } = watchRevocation(reauthorize, timers);

@@ -5,7 +5,7 @@ import { invalid } from "../../../src/errors.ts";
  * Throws `InvalidArgument` if an `@` follows the parsed host outside a parameter value. The "host" is then really part
  * of the password, which would leak into DNS lookups and error messages.
  */
-export function checkCredentials(url: string, field: string): void {
+export function rejectUnescapedCredentials(url: string, field: string): void {
   const afterHost = url
     .replace(/^[^/]*\/\/[^/?#]*/, "")
     // Before the first `?`, an `&` begins no parameter.

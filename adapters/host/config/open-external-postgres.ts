@@ -6,7 +6,11 @@ import { invalid } from "../../../src/errors.ts";
  * Creates a client that connects lazily. Throws `InvalidArgument` without quoting the URL, which may contain a
  * password.
  */
-export async function openPostgres(url: string, field: string, options: Options<Record<string, never>>): Promise<Sql> {
+export async function openExternalPostgres(
+  url: string,
+  field: string,
+  options: Options<Record<string, never>>,
+): Promise<Sql> {
   const [{ default: postgres }, { parseUrl }, { driverOptions }] = await Promise.all([
     import("postgres"),
     import("../../postgres/connection/url.ts"),

@@ -4,7 +4,7 @@ import type { Logger } from "../../../src/ports.ts";
 import { codeUrl, isInExecutable } from "../package-info.ts";
 import type { LivenessThreadData } from "./liveness-thread.ts";
 
-export interface LivenessReporter {
+export interface BlockedEventLoopReporter {
   readonly port: number;
   close(): void;
 }
@@ -19,10 +19,10 @@ const file = isInExecutable
   : `${codeUrl}adapters/host/liveness/liveness-thread${import.meta.url.endsWith(".ts") ? ".ts" : ".js"}`;
 
 /** Logs a warning and returns undefined if the thread cannot start. A blocked worker then looks like a dead one. */
-export async function startLivenessReporter(
+export async function startBlockedEventLoopReporter(
   options: Omit<LivenessThreadData, "ticks">,
   logger: Logger,
-): Promise<LivenessReporter | undefined> {
+): Promise<BlockedEventLoopReporter | undefined> {
   const ticks = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
   const workerData: LivenessThreadData = { ...options, ticks };
   let thread: Thread | undefined;

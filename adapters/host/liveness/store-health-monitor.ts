@@ -2,7 +2,7 @@
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
-import { IdleThrottle } from "../../../src/util/idle-polling-throttle.ts";
+import { IdlePollingThrottle } from "../../../src/util/idle-polling-throttle.ts";
 import { Poller } from "../../../src/util/poller.ts";
 
 const checkIntervalMs = 2000;
@@ -14,14 +14,14 @@ export class StoreHealthMonitor {
   readonly #ports: Ports;
   #problem: string | undefined = "the store has not been checked yet";
   readonly #listeners: Set<() => void> = new Set();
-  readonly #throttle: IdleThrottle;
+  readonly #throttle: IdlePollingThrottle;
   readonly #poller: Poller;
 
   constructor(saver: Saver, ports: Ports, isIdle: () => boolean) {
     this.#saver = saver;
     this.#ports = ports;
     const isNeeded = () => !isIdle() || this.#problem !== undefined || this.#listeners.size > 0;
-    this.#throttle = new IdleThrottle(ports.clock, isNeeded);
+    this.#throttle = new IdlePollingThrottle(ports.clock, isNeeded);
     this.#poller = new Poller({
       ports,
       intervalMs: checkIntervalMs,

@@ -16,7 +16,7 @@ const sampleIntervalMs = 1_000;
 const requiredSamples = 5;
 
 /** Starts monitoring and returns a function that stops it. */
-export function watchMemory({ timers, maxBytes, onOver, resident = residentBytes }: MemoryLimit): () => void {
+export function watchMemoryUsage({ timers, maxBytes, onOver, resident = residentBytes }: MemoryLimit): () => void {
   let samplesOverLimit = 0;
   let cancel = () => {};
   const sample = () => {

@@ -2,7 +2,7 @@ import process from "node:process";
 import type { Logger } from "../../../src/ports.ts";
 
 /** Reports warnings and errors as process warnings, for problems that must be visible to an application without a logger. */
-export const processWarnings: Logger = {
+export const processWarningLogger: Logger = {
   log(level, message, fields) {
     if (level !== "warn" && level !== "error") return;
     process.emitWarning(fields ? `${message} ${JSON.stringify(fields)}` : message, "AgentmaticWarning");

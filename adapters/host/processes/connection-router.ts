@@ -12,7 +12,7 @@ import { peek } from "../network/protocol-detection.ts";
 import { proxyToLoopback } from "../network/proxy-to-loopback.ts";
 import { limitConnections } from "../server/connection-limit.ts";
 import { connectionQuota, defaultFirstBytesMs, type Listener, type PortLimits } from "../server/rpc-server.ts";
-import { parseRoute, type Route } from "./detect-target-process.ts";
+import { detectTargetProcess, type Route } from "./detect-target-process.ts";
 import { prependSecret } from "./parent-authentication.ts";
 
 /** A running child process and its loopback ports. */
@@ -51,7 +51,7 @@ export async function startConnectionRouter({
     sockets.set(socket, undefined);
     socket.on("close", () => sockets.delete(socket));
     socket.on("error", () => {});
-    peek(socket, defaultFirstBytesMs, parseRoute, (first, route) => {
+    peek(socket, defaultFirstBytesMs, detectTargetProcess, (first, route) => {
       const target = selectBackend(route, options.backends(), load);
       const port = route.to === "pulse" ? target?.pulsePort : target?.rpcPort;
       // The process may be restarting. Closing the connection lets the client retry without waiting.

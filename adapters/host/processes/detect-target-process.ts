@@ -27,7 +27,7 @@ const maxBytes = 1_024;
 const any: Route = { to: "any" };
 
 /** Returns the requested route, or undefined if more bytes are needed. */
-export function parseRoute(first: Uint8Array): Route | undefined {
+export function detectTargetProcess(first: Uint8Array): Route | undefined {
   if (matchesPrefix(first, livenessGreeting)) {
     const end = first.indexOf(10);
     if (end < 0) return first.length > maxBytes ? any : undefined;

@@ -4,9 +4,9 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { createOperationsApp, type Health } from "../../../src/http/health-and-metrics-routes.ts";
 import { checkTls, type TlsOptions } from "../auth/tls.ts";
 import { type Address, parseAddress } from "../network/address.ts";
-import { listenHttp } from "../server/operations-server.ts";
+import { startOperationsServer } from "../server/operations-server.ts";
 import type { Listener, PortLimits } from "../server/rpc-server.ts";
-import { sumMetrics, withoutGauges } from "../telemetry/merge-process-metrics.ts";
+import { mergeProcessMetrics, withoutGauges } from "../telemetry/merge-process-metrics.ts";
 import { ChildSupervisor, type ChildSupervisorOptions } from "./child-supervisor.ts";
 import { type Backend, startConnectionRouter } from "./connection-router.ts";
 
@@ -70,7 +70,7 @@ export class ProcessPool {
     this.#children = slots.map((slot) => new ChildSupervisor({ ...options, slot }));
     // This hook does not run on SIGKILL. The children then stop because their stdin closes.
     process.on("exit", () => this.#children.forEach((child) => void child.kill()));
-    if (operations) this.#operations = await listenHttp(operations, this.#operationsApp().fetch);
+    if (operations) this.#operations = await startOperationsServer(operations, this.#operationsApp().fetch);
     // One child starts first, so that a configuration error is printed only once.
     const [first, ...others] = this.#children;
     const exitCode = await first!.start();
@@ -122,8 +122,8 @@ export class ProcessPool {
     for (const [workerId, text] of this.#lastMetrics) {
       if (this.ids.includes(workerId)) continue;
       this.#lastMetrics.delete(workerId);
-      this.#exitedCounters = sumMetrics([this.#exitedCounters, withoutGauges(text)]);
+      this.#exitedCounters = mergeProcessMetrics([this.#exitedCounters, withoutGauges(text)]);
     }
-    return sumMetrics([...this.#lastMetrics.values(), this.#exitedCounters]);
+    return mergeProcessMetrics([...this.#lastMetrics.values(), this.#exitedCounters]);
   }
 }

@@ -26,7 +26,7 @@ const checkIntervalMs = 1_000;
  * Starts the server. With a `secret`, only requests that carry it are served. Throws `FailedPrecondition` if binding
  * fails.
  */
-export async function listenHttp(wanted: Address, fetch: Fetch, secret?: string): Promise<Listener> {
+export async function startOperationsServer(wanted: Address, fetch: Fetch, secret?: string): Promise<Listener> {
   const listener = createFetchListener((request) => {
     const allowed = secret === undefined || matchesSecret(secret, request.headers.get(secretHeader) ?? "");
     return allowed ? fetch(request) : new Response(null, { status: 403 });

@@ -3,7 +3,7 @@
 import { metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
 import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 
-export function coordinatorMetrics(metrics: Metrics): Metrics {
+export function deduplicateRunMetrics(metrics: Metrics): Metrics {
   return {
     add: (name, by, labels) => {
       if (name !== metricNames.runs || labels?.status === "dead") metrics.add(name, by, labels);

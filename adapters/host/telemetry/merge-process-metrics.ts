@@ -8,7 +8,7 @@ interface Family {
 }
 
 /** Sums each series. Gauges of shared state, such as queue depth, take the maximum instead. */
-export function sumMetrics(texts: readonly string[]): string {
+export function mergeProcessMetrics(texts: readonly string[]): string {
   const families = new Map<string, Family>();
   for (const text of texts) for (const [name, family] of parse(text)) add(families, name, family);
   return print(families);

@@ -7,7 +7,7 @@ import type { Ports } from "../../../src/ports.ts";
 import { readQueueDepths } from "../../../src/run/store/queue-depth-reports.ts";
 import { metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
 import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
-import { IdleThrottle } from "../../../src/util/idle-polling-throttle.ts";
+import { IdlePollingThrottle } from "../../../src/util/idle-polling-throttle.ts";
 import { Poller } from "../../../src/util/poller.ts";
 
 const breakerStates: readonly BreakerState[] = ["closed", "open", "half-open"];
@@ -29,7 +29,7 @@ export class MetricsSampler {
   readonly #ports: Ports;
   readonly #metrics: Metrics;
   readonly #delaysMs: number[] = [];
-  readonly #depthThrottle: IdleThrottle;
+  readonly #depthThrottle: IdlePollingThrottle;
   readonly #depthPoller: Poller;
   #queueDepth = 0;
   #cpu: ReturnType<typeof process.cpuUsage> = { user: 0, system: 0 };
@@ -42,7 +42,7 @@ export class MetricsSampler {
     this.#saver = saver;
     this.#ports = ports;
     this.#metrics = metrics;
-    this.#depthThrottle = new IdleThrottle(ports.clock, () => !isIdle() || this.#queueDepth > 0);
+    this.#depthThrottle = new IdlePollingThrottle(ports.clock, () => !isIdle() || this.#queueDepth > 0);
     this.#depthPoller = new Poller({
       ports,
       intervalMs: depthIntervalMs,

@@ -17,7 +17,7 @@ import {
 import { otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
 import { installSpans, type Spans } from "../../../src/telemetry/tracing/tracing-interface.ts";
 import { type Env, environment } from "../config/environment.ts";
-import { processWarnings } from "../logging/process-warning-logger.ts";
+import { processWarningLogger } from "../logging/process-warning-logger.ts";
 import { isExportEnabled, warnOfUnsupportedProtocol } from "./otel-env.ts";
 import type { OnExportError } from "./otlp-exporters.ts";
 import { maxSeries, prometheusMetrics } from "./prometheus-metrics.ts";
@@ -81,7 +81,7 @@ let started: Promise<Telemetry> | undefined;
  * @throws `InvalidArgument` for an invalid option.
  */
 export function startTelemetry(content: ContentOptions = {}): Promise<Telemetry> {
-  started ??= createTelemetry({ env: environment(), instance: {}, content, logger: processWarnings }).then(
+  started ??= createTelemetry({ env: environment(), instance: {}, content, logger: processWarningLogger }).then(
     (telemetry) => {
       installSpans(telemetry.spans);
       installMetrics(telemetry.metrics);

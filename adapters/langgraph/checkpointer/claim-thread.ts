@@ -10,12 +10,12 @@ import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
 import type { Claim, Saver, ThreadHead } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
-import { ThreadRules } from "../../../src/residency/thread-rule-store.ts";
+import { ThreadRuleStore } from "../../../src/residency/thread-rule-store.ts";
 import { invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
 import { StallDetector } from "../../../src/run/lifecycle/heartbeat-stall-detector.ts";
 import { end } from "../../../src/run/lifecycle/state-transitions.ts";
 import { isTerminal, type ResidencyRule, type RunRecord } from "../../../src/run/record.ts";
-import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { activeRun, liveRuns } from "../../../src/run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../../src/run/store/update-run-record.ts";
 import { claimRunPrefix } from "./claim-run-ids.ts";
@@ -55,7 +55,7 @@ export async function claimThread(options: ClaimThreadOptions, expected: Expecte
   const runId = claimRunPrefix(name, threadId);
   const input = encodeValue(null, "input");
   // LangGraph's state is on a companion thread, which needs the same residency rule as the run's thread.
-  const rule = await new ThreadRules(saver, ports.ids).narrow(threadId, undefined, residency);
+  const rule = await new ThreadRuleStore(saver, ports.ids).narrow(threadId, undefined, residency);
   const context = rule ? { context: { residency: rule } } : {};
   const fields = {
     runId,
@@ -67,7 +67,7 @@ export async function claimThread(options: ClaimThreadOptions, expected: Expecte
     maxAttempts: 1,
     ...context,
   } as const;
-  const spec = makeSpec(fields, ports);
+  const spec = buildRunSpec(fields, ports);
   const { record } = await saver.admit({ spec, coordinator: null, whenBusy: "enqueue" });
   try {
     if (!record.active) await waitUntilActive(options, runId, expected);

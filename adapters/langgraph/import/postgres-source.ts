@@ -2,7 +2,7 @@
 import type { PendingQuery, Row, Sql, TransactionSql } from "postgres";
 import type { SerializedValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { openPostgres } from "../../host/config/open-external-postgres.ts";
+import { openExternalPostgres } from "../../host/config/open-external-postgres.ts";
 import { type CheckpointKey, keyPages, keysPerPage, rowsPerPage } from "./checkpoint-key-pages.ts";
 import type { Source, SourceCheckpoint, SourceWrite } from "./source-database-interface.ts";
 import { missingTablesError, sourceChangedError, toSerializedValue } from "./source-errors.ts";
@@ -46,7 +46,7 @@ export class PostgresSource implements Source {
   }
 
   static async open(url: string, schema: string): Promise<PostgresSource> {
-    const client = await openPostgres(url, "from", { max: 1, prepare: false, onnotice: () => {} });
+    const client = await openExternalPostgres(url, "from", { max: 1, prepare: false, onnotice: () => {} });
     try {
       const columns = await readOnly(
         client,

@@ -1,7 +1,7 @@
 /** Validates saver requests and encodes them as parameters of batched statements. */
 
 import { packChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
-import { specJson } from "../../../src/checkpoint/codec/run-spec-json.ts";
+import { runSpecToJson } from "../../../src/checkpoint/codec/run-spec-json.ts";
 import {
   referencedCommits,
   toSeqRanges,
@@ -211,7 +211,7 @@ export function admitEntry(admission: Admission): AdmitEntry {
   checkText("coordinator", coordinator ?? "");
   if (claimer) checkClaimer(claimer);
   checkText("fromCheckpointId", spec.fromCheckpointId ?? "");
-  const encoded = encodeJson(specJson(spec));
+  const encoded = encodeJson(runSpecToJson(spec));
   return { spec, claimer, state: initialState(coordinator), encoded };
 }
 

@@ -1,7 +1,7 @@
 /** Makes the driver connect as libpq would for the same URL and PG* variables. */
 import { type Logger, silentLogger } from "../../../src/ports.ts";
 import { environment } from "../../host/config/environment.ts";
-import { processWarnings } from "../../host/logging/process-warning-logger.ts";
+import { processWarningLogger } from "../../host/logging/process-warning-logger.ts";
 import { requiresChannelBinding, resolveTls, type Tls } from "./tls.ts";
 import { type PostgresUrl, parseHosts } from "./url.ts";
 
@@ -27,7 +27,7 @@ export function driverOptions(location: PostgresUrl | undefined, logger: Logger 
     hosts.map((address) => address.host),
   );
   if (requiresChannelBinding(parameters, env)) {
-    (logger === silentLogger ? processWarnings : logger).log(
+    (logger === silentLogger ? processWarningLogger : logger).log(
       "warn",
       "The Postgres driver does not support channel_binding=require; verifying the server's certificate and host name instead (sslmode=verify-full).",
     );

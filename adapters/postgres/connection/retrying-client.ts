@@ -7,7 +7,7 @@ import { type Ports, sleep } from "../../../src/ports.ts";
 import { backoffDelayMs } from "../../../src/util/backoff.ts";
 import { Semaphore } from "../../../src/util/semaphore.ts";
 import { environment } from "../../host/config/environment.ts";
-import { connectionError, isConnectionError, isConnectTimeout, isContention, toStoreError } from "../errors.ts";
+import { connectionError, isConnectionError, isConnectTimeout, isContention, toSaverError } from "../errors.ts";
 import type { Rows } from "../sql/rows.ts";
 import type { DriverOptions } from "./driver-options.ts";
 import { executeQuery } from "./driver-workarounds.ts";
@@ -147,7 +147,7 @@ export class RetryingClient {
         } else if (isContention(thrown) && contentionFailures < maxContentionFailures)
           await this.#backOff(contentionFailures++);
         else {
-          const error = toStoreError(thrown);
+          const error = toSaverError(thrown);
           await explain?.(error);
           throw error;
         }
@@ -161,7 +161,7 @@ export class RetryingClient {
       const session = await this.#open();
       await work((statement) => session.sql.unsafe(statement).values()).finally(() => session.close());
     } catch (thrown) {
-      throw toStoreError(thrown);
+      throw toSaverError(thrown);
     }
   }
 

@@ -1,7 +1,7 @@
 /** Parses the Postgres connection URL and the related environment variables. */
 import { isIP } from "node:net";
 import { invalid } from "../../../src/errors.ts";
-import { checkCredentials } from "../../host/config/detect-unescaped-credentials.ts";
+import { rejectUnescapedCredentials } from "../../host/config/detect-unescaped-credentials.ts";
 import { unquote } from "../../host/config/unquote.ts";
 import { parseUrlParameters, percentDecode, type UrlParameters } from "./url-parameters.ts";
 
@@ -40,7 +40,7 @@ export function parseUrl(given: string, field = "url"): PostgresUrl {
   const match = urlPattern.exec(unquote(given));
   if (!match) throw invalid(field, 'must look like "postgres://user:password@host:5432/database"');
   const [url, credentials = "", authority = "", path = "", query = ""] = match;
-  checkCredentials(url, field);
+  rejectUnescapedCredentials(url, field);
   const { known, forwarded } = parseUrlParameters(query, field);
   const { hosts, socketDirectory } = resolveHosts(authority, known, field);
   // The driver cannot parse credentials without a host, and does not decode the database name.

@@ -49,7 +49,7 @@ export async function list(
   checkTexts({ ns, before: before ?? "", runId: runId ?? "" });
   const parameters = [threadId, ns, before ?? null, limit, runId ?? null];
   const { client, statements } = store;
-  const rows = await client.run(ns === "" ? statements.listRoot : statements.listCalled, parameters);
+  const rows = await client.run(ns === "" ? statements.listRoot : statements.listSubgraph, parameters);
   return toCheckpoints(threadId, ns, rows);
 }
 

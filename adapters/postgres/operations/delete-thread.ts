@@ -28,7 +28,11 @@ export async function expire(store: StoreContext, { beforeMs, limit }: ExpireReq
   // Stored times are integers, so rounding up preserves the comparison.
   const before = toTimestamp(Math.ceil(beforeMs));
   const candidateLimit = Math.max(limit, minCandidates);
-  const rows = await store.client.run(store.statements.idle, [before, Math.floor(before / hourMs), candidateLimit]);
+  const rows = await store.client.run(store.statements.listExpired, [
+    before,
+    Math.floor(before / hourMs),
+    candidateLimit,
+  ]);
   const candidates = rows.map(([threadId]) => String(threadId));
   const idle = candidates.sort(compareCodePoints).slice(0, limit);
   const deleted = new Set<string>();
@@ -127,7 +131,7 @@ class Deletion {
   }
 
   async #hasOldData({ epoch, tickets }: ThreadCounters): Promise<boolean> {
-    const [row] = await this.#store.client.run(this.#store.statements.remains, [this.#threadId, epoch, tickets]);
+    const [row] = await this.#store.client.run(this.#store.statements.hasOldData, [this.#threadId, epoch, tickets]);
     return nameRow(["remains"], row).remains === true;
   }
 }

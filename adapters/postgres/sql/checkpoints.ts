@@ -9,7 +9,7 @@ export interface CheckpointStatements {
   readonly getNamed: string;
   readonly getLatest: string;
   readonly listRoot: string;
-  readonly listCalled: string;
+  readonly listSubgraph: string;
   readonly namespaces: string;
   /** Lists the threads that have commits. */
   readonly threads: string;
@@ -50,7 +50,7 @@ export function checkpointStatements(schema: string): CheckpointStatements {
     getNamed: read(`${rows} AND k.checkpoint_id = $3 ORDER BY k.seq DESC LIMIT 1`),
     getLatest: read(`${subgraph} ORDER BY k.seq DESC LIMIT 1`),
     listRoot: read(list(root)),
-    listCalled: read(list(subgraph)),
+    listSubgraph: read(list(subgraph)),
     namespaces: `SELECT DISTINCT k.ns FROM ${schema}.checkpoints k WHERE k.thread_id = $1 AND k.seq > $2::bigint AND NOT k.hollow
       AND k.ns >= coalesce($4::text, '') AND k.ns IS DISTINCT FROM $4 ORDER BY k.ns LIMIT $3::bigint`,
     threads: `SELECT h.thread_id FROM ${schema}.threads h WHERE h.thread_id > $1 AND h.seq > 0

@@ -26,24 +26,24 @@ export interface DeletionStatements {
    * Checks whether thread $1 still has data from up to epoch $2 or ticket $3. The row lock makes the result as durable
    * as a write.
    */
-  readonly remains: string;
+  readonly hasOldData: string;
   /** Postpones the expiry of a thread. */
   readonly touch: string;
   /** Lists the threads that have expired. */
-  readonly idle: string;
+  readonly listExpired: string;
 }
 
 export function deletionStatements(schema: string): DeletionStatements {
   return {
     deleteThread: deleteThread(schema),
     deleteLarge: (threadId, seen, beforeMs) => deleteLarge(schema, threadId, seen, beforeMs),
-    remains: `SELECT (SELECT k.epoch FROM ${schema}.checkpoints k WHERE k.thread_id = $1 ORDER BY k.seq LIMIT 1) <= $2::bigint
+    hasOldData: `SELECT (SELECT k.epoch FROM ${schema}.checkpoints k WHERE k.thread_id = $1 ORDER BY k.seq LIMIT 1) <= $2::bigint
       OR EXISTS (SELECT FROM ${runsOf(schema, "$1")} r WHERE r.ticket <= $3::bigint)
       FROM ${schema}.threads h WHERE h.thread_id = $1 FOR UPDATE OF h`,
     touch: `UPDATE ${schema}.threads h SET touched_ms = $2::bigint,
         touched_hour = CASE WHEN h.touched_hour IS NOT NULL THEN $3::integer END
       WHERE h.thread_id = $1 AND h.touched_ms < $2::bigint`,
-    idle: `SELECT h.thread_id FROM ${schema}.threads h WHERE h.touched_hour <= $2::integer AND h.touched_ms < $1::bigint
+    listExpired: `SELECT h.thread_id FROM ${schema}.threads h WHERE h.touched_hour <= $2::integer AND h.touched_ms < $1::bigint
       AND h.active_run IS NULL ORDER BY h.touched_hour LIMIT $3::bigint`,
   };
 }

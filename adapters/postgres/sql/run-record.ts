@@ -1,5 +1,5 @@
 /** The columns of a run record, shared by every statement that returns one. */
-import { readSpec } from "../../../src/checkpoint/codec/run-spec-json.ts";
+import { runSpecFromJson } from "../../../src/checkpoint/codec/run-spec-json.ts";
 import type { RunRecord, RunStatus } from "../../../src/run/record.ts";
 import { bytes, json, type NamedRow, nameRow, type Row, text } from "./rows.ts";
 
@@ -43,7 +43,7 @@ export function nameRecordRow<Extra extends string = never>(
 
 export function toRecord(row: NamedRow<RecordField>): RunRecord {
   return {
-    spec: readSpec(json(row.spec), bytes(row.input)),
+    spec: runSpecFromJson(json(row.spec), bytes(row.input)),
     state: {
       status: row.status as RunStatus,
       revision: Number(row.revision),

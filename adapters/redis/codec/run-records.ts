@@ -1,5 +1,5 @@
 /** Encodes run records as strings. Fields that scripts use are separate list items; the rest is opaque JSON. */
-import { readSpec, specJson } from "../../../src/checkpoint/codec/run-spec-json.ts";
+import { runSpecFromJson, runSpecToJson } from "../../../src/checkpoint/codec/run-spec-json.ts";
 import type { RunRecord, RunSpec, RunState, RunStatus } from "../../../src/run/record.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import { decodeBytes, encodeBytes } from "./bytes-as-text.ts";
@@ -7,7 +7,7 @@ import { checkText } from "./validate-values.ts";
 
 /** Encodes the spec as a line of JSON followed by the input. */
 export function encodeSpec(spec: RunSpec): string {
-  return `${JSON.stringify(specJson(spec))}\n${encodeBytes(spec.input)}`;
+  return `${JSON.stringify(runSpecToJson(spec))}\n${encodeBytes(spec.input)}`;
 }
 
 /** The 1-based positions by which Lua scripts index the list that `encodeState` builds. */
@@ -75,7 +75,7 @@ export function tokenOf(reply: Reply): string {
 
 function toSpec(stored: string): RunSpec {
   const end = stored.indexOf("\n");
-  return readSpec(JSON.parse(stored.slice(0, end)), decodeBytes(stored.slice(end + 1)));
+  return runSpecFromJson(JSON.parse(stored.slice(0, end)), decodeBytes(stored.slice(end + 1)));
 }
 
 function toState(fields: readonly (string | null)[], lease: number): RunState {

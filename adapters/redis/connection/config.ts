@@ -1,6 +1,6 @@
 /** Reads Redis connection settings from a URL or from environment variables. */
 import { invalid } from "../../../src/errors.ts";
-import { checkCredentials } from "../../host/config/detect-unescaped-credentials.ts";
+import { rejectUnescapedCredentials } from "../../host/config/detect-unescaped-credentials.ts";
 import { unquote } from "../../host/config/unquote.ts";
 import { sentinelAdvice } from "./errors.ts";
 
@@ -31,7 +31,7 @@ export function parseUrl(setting: string, field = "url"): RedisConfig {
   const url = URL.canParse(given) ? new URL(given) : undefined;
   if (!url || !/^(rediss?|upstash\+https?):\/\/./.test(given) || url.hostname === "")
     throw invalid(field, expectedFormat);
-  checkCredentials(given, field);
+  rejectUnescapedCredentials(given, field);
   const [user, password] = [decode(url.username, field), decode(url.password, field)];
   // node-redis would ignore this parameter and silently use database 0.
   if (url.searchParams.has("db"))

@@ -120,7 +120,7 @@ return count
  * run, thread, token ("" releases all, for records without one), "over" if the run has ended or "". Returns 1 per
  * admission, or 0 if others are pending.
  */
-export const settle: string = `${indexPrelude}
+export const releaseTokens: string = `${indexPrelude}
 local pendingByRun, runs = readPending(4)
 local replies, members = {}, {}
 for i = 1, #ARGV, 4 do

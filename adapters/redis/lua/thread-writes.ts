@@ -65,7 +65,7 @@ return {verdict, {ticket, active and '0' or '1', seq or '0'}, claims and {epoch,
  * Returns the run-mark pairs that have no record, for index eviction. ARGV: "bar" to add barriers against in-flight
  * admissions or "", then run-mark pairs.
  */
-export const absent: string = `${threadPrelude}${addBarriersHelper}
+export const findAbsentRuns: string = `${threadPrelude}${addBarriersHelper}
 local found = {}
 for i = 2, #ARGV, 2 do
   if redis.call('HEXISTS', DATA, 'state:' .. ARGV[i]) == 0 then

@@ -21,7 +21,7 @@ import { checkText } from "../codec/validate-values.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import * as index from "../lua/indexes.ts";
 import * as reads from "../lua/thread-reads.ts";
-import type { RedisStore } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 
 /** Longer checkpoint lists are fetched in several calls. */
 const maxPageSize = 100;
@@ -39,14 +39,14 @@ export interface CommitRow {
   readonly checkpoint: NewCheckpoint;
 }
 
-export async function head(store: RedisStore, threadId: string): Promise<ThreadHead | undefined> {
+export async function head(store: StoreContext, threadId: string): Promise<ThreadHead | undefined> {
   await store.checkIds({ threadId });
   const [commitId, seq, checkpointId, runId] = (await store.onThread(reads.head, threadId, [])) as readonly Reply[];
   return commitId === null ? undefined : toHead(commitId!, seq!, checkpointId!, runId!);
 }
 
 export async function get(
-  store: RedisStore,
+  store: StoreContext,
   threadId: string,
   ns: string,
   checkpointId?: string,
@@ -57,7 +57,7 @@ export async function get(
   return reply === null ? undefined : toCheckpoints(threadId, reply)[0];
 }
 
-export async function list(store: RedisStore, query: CheckpointQuery): Promise<readonly StoredCheckpoint[]> {
+export async function list(store: StoreContext, query: CheckpointQuery): Promise<readonly StoredCheckpoint[]> {
   const { threadId, ns = "", before, runId, limit } = query;
   await store.checkIds({ threadId });
   checkLimit(limit, checkpointQueryMax);
@@ -76,7 +76,7 @@ export async function list(store: RedisStore, query: CheckpointQuery): Promise<r
   return found;
 }
 
-export async function namespaces(store: RedisStore, query: NamespaceQuery): Promise<readonly string[]> {
+export async function namespaces(store: StoreContext, query: NamespaceQuery): Promise<readonly string[]> {
   const { threadId, afterSeq, limit } = query;
   await store.checkIds({ threadId });
   checkLimit(limit, checkpointQueryMax);
@@ -94,7 +94,7 @@ export async function namespaces(store: RedisStore, query: NamespaceQuery): Prom
   return found;
 }
 
-export async function threads(store: RedisStore, { after, limit }: ThreadsQuery): Promise<readonly string[]> {
+export async function threads(store: StoreContext, { after, limit }: ThreadsQuery): Promise<readonly string[]> {
   checkLimit(limit, threadQueryMax);
   await store.ready();
   const found: string[] = [];
@@ -115,7 +115,7 @@ export async function threads(store: RedisStore, { after, limit }: ThreadsQuery)
   }
 }
 
-export async function commits(store: RedisStore, query: CommitsQuery): Promise<readonly StoredCommit[]> {
+export async function commits(store: StoreContext, query: CommitsQuery): Promise<readonly StoredCommit[]> {
   const { threadId, afterSeq, limit } = query;
   await store.checkIds({ threadId });
   checkLimit(limit, checkpointQueryMax);
@@ -143,7 +143,7 @@ function toPrunedCheckpoint(checkpoint: NewCheckpoint): NewCheckpoint {
 }
 
 export async function* readCommitPages(
-  store: RedisStore,
+  store: StoreContext,
   threadId: string,
   afterSeq: number,
   limit: number,

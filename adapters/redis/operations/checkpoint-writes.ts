@@ -11,14 +11,14 @@ import { checkText } from "../codec/validate-values.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import { type FastPathCommit, isFastPathCommit, tipsOf } from "../lua/fast-path-thread-tip.ts";
 import * as scripts from "../lua/thread-writes.ts";
-import type { RedisStore } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { ok, toFailedWrite } from "./fast-path-committer.ts";
 import { releaseTokenInBackground } from "./runs-and-members.ts";
 
 /** Commits can use any connection, because a thread has only one in flight at a time. */
 const unordered = { trafficClass: "unordered" } as const;
 
-export async function putWrites(store: RedisStore, { fence, writes }: TaskWritesRequest): Promise<WriteResult> {
+export async function putWrites(store: StoreContext, { fence, writes }: TaskWritesRequest): Promise<WriteResult> {
   await store.ready();
   const tooBig = checkSizes({ writes });
   if (tooBig) throw tooBig;
@@ -40,7 +40,7 @@ export interface EncodedCommit {
 }
 
 /** Commits through the fast path if possible, otherwise through the general script. Never rejects. */
-export function commit(store: RedisStore, entry: Commit, encoded: EncodedCommit): Promise<WriteResult> {
+export function commit(store: StoreContext, entry: Commit, encoded: EncodedCommit): Promise<WriteResult> {
   if (!store.usesFastPath || !isFastPathCommit(entry)) return commitGeneral(store, entry, encoded);
   const fallback = () => commitGeneral(store, entry, encoded);
   const { threadId } = entry.fence;
@@ -79,7 +79,7 @@ function fieldsOf({ seq, checkpoint }: FastPathCommit, { name, meta, values }: E
   return fields;
 }
 
-function commitGeneral(store: RedisStore, entry: Commit, encoded: EncodedCommit): Promise<WriteResult> {
+function commitGeneral(store: StoreContext, entry: Commit, encoded: EncodedCommit): Promise<WriteResult> {
   const script = store.unfenced ? scripts.commitUnfenced : scripts.commit;
   return store
     .onThread(script, entry.fence.threadId, generalArguments(entry, encoded), unordered)
@@ -94,7 +94,7 @@ function generalArguments(entry: Commit, { name, meta, values, extraArgs }: Enco
   return args.concat([ns, checkpointId, runId, String(atMs)], extraArgs);
 }
 
-function toWriteResult(store: RedisStore, entry: Commit, verdict: Reply): WriteResult {
+function toWriteResult(store: StoreContext, entry: Commit, verdict: Reply): WriteResult {
   const { fence, finish } = entry;
   if (verdict === "fenced") return fencedOutResult(fence);
   if (verdict === "conflict") return { ok: false, error: commitConflict(entry) };

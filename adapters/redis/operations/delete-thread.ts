@@ -7,7 +7,7 @@ import type { Reply } from "../connection/transport-interface.ts";
 import * as index from "../lua/indexes.ts";
 import * as reads from "../lua/thread-reads.ts";
 import { removeThread, touch as touchScript } from "../lua/thread-writes.ts";
-import type { RedisStore } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { removeRunIndexEntries, unindexRun } from "./remove-run-index-entries.ts";
 import { locateRun } from "./runs-and-members.ts";
 
@@ -15,7 +15,7 @@ import { locateRun } from "./runs-and-members.ts";
 const sweepBatchSize = 200;
 const maxCandidates = 5_000;
 
-export async function deleteThread(store: RedisStore, threadId: string, withRunId = ""): Promise<void> {
+export async function deleteThread(store: StoreContext, threadId: string, withRunId = ""): Promise<void> {
   await store.checkIds({ threadId });
   const run = withRunId === "" ? undefined : await locateRun(store, withRunId);
   const [verdict, found] = (await store.onThread(removeThread, threadId, ["", withRunId])) as readonly Reply[];
@@ -24,12 +24,12 @@ export async function deleteThread(store: RedisStore, threadId: string, withRunI
   if (verdict === "deleted") await unindexThread(store, threadId, found as readonly string[]);
 }
 
-export async function touch(store: RedisStore, threadId: string, atMs: number): Promise<void> {
+export async function touch(store: StoreContext, threadId: string, atMs: number): Promise<void> {
   await store.checkIds({ threadId });
   await store.onThread(touchScript, threadId, [String(atMs)]);
 }
 
-export async function expire(store: RedisStore, { beforeMs, limit }: ExpireRequest): Promise<readonly string[]> {
+export async function expire(store: StoreContext, { beforeMs, limit }: ExpireRequest): Promise<readonly string[]> {
   checkLimit(limit, threadQueryMax);
   await store.ready();
   const removed: string[] = [];
@@ -52,7 +52,7 @@ export async function expire(store: RedisStore, { beforeMs, limit }: ExpireReque
 }
 
 async function expireOne(
-  store: RedisStore,
+  store: StoreContext,
   threadId: string,
   beforeMs: number,
 ): Promise<"deleted" | "busy" | "reindexed"> {
@@ -73,7 +73,7 @@ async function expireOne(
 }
 
 /** Removes a deleted thread from the index, and restores the entry if the thread was recreated concurrently. */
-async function unindexThread(store: RedisStore, threadId: string, runs: readonly string[]): Promise<void> {
+async function unindexThread(store: StoreContext, threadId: string, runs: readonly string[]): Promise<void> {
   for (const runId of runs) store.runThreads.delete(runId);
   await removeRunIndexEntries(store, threadId, runs);
   await store.onIndex(index.removeThread, [threadId]);

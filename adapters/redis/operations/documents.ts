@@ -11,16 +11,16 @@ import {
 import { decodeBytes, encodeBytes } from "../codec/bytes-as-text.ts";
 import { checkText } from "../codec/validate-values.ts";
 import { getScript, listScript, putScript, removeScript } from "../lua/documents.ts";
-import type { RedisStore } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 
-export async function getDocument(store: RedisStore, key: string): Promise<StoredDocument | undefined> {
+export async function getDocument(store: StoreContext, key: string): Promise<StoredDocument | undefined> {
   checkDocumentKey(key);
   await store.ready();
   const found = await store.client.run(getScript, store.keys.documents, [key], { trafficClass: "reads" });
   return typeof found === "string" ? toDocument(key, found) : undefined;
 }
 
-export async function putDocument(store: RedisStore, wanted: DocumentPut): Promise<void> {
+export async function putDocument(store: StoreContext, wanted: DocumentPut): Promise<void> {
   checkDocument(wanted);
   const { key, version, expected, value } = wanted;
   checkText("version", expected ?? "");
@@ -29,7 +29,7 @@ export async function putDocument(store: RedisStore, wanted: DocumentPut): Promi
   if (Number(await store.client.run(putScript, store.keys.documents, args)) === 0) throw documentConflict(key);
 }
 
-export async function deleteDocument(store: RedisStore, key: string, expected: string): Promise<void> {
+export async function deleteDocument(store: StoreContext, key: string, expected: string): Promise<void> {
   checkDocumentKey(key);
   checkText("version", expected);
   await store.ready();
@@ -37,7 +37,7 @@ export async function deleteDocument(store: RedisStore, key: string, expected: s
     throw documentConflict(key);
 }
 
-export async function listDocuments(store: RedisStore, query: DocumentsQuery): Promise<readonly StoredDocument[]> {
+export async function listDocuments(store: StoreContext, query: DocumentsQuery): Promise<readonly StoredDocument[]> {
   const { from, after, to } = documentRange(query);
   checkText("after", after);
   await store.ready();

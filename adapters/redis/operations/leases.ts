@@ -7,9 +7,9 @@ import { toRecord } from "../codec/run-records.ts";
 import { checkClaimer } from "../codec/validate-values.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import * as scripts from "../lua/thread-writes.ts";
-import type { RedisStore } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 
-export async function claim(store: RedisStore, request: ClaimRequest): Promise<Claim> {
+export async function claim(store: StoreContext, request: ClaimRequest): Promise<Claim> {
   const { threadId, runId, attempt, nonce, owner, proposedEpoch = 0 } = request;
   await store.checkIds({ threadId, runId });
   checkClaimer(request);
@@ -22,7 +22,7 @@ export async function claim(store: RedisStore, request: ClaimRequest): Promise<C
   return { ...decodeClaim(threadId, nonce, head!), record: toRecord(found!) };
 }
 
-export async function renew(store: RedisStore, { fence, runId }: RenewRequest): Promise<RenewResult> {
+export async function renew(store: StoreContext, { fence, runId }: RenewRequest): Promise<RenewResult> {
   await store.ready();
   const reply = await store.onThread(scripts.renew, fence.threadId, [String(fence.epoch), fence.nonce, runId]);
   return reply === null ? fencedOutResult(fence) : { ok: true, cancelRequested: reply === "1" };

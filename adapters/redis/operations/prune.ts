@@ -15,7 +15,7 @@ import { packText } from "../codec/bytes-as-text.ts";
 import { encodeMeta } from "../codec/commits.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import * as removals from "../lua/prune.ts";
-import type { RedisStore } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { type CommitRow, readCommitPages } from "./checkpoint-reads.ts";
 import { unindexRun } from "./remove-run-index-entries.ts";
 import { locateRun, readRecord } from "./runs-and-members.ts";
@@ -25,13 +25,13 @@ const maxCommitsPerScript = 500;
 /** How many times a removal is planned again after concurrent changes to the thread. */
 const maxAttempts = 20;
 
-export async function prune(store: RedisStore, request: PruneRequest): Promise<number> {
+export async function prune(store: StoreContext, request: PruneRequest): Promise<number> {
   await store.checkIds({ threadId: request.threadId });
   checkPrune(request);
   return removeCheckpoints(store, request.threadId, (rows, headId) => planPrune(rows, headId, request));
 }
 
-export async function deleteRun(store: RedisStore, runId: string): Promise<void> {
+export async function deleteRun(store: StoreContext, runId: string): Promise<void> {
   await store.checkIds({ runId });
   const run = await locateRun(store, runId);
   if (!run) return;
@@ -51,7 +51,7 @@ type Plan = (rows: readonly HistoryRow[], headId: string | null) => PrunePlan;
  * Removes the checkpoints that `plan` selects and returns their count. The record of `runId` is deleted with the last
  * batch.
  */
-async function removeCheckpoints(store: RedisStore, threadId: string, plan: Plan, runId = ""): Promise<number> {
+async function removeCheckpoints(store: StoreContext, threadId: string, plan: Plan, runId = ""): Promise<number> {
   let hidden = 0;
   for (let tries = 0; tries < maxAttempts; tries++) {
     const headFields = (await store.onThread(removals.readPlanInputs, threadId, [])) as readonly (string | null)[];
@@ -83,7 +83,7 @@ async function removeCheckpoints(store: RedisStore, threadId: string, plan: Plan
 
 /** Hides checkpoints in batches, stopping early if the thread has changed since the plan was made. */
 async function hide(
-  store: RedisStore,
+  store: StoreContext,
   threadId: string,
   guard: readonly string[],
   seqs: readonly string[],
@@ -105,7 +105,7 @@ async function hide(
 
 /** Reduces pruned commits to the values that remaining checkpoints still reference. */
 async function shrink(
-  store: RedisStore,
+  store: StoreContext,
   threadId: string,
   lastPrune: string,
   { valuesOnly }: PrunePlan,

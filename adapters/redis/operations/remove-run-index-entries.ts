@@ -4,8 +4,8 @@
  * delayed (P12).
  */
 import * as index from "../lua/indexes.ts";
-import { absent } from "../lua/thread-writes.ts";
-import type { RedisStore } from "../store-context.ts";
+import { findAbsentRuns } from "../lua/thread-writes.ts";
+import type { StoreContext } from "../store-context.ts";
 
 /** Limits the entries per script, because a script blocks the server. */
 const maxBatchSize = 1_000;
@@ -21,7 +21,7 @@ interface RemovalOptions {
 
 /** Removes the index entries of those given runs that have no record in the thread. */
 export async function removeRunIndexEntries(
-  store: RedisStore,
+  store: StoreContext,
   threadId: string,
   runIds: readonly string[],
   options: RemovalOptions = {},
@@ -32,13 +32,13 @@ export async function removeRunIndexEntries(
   }
 }
 
-export async function unindexRun(store: RedisStore, runId: string, threadId: string, token: string): Promise<void> {
+export async function unindexRun(store: StoreContext, runId: string, threadId: string, token: string): Promise<void> {
   store.runThreads.delete(runId);
   await removeRunIndexEntries(store, threadId, [runId], { token });
 }
 
 async function removeBatch(
-  store: RedisStore,
+  store: StoreContext,
   threadId: string,
   runIds: readonly string[],
   options: RemovalOptions,
@@ -47,6 +47,6 @@ async function removeBatch(
   const args = [threadId, mode, options.token ?? "", store.ports.ids.next(), ...runIds];
   const marked = (await store.onIndex(index.mark, args)) as readonly string[];
   if (marked.length === 0) return;
-  const empty = (await store.onThread(absent, threadId, [mode, ...marked])) as readonly string[];
+  const empty = (await store.onThread(findAbsentRuns, threadId, [mode, ...marked])) as readonly string[];
   if (empty.length > 0) await store.onIndex(index.evict, [threadId, ...empty]);
 }

@@ -17,7 +17,7 @@ import { checkClaimer, checkText } from "../codec/validate-values.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import { touchThread } from "../lua/indexes.ts";
 import { admit as admitScript } from "../lua/thread-writes.ts";
-import type { RedisStore } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { removeRunIndexEntries } from "./remove-run-index-entries.ts";
 import { readRecord, releaseTokenInBackground } from "./runs-and-members.ts";
 
@@ -28,7 +28,7 @@ const maxEntryAgeMs = 60_000;
 /** Admission restarts if its index entry is too old, points to another thread, or was invalidated by a barrier. */
 const maxAttempts = 20;
 
-export async function admit(store: RedisStore, admission: Admission): Promise<Admitted> {
+export async function admit(store: StoreContext, admission: Admission): Promise<Admitted> {
   const { spec, coordinator, whenBusy, claimer } = admission;
   const { runId, threadId } = spec;
   await checkAdmission(store, admission);
@@ -93,7 +93,7 @@ export async function admit(store: RedisStore, admission: Admission): Promise<Ad
   );
 }
 
-async function checkAdmission(store: RedisStore, { spec, claimer }: Admission): Promise<void> {
+async function checkAdmission(store: StoreContext, { spec, claimer }: Admission): Promise<void> {
   const { runId, threadId } = spec;
   await store.checkIds({ threadId, runId });
   checkStoreRegion(spec.residency, (await store.ready()).region);

@@ -9,7 +9,7 @@ import type { Reply } from "../connection/transport-interface.ts";
 import * as index from "../lua/indexes.ts";
 import { liveIds, record as recordScript, runIds } from "../lua/thread-reads.ts";
 import { update } from "../lua/thread-writes.ts";
-import type { RedisStore } from "../store-context.ts";
+import type { StoreContext } from "../store-context.ts";
 import { removeRunIndexEntries } from "./remove-run-index-entries.ts";
 
 /** One listing evicts at most this many index entries that have no record. */
@@ -17,7 +17,7 @@ const maxOrphanEvictions = 20;
 /** The maximum number of index entries fetched per call. */
 const maxPageSize = 250;
 
-export async function getRun(store: RedisStore, runId: string): Promise<RunRecord | undefined> {
+export async function getRun(store: StoreContext, runId: string): Promise<RunRecord | undefined> {
   await store.checkIds({ runId });
   return (await locateRun(store, runId))?.record;
 }
@@ -29,13 +29,17 @@ interface LocatedRun {
   readonly token: string;
 }
 
-export async function readRecord(store: RedisStore, runId: string, threadId: string): Promise<LocatedRun | undefined> {
+export async function readRecord(
+  store: StoreContext,
+  runId: string,
+  threadId: string,
+): Promise<LocatedRun | undefined> {
   const reply = await store.onThread(recordScript, threadId, [runId]);
   return reply === null ? undefined : { threadId, record: toRecord(reply), token: tokenOf(reply) };
 }
 
 /** Finds a run with one call if its thread ID is cached, and with two otherwise. */
-export async function locateRun(store: RedisStore, runId: string): Promise<LocatedRun | undefined> {
+export async function locateRun(store: StoreContext, runId: string): Promise<LocatedRun | undefined> {
   const known = store.runThreads.get(runId);
   if (known !== undefined) {
     const found = await readRecord(store, runId, known);
@@ -49,7 +53,7 @@ export async function locateRun(store: RedisStore, runId: string): Promise<Locat
   return found;
 }
 
-export async function updateRun(store: RedisStore, runId: string, next: RunState): Promise<RunRecord> {
+export async function updateRun(store: StoreContext, runId: string, next: RunState): Promise<RunRecord> {
   await store.checkIds({ runId });
   const args = [runId, String(next.revision), encodeState(next)];
   const known = store.runThreads.get(runId);
@@ -63,7 +67,7 @@ export async function updateRun(store: RedisStore, runId: string, next: RunState
 
 /** Returns undefined if the thread has no such run. */
 async function updateIn(
-  store: RedisStore,
+  store: StoreContext,
   threadId: string,
   args: readonly string[],
   next: RunState,
@@ -83,7 +87,7 @@ async function updateIn(
   return record;
 }
 
-export async function listRuns(store: RedisStore, query: RunQuery): Promise<readonly RunRecord[]> {
+export async function listRuns(store: StoreContext, query: RunQuery): Promise<readonly RunRecord[]> {
   checkLimit(query.limit, maxRunsPerQuery);
   await store.ready();
   if (query.statuses?.length === 0) return [];
@@ -119,7 +123,7 @@ export async function listRuns(store: RedisStore, query: RunQuery): Promise<read
 type Entry = readonly [runId: string, threadId: string];
 
 async function listEntries(
-  store: RedisStore,
+  store: StoreContext,
   threadId: string | undefined,
   live: boolean,
   after: string,
@@ -153,7 +157,7 @@ function filterOf({ statuses, coordinator, notCoordinator }: RunQuery): readonly
  * live index.
  */
 export function releaseTokenInBackground(
-  store: RedisStore,
+  store: StoreContext,
   runId: string,
   threadId: string,
   token: string,

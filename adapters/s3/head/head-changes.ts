@@ -15,7 +15,7 @@ import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../.
 import { type CommitEntry, checkpointKey, type HeadRun, type WriteEntry } from "../history/log-entries.ts";
 import { append } from "../history/paged-log.ts";
 import type { HeadChange, HeadChangeResult } from "./head-store.ts";
-import { type DeletedRun, newThread, type Thread } from "./thread-head.ts";
+import { type DeletedRun, newThread, type ThreadHeadObject } from "./thread-head.ts";
 
 /** Limits a thread's unfinished runs, because they are all stored in its head object. */
 export const maxQueuedRuns = 1_000;
@@ -69,7 +69,7 @@ export function admitRun({
       ...(fromCheckpointId === undefined ? {} : { from: fromCheckpointId }),
       state: initialState(coordinator),
     };
-    const next: Thread = {
+    const next: ThreadHeadObject = {
       ...thread,
       activeRun: thread.activeRun ?? runId,
       runs: [...thread.runs, run],
@@ -109,10 +109,10 @@ export function revokeAdmission({
 
 /** Records a deleted run. It consumes a log position, so admissions based on the earlier state must retry. */
 export function withDeleted(
-  thread: Thread,
+  thread: ThreadHeadObject,
   { runId, token }: Pick<DeletedRun, "runId" | "token">,
   before: DeletedRun | undefined,
-): Thread {
+): ThreadHeadObject {
   if (thread.deletedRun?.token !== before?.token) throw new StaleReadError();
   return { ...thread, deletedRun: { runId, token, pos: thread.nextPos }, nextPos: thread.nextPos + 1 };
 }
@@ -128,7 +128,7 @@ export function claimRun(request: ClaimRequest): HeadChange<ClaimView> {
     if (!found || !run || found.activeRun !== runId) throw staleAttempt(request, "it is not the thread's active run");
     if (run.state.attempt !== attempt) throw staleAttempt(request, `the run is now on attempt ${run.state.attempt}`);
     const { state } = run;
-    const thread: Thread =
+    const thread: ThreadHeadObject =
       found.nonce === nonce
         ? found
         : withRun(
@@ -202,7 +202,7 @@ export function appendCommit(
       checkpointId: root ? root.checkpointId : thread.head.checkpointId,
       runId: root ? root.runId : thread.head.runId,
     };
-    let next: Thread = { ...thread, head, rootSeq: root ? commit.seq : thread.rootSeq };
+    let next: ThreadHeadObject = { ...thread, head, rootSeq: root ? commit.seq : thread.rootSeq };
     if (entry) {
       // A checkpoint that is committed twice keeps the task writes of both commits.
       const twice = isInTail(thread, entry);
@@ -246,7 +246,7 @@ export function touchThread(atMs: number): HeadChange<void> {
 }
 
 /** Replaces the head with `next` if it is still `from`, and throws `StaleReadError` otherwise. */
-export function replaceHead(from: Thread, next: Thread): HeadChange<void> {
+export function replaceHead(from: ThreadHeadObject, next: ThreadHeadObject): HeadChange<void> {
   return (thread): HeadChangeResult<void> => {
     if (!thread || thread.stamps[0] !== from.stamps[0]) throw new StaleReadError();
     return { thread: next, result: undefined };
@@ -254,22 +254,22 @@ export function replaceHead(from: Thread, next: Thread): HeadChange<void> {
 }
 
 /** Checks the head for a deletion that the run object may not reflect yet. */
-export function isDeleted({ deletedRun }: Thread, token: string): boolean {
+export function isDeleted({ deletedRun }: ThreadHeadObject, token: string): boolean {
   return deletedRun?.token === token;
 }
 
 /** Finds a run that is unfinished or whose end entry is still in the head. */
-export function findRunView(thread: Thread, runId: string, token?: string): HeadRunView | undefined {
+export function findRunView(thread: ThreadHeadObject, runId: string, token?: string): HeadRunView | undefined {
   const run = thread.runs.find((candidate) => candidate.runId === runId) ?? findEndedRun(thread, runId);
   if (!run || (token !== undefined && run.token !== token)) return undefined;
   return toRunView(thread, run);
 }
 
-export function toRunView(thread: Thread, { token, state, ticket, runId }: HeadRun): HeadRunView {
+export function toRunView(thread: ThreadHeadObject, { token, state, ticket, runId }: HeadRun): HeadRunView {
   return { token, state, ticket, active: thread.activeRun === runId, headSeq: thread.head.seq };
 }
 
-export function findEndedRun({ tail }: Thread, runId: string): HeadRun | undefined {
+export function findEndedRun({ tail }: ThreadHeadObject, runId: string): HeadRun | undefined {
   const found = tail.findLast((entry) => entry.kind === "end" && entry.run.runId === runId);
   return found?.kind === "end" ? found.run : undefined;
 }
@@ -278,18 +278,18 @@ export function findEndedRun({ tail }: Thread, runId: string): HeadRun | undefin
  * Removes an ended run from the queue and releases its claim. Set `fenceOut` to increment the epoch if the claim's
  * holder did not end the run.
  */
-function releaseRun(thread: Thread, ended: HeadRun, fenceOut: boolean): Thread {
+function releaseRun(thread: ThreadHeadObject, ended: HeadRun, fenceOut: boolean): ThreadHeadObject {
   const runs = thread.runs.filter(({ runId }) => runId !== ended.runId);
   const next = append({ ...thread, runs }, [{ kind: "end", run: ended }]);
   if (thread.activeRun !== ended.runId) return next;
   return { ...next, nonce: "", epoch: next.epoch + (fenceOut ? 1 : 0), activeRun: runs[0]?.runId ?? null };
 }
 
-function withRun(thread: Thread, run: HeadRun): Thread {
+function withRun(thread: ThreadHeadObject, run: HeadRun): ThreadHeadObject {
   return { ...thread, runs: thread.runs.map((candidate) => (candidate.runId === run.runId ? run : candidate)) };
 }
 
-function withWrites(thread: Thread, writes: readonly NewWrite[]): Thread {
+function withWrites(thread: ThreadHeadObject, writes: readonly NewWrite[]): ThreadHeadObject {
   const { head } = thread;
   const placed = writes.every(
     (write) => (write.ns === "" && write.checkpointId === head.checkpointId) || isInTail(thread, write),
@@ -297,11 +297,11 @@ function withWrites(thread: Thread, writes: readonly NewWrite[]): Thread {
   return append({ ...thread, loose: thread.loose || !placed }, writes);
 }
 
-function isInTail({ tail }: Thread, ref: { readonly ns: string; readonly checkpointId: string }): boolean {
+function isInTail({ tail }: ThreadHeadObject, ref: { readonly ns: string; readonly checkpointId: string }): boolean {
   const key = checkpointKey(ref);
   return tail.some((entry) => entry.kind === "commit" && checkpointKey(entry) === key);
 }
 
-function holdsFence(thread: Thread, fence: Fence): boolean {
+function holdsFence(thread: ThreadHeadObject, fence: Fence): boolean {
   return thread.epoch === fence.epoch && thread.nonce === fence.nonce && thread.nonce !== "";
 }

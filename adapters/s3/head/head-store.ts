@@ -9,17 +9,17 @@ import type { BucketClient, FetchedObject } from "../connection/bucket-client.ts
 import type { EndEntry } from "../history/log-entries.ts";
 import { isFull, spill } from "../history/paged-log.ts";
 import type { S3Keys } from "../keys.ts";
-import { maxStamps, packThread, type Thread, unpackThread } from "./thread-head.ts";
+import { maxStamps, packThread, type ThreadHeadObject, unpackThread } from "./thread-head.ts";
 
 /**
  * A pure update of a head, which is applied again after a conflict. It throws `AgentmaticError` to reject the
  * operation.
  */
-export type HeadChange<T> = (thread: Thread | undefined) => HeadChangeResult<T>;
+export type HeadChange<T> = (thread: ThreadHeadObject | undefined) => HeadChangeResult<T>;
 
 export interface HeadChangeResult<T> {
   /** The new head, or the same object if nothing needs writing. */
-  readonly thread: Thread | undefined;
+  readonly thread: ThreadHeadObject | undefined;
   readonly result: T;
 }
 
@@ -33,7 +33,7 @@ export interface HeadStoreOptions {
 
 /** A head and its ETag. Both are undefined if the object does not exist. */
 interface Version {
-  readonly thread: Thread | undefined;
+  readonly thread: ThreadHeadObject | undefined;
   readonly etag: string | undefined;
 }
 
@@ -70,7 +70,7 @@ export class HeadStore {
   }
 
   /** Reads the current head from S3. */
-  async read(threadId: string): Promise<Thread | undefined> {
+  async read(threadId: string): Promise<ThreadHeadObject | undefined> {
     const state = this.#queues.get(threadId);
     const version = await this.#load(threadId, state?.cached);
     // Do not update the cache during a write, whose result may be newer than this read.
@@ -81,7 +81,7 @@ export class HeadStore {
   /**
    * Returns the cached head, which may be stale. On a miss it loads and caches the head, saving the next change a read.
    */
-  async readCached(threadId: string): Promise<Thread | undefined> {
+  async readCached(threadId: string): Promise<ThreadHeadObject | undefined> {
     const state = this.#queueFor(threadId);
     if (state.cached) return state.cached.thread;
     const version = await this.#load(threadId, undefined);
@@ -170,7 +170,7 @@ export class HeadStore {
     );
   }
 
-  async #spillIfFull(thread: Thread): Promise<Thread> {
+  async #spillIfFull(thread: ThreadHeadObject): Promise<ThreadHeadObject> {
     if (!isFull(thread)) return thread;
     const { client, keys, ports, settleRuns } = this.#options;
     const spilled = spill(thread, () => keys.data(thread.threadId, thread.epoch, ports.ids.next()));
@@ -213,9 +213,9 @@ export class HeadStore {
 }
 
 function applyChanges(
-  thread: Thread | undefined,
+  thread: ThreadHeadObject | undefined,
   batch: readonly PendingChange[],
-): { thread: Thread | undefined; outcomes: Outcome[] } {
+): { thread: ThreadHeadObject | undefined; outcomes: Outcome[] } {
   let current = thread;
   const outcomes = batch.map(({ change }): Outcome => {
     try {

@@ -16,7 +16,7 @@ import {
 } from "../history/log-entries.ts";
 import { corruptObjectError, pack, unpack } from "../object-format.ts";
 
-export interface Thread {
+export interface ThreadHeadObject {
   readonly threadId: string;
   /** The thread's generation, incremented on each deletion. Objects from earlier generations are ignored. */
   readonly life: number;
@@ -57,7 +57,7 @@ export interface DeletedRun {
 
 export const maxStamps = 16;
 
-export function newThread(threadId: string): Thread {
+export function newThread(threadId: string): ThreadHeadObject {
   return {
     threadId,
     life: 1,
@@ -78,7 +78,7 @@ export function newThread(threadId: string): Thread {
   };
 }
 
-export function packThread({ tail, tree, ...rest }: Thread): Uint8Array {
+export function packThread({ tail, tree, ...rest }: ThreadHeadObject): Uint8Array {
   const blobs: Uint8Array[] = [];
   const json = {
     ...rest,
@@ -89,9 +89,9 @@ export function packThread({ tail, tree, ...rest }: Thread): Uint8Array {
 }
 
 /** Decodes a head. Throws `DataLoss` if it belongs to a different thread. */
-export function unpackThread(body: Uint8Array, key: string, threadId?: string): Thread {
+export function unpackThread(body: Uint8Array, key: string, threadId?: string): ThreadHeadObject {
   const { json, blobs } = unpack("head", body, key);
-  const { tail, tree, ...rest } = json as Omit<Thread, "tail" | "tree"> & {
+  const { tail, tree, ...rest } = json as Omit<ThreadHeadObject, "tail" | "tree"> & {
     tail: readonly unknown[];
     tree: readonly (readonly unknown[])[];
   };

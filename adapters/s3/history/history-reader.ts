@@ -5,7 +5,7 @@ import { collectChannelData, referencedCommits } from "../../../src/checkpoint/d
 import type { StoredCheckpoint, TaskWrites } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { BucketClient } from "../connection/bucket-client.ts";
-import type { Thread } from "../head/thread-head.ts";
+import type { ThreadHeadObject } from "../head/thread-head.ts";
 import { LruCache } from "../lru-cache.ts";
 import { mayContain } from "./bloom-filter.ts";
 import {
@@ -50,7 +50,7 @@ export class HistoryReader {
   }
 
   /** Yields the head's tail, then the entries of each matching page, newest page first. */
-  async *scan(thread: Thread, filter: PageFilter = {}): AsyncGenerator<readonly LogEntry[]> {
+  async *scan(thread: ThreadHeadObject, filter: PageFilter = {}): AsyncGenerator<readonly LogEntry[]> {
     yield thread.tail;
     const ahead: Promise<readonly LogEntry[]>[] = [];
     for await (const ref of this.pages(thread, filter)) {
@@ -64,13 +64,13 @@ export class HistoryReader {
   }
 
   /** Yields references to the matching pages, newest first. */
-  async *pages({ tree }: Thread, filter: PageFilter = {}): AsyncGenerator<TreeRef> {
+  async *pages({ tree }: ThreadHeadObject, filter: PageFilter = {}): AsyncGenerator<TreeRef> {
     for (let level = 0; level < tree.length; level++) {
       for (const ref of tree[level]!.toReversed()) yield* this.#pagesUnder(ref, level, filter);
     }
   }
 
-  async oldestFirst(thread: Thread, filter: PageFilter = {}): Promise<TreeRef[]> {
+  async oldestFirst(thread: ThreadHeadObject, filter: PageFilter = {}): Promise<TreeRef[]> {
     const refs: TreeRef[] = [];
     for await (const ref of this.pages(thread, filter)) refs.push(ref);
     return refs.reverse();
@@ -86,7 +86,7 @@ export class HistoryReader {
   }
 
   /** Returns the keys of all objects reachable from the thread's head. */
-  async referencedKeys(thread: Thread): Promise<Set<string>> {
+  async referencedKeys(thread: ThreadHeadObject): Promise<Set<string>> {
     const keys = new Set<string>();
     for (let level = 0; level < thread.tree.length; level++) {
       for (const ref of thread.tree[level]!) await this.#collectKeysUnder(ref, level, keys);
@@ -98,7 +98,7 @@ export class HistoryReader {
   }
 
   /** Finds the latest commit that wrote this checkpoint. */
-  async find(thread: Thread, ns: string, checkpointId: string): Promise<CommitEntry | undefined> {
+  async find(thread: ThreadHeadObject, ns: string, checkpointId: string): Promise<CommitEntry | undefined> {
     const key = checkpointKey({ ns, checkpointId });
     for await (const part of this.scan(thread, { keys: [key] })) {
       const found = part.findLast((entry) => entry.kind === "commit" && !entry.hollow && checkpointKey(entry) === key);
@@ -108,7 +108,7 @@ export class HistoryReader {
   }
 
   /** Finds the latest checkpoint in a namespace. */
-  async newest(thread: Thread, ns: string): Promise<CommitEntry | undefined> {
+  async newest(thread: ThreadHeadObject, ns: string): Promise<CommitEntry | undefined> {
     for await (const part of this.scan(thread, { keys: [namespaceKey(ns)] })) {
       const found = part.findLast((entry) => entry.kind === "commit" && !entry.hollow && entry.ns === ns);
       if (found?.kind === "commit") return found;
@@ -116,7 +116,7 @@ export class HistoryReader {
     return undefined;
   }
 
-  async bySeq(thread: Thread, seqs: ReadonlySet<number>): Promise<ReadonlyMap<number, CommitEntry>> {
+  async bySeq(thread: ThreadHeadObject, seqs: ReadonlySet<number>): Promise<ReadonlyMap<number, CommitEntry>> {
     const found = new Map<number, CommitEntry>();
     const scanEntries = (entries: readonly LogEntry[]) => {
       for (const entry of entries) if (entry.kind === "commit" && seqs.has(entry.seq)) found.set(entry.seq, entry);
@@ -133,7 +133,10 @@ export class HistoryReader {
   }
 
   /** Returns the task writes of these checkpoints, keyed by `checkpointKey`. */
-  async writesOf(thread: Thread, commits: readonly CommitEntry[]): Promise<ReadonlyMap<string, readonly TaskWrites[]>> {
+  async writesOf(
+    thread: ThreadHeadObject,
+    commits: readonly CommitEntry[],
+  ): Promise<ReadonlyMap<string, readonly TaskWrites[]>> {
     const keys = [...new Set(commits.map(checkpointKey))];
     if (keys.length === 0) return new Map();
     const from = thread.loose ? {} : { fromPos: Math.min(...commits.map(({ pos }) => pos)) };
@@ -153,7 +156,7 @@ export class HistoryReader {
     return new Map(await Promise.all(lists));
   }
 
-  async checkpoints(thread: Thread, commits: readonly CommitEntry[]): Promise<StoredCheckpoint[]> {
+  async checkpoints(thread: ThreadHeadObject, commits: readonly CommitEntry[]): Promise<StoredCheckpoint[]> {
     const seqs = new Set(commits.flatMap((entry) => [...referencedCommits(entry)]));
     const [sources, writes] = await Promise.all([this.bySeq(thread, seqs), this.writesOf(thread, commits)]);
     const changed = new Map<number, ChangedValues>();

@@ -3,7 +3,7 @@
  * are in a tree of immutable pages, so the head stays small however long the thread grows.
  */
 
-import type { Thread } from "../head/thread-head.ts";
+import type { ThreadHeadObject } from "../head/thread-head.ts";
 import { type LogEntry, nodeRef, packNode, packPage, pageRef, sizeOf, type TreeRef } from "./log-entries.ts";
 
 /** The tail is moved into pages once it exceeds either limit. */
@@ -20,7 +20,7 @@ export interface NewObject {
 /** Generates a unique object key. */
 export type NewKey = () => string;
 
-export function append(thread: Thread, entries: readonly NewEntry[]): Thread {
+export function append(thread: ThreadHeadObject, entries: readonly NewEntry[]): ThreadHeadObject {
   const placed = entries.map((entry, index) => ({ ...entry, pos: thread.nextPos + index }) as LogEntry);
   return { ...thread, nextPos: thread.nextPos + entries.length, tail: [...thread.tail, ...placed] };
 }
@@ -28,7 +28,7 @@ export function append(thread: Thread, entries: readonly NewEntry[]): Thread {
 type WithoutPosition<T> = T extends unknown ? Omit<T, "pos"> : never;
 export type NewEntry = WithoutPosition<LogEntry>;
 
-export function isFull({ tail }: Thread): boolean {
+export function isFull({ tail }: ThreadHeadObject): boolean {
   if (tail.length > maxTailEntries) return true;
   let bytes = 0;
   for (const entry of tail) {
@@ -39,7 +39,10 @@ export function isFull({ tail }: Thread): boolean {
 }
 
 /** Moves the tail into pages. The returned objects must be written before the head that references them (P23). */
-export function spill(thread: Thread, newKey: NewKey): { readonly thread: Thread; readonly objects: NewObject[] } {
+export function spill(
+  thread: ThreadHeadObject,
+  newKey: NewKey,
+): { readonly thread: ThreadHeadObject; readonly objects: NewObject[] } {
   const objects: NewObject[] = [];
   const pages = buildPages(thread.tail, newKey, objects);
   const tree = appendPages(thread.tree, pages, newKey, objects);

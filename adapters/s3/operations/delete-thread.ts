@@ -4,7 +4,7 @@ import type { ExpireRequest } from "../../../src/checkpoint/saver.ts";
 import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
 import { noHead } from "../../../src/run/store/thread-claim-types.ts";
 import { replaceHead } from "../head/head-changes.ts";
-import type { Thread } from "../head/thread-head.ts";
+import type { ThreadHeadObject } from "../head/thread-head.ts";
 import { epochOf } from "../keys.ts";
 import type { StoreContext } from "../store-context.ts";
 import { listIdleThreads } from "./list-threads.ts";
@@ -14,7 +14,7 @@ import { deleteUnderPrefix } from "./scan-prefix.ts";
 
 interface DeleteThreadOptions {
   /** Cancels the deletion if it returns true for the current head. */
-  readonly unless?: (thread: Thread) => boolean;
+  readonly unless?: (thread: ThreadHeadObject) => boolean;
   readonly withRunId?: string | undefined;
 }
 
@@ -35,7 +35,7 @@ export function deleteThread(
     }
     const markers = live.map(({ runId, token }) => store.keys.liveRun(runId, token));
     const epoch = thread.epoch + 1;
-    const emptied: Partial<Thread> = {
+    const emptied: Partial<ThreadHeadObject> = {
       activeRun: null,
       runs: [],
       head: noHead,
@@ -45,7 +45,7 @@ export function deleteThread(
       tree: [],
       loose: false,
     };
-    const tombstone: Thread = { ...thread, ...emptied, epoch, life: thread.life + 1, deleted: true };
+    const tombstone: ThreadHeadObject = { ...thread, ...emptied, epoch, life: thread.life + 1, deleted: true };
     await withPendingDeletes(store, thread, { runs, keys: markers }, () =>
       store.heads.change(threadId, replaceHead(thread, tombstone)),
     );
@@ -56,7 +56,7 @@ export function deleteThread(
 }
 
 export async function expire(store: StoreContext, request: ExpireRequest): Promise<readonly string[]> {
-  const isUsed = (thread: Thread) =>
+  const isUsed = (thread: ThreadHeadObject) =>
     thread.touchedMs >= request.beforeMs || thread.deleted || thread.activeRun !== null;
   const deleted: string[] = [];
   for (const threadId of await listIdleThreads(store, request)) {

@@ -5,7 +5,7 @@ import { isTerminal, type RunRecord, terminalStatuses } from "../../../src/run/r
 import type { RunQuery } from "../../../src/run/store/run-store-interface.ts";
 import type { ListedObject } from "../connection/bucket-client.ts";
 import { findRunView, toRunView } from "../head/head-changes.ts";
-import type { Thread } from "../head/thread-head.ts";
+import type { ThreadHeadObject } from "../head/thread-head.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
 import type { HeadRun } from "../history/log-entries.ts";
 import { copySpec } from "../run-object-store.ts";
@@ -22,7 +22,7 @@ export async function listRuns(store: StoreContext, query: RunQuery): Promise<re
 
 async function liveRuns(store: StoreContext, query: RunQuery): Promise<RunRecord[]> {
   const { keys, runObjects } = store;
-  const heads = new Map<string, Promise<Thread | undefined>>();
+  const heads = new Map<string, Promise<ThreadHeadObject | undefined>>();
   const load = async ({ key: mark }: ListedObject): Promise<RunRecord | undefined> => {
     const { key, token } = keys.runOfLive(mark);
     const runObject = await runObjects.readAt(key, token);

@@ -1,7 +1,7 @@
 /** Lists threads by reading their head objects. */
 
 import type { ExpireRequest, ThreadsQuery } from "../../../src/checkpoint/saver.ts";
-import { type Thread, unpackThread } from "../head/thread-head.ts";
+import { type ThreadHeadObject, unpackThread } from "../head/thread-head.ts";
 import type { StoreContext } from "../store-context.ts";
 import { listAndLoad } from "./scan-prefix.ts";
 
@@ -30,7 +30,7 @@ export async function listIdleThreads(
 }
 
 /** Yields every thread head, including tombstones. */
-export function allThreads(store: StoreContext, start?: string): AsyncGenerator<Thread> {
+export function allThreads(store: StoreContext, start?: string): AsyncGenerator<ThreadHeadObject> {
   return listAndLoad(store, store.keys.heads, start, async ({ key }) => {
     const fetched = await store.client.get(key);
     return fetched === undefined || fetched === "same" ? undefined : unpackThread(fetched.body, key);

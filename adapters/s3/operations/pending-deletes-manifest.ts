@@ -5,7 +5,7 @@
 import { AgentmaticError } from "../../../src/errors.ts";
 import { maxListKeys } from "../connection/bucket-client.ts";
 import { isDeleted } from "../head/head-changes.ts";
-import type { DeletedRun, Thread } from "../head/thread-head.ts";
+import type { DeletedRun, ThreadHeadObject } from "../head/thread-head.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
 import type { StoreContext } from "../store-context.ts";
 import { deleteUnderPrefix } from "./scan-prefix.ts";
@@ -34,7 +34,7 @@ const decoder = new TextDecoder();
 /** Writes the manifest, then calls `replace` to replace the head `from`. */
 export async function withPendingDeletes(
   store: StoreContext,
-  from: Thread,
+  from: ThreadHeadObject,
   pending: PendingDeletes,
   replace: () => Promise<void>,
 ): Promise<void> {

@@ -4,7 +4,7 @@ import { type HistoryRow, type PrunePlan, planPrune, planRunRemoval } from "../.
 import type { PruneRequest } from "../../../src/checkpoint/saver.ts";
 import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
 import { isDeleted, StaleReadError } from "../head/head-changes.ts";
-import type { Thread } from "../head/thread-head.ts";
+import type { ThreadHeadObject } from "../head/thread-head.ts";
 import type { CommitEntry } from "../history/log-entries.ts";
 import type { StoreContext } from "../store-context.ts";
 import { processPendingDeletes } from "./pending-deletes-manifest.ts";
@@ -49,7 +49,7 @@ export function deleteRun(store: StoreContext, runId: string): Promise<void> {
   });
 }
 
-async function readHistoryRows({ reader }: StoreContext, thread: Thread): Promise<HistoryRow[]> {
+async function readHistoryRows({ reader }: StoreContext, thread: ThreadHeadObject): Promise<HistoryRow[]> {
   const rows: HistoryRow[] = [];
   for await (const part of reader.scan(thread))
     for (const entry of part) if (entry.kind === "commit") rows.push(toHistoryRow(entry));

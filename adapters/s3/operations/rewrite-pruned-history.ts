@@ -3,7 +3,7 @@
 import type { ChangedValues } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import { keepReferenced, type PrunePlan, type ReferencedChannels } from "../../../src/checkpoint/prune-plan.ts";
 import { replaceHead, withDeleted } from "../head/head-changes.ts";
-import type { Thread } from "../head/thread-head.ts";
+import type { ThreadHeadObject } from "../head/thread-head.ts";
 import { type CommitEntry, checkpointKey, type LogEntry, type TreeRef } from "../history/log-entries.ts";
 import { appendPages, buildPages, type NewObject } from "../history/paged-log.ts";
 import { type PayloadTarget, packCommit, storePayload, unpackCommit } from "../history/payloads.ts";
@@ -15,7 +15,7 @@ const noBytes = new Uint8Array(0);
 /** Rewrites the history and replaces the head. `processPendingDeletes` removes the old objects afterwards. */
 export async function rewritePrunedHistory(
   store: StoreContext,
-  thread: Thread,
+  thread: ThreadHeadObject,
   plan: PrunePlan,
   run?: PendingDeletes["runs"][number],
 ): Promise<void> {
@@ -45,9 +45,9 @@ export async function rewritePrunedHistory(
 async function writeHistoryTree(
   store: StoreContext,
   target: PayloadTarget,
-  thread: Thread,
+  thread: ThreadHeadObject,
   removal: EntryFilter,
-): Promise<Pick<Thread, "tree" | "tail">> {
+): Promise<Pick<ThreadHeadObject, "tree" | "tail">> {
   const pages = await store.reader.oldestFirst(thread);
   for (const ref of pages) removal.collectRemoved(await store.reader.page(ref));
   removal.collectRemoved(thread.tail);
@@ -77,7 +77,7 @@ async function writeHistoryTree(
 class EntryFilter {
   readonly #store: StoreContext;
   readonly #target: PayloadTarget;
-  readonly #thread: Thread;
+  readonly #thread: ThreadHeadObject;
   readonly #removed: ReadonlySet<number>;
   readonly #valuesOnly: ReadonlyMap<number, ReferencedChannels>;
   readonly #runId: string | undefined;
@@ -87,7 +87,7 @@ class EntryFilter {
   constructor(
     store: StoreContext,
     target: PayloadTarget,
-    thread: Thread,
+    thread: ThreadHeadObject,
     { removed, valuesOnly }: PrunePlan,
     runId: string | undefined,
   ) {

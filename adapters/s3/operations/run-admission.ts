@@ -18,7 +18,7 @@ import {
   revokeAdmission,
   StaleReadError,
 } from "../head/head-changes.ts";
-import type { Thread } from "../head/thread-head.ts";
+import type { ThreadHeadObject } from "../head/thread-head.ts";
 import { copySpec, type LoadedRunObject, type RunObject } from "../run-object-store.ts";
 import type { StoreContext } from "../store-context.ts";
 import { maxConflictAttempts } from "./retry-on-conflict.ts";
@@ -170,7 +170,7 @@ async function rollBack(
 /** Returns false if the run or its thread was deleted, which frees the run ID. */
 async function isCurrent(store: StoreContext, { spec, life, token, gone }: LoadedRunObject): Promise<boolean> {
   if (gone) return false;
-  const thread: Thread | undefined = await store.heads.read(spec.threadId);
+  const thread: ThreadHeadObject | undefined = await store.heads.read(spec.threadId);
   return (thread?.life ?? 1) === life && !(thread && isDeleted(thread, token));
 }
 

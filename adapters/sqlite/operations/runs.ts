@@ -1,6 +1,6 @@
 /** Run record operations. Each runs inside a transaction and validates before it writes. */
 
-import { readSpec, specJson } from "../../../src/checkpoint/codec/run-spec-json.ts";
+import { runSpecFromJson, runSpecToJson } from "../../../src/checkpoint/codec/run-spec-json.ts";
 import type { Claim, ClaimRequest, RenewRequest, RenewResult, RunFinish } from "../../../src/checkpoint/saver.ts";
 import {
   fencedOut,
@@ -71,7 +71,7 @@ export function admit(session: SqliteSession, { spec, coordinator, whenBusy, cla
   const { epoch, nonce } = activeClaimer ? { epoch: thread.epoch + 1, nonce: activeClaimer.nonce } : thread;
   const queued = initialState(coordinator);
   const state = activeClaimer ? claimedState({ spec, state: queued }, activeClaimer.owner, head) : queued;
-  const specText = JSON.stringify(specJson(spec));
+  const specText = JSON.stringify(runSpecToJson(spec));
   const touched = Math.max(thread.touched, spec.createdAtMs);
   const columns = [epoch, nonce, ticket, thread.active ?? runId, touched];
   if (found) session.sql(updateThreadForAdmission).run(...columns, found.id);
@@ -206,7 +206,7 @@ function stateText({ lease: _, ...state }: RunState): string {
 function recordOf(row: RunRow): RunRecord {
   const state = JSON.parse(row.state) as Omit<RunState, "lease">;
   return {
-    spec: readSpec(JSON.parse(row.spec), row.input),
+    spec: runSpecFromJson(JSON.parse(row.spec), row.input),
     // An unclaimed run has `base: undefined`, which JSON omits.
     state: { ...state, base: state.base, lease: row.lease },
     ticket: row.ticket,

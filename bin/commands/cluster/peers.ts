@@ -1,6 +1,6 @@
 /** `agentmatic peers …`: manages the membership of a Raft cluster. */
 import type { Command } from "commander";
-import { connectPeers } from "../../../adapters/cluster/peers/membership-admin-client.ts";
+import { createMembershipAdminClient } from "../../../adapters/cluster/peers/membership-admin-client.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { PeerMember, PeersApi, RemoveOptions } from "../../../src/peer/admin-api.ts";
 import { formatTable, type Output, outputFor } from "../output.ts";
@@ -58,7 +58,7 @@ async function withPeersClient(
   work: (peers: PeersApi, output: Output) => Promise<void>,
 ): Promise<void> {
   const servers = serversOf(command);
-  const client = connectPeers(servers, credentials());
+  const client = createMembershipAdminClient(servers, credentials());
   try {
     await work(client, outputFor(command));
   } catch (thrown) {

@@ -8,7 +8,7 @@ import { checkPrice, type Price } from "../usage/usage-and-budget.ts";
 import { checkModel, type LanguageModel } from "./call-language-model.ts";
 import { mergeCallSettings, type ProviderSettings, providerSettingNames, readCallSettings } from "./call-settings.ts";
 import { isPromptRejection, toLogFields } from "./classify-model-errors.ts";
-import type { MessageStream } from "./message-stream.ts";
+import type { AssistantMessageStream } from "./message-stream.ts";
 import { type ModelRequest, type ModelRequestOptions, type ModelResponse, requestModel } from "./request-model.ts";
 
 /** A model to use instead of the agent's own. It inherits the agent's call settings, except for `headers`. */
@@ -39,7 +39,7 @@ const maxWaitBeforeFallbackMs = 5_000;
 export async function requestWithFallbacks(
   models: readonly [ModelRequestOptions, ...ModelRequestOptions[]],
   request: ModelRequest,
-  stream: MessageStream,
+  stream: AssistantMessageStream,
   context: NodeContext,
 ): Promise<ModelResponse> {
   const { residency, runId } = context;

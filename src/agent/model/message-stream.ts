@@ -4,7 +4,7 @@ import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
 import type { LanguageModel } from "./call-language-model.ts";
 
-export class MessageStream {
+export class AssistantMessageStream {
   readonly id: string;
   readonly #context: NodeContext;
   /** The content of earlier requests of a paused turn, which stays valid if a later request fails. */

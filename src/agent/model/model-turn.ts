@@ -9,7 +9,7 @@ import type { Tool } from "../tools/tool.ts";
 import { TurnUsage } from "../usage/turn-usage.ts";
 import type { Usage } from "../usage/usage-and-budget.ts";
 import { type AlternativeModel, requestWithFallbacks, switchModel } from "./fallback-models.ts";
-import { MessageStream } from "./message-stream.ts";
+import { AssistantMessageStream } from "./message-stream.ts";
 import type { AssistantMessage } from "./model-response.ts";
 import { offerTools, selectTools } from "./offer-tools.ts";
 import { type Conversation, resolveStep, type StepOptions } from "./prepare-step.ts";
@@ -37,7 +37,7 @@ export interface ModelTurn<Output = unknown> {
 }
 
 /** Sends the conversation, followed by messages that are not stored in it. */
-type CallModel = (extra: readonly AgentMessage[], stream: MessageStream) => Promise<ModelResponse>;
+type CallModel = (extra: readonly AgentMessage[], stream: AssistantMessageStream) => Promise<ModelResponse>;
 
 /** The number of attempts that the model gets to produce valid structured output. */
 const maxOutputAttempts = 3;
@@ -62,7 +62,7 @@ export async function runModelTurn(
   const tools = selectTools(options.tools, target.settings);
   const offered = { ...(await offerTools(tools, target.settings ?? {}, context)), ...(await final?.format) };
 
-  const send = async (first: ModelRequestOptions, request: ModelRequest, stream: MessageStream) => {
+  const send = async (first: ModelRequestOptions, request: ModelRequest, stream: AssistantMessageStream) => {
     usage.checkBudget(first.price);
     const others = fallbacks.map((fallback) => switchModel(first, fallback));
     const response = await requestWithFallbacks([first, ...others], request, stream, context);
@@ -76,7 +76,11 @@ export async function runModelTurn(
     async (prompt) => {
       const model = contextWindow.summarize?.llm;
       const summarizer = { ...(model ? switchModel(target, model) : target), quiet: true };
-      const { message } = await send(summarizer, { prompt }, new MessageStream(`${context.taskId}/summary`, context));
+      const { message } = await send(
+        summarizer,
+        { prompt },
+        new AssistantMessageStream(`${context.taskId}/summary`, context),
+      );
       return textOf(message);
     },
   );
@@ -95,7 +99,7 @@ async function requestValidMessage(
 ): Promise<{ readonly message: AssistantMessage; readonly output?: unknown }> {
   let correction: readonly AgentMessage[] = [];
   for (let attempt = 1; ; attempt++) {
-    const stream = new MessageStream(attempt === 1 ? context.taskId : `${context.taskId}/${attempt}`, context);
+    const stream = new AssistantMessageStream(attempt === 1 ? context.taskId : `${context.taskId}/${attempt}`, context);
     const message = await requestWholeMessage(callModel, correction, stream);
     if (!final || getToolCalls(message).length > 0) return { message };
     const read = await final.read(textOf(message));
@@ -117,7 +121,7 @@ async function requestValidMessage(
 async function requestWholeMessage(
   callModel: CallModel,
   extra: readonly AgentMessage[],
-  stream: MessageStream,
+  stream: AssistantMessageStream,
 ): Promise<AssistantMessage> {
   let partial: AssistantMessage | undefined;
   for (let pauses = 0; pauses <= maxPauses; pauses++) {

@@ -15,7 +15,7 @@ import { acquirePermit, type SharedModelLimit } from "../shared-rate-limit.ts";
 import { type Price, type Usage, usageOfCall } from "../usage/usage-and-budget.ts";
 import { callModel, type LanguageModel, normalizeResponse, openStream } from "./call-language-model.ts";
 import type { CallSettings } from "./call-settings.ts";
-import type { MessageStream } from "./message-stream.ts";
+import type { AssistantMessageStream } from "./message-stream.ts";
 import { type AssistantMessage, dropIncompleteCalls, toAssistantMessage } from "./model-response.ts";
 import { RequestRetries, type RequestRetryOptions } from "./request-retries.ts";
 import { assembleResponse } from "./response-stream.ts";
@@ -52,7 +52,7 @@ export type ModelRequest = Pick<LanguageModelV4CallOptions, "prompt" | "tools" |
 export async function requestModel(
   target: ModelRequestOptions,
   request: ModelRequest,
-  stream: MessageStream,
+  stream: AssistantMessageStream,
   context: NodeContext,
 ): Promise<ModelResponse> {
   const { model, region, price, sharedLimit, alwaysStream, quiet } = target;
@@ -138,7 +138,7 @@ async function generateResponse(
 async function streamResponse(
   model: LanguageModel,
   options: LanguageModelV4CallOptions,
-  stream: MessageStream,
+  stream: AssistantMessageStream,
   { signal, heartbeat }: NodeContext,
 ): Promise<LanguageModelV4GenerateResult> {
   stream.startAttempt(model);

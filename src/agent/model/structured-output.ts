@@ -2,10 +2,10 @@
 import type { JSONSchema7, LanguageModelV4CallOptions } from "@ai-sdk/provider";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import {
-  checkUpdate,
   isStandardSchema,
   type JsonSchema,
   jsonSchemaOf,
+  parseWithSchema,
   type StandardSchema,
 } from "../../graph/standard-schema.ts";
 import { convertSchemaWithSdk, needsSdkConversion } from "../load-ai-sdk-utilities.ts";
@@ -33,7 +33,7 @@ export function createStructuredOutput(schema: StandardSchema, jsonSchema?: Json
     },
     read: async (text) => {
       try {
-        return { value: await checkUpdate(schema, parseJson(text), "output") };
+        return { value: await parseWithSchema(schema, parseJson(text), "output") };
       } catch (thrown) {
         return { problem: AgentmaticError.from(thrown).message };
       }

@@ -3,7 +3,7 @@ import type { JSONSchema7 } from "@ai-sdk/provider";
 import type { FlexibleSchema, Tool as SdkTool, ToolExecutionOptions } from "@ai-sdk/provider-utils";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
-import { checkUpdate, isStandardSchema } from "../../graph/standard-schema.ts";
+import { isStandardSchema, parseWithSchema } from "../../graph/standard-schema.ts";
 import { convertSchemaWithSdk, loadSdkUtilities } from "../load-ai-sdk-utilities.ts";
 import { buildPrompt } from "../model/build-prompt.ts";
 import { fromSdkOutput } from "./ai-sdk-tool-output.ts";
@@ -123,7 +123,7 @@ async function toExecutionOptions(
 
 /** Stays synchronous if possible, so that an approver's invalid edit is rejected at once. */
 function parse(schema: FlexibleSchema, value: unknown, field: string): unknown {
-  return isStandardSchema(schema) ? checkUpdate(schema, value, field) : parseWithSdk(schema, value, field);
+  return isStandardSchema(schema) ? parseWithSchema(schema, value, field) : parseWithSdk(schema, value, field);
 }
 
 async function parseWithSdk(schema: FlexibleSchema, value: unknown, field: string): Promise<unknown> {

@@ -3,10 +3,10 @@ import type { JSONSchema7, LanguageModelV4FunctionTool, LanguageModelV4ProviderT
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import {
-  checkUpdate,
   isStandardSchema,
   type JsonSchema,
   jsonSchemaOf,
+  parseWithSchema,
   type StandardSchema,
 } from "../../graph/standard-schema.ts";
 import { checkRetry, type RetryPolicy } from "../../policy/retry.ts";
@@ -174,7 +174,7 @@ export function tool<Input>(options: ToolOptions<Input>): Tool {
     description,
     jsonSchema,
     ...(isDeferred && { define }),
-    read: (value) => checkUpdate(input, value, "input"),
+    read: (value) => parseWithSchema(input, value, "input"),
     execute: execute as (input: Input, context: ToolContext) => unknown,
     ...readPolicies(options, field),
   };

@@ -1,6 +1,6 @@
 /** Counts the tokens that a run uses, and what they cost. */
 import type { LanguageModelV4Usage } from "@ai-sdk/provider";
-import type { RunHost } from "../../engine/execution/worker-access-for-adapters.ts";
+import type { WorkerAccess } from "../../engine/execution/worker-access-for-adapters.ts";
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { Annotation, type Channel } from "../../graph/state/channels.ts";
@@ -106,7 +106,7 @@ export function usageOfCall(
     : 0;
   const { runId, threadId } = context;
   const usage = { runId, calls: 1, inputTokens, outputTokens, cost, lastInputTokens: inputTokens };
-  const { host } = context as { readonly host?: Pick<RunHost, "ticket"> };
+  const { host } = context as { readonly host?: Pick<WorkerAccess, "ticket"> };
   return host ? { ...usage, place: { threadId, ticket: host.ticket } } : usage;
 }
 

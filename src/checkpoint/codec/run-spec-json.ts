@@ -4,11 +4,11 @@ import { fromBase64, toBase64 } from "./base64.ts";
 
 type Stored = Omit<RunSpec, "input" | "settings"> & { readonly settings?: string };
 
-export function specJson({ input: _input, settings, ...rest }: RunSpec): Stored {
+export function runSpecToJson({ input: _input, settings, ...rest }: RunSpec): Stored {
   return settings ? { ...rest, settings: toBase64(settings) } : rest;
 }
 
-export function readSpec(json: unknown, input: Uint8Array): RunSpec {
+export function runSpecFromJson(json: unknown, input: Uint8Array): RunSpec {
   const { settings, ...rest } = json as Stored;
   return settings === undefined ? { ...rest, input } : { ...rest, input, settings: fromBase64(settings) };
 }

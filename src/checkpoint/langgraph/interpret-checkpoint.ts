@@ -13,7 +13,7 @@ import { unpackEnvelope } from "./multi-value-envelope.ts";
 import { parseSerialized } from "./plain-message-conversion.ts";
 import { unpackWrites } from "./writes-envelope.ts";
 
-export interface CompanionState {
+export interface InterpretedCheckpoint {
   readonly source: string;
   readonly values: Readonly<Record<string, unknown>>;
   /** A task that has written nothing yet has an empty ID. */
@@ -23,7 +23,7 @@ export interface CompanionState {
 const internalChannel = /^(branch:|join:|start:|__(?!end__$|root__$))/;
 
 /** @throws `DataLoss` if the checkpoint is corrupt. */
-export function readCompanionState({ checkpoint, writes }: StoredCheckpoint): CompanionState {
+export function interpretCheckpoint({ checkpoint, writes }: StoredCheckpoint): InterpretedCheckpoint {
   const channels = Object.keys(checkpoint.values).map((name) => [name, readChannel(checkpoint, name)] as const);
   const [serialized] = unpackEnvelope(checkpoint.body, `checkpoint ${checkpoint.checkpointId}`).values;
   const metadata = serialized && parseSerialized(serialized);

@@ -13,7 +13,7 @@ import {
   sendTargets,
 } from "../../checkpoint/checkpoint-body.ts";
 import { encodeEventPayload } from "../../checkpoint/codec/event-payload.ts";
-import { decodeValues } from "../../checkpoint/decode-channel-values.ts";
+import { decodeChannelValues } from "../../checkpoint/decode-channel-values.ts";
 import { isPublished, publishedEvents } from "../../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
@@ -92,7 +92,7 @@ export function checkpointEvents({ checkpoint }: StoredCheckpoint, { runId, atte
   const { seq, epoch, checkpointId, parentId, step, ns } = checkpoint;
   const origin = { runId, attempt, epoch, seq, ns, node: "", taskId: "" };
   const events: RunEvent[] = [];
-  const values = decodeValues(checkpoint);
+  const values = decodeChannelValues(checkpoint);
   const body = decodeBody(checkpoint);
   if (isPublished(checkpoint)) {
     const wanted = publishedEvents(checkpoint, body, values).filter(({ kind }) => kinds.includes(kind));

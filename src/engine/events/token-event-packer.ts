@@ -16,7 +16,7 @@ interface Template {
 /** Longer text gains nothing from packing, and is subject to the codec's size limit. */
 const maxTokenLength = 16 * 1024;
 
-export class TokenPacker {
+export class TokenEventPacker {
   readonly #createEvent: (chunk: unknown, metadata: Fields) => RunEvent;
   #template: Template | undefined;
 

@@ -3,7 +3,7 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import type { ResidencyRule } from "../../run/record.ts";
 
-export interface RunHost {
+export interface WorkerAccess {
   readonly saver: Saver;
   /** Whether the worker is draining, in which case the node should finish so that another worker can continue. */
   readonly draining: () => boolean;
@@ -16,6 +16,6 @@ export interface RunHost {
  * Returns `undefined` for runs without a checkpointer. Looks up a property by name, because a graph module may load
  * another copy of this package.
  */
-export function getRunHost(context: NodeContext): RunHost | undefined {
-  return (context as { readonly host?: RunHost }).host;
+export function getWorkerAccess(context: NodeContext): WorkerAccess | undefined {
+  return (context as { readonly host?: WorkerAccess }).host;
 }

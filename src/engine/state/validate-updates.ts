@@ -2,7 +2,7 @@
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { isOverwrite, type OverwriteValue, plainUpdate } from "../../graph/command.ts";
 import { type Plan, START } from "../../graph/execution-plan.ts";
-import { checkUpdate, type StandardSchema } from "../../graph/standard-schema.ts";
+import { parseWithSchema, type StandardSchema } from "../../graph/standard-schema.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { TaskResult } from "../tasks/task-result.ts";
 
@@ -19,7 +19,7 @@ export function validateInput(plan: Plan, updates: Updates): Updates | Promise<U
 }
 
 async function validateWithInputSchema(plan: Plan, schema: StandardSchema, updates: Updates): Promise<Updates> {
-  const parsed = await checkUpdate(schema, Object.fromEntries(updates), "input");
+  const parsed = await parseWithSchema(schema, Object.fromEntries(updates), "input");
   const channelUpdates = isObject(parsed)
     ? Object.entries(parsed).filter(([name]) => plan.channels.has(name))
     : updates;
@@ -38,7 +38,7 @@ export function validateChannelUpdates(plan: Plan, updates: Updates, field: stri
 async function validateWithChannelSchemas(plan: Plan, updates: Updates, field: string): Promise<Updates> {
   const checked: [string, unknown][] = [];
   for (const [name, update] of updates) {
-    const check = (schema: StandardSchema, value: unknown) => checkUpdate(schema, value, `${field}.${name}`);
+    const check = (schema: StandardSchema, value: unknown) => parseWithSchema(schema, value, `${field}.${name}`);
     checked.push([name, await validateUpdate(plan, name, update, check)]);
   }
   return checked;

@@ -4,7 +4,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { Command, isOverwrite, isSend } from "../../graph/command.ts";
 import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
 import { asyncContext, GraphInterrupt, isGraphInterrupt, type NodeContext } from "../../graph/nodes/node-context.ts";
-import { checkUpdate, type StandardSchema } from "../../graph/standard-schema.ts";
+import { parseWithSchema, type StandardSchema } from "../../graph/standard-schema.ts";
 import { toReadableError } from "../../policy/describe-thrown-value.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { InvalidResumeValue } from "../interrupts/resume-validation.ts";
@@ -128,7 +128,7 @@ function subgraphAsFunction(plan: Plan, node: PlanNode, attempt: TaskAttempt): U
 
 async function checkInput(plan: Plan, node: PlanNode, input: unknown): Promise<unknown> {
   try {
-    return await checkUpdate(node.inputSchema!, input, `graph "${plan.name}", node "${node.name}": input`);
+    return await parseWithSchema(node.inputSchema!, input, `graph "${plan.name}", node "${node.name}": input`);
   } catch (thrown) {
     const { code, message, details, cause } = AgentmaticError.from(thrown);
     throw new AgentmaticError(code, message, { cause, details: { ...details, node: node.name } });
@@ -178,7 +178,7 @@ async function validateWrite(
   value: unknown,
 ): Promise<unknown> {
   try {
-    return await checkUpdate(schema, value, `graph "${plan.name}", node "${node}": ${channel}`);
+    return await parseWithSchema(schema, value, `graph "${plan.name}", node "${node}": ${channel}`);
   } catch (thrown) {
     const error = AgentmaticError.from(thrown);
     const details = { ...error.details, node, channel };

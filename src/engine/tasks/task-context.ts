@@ -11,9 +11,9 @@ import type { TraceContext } from "../../run/record.ts";
 import { noSpan, noSpans } from "../../telemetry/tracing/tracing-interface.ts";
 import { runIdAttributes } from "../events/span-attributes-and-metrics.ts";
 import { createEvent } from "../events/stream-events.ts";
-import { TokenPacker } from "../events/token-event-packer.ts";
+import { TokenEventPacker } from "../events/token-event-packer.ts";
 import { noContext, type RunScope, type TaskLocation } from "../execution/run-scope-types.ts";
-import type { RunHost } from "../execution/worker-access-for-adapters.ts";
+import type { WorkerAccess } from "../execution/worker-access-for-adapters.ts";
 import { sleepDurably } from "../waits/durable-sleep.ts";
 import { waitForSignalDurably } from "../waits/wait-calls.ts";
 import { createTaskStore } from "./long-term-store-access.ts";
@@ -30,7 +30,7 @@ export class TaskContext implements NodeContext {
   readonly #attempt: TaskAttempt;
   readonly #options: TaskAttemptOptions;
   #store: NodeContext["store"] | undefined;
-  #tokenPacker: TokenPacker | undefined;
+  #tokenPacker: TokenEventPacker | undefined;
 
   constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
@@ -169,7 +169,7 @@ export class TaskContext implements NodeContext {
   get taskAttempt(): TaskAttempt {
     return this.#attempt;
   }
-  get host(): RunHost | undefined {
+  get host(): WorkerAccess | undefined {
     const { saver, draining, residency, ticket } = this.#options.scope;
     return saver && { saver, draining, residency, ticket };
   }
@@ -202,7 +202,7 @@ export class TaskContext implements NodeContext {
     this.#attempt.progress();
     if (!this.#emits("messages")) return;
     const { scope } = this.#options;
-    if (scope.packsTokens) this.#tokenPacker ??= new TokenPacker(this.#createMessageEvent.bind(this));
+    if (scope.packsTokens) this.#tokenPacker ??= new TokenEventPacker(this.#createMessageEvent.bind(this));
     scope.emit(this.#tokenPacker?.pack(chunk, metadata) ?? this.#createMessageEvent(chunk, metadata));
   }
 

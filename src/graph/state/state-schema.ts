@@ -1,7 +1,7 @@
 /** State definitions based on zod or any other Standard Schema library. The names match LangGraph.js. */
 import { invalid } from "../../errors.ts";
 import type { NodeCall } from "../nodes/function-types.ts";
-import { checkUpdate, isStandardSchema, isThenable, type StandardSchema } from "../standard-schema.ts";
+import { isStandardSchema, isThenable, parseWithSchema, type StandardSchema } from "../standard-schema.ts";
 import { type Channel, type ChannelEntry, resolveChannel, type StateOf, type UpdateFor } from "./channels.ts";
 import { type Message, type MessagesOf, messagesChannel } from "./messages-channel.ts";
 import { untracked } from "./specialized-channels.ts";
@@ -124,7 +124,7 @@ function channelOf(path: string, field: Field): Channel<unknown, unknown> {
 
 /** A schema that parses `undefined` to a value has a default. The default is evaluated separately for each thread. */
 function defaultOf(schema: StandardSchema): Pick<Channel<unknown>, "initial"> {
-  return hasDefault(schema) ? { initial: () => checkUpdate(schema, undefined, "default") } : {};
+  return hasDefault(schema) ? { initial: () => parseWithSchema(schema, undefined, "default") } : {};
 }
 
 function hasDefault(schema: StandardSchema): boolean {

@@ -6,7 +6,7 @@ import type { EventKind } from "../../run/events/run-event.ts";
 import { moveRun } from "../../run/move-run-to-version.ts";
 import type { RunStatus } from "../../run/record.ts";
 import type { JoinOptions, MoveOptions, OnDisconnect, RunsApi, SubmitRequest } from "../../run/runs-api.ts";
-import { longPoll } from "../keep-alive-json-response.ts";
+import { keepAliveJsonResponse } from "../keep-alive-json-response.ts";
 import {
   isCompact,
   parseDelivery,
@@ -66,7 +66,7 @@ export function addRunRoutes(
   app.get("/runs/:id/result", async (c) => {
     const { onDisconnect, output } = parseJoinOptions(c);
     const result = runs.wait(c.req.param("id"), omitUndefined({ onDisconnect, output }), requestSignal(c));
-    const response = await longPoll(result, timers, errorResponse);
+    const response = await keepAliveJsonResponse(result, timers, errorResponse);
     // Keeps the headers that the application's middleware has set.
     return c.newResponse(response.body, response);
   });

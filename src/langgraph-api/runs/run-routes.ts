@@ -1,6 +1,6 @@
 import { Hono } from "hono";
 import { errorValue, invalid } from "../../errors.ts";
-import { longPoll } from "../../http/keep-alive-json-response.ts";
+import { keepAliveJsonResponse } from "../../http/keep-alive-json-response.ts";
 import { readJson } from "../../http/request-body.ts";
 import { runStatuses } from "../../run/record.ts";
 import type { OnDisconnect } from "../../run/runs-api.ts";
@@ -120,7 +120,7 @@ async function waitResponse(
   const body = result.then((ended) => ({ toJSON: () => toWireOutput(call, ended) }));
   const toFailure = (thrown: unknown) =>
     Response.json({ __error__: toRunError(errorValue(toPublicError(thrown, call.onError))) });
-  const response = await longPoll(body, call.ports.timers, toFailure);
+  const response = await keepAliveJsonResponse(body, call.ports.timers, toFailure);
   response.headers.set("content-location", runPath(call, run));
   return response;
 }

@@ -25,7 +25,7 @@ const retryMs = 1000;
  * Claims the store for `cluster`, the list of initial peer addresses. Throws `FailedPrecondition` if another cluster
  * owns it.
  */
-export async function claimStore(cluster: string, options: BindStoreOptions): Promise<void> {
+export async function bindStoreToCluster(cluster: string, options: BindStoreOptions): Promise<void> {
   const { documents, newCluster, ports, signal, onProblem } = options;
   const version = ports.ids.next();
   const value = new TextEncoder().encode(JSON.stringify({ format, cluster }));

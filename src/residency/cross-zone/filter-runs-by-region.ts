@@ -4,7 +4,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { dataApiOf, interceptDataCalls } from "../../run/intercept-data-api-calls.ts";
 import { moveRun } from "../../run/move-run-to-version.ts";
 import type { ResidencyRule } from "../../run/record.ts";
-import { normalizeContext } from "../../run/request/normalize-run-context.ts";
+import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
 import type { JoinFrame, RunsApi } from "../../run/runs-api.ts";
 import { checkEachEvent } from "../check-each-event.ts";
 import { allowsRegion } from "../rule.ts";
@@ -31,7 +31,7 @@ export function filterRunsByRegion(runs: RunsApi, region: string, rules: RuleLoo
     ...interceptDataCalls(({ request, forward }) => forward(runs, { ...request, readerRegion: region })),
     submit: async (request, signal) => {
       // The request's own rule is checked first, so that no run data can reach a caller it excludes.
-      const isAllowed = allowsCaller(rules.read(normalizeContext(request.context ?? {}).residency));
+      const isAllowed = allowsCaller(rules.read(normalizeRunContext(request.context ?? {}).residency));
       const { runId, threadId = runId } = request;
       const api = threadId === undefined ? runs : await apiForThread(threadId);
       return await (isAllowed ? api : redacted).submit(request, signal);

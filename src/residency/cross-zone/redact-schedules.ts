@@ -1,5 +1,5 @@
 import type { ResidencyRule } from "../../run/record.ts";
-import { normalizeContext } from "../../run/request/normalize-run-context.ts";
+import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
 import type { ScheduleView } from "../../run/runs-api.ts";
 import { isInfrastructureError } from "../../run/store/transient-errors.ts";
 import type { ResidencyEnforcer } from "../residency-enforcer.ts";
@@ -27,7 +27,7 @@ async function isVisible(
   allowsReader: AllowsReader,
 ): Promise<boolean> {
   try {
-    if (!allowsReader(rules.read(normalizeContext(run.context ?? {}).residency))) return false;
+    if (!allowsReader(rules.read(normalizeRunContext(run.context ?? {}).residency))) return false;
   } catch {
     // Earlier releases stored rules unchecked. An invalid one allows no reader, and must not break the listing.
     return false;

@@ -3,7 +3,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { PeersApi } from "../../peer/admin-api.ts";
 
 /** Tries the next peer on `Unavailable`. Membership changes are idempotent, so they are safe to repeat. */
-export function createFailoverPeers(peers: readonly PeersApi[]): PeersApi {
+export function createFailoverMembershipClient(peers: readonly PeersApi[]): PeersApi {
   const withFailover = async <Answer>(call: (peer: PeersApi) => Promise<Answer>): Promise<Answer> => {
     let failure: unknown;
     for (const peer of peers) {

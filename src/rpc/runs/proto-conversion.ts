@@ -3,7 +3,7 @@ import { create } from "@bufbuild/protobuf";
 import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import { type DeliveryOptions, pickDelivery } from "../../run/events/delivery-options.ts";
 import type { HandoffReason, Priority } from "../../run/record.ts";
-import { type CallerContext, normalizeContext } from "../../run/request/normalize-run-context.ts";
+import { type CallerContext, normalizeRunContext } from "../../run/request/normalize-run-context.ts";
 import { normalizeScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
 import type { Durability, RunSettings } from "../../run/request/run-settings.ts";
 import type {
@@ -210,7 +210,7 @@ function eventFromWire(event: wire.JoinedEvent): JoinedEvent {
 }
 
 export function callerToWire(context: CallerContext = {}): WireContext {
-  return contextToWire({ correlationId: "", ...normalizeContext(context) });
+  return contextToWire({ correlationId: "", ...normalizeRunContext(context) });
 }
 
 export function optionsToWire(options: NewRunOptions): wire.RunOptions {

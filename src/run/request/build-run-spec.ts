@@ -6,7 +6,7 @@ import { checkId, newRunId, zoneOf } from "../ids.ts";
 import { type Priority, priorities, type RunKind, type RunSpec } from "../record.ts";
 import type { GraphRef, RunContext } from "../worker-protocol-types.ts";
 import { checkContext, checkCount, checkLength, checkOneOf } from "./field-validators.ts";
-import { hashInput } from "./hash-run-input.ts";
+import { hashRunInput } from "./hash-run-input.ts";
 import type { JsonObject } from "./json-types-and-limits.ts";
 import { checkMetadata, metadataTerms } from "./metadata.ts";
 import { sanitizeTraceContext } from "./trace-context.ts";
@@ -58,7 +58,7 @@ export function checkRunOptions(
 }
 
 /** Throws `InvalidArgument`, naming the field. */
-export function makeSpec(fields: SpecFields, ports: Ports): RunSpec {
+export function buildRunSpec(fields: SpecFields, ports: Ports): RunSpec {
   const { threadId, graph, kind, input, fromCheckpointId, context = {} } = fields;
   checkId("threadId", threadId);
   const runId = fields.runId !== undefined ? fields.runId : newRunId(ports.ids, threadId);
@@ -79,7 +79,7 @@ export function makeSpec(fields: SpecFields, ports: Ports): RunSpec {
     kind,
     graph: { name: graph.name, version: graph.version },
     input,
-    inputHash: hashInput(input, graph.name, threadId, kind, fromCheckpointId ?? "", rule),
+    inputHash: hashRunInput(input, graph.name, threadId, kind, fromCheckpointId ?? "", rule),
     correlationId: context.correlationId || runId,
     maxSteps: fields.maxSteps ?? 0,
     maxAttempts: fields.maxAttempts ?? defaultMaxAttempts,

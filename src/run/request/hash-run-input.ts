@@ -8,7 +8,7 @@ const hasher = sha256.create();
 const digest = new Uint8Array(sha256.outputLen);
 
 // WebCrypto is avoided because its thread-pool round trip takes longer than several supersteps.
-export function hashInput(input: Uint8Array, ...names: readonly string[]): string {
+export function hashRunInput(input: Uint8Array, ...names: readonly string[]): string {
   pristineHasher._cloneInto(hasher);
   let end = 0;
   for (const name of names) end = appendText(name, appendText(":", appendText(`${utf8Length(name)}`, end)));

@@ -14,7 +14,7 @@ export function isResidencyShorthand(residency: unknown): residency is string | 
 }
 
 /** Rewrites `residency` as `{ regions }`. Throws `InvalidArgument` if it is in none of the accepted forms. */
-export function normalizeContext(context: CallerContext): Partial<RunContext> {
+export function normalizeRunContext(context: CallerContext): Partial<RunContext> {
   checkObject("context", context);
   const { residency: given, ...rest } = context;
   if (given === undefined) return rest;

@@ -1,11 +1,11 @@
 import type { ScheduleRequest, ScheduleView } from "../runs-api.ts";
 import { checkMetadata } from "./metadata.ts";
-import { normalizeContext } from "./normalize-run-context.ts";
+import { normalizeRunContext } from "./normalize-run-context.ts";
 
 /** Returns a schedule's run as it is stored and listed. Throws `InvalidArgument` for an invalid rule or metadata. */
 export function normalizeScheduledRun({ context, ...run }: ScheduleRequest["run"]): ScheduleView["run"] {
   if (run.metadata !== undefined) checkMetadata(run.metadata);
-  return context ? { ...run, context: normalizeContext(context) } : run;
+  return context ? { ...run, context: normalizeRunContext(context) } : run;
 }
 
 export function scheduledRunId(scheduleId: string, dueMs: number): string {

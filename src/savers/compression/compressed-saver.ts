@@ -9,7 +9,7 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { RunOutcome, RunRecord, RunSpec, RunStatus } from "../../run/record.ts";
 import { concatBytes } from "../transform/byte-utils.ts";
-import { type Transform, transformsOf } from "../transform/content-transform-interface.ts";
+import { type ContentTransform, transformsOf } from "../transform/content-transform-interface.ts";
 import { TransformedSaver } from "../transform/transformed-saver.ts";
 import { inputLocation, settingsLocation, type ValueLocation } from "../transform/value-location.ts";
 import { deflate, inflate } from "./deflate.ts";
@@ -54,7 +54,7 @@ export function compressed(saver: Saver, { minBytes = defaultMinBytes }: Compres
   return new TransformedSaver(saver, new Compression(minBytes));
 }
 
-class Compression implements Transform {
+class Compression implements ContentTransform {
   readonly name = "compressed";
   readonly #minBytes: number;
 

@@ -16,7 +16,7 @@ import {
 import { termLength } from "../../run/request/metadata.ts";
 import type { BlindTerms } from "../transform/blinded-index.ts";
 import { toHex } from "../transform/byte-utils.ts";
-import { type Transform, transformsOf } from "../transform/content-transform-interface.ts";
+import { type ContentTransform, transformsOf } from "../transform/content-transform-interface.ts";
 import { TransformedSaver } from "../transform/transformed-saver.ts";
 import {
   errorLocation,
@@ -61,7 +61,7 @@ export function encrypted(saver: Saver, { keys, logger }: EncryptedOptions): Sav
   return new TransformedSaver(saver, new Encryption(keys), logger);
 }
 
-class Encryption implements Transform {
+class Encryption implements ContentTransform {
   readonly name = "encrypted";
   readonly #ring: KeyRing;
   readonly #cipher: Cipher;

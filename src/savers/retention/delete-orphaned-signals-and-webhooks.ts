@@ -8,7 +8,7 @@ export const heldWebhookPrefix = "heldwebhook/";
  * Deletes the signals sent before `beforeMs` to threads that have since been deleted or were never started, and the webhooks
  * held for waiting runs that have been deleted.
  */
-export async function expireWaitDocuments(saver: Saver, beforeMs: number): Promise<void> {
+export async function deleteOrphanedSignalsAndWebhooks(saver: Saver, beforeMs: number): Promise<void> {
   await sweepDocuments(saver, inboxPrefix, async (inbox) => {
     if (decodeInbox(inbox).lastSentAtMs >= beforeMs) return;
     const runs = await saver.listRuns({ threadId: inbox.key.slice(inboxPrefix.length), limit: 1 });

@@ -6,7 +6,7 @@ import { stateThreadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import { decodeThreadRecord, deleteThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
 import { awaitsResume, awaitsTimer, loadThreadRuns } from "./cleanup-eligibility.ts";
-import { expireWaitDocuments } from "./delete-orphaned-signals-and-webhooks.ts";
+import { deleteOrphanedSignalsAndWebhooks } from "./delete-orphaned-signals-and-webhooks.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
 import { fitRefreshInterval, withoutRefresh } from "./ttl-refreshing-saver.ts";
 
@@ -55,7 +55,7 @@ export class ThreadExpiry extends PeriodicSweep {
       deleted += threadIds.length;
       if (threadIds.length < batchSize) break;
     }
-    await expireWaitDocuments(this.#saver, beforeMs);
+    await deleteOrphanedSignalsAndWebhooks(this.#saver, beforeMs);
     return deleted + (await this.#expireRecords(beforeMs));
   }
 

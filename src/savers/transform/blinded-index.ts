@@ -12,7 +12,7 @@ export type BlindTerms = (terms: readonly string[]) => Promise<readonly (readonl
  * Searches an encrypted store, whose metadata terms are keyed hashes. It has no vector search, because an embedding
  * reveals much of its text and cannot be compared once encrypted.
  */
-export function blindedIndex(index: SearchIndex, blind: BlindTerms): SearchIndex {
+export function blindedSearchIndex(index: SearchIndex, blind: BlindTerms): SearchIndex {
   const underEachKey =
     <Status, Hit extends SearchHit>(search: (query: SearchQuery<Status>) => Promise<readonly Hit[]>) =>
     async (query: SearchQuery<Status>) => {

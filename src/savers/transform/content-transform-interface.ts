@@ -6,7 +6,7 @@ import type { ValueLocation } from "./value-location.ts";
 /**
  * A reversible encoding of stored content, such as encryption or compression. Each read reverses its write, or throws.
  */
-export interface Transform {
+export interface ContentTransform {
   /** Appended to the store's identity, so that processes with different transforms do not count as sharing a store. */
   readonly name: string;
   write(bytes: Uint8Array, location: ValueLocation): Promise<Uint8Array>;

@@ -37,8 +37,8 @@ import {
   type StoredDocument,
 } from "../../run/store/document-store-interface.ts";
 import type { Admission, Admitted, Member, RunQuery } from "../../run/store/run-store-interface.ts";
-import { blindedIndex } from "./blinded-index.ts";
-import { type Transform, transformsOf } from "./content-transform-interface.ts";
+import { blindedSearchIndex } from "./blinded-index.ts";
+import { type ContentTransform, transformsOf } from "./content-transform-interface.ts";
 import {
   bodyLocation,
   channelValueLocation,
@@ -55,7 +55,7 @@ const skippedRecordMessage = "Skipped an unreadable run record; the run cannot b
 
 export class TransformedSaver implements Saver {
   readonly #inner: Saver;
-  readonly #transform: Transform;
+  readonly #transform: ContentTransform;
   readonly #logger: Logger;
   /** Settles once all earlier writes have been forwarded to the inner saver. */
   #forwarded: Promise<unknown> = Promise.resolve();
@@ -66,7 +66,7 @@ export class TransformedSaver implements Saver {
   /** The unreadable runs and documents that have been logged. Pollers list the same ones every few seconds. */
   readonly #reported: Set<string> = new Set();
 
-  constructor(inner: Saver, transform: Transform, logger: Logger = silentLogger) {
+  constructor(inner: Saver, transform: ContentTransform, logger: Logger = silentLogger) {
     if (inner.zones)
       throw invalid("saver", "spans several zones; wrap each zone's saver before passing it to RegionalSaver");
     this.#inner = inner;
@@ -102,7 +102,7 @@ export class TransformedSaver implements Saver {
   get searchIndex(): Saver["searchIndex"] {
     const { searchIndex } = this.#inner;
     const { blindTerms } = this.#transform;
-    return searchIndex && blindTerms ? blindedIndex(searchIndex, blindTerms) : searchIndex;
+    return searchIndex && blindTerms ? blindedSearchIndex(searchIndex, blindTerms) : searchIndex;
   }
 
   async scrub(): Promise<void> {

@@ -8,7 +8,7 @@ import { isAfter, type Position, PositionCounter } from "./cursor.ts";
 /** The number of commits per store read. */
 const pageSize = 50;
 
-export interface StoredEventsOptions {
+export interface RebuildEventsOptions {
   readonly kinds: readonly EventKind[];
   /** Whether to include subgraph events. */
   readonly subgraphs: boolean;
@@ -23,10 +23,10 @@ export interface PositionedEvent {
 }
 
 /** Pruned checkpoints yield no events. */
-export async function* storedEvents(
+export async function* rebuildEventsFromCheckpoints(
   saver: Saver,
   { spec }: RunRecord,
-  { kinds, subgraphs, after, upTo }: StoredEventsOptions,
+  { kinds, subgraphs, after, upTo }: RebuildEventsOptions,
 ): AsyncGenerator<PositionedEvent, void> {
   const { runId, threadId } = spec;
   if (upTo === 0 || (after && after.seq > upTo)) return;

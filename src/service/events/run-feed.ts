@@ -15,7 +15,7 @@ import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { type Cursor, PositionCounter, writeCursor } from "./cursor.ts";
 import { ReplayBuffer, retainedBytes } from "./event-buffer.ts";
 import { type FeedEvent, FeedReader } from "./feed-reader.ts";
-import { storedEvents } from "./rebuild-events-from-checkpoints.ts";
+import { rebuildEventsFromCheckpoints } from "./rebuild-events-from-checkpoints.ts";
 
 /** Estimated size of a feed without its events and its run's input and result. */
 const feedOverheadBytes = 8 * 1024;
@@ -276,7 +276,7 @@ export class RunFeed {
     const { record, subgraphs } = this.#options;
     const range = { kinds, subgraphs, after: reader.position, upTo: this.#buffer.floorSeq };
     reader.skipDropped();
-    for await (const { event, position } of storedEvents(this.#saver, record, range)) {
+    for await (const { event, position } of rebuildEventsFromCheckpoints(this.#saver, record, range)) {
       if (!reader.skipIfSentEarly(event, position)) yield reader.takeStored(event, position);
       if (signal?.aborted) return;
     }

@@ -9,10 +9,10 @@ import { currentGraph, type RunRecord } from "../../run/record.ts";
 import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { CallerRule } from "../caller-residency-wrapper.ts";
-import { resolveGraph } from "./resolve-graph-version.ts";
+import { resolveGraphVersion } from "./resolve-graph-version.ts";
 
 /** Throws `FailedPrecondition` if the thread has advanced since the run, or if no worker serves the graph. */
-export async function prepareRetry(
+export async function prepareRetryRequest(
   coordinator: CoordinatorCore,
   record: RunRecord,
   retryRunId: string,
@@ -35,7 +35,7 @@ export async function prepareRetry(
   return {
     runId: retryRunId,
     threadId,
-    graph: await resolveGraph(coordinator, graph.name, threadId, currentGraph(record).version),
+    graph: await resolveGraphVersion(coordinator, graph.name, threadId, currentGraph(record).version),
     context: { correlationId, ...(caller === undefined ? {} : { caller }) },
     ...(callerRule ? { within: [callerRule] } : {}),
     ...(spec.maxSteps === 0 ? {} : { maxSteps: spec.maxSteps }),

@@ -20,7 +20,7 @@ const maxPendingRuns = 100;
  * @param continues The version of the run that this one resumes or retries.
  * @throws `FailedPrecondition` if the graph was never served, or `Unavailable` if no worker has been reached yet either.
  */
-export async function resolveGraph(
+export async function resolveGraphVersion(
   coordinator: CoordinatorCore,
   name: string,
   threadId: string,

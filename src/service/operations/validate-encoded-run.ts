@@ -9,7 +9,7 @@ import { checkSettings, type RunSettings } from "../../run/request/run-settings.
 import type { EncodedRun } from "../../run/runs-api.ts";
 
 /** Throws `InvalidArgument` at submission for input that would otherwise fail on a worker. */
-export function checkEncoded({ kind, input, settings }: EncodedRun): void {
+export function validateEncodedRun({ kind, input, settings }: EncodedRun): void {
   for (const [field, bytes] of Object.entries({ input, settings })) {
     if (!bytes) continue;
     checkValueCount(`encoded.${field}`, bytes);

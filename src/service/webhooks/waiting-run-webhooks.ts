@@ -14,7 +14,7 @@ interface HeldWebhook {
   readonly createdAtMs: number;
 }
 
-export class HeldWebhooks {
+export class WaitingRunWebhooks {
   readonly #held: DocumentCollection<HeldWebhook>;
   readonly #pending: DocumentCollection<object>;
 

@@ -10,7 +10,7 @@ interface Series {
   readonly upTo: number[];
 }
 
-export class TextMetrics implements Metrics {
+export class PrometheusTextMetrics implements Metrics {
   readonly #metrics: Map<MetricName, Map<string, Series>> = new Map();
 
   add(name: MetricName, by: number, labels: Labels = {}): void {

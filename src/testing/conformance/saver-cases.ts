@@ -18,13 +18,13 @@ import { raceCases } from "./cases/races.ts";
 import { admissionCases } from "./cases/run-admission.ts";
 import { finishCases } from "./cases/run-completion.ts";
 import { runCases } from "./cases/run-records.ts";
-import { storeCases } from "./cases/setup-members-and-zones.ts";
+import { setupCases } from "./cases/setup-members-and-zones.ts";
 import { threadCases } from "./cases/threads.ts";
 import type { ConformanceCase } from "./conformance-case.ts";
 
 /** The conformance cases for a `Saver`. */
 export const saverCases: readonly ConformanceCase[] = [
-  ...storeCases,
+  ...setupCases,
   ...memberCases,
   ...idCases,
   ...admissionCases,

@@ -18,7 +18,7 @@ import type { Ports } from "../../ports.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
 import { handOff } from "../../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
-import { makeSpec } from "../../run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../run/request/build-run-spec.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
 import { SignalInbox } from "../../waits/signal-inbox.ts";
 import { buildWakeRequest } from "../../waits/wake-run-request.ts";
@@ -142,7 +142,7 @@ export class ScenarioRunner {
   async #runToEnd(runId: string, nextRun: NextRun): Promise<RunRecord> {
     const { ports, settings, maxSteps } = this.#options;
     const encoded = encodeSettings(settings);
-    const spec = makeSpec(
+    const spec = buildRunSpec(
       { runId, threadId, graph: this.#plan, maxSteps, ...nextRun, ...(encoded ? { settings: encoded } : {}) },
       ports,
     );

@@ -2,7 +2,7 @@ import { callersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Saver, ThreadHead } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { systemPorts } from "../../ports.ts";
-import { ThreadRules } from "../../residency/thread-rule-store.ts";
+import { ThreadRuleStore } from "../../residency/thread-rule-store.ts";
 import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
 import { maxRunsPerQuery, type RunQuery } from "../../run/store/run-store-interface.ts";
@@ -25,7 +25,7 @@ export async function* readThread(saver: Saver, threadId: string): AsyncGenerato
   if (!head) throw new AgentmaticError("NotFound", `Thread ${threadId} does not exist or has no checkpoints.`);
   const { checkpointId, seq: last, runId } = head;
   // Prefer the thread's rule to its last run's, because it may have been narrowed since that run.
-  const threadRule = await new ThreadRules(saver, systemPorts.ids).get(threadId);
+  const threadRule = await new ThreadRuleStore(saver, systemPorts.ids).get(threadId);
   const residency = threadRule ?? (runId === null ? undefined : (await saver.getRun(runId))?.spec.residency);
   const callers = new Set<string>();
   for await (const run of listThreadRuns(saver, threadId)) {

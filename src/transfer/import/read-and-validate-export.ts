@@ -15,7 +15,7 @@ export interface CopiedCommit {
  *
  * @throws `InvalidArgument` or `DataLoss` if they do not form one complete thread.
  */
-export async function collectCommits(
+export async function readAndValidateExport(
   header: ExportHeader,
   records: AsyncIterator<ExportRecord> | Iterator<ExportRecord>,
 ): Promise<readonly CopiedCommit[]> {

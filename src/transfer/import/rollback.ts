@@ -3,7 +3,7 @@
 import type { EncodedValues, Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import { ThreadRules } from "../../residency/thread-rule-store.ts";
+import { ThreadRuleStore } from "../../residency/thread-rule-store.ts";
 import { end, requestCancel } from "../../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
 import { liveRuns } from "../../run/store/run-store-interface.ts";
@@ -38,7 +38,7 @@ export async function rollBackImport(failed: FailedImport, thrown: unknown): Pro
     else if (!(await takeOverImport(failed)) || !(await deletePartialThread(failed))) return;
     if (!(await rollBackThreadDocuments(failed, failed.documents))) return;
     // Remove the residency rule after the data, so that the data never exists without it.
-    await new ThreadRules(saver, ports.ids).rollBack(threadId, runId);
+    await new ThreadRuleStore(saver, ports.ids).rollBack(threadId, runId);
   } catch (failure) {
     const { message } = AgentmaticError.from(failure);
     ports.logger.log(

@@ -6,16 +6,16 @@ import type { Claim, Saver, StoredCommit, TaskWrites } from "../../checkpoint/sa
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
 import { allowsRegion, formatRegions } from "../../residency/rule.ts";
-import { ThreadRules } from "../../residency/thread-rule-store.ts";
+import { ThreadRuleStore } from "../../residency/thread-rule-store.ts";
 import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
 import { handOff } from "../../run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../../run/record.ts";
-import { makeSpec } from "../../run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../run/request/build-run-spec.ts";
 import { isUnreadable } from "../../run/store/document-store-helpers.ts";
 import { raisedWaits } from "../../waits/pending-waits.ts";
 import type { ExportHeader, ExportRecord } from "../export/export-record-types.ts";
 import { writeThreadDocuments } from "../thread-metadata-and-signals.ts";
-import { collectCommits, invalidExport, isRealCheckpoint } from "./read-and-validate-export.ts";
+import { invalidExport, isRealCheckpoint, readAndValidateExport } from "./read-and-validate-export.ts";
 import { assertNotRollingBack, rollBackImport } from "./rollback.ts";
 import { writeCommits } from "./write-commits.ts";
 
@@ -79,7 +79,7 @@ export async function writeThread(
     if (existing && isTerminal(existing.state.status)) return await readFinishedImport(saver, existing);
     if (existing) assertNotRollingBack(existing);
     if (!existing && (await firstCommit(saver, threadId))) throw threadExistsError(threadId);
-    const commits = await collectCommits(header, iterator);
+    const commits = await readAndValidateExport(header, iterator);
     const record = existing ?? (await admit());
     const importRunId = record.spec.runId;
     try {
@@ -89,7 +89,7 @@ export async function writeThread(
       if (before && before.checkpoint.runId !== importRunId) throw threadExistsError(threadId);
       // Set the residency rule before any data is written, but only once the import is certain to proceed.
       if (header.residency)
-        await new ThreadRules(saver, ports.ids).narrowProvisionally(threadId, header.residency, importRunId);
+        await new ThreadRuleStore(saver, ports.ids).narrowProvisionally(threadId, header.residency, importRunId);
       await writeThreadDocuments({ saver, ports, threadId, runId: importRunId }, header.documents);
       const base = before ? before.seq - 1 : claim.head.seq;
       await writeCommits({ saver, claim, ports, commits, base, checkpointId: header.checkpointId });
@@ -132,7 +132,7 @@ async function admitImportRun(
     ...(residency ? { context: { residency } } : {}),
     ...(runId === undefined ? {} : { runId }),
   } as const;
-  const spec = makeSpec(fields, ports);
+  const spec = buildRunSpec(fields, ports);
   return (await saver.admit({ spec, coordinator: null, whenBusy: "reject" })).record;
 }
 

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, it } from "vitest";
-import { connectPeers } from "../../../adapters/cluster/peers/membership-admin-client.ts";
+import { createMembershipAdminClient } from "../../../adapters/cluster/peers/membership-admin-client.ts";
 import { bundled } from "../../support/bundle.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { type Child, start } from "../../support/process.ts";
@@ -37,7 +37,7 @@ describe("Raft peer processes", () => {
     const children = new Map(peers.map((address, at) => [address, started[at]!]));
     for (const child of children.values()) await child.line(/^admits/);
 
-    const client = connectPeers(peers);
+    const client = createMembershipAdminClient(peers);
     const oldLeader = (await client.members()).find(({ role }) => role === "leader")!;
     const others = [...children].filter(([address]) => address !== oldLeader.address).map(([, child]) => child);
     await children.get(oldLeader.address)!.kill();

@@ -2,7 +2,7 @@
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import { ClusterConfig, connectRuns } from "../../../adapters/cluster/mod.ts";
-import { connectPeers } from "../../../adapters/cluster/peers/membership-admin-client.ts";
+import { createMembershipAdminClient } from "../../../adapters/cluster/peers/membership-admin-client.ts";
 import type { Consensus } from "../../../adapters/host/config/peer-options.ts";
 import { AgentmaticError } from "../../../src/mod.ts";
 import type { Runner } from "../../../src/run/runner-interface.ts";
@@ -129,7 +129,7 @@ export class PeerGroup {
   /** Returns the Raft leader's address, or the first peer's with other consensus backends. */
   async leader(): Promise<string> {
     if (this.#options.consensus !== "raft") return this.addresses[0]!;
-    const peers = connectPeers(this.#localAddresses);
+    const peers = createMembershipAdminClient(this.#localAddresses);
     const find = async () => {
       const members = await peers.members().catch((thrown: unknown) => {
         if (AgentmaticError.is(thrown, "Unavailable")) return [];

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { decodeBody } from "../../../src/checkpoint/checkpoint-body.ts";
-import { decodeValues } from "../../../src/checkpoint/decode-channel-values.ts";
+import { decodeChannelValues } from "../../../src/checkpoint/decode-channel-values.ts";
 import type { Saver } from "../../../src/mod.ts";
 import { bundled } from "../../support/bundle.ts";
 import { run, start } from "../../support/process.ts";
@@ -66,7 +66,7 @@ async function killAndRecover(options: ChildOptions): Promise<Recovery> {
 
 async function statesOf(saver: Saver, ns = ""): Promise<Record<string, unknown>[]> {
   const stored = await saver.list({ threadId: "t", ns, limit: 1_000 });
-  return stored.map(({ checkpoint }) => decodeValues(checkpoint)).reverse();
+  return stored.map(({ checkpoint }) => decodeChannelValues(checkpoint)).reverse();
 }
 
 const steps = (from: number, to: number) =>

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
-import { connectPeers } from "../../../adapters/cluster/peers/membership-admin-client.ts";
+import { createMembershipAdminClient } from "../../../adapters/cluster/peers/membership-admin-client.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Agent, Annotation, Command, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
@@ -112,7 +112,7 @@ test("a peer with automatic slots reports its estimated capacity", async () => {
   const peer = { peers, consensus: "raft", dataDir: join(folder, "raft") } as const;
   const store = `sqlite://${folder}/raft.db`;
   servers.push(await serveWorker({ listen: peers[0]!, store, graphs: [buildGraph({})], peer, drainMs: 0 }));
-  const admin = connectPeers(peers);
+  const admin = createMembershipAdminClient(peers);
   try {
     await expect.poll(() => admin.members(), { timeout: 20_000 }).toHaveLength(1);
     expect(await admin.members()).toMatchObject([{ load: { slots: minTunedSlots } }]);

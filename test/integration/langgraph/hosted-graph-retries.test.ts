@@ -5,13 +5,13 @@ import { describe, expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { decodeBody } from "../../../src/checkpoint/checkpoint-body.ts";
 import { decodeValue, encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
-import { decodeValues } from "../../../src/checkpoint/decode-channel-values.ts";
+import { decodeChannelValues } from "../../../src/checkpoint/decode-channel-values.ts";
 import { loadRunResult } from "../../../src/checkpoint/load-run-result.ts";
 import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-saver.ts";
 import type { OpenInterrupt } from "../../../src/checkpoint/read-interrupts-and-resumes.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { isTerminal, type RunRecord } from "../../../src/run/record.ts";
-import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { sampled } from "../../support/seed.ts";
 import { executeAttempt } from "./execute-attempt.ts";
 import { type Fault, failingSaver } from "./failing-saver.ts";
@@ -130,7 +130,7 @@ async function runScenario(
   };
   for (let input: unknown = { log: ["in"] }; results.length < maxRuns; ) {
     const kind = results.length === 0 ? "input" : "resume";
-    const spec = makeSpec({ threadId: "t", graph: plan, kind, input: encodeValue(input) }, systemPorts);
+    const spec = buildRunSpec({ threadId: "t", graph: plan, kind, input: encodeValue(input) }, systemPorts);
     let { record } = await store.admit({ spec, coordinator: null, whenBusy: "reject" });
     while (!isTerminal(record.state.status)) record = await attempt(record);
     const end = await loadRunResult(store, spec.runId, "t", record.state);
@@ -144,7 +144,10 @@ async function runScenario(
   }
   const last = await new AgentmaticSaver(store).getTuple({ configurable: { thread_id: "t" } });
   const published = await store.list({ threadId: "t", limit: 100 });
-  const history = published.map(({ checkpoint }) => [decodeValues(checkpoint).log, decodeBody(checkpoint).updates]);
+  const history = published.map(({ checkpoint }) => [
+    decodeChannelValues(checkpoint).log,
+    decodeBody(checkpoint).updates,
+  ]);
   return { results: [...results, [Object.keys(last!.checkpoint.channel_versions).sort(), history]], faultPointCount };
 }
 

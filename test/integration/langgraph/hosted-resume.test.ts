@@ -7,7 +7,7 @@ import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { toResumeValues } from "../../../src/engine/interrupts/resume-values.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { isTerminal } from "../../../src/run/record.ts";
-import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { executeAttempt } from "./execute-attempt.ts";
 import { failingSaver } from "./failing-saver.ts";
 
@@ -30,7 +30,7 @@ async function pause(builder: unknown) {
     const { plan } = graph;
     const from = isFork ? { fromCheckpointId: config.configurable!.checkpoint_id } : {};
     const input = encodeValue(toResumeValues("new"));
-    const spec = makeSpec({ ...thread, ...from, graph: plan, kind: "resume", input }, systemPorts);
+    const spec = buildRunSpec({ ...thread, ...from, graph: plan, kind: "resume", input }, systemPorts);
     const admitted = await store.admit({ spec, coordinator: null, whenBusy: "reject" });
     const saver = failingSaver(store, "killed", isKilled);
     const record = await executeAttempt(store, admitted.record, { plan, saver });

@@ -7,7 +7,7 @@ import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { type ResumeValues, toResumeValues } from "../../../src/engine/interrupts/resume-values.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { isTerminal } from "../../../src/run/record.ts";
-import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { executeAttempt } from "./execute-attempt.ts";
 import { failingSaver } from "./failing-saver.ts";
 import { State } from "./sample-graphs.ts";
@@ -44,7 +44,7 @@ async function pause() {
     const { configurable } = config;
     const settings = encodeValue({ context: { __langgraph__: { configurable } } });
     const fields = { ...thread, settings, fromCheckpointId: configurable!.checkpoint_map[""] };
-    const spec = makeSpec({ ...fields, graph: plan, kind: "resume", input: encodeValue(answers) }, systemPorts);
+    const spec = buildRunSpec({ ...fields, graph: plan, kind: "resume", input: encodeValue(answers) }, systemPorts);
     const admitted = await store.admit({ spec, coordinator: null, whenBusy: "reject" });
     ran.length = 0;
     const saver = failingSaver(store, "killed", () => ran.includes("mail"));

@@ -7,7 +7,7 @@ import { Command } from "@langchain/langgraph";
 import { expect, it, onTestFinished } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { decodeValues } from "../../../src/checkpoint/decode-channel-values.ts";
+import { decodeChannelValues } from "../../../src/checkpoint/decode-channel-values.ts";
 import { pendingInterrupts } from "../../../src/checkpoint/read-interrupts-and-resumes.ts";
 import { handOff } from "../../../src/run/lifecycle/state-transitions.ts";
 import { executeAttempt } from "./execute-attempt.ts";
@@ -79,7 +79,7 @@ it("stores results where a released application reloads them, and lets other cal
   const reloadAsRelease = async (runId: string) => {
     const { outcome } = (await saver.getRun(runId))!.state;
     const stored = (await saver.get(threadId, "", outcome!.checkpointId!))!;
-    const [, json] = decodeValues(stored.checkpoint).output as [string, string];
+    const [, json] = decodeChannelValues(stored.checkpoint).output as [string, string];
     return { log: JSON.parse(json).log, interrupts: pendingInterrupts(stored) };
   };
 

@@ -1,7 +1,11 @@
 import { connect as connectHttp2 } from "node:http2";
 import { type AddressInfo, connect, createServer } from "node:net";
 import { describe, expect, it } from "vitest";
-import { parseRoute, processSettings, type Route } from "../../../adapters/host/processes/detect-target-process.ts";
+import {
+  detectTargetProcess,
+  processSettings,
+  type Route,
+} from "../../../adapters/host/processes/detect-target-process.ts";
 
 /** The first bytes that Node's own HTTP/2 client sends. */
 async function captureClientPreface(customSettings?: Record<number, number>): Promise<Uint8Array> {
@@ -26,7 +30,7 @@ async function captureClientPreface(customSettings?: Record<number, number>): Pr
 /** Feeds the parser one more byte at a time. Returns the route and the number of bytes that it needed. */
 function parseIncrementally(bytes: Uint8Array): { route: Route | undefined; after: number } {
   for (let after = 1; after <= bytes.length; after++) {
-    const route = parseRoute(bytes.slice(0, after));
+    const route = detectTargetProcess(bytes.slice(0, after));
     if (route) return { route, after };
   }
   return { route: undefined, after: bytes.length };
@@ -56,8 +60,10 @@ describe("parseRoute", () => {
   });
 
   it("decides within a bounded number of bytes", () => {
-    expect(parseRoute(encode(`pulse ${"x".repeat(5_000)}`))).toEqual({ to: "any" });
+    expect(detectTargetProcess(encode(`pulse ${"x".repeat(5_000)}`))).toEqual({ to: "any" });
     const huge = [0xff, 0xff, 0xff, 4, 0, 0, 0, 0, 0];
-    expect(parseRoute(new Uint8Array([...encode("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), ...huge]))).toEqual({ to: "any" });
+    expect(detectTargetProcess(new Uint8Array([...encode("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), ...huge]))).toEqual({
+      to: "any",
+    });
   });
 });

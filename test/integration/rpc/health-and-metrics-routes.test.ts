@@ -1,7 +1,7 @@
 // @isolate It installs or reads process-wide telemetry.
 import { Hono } from "hono";
 import { describe, expect, it } from "vitest";
-import { listenHttp } from "../../../adapters/host/server/operations-server.ts";
+import { startOperationsServer } from "../../../adapters/host/server/operations-server.ts";
 import { createOperationsApp, type Health, prometheusContentType } from "../../../src/http/mod.ts";
 
 function app(ready: Health = { ok: true, reasons: [] }, health: Health = { ok: true, reasons: [] }) {
@@ -48,7 +48,7 @@ describe("the operations app", () => {
   });
 
   it("listens on its own port, and closes despite a keep-alive connection", async () => {
-    const listener = await listenHttp({ host: "127.0.0.1", port: 0 }, app().fetch);
+    const listener = await startOperationsServer({ host: "127.0.0.1", port: 0 }, app().fetch);
     const url = `http://127.0.0.1:${listener.address.port}`;
     expect((await fetch(`${url}/healthz`)).status).toBe(200);
     expect((await fetch(`${url}/secret`)).status).toBe(404);

@@ -15,7 +15,7 @@ import {
   estimateFrameBytes,
 } from "../../../src/rpc/worker/proto-conversion.ts";
 import { anyone, type RunSpec } from "../../../src/run/record.ts";
-import { makeSpec, maxSettingsBytes, type SpecFields } from "../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec, maxSettingsBytes, type SpecFields } from "../../../src/run/request/build-run-spec.ts";
 import type { Dispatch, RunContext } from "../../../src/run/worker-protocol-types.ts";
 import { until } from "../../support/wait.ts";
 
@@ -77,7 +77,7 @@ test("fails a stored run that cannot be dispatched, and keeps the link open", as
   await runs.submit({ graph: "g", runId: "slow" });
   await until(async () => (await runs.get("slow")).status === "running", { what: "the slow run" });
   for (const [field, context] of Object.entries(invalidContexts)) {
-    const spec: RunSpec = { ...makeSpec(fieldsOf({ runId: field, threadId: field }), systemPorts), ...context };
+    const spec: RunSpec = { ...buildRunSpec(fieldsOf({ runId: field, threadId: field }), systemPorts), ...context };
     await saver.admit({ spec, coordinator: anyone, whenBusy: "reject" });
     const { run } = await runs.wait(field);
     expect(run).toMatchObject({ status: "failed", attempt: 1, error: { code: "InvalidArgument" } });
@@ -85,7 +85,7 @@ test("fails a stored run that cannot be dispatched, and keeps the link open", as
   }
   // The process that accepted this run had a clock that was ahead.
   const dated = { deadlineMs: Number.MAX_SAFE_INTEGER, createdAtMs: Date.now() + 60_000 };
-  const spec: RunSpec = { ...makeSpec(fieldsOf({ runId: "late", threadId: "late" }), systemPorts), ...dated };
+  const spec: RunSpec = { ...buildRunSpec(fieldsOf({ runId: "late", threadId: "late" }), systemPorts), ...dated };
   await saver.admit({ spec, coordinator: anyone, whenBusy: "reject" });
   expect((await runs.wait("late")).run).toMatchObject({ status: "succeeded", attempt: 1 });
   release();
@@ -116,7 +116,7 @@ test("dispatches many runs whose fields are all at their limits", async () => {
     settings,
     deadlineMs: Number.MAX_SAFE_INTEGER,
   };
-  const { kind, input, maxSteps, ...spec } = makeSpec(fieldsOf({ ...fields, context }), systemPorts);
+  const { kind, input, maxSteps, ...spec } = buildRunSpec(fieldsOf({ ...fields, context }), systemPorts);
   const inline = { kind, input, maxSteps, settings, fromCheckpointId: id, deadlineMs: spec.deadlineMs! };
   const dispatch: Dispatch = {
     type: "dispatch",

@@ -1,12 +1,12 @@
 import { expect, it } from "vitest";
-import { staggerLimit, watchMemory } from "../../../adapters/host/liveness/watch-memory-usage.ts";
+import { staggerLimit, watchMemoryUsage } from "../../../adapters/host/liveness/watch-memory-usage.ts";
 import { VirtualClock } from "../../../src/testing/mod.ts";
 
 it("reports once, after memory has exceeded the limit for several consecutive seconds", async () => {
   const clock = new VirtualClock();
   const over: number[] = [];
   let bytes = 50;
-  watchMemory({ timers: clock, maxBytes: 100, onOver: (each) => void over.push(each), resident: () => bytes });
+  watchMemoryUsage({ timers: clock, maxBytes: 100, onOver: (each) => void over.push(each), resident: () => bytes });
   await clock.advance(10_000);
   bytes = 150;
   await clock.advance(3_000);

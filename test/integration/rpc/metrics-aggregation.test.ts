@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { sumMetrics, withoutGauges } from "../../../adapters/host/telemetry/merge-process-metrics.ts";
+import { mergeProcessMetrics, withoutGauges } from "../../../adapters/host/telemetry/merge-process-metrics.ts";
 import { prometheusMetrics } from "../../../adapters/host/telemetry/prometheus-metrics.ts";
 
 /** Renders the metrics of one process. */
@@ -23,7 +23,7 @@ const valueIn = (all: string, series: string) =>
 
 describe("the metrics of several processes", () => {
   it("are summed, except for gauges that describe the shared store", async () => {
-    const sum = sumMetrics([await renderMetrics(2, 7, 10), await renderMetrics(3, 6, 5)]);
+    const sum = mergeProcessMetrics([await renderMetrics(2, 7, 10), await renderMetrics(3, 6, 5)]);
     expect(valueIn(sum, "agentmatic_active_runs")).toBe(5);
     expect(valueIn(sum, "agentmatic_queue_depth")).toBe(7);
     expect(valueIn(sum, 'agentmatic_info{store="memory"}')).toBe(1);
@@ -36,15 +36,18 @@ describe("the metrics of several processes", () => {
 
   it("are unchanged if only one process reports", async () => {
     const single = await renderMetrics(2, 7, 10);
-    expect(sumMetrics([single])).toBe(single);
-    expect(sumMetrics(["", single])).toBe(single);
+    expect(mergeProcessMetrics([single])).toBe(single);
+    expect(mergeProcessMetrics(["", single])).toBe(single);
   });
 
   it("keep the counters of an exited process, but not its gauges", async () => {
     const retained = withoutGauges(await renderMetrics(2, 7, 10));
     expect(retained).not.toContain("active_runs");
     expect(
-      valueIn(sumMetrics([retained, await renderMetrics(1, 0, 1)]), 'agentmatic_runs_total{status="succeeded"}'),
+      valueIn(
+        mergeProcessMetrics([retained, await renderMetrics(1, 0, 1)]),
+        'agentmatic_runs_total{status="succeeded"}',
+      ),
     ).toBe(11);
   });
 });

@@ -2,8 +2,8 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, describe, expect, it } from "vitest";
-import { connectPeers } from "../../../adapters/cluster/peers/membership-admin-client.ts";
-import { openPeer, type RaftPeer } from "../../../adapters/cluster/peers/raft-peer.ts";
+import { createMembershipAdminClient } from "../../../adapters/cluster/peers/membership-admin-client.ts";
+import { openRaftPeer, type RaftPeer } from "../../../adapters/cluster/peers/raft-peer.ts";
 import { listen, type RpcListener } from "../../../adapters/host/server/rpc-server.ts";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { silentLogger, systemPorts } from "../../../src/ports.ts";
@@ -34,7 +34,7 @@ async function stop({ peer, server }: RunningPeer): Promise<void> {
 let started = 0;
 
 async function start(address: string, peers: readonly string[]): Promise<RunningPeer> {
-  const peer = await openPeer({
+  const peer = await openRaftPeer({
     id: address,
     peers,
     dataDir: join(root, address.replace(":", "-")),
@@ -85,7 +85,7 @@ describe("peers over loopback", () => {
     const [newAddress = "", ...first] = list;
     const peers = await Promise.all(first.map((address) => start(address, first)));
     await Promise.all(peers.map(enter));
-    const client = connectPeers([newAddress, ...first]);
+    const client = createMembershipAdminClient([newAddress, ...first]);
     for (const address of ["peer-4", ":9090", "peer-4:0"]) {
       await expect(client.add(address)).rejects.toMatchObject({ code: "InvalidArgument" });
     }

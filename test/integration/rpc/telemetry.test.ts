@@ -9,7 +9,7 @@ import { createTelemetry, startTelemetry } from "../../../adapters/host/telemetr
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
 import type { TraceContext } from "../../../src/run/record.ts";
-import { makeSpec, type SpecFields } from "../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec, type SpecFields } from "../../../src/run/request/build-run-spec.ts";
 import { sanitizeTraceContext } from "../../../src/run/request/trace-context.ts";
 import { metricDefinitions, metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
 import { installMetrics, noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
@@ -98,7 +98,8 @@ describe("trace contexts", () => {
       kind: "input",
       input: new Uint8Array(),
     } as const;
-    const traceOfRun = (trace: TraceContext) => makeSpec({ ...fields, context: { trace } } as SpecFields, ports).trace;
+    const traceOfRun = (trace: TraceContext) =>
+      buildRunSpec({ ...fields, context: { trace } } as SpecFields, ports).trace;
     expect(traceOfRun({ traceparent: `00-${long}-00` })).toBeUndefined();
     expect(traceOfRun({ traceparent, baggage: long })).toEqual({ traceparent });
   });

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { afterAll, afterEach, describe, expect, it } from "vitest";
 import { packageVersion } from "../../../adapters/host/package-info.ts";
 import { labelsFrom, parseFlags } from "../../../bin/worker-cli/flags.ts";
-import { settingsFrom } from "../../../bin/worker-cli/resolve-graphs-and-store.ts";
+import { resolveGraphsAndStore } from "../../../bin/worker-cli/resolve-graphs-and-store.ts";
 import { bundled } from "../../support/bundle.ts";
 import { type Child, run, start } from "../../support/process.ts";
 import { waitForWorker } from "../../support/readiness.ts";
@@ -122,7 +122,7 @@ describe("graphs and store", () => {
   const flags = { listen: "127.0.0.1:0", label: {} };
   const withGraphs = { ...flags, graphs: fixtures };
   const settings = (given: object, env: Record<string, string> = {}, at = folder) =>
-    settingsFrom({ ...flags, ...given }, env, at);
+    resolveGraphsAndStore({ ...flags, ...given }, env, at);
   const invalidArgument = (message: RegExp) =>
     expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) });
 

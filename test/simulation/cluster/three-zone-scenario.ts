@@ -12,7 +12,7 @@ import { leastLoaded, type Strategy } from "../../../src/placement/strategies.ts
 import { auditRuns } from "../../../src/residency/audit/audit-runs.ts";
 import type { EnforcementPoint } from "../../../src/residency/enforcement-points.ts";
 import { isTerminal, type RunSpec } from "../../../src/run/record.ts";
-import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import type { Dispatch } from "../../../src/run/worker-protocol-types.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 import { generator } from "../../support/seed.ts";
@@ -183,7 +183,7 @@ class ThreeZoneScenario {
   async forgeDispatch(misplaced: Worker, includesRule: boolean): Promise<void> {
     const runId = `eu::forged-${this.#count++}`;
     const request = this.#request(runId, "eu");
-    const spec = makeSpec(request, { ...this.#createProcess("forger", "us").ports });
+    const spec = buildRunSpec(request, { ...this.#createProcess("forger", "us").ports });
     const store = this.worlds.eu.open();
     // The rule is either in the dispatch or in the thread's document, which a restored store may lack.
     if (!includesRule) {
@@ -210,7 +210,7 @@ class ThreeZoneScenario {
     const proc = this.#createProcess("smuggler", "eu");
     const saver = this.detector.saver(this.worlds.us.open(), "us", "eu");
     const request = this.#request("eu::smuggled", "eu");
-    const spec: RunSpec = { ...makeSpec(request, proc.ports), runId: "us::smuggled", threadId: "us::smuggled" };
+    const spec: RunSpec = { ...buildRunSpec(request, proc.ports), runId: "us::smuggled", threadId: "us::smuggled" };
     // This call is not scanned, because only data that the store accepts counts as a leak.
     await this.worlds.us
       .open()

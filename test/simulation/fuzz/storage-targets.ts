@@ -15,7 +15,7 @@ import type { Checkpoint } from "../../../src/checkpoint/saver.ts";
 import { checkpointEvents } from "../../../src/coordinator/events/rebuild-missed-events.ts";
 import { Annotation, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { ThreadRules } from "../../../src/residency/thread-rule-store.ts";
+import { ThreadRuleStore } from "../../../src/residency/thread-rule-store.ts";
 import { eventKinds } from "../../../src/run/events/run-event.ts";
 import type { DocumentStore, StoredDocument } from "../../../src/run/store/document-store-interface.ts";
 import { depthValue, readQueueDepths } from "../../../src/run/store/queue-depth-reports.ts";
@@ -171,7 +171,7 @@ export function documentTargets(): Target<Uint8Array>[] {
       new Schedules({ documents: storeReturning(value), runs, ports: systemPorts }).list(),
     ),
     decoderTarget("stored residency rules", json({ format: 1, regions: ["eu"] }), (value) =>
-      new ThreadRules(storeReturning(value), systemPorts.ids).get("t"),
+      new ThreadRuleStore(storeReturning(value), systemPorts.ids).get("t"),
     ),
     decoderTarget("stored queue depths", [depthValue(3)], (value) => readQueueDepths(storeReturning(value))),
   ];

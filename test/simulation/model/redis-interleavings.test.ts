@@ -14,7 +14,7 @@ import { deleteThread } from "../../../adapters/redis/operations/delete-thread.t
 import { deleteRun } from "../../../adapters/redis/operations/prune.ts";
 import { admit } from "../../../adapters/redis/operations/run-admission.ts";
 import { getRun, listRuns, readRecord, updateRun } from "../../../adapters/redis/operations/runs-and-members.ts";
-import { RedisStore } from "../../../adapters/redis/store-context.ts";
+import { StoreContext } from "../../../adapters/redis/store-context.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { systemPorts as ports } from "../../../src/ports.ts";
 import { isTerminal } from "../../../src/run/record.ts";
@@ -63,15 +63,15 @@ class QueuedScriptClient extends ScriptClient {
   }
 }
 
-const admission = (whenBusy: "enqueue" | "reject") => (store: RedisStore, threadId: string) =>
+const admission = (whenBusy: "enqueue" | "reject") => (store: StoreContext, threadId: string) =>
   admit(store, { spec: newSpec({ runId: "r", threadId, inputHash: threadId }), coordinator: null, whenBusy });
 
-async function end(store: RedisStore, runId = "r"): Promise<void> {
+async function end(store: StoreContext, runId = "r"): Promise<void> {
   const record = await getRun(store, runId);
   if (record) await updateRun(store, runId, endState(record, "cancelled"));
 }
 
-const moves: readonly ((store: RedisStore, threadId: string) => Promise<unknown>)[] = [
+const moves: readonly ((store: StoreContext, threadId: string) => Promise<unknown>)[] = [
   admission("enqueue"),
   admission("enqueue"),
   admission("reject"),
@@ -83,7 +83,7 @@ const moves: readonly ((store: RedisStore, threadId: string) => Promise<unknown>
   (store) => listRuns(store, { limit: 10 }),
 ];
 
-async function play(store: RedisStore, random: () => number): Promise<void> {
+async function play(store: StoreContext, random: () => number): Promise<void> {
   const pick = <T>(list: readonly T[]) => list[Math.floor(random() * list.length)]!;
   for (let count = 0; count < movesEach; count++) {
     await pick(moves)(store, pick(threads)).catch((thrown) => {
@@ -92,7 +92,7 @@ async function play(store: RedisStore, random: () => number): Promise<void> {
   }
 }
 
-async function findIndexViolation(store: RedisStore): Promise<string | undefined> {
+async function findIndexViolation(store: StoreContext): Promise<string | undefined> {
   const entries = (which: string) => store.onIndex(index.listRuns, [which, "ahead", "9"]) as Promise<string[]>;
   const records = threads.map((threadId) => readRecord(store, "r", threadId));
   const [all, live, ...found] = await Promise.all([entries("all"), entries("live"), ...records]);
@@ -118,7 +118,7 @@ test(
     const open = async (overrides?: Pick<QueuedScriptClient, "queue" | "chance">) => {
       const client = new QueuedScriptClient(transport, ports);
       const options = { prefix: stage.prefix, zone: undefined, region: undefined };
-      const store = new RedisStore({ ...options, client, durability: "none", unfenced: false, ports });
+      const store = new StoreContext({ ...options, client, durability: "none", unfenced: false, ports });
       await store.ready();
       Object.assign(client, overrides);
       return store;

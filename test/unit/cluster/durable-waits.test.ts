@@ -1,9 +1,9 @@
 /** A sleeping run across a deploy, and its webhook, in virtual time. */
 import { expect, test, vi } from "vitest";
 import { MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
-import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
-import { HeldWebhooks } from "../../../src/service/webhooks/waiting-run-webhooks.ts";
+import { WaitingRunWebhooks } from "../../../src/service/webhooks/waiting-run-webhooks.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 
 const release = (version: string) =>
@@ -63,8 +63,8 @@ test("a coordinator outside the region cancels a wait without reading its checkp
 
 test("a run that reuses the ID of a deleted one does not inherit its held webhook", async () => {
   const saver = new MemorySaver();
-  const webhooks = new HeldWebhooks(saver, systemPorts.ids);
-  const spec = makeSpec(new TestCluster(release("1")).request(), systemPorts);
+  const webhooks = new WaitingRunWebhooks(saver, systemPorts.ids);
+  const spec = buildRunSpec(new TestCluster(release("1")).request(), systemPorts);
   await webhooks.hold(spec, "http://127.0.0.1/hook");
   await webhooks.passOn({ ...spec, createdAtMs: spec.createdAtMs + 1 });
   expect(await saver.getDocument("webhook/r~wake1")).toBeUndefined();

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import type { AgentmaticError } from "../../../src/errors.ts";
 import { encodeValue, MemorySaver } from "../../../src/mod.ts";
-import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 const codeOf = (thrown: AgentmaticError) => thrown.code;
@@ -35,7 +35,7 @@ test("finds a dead coordinator's run behind 10,000 runs of a live one", { timeou
   const saver = new MemorySaver({ store: cluster.world.store });
   const admit = async (runId: string, coordinator: string) => {
     const fields = { ...cluster.request({ runId, threadId: runId }), input: encodeValue({}) };
-    await saver.admit({ spec: makeSpec(fields, proc.ports), coordinator, whenBusy: "enqueue" });
+    await saver.admit({ spec: buildRunSpec(fields, proc.ports), coordinator, whenBusy: "enqueue" });
   };
   for (let i = 0; i < 10_100; i++) await admit(`a${i}`, "busy");
   await admit("z", "gone");

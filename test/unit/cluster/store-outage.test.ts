@@ -9,7 +9,7 @@ import type { NodeContext } from "../../../src/graph/nodes/node-context.ts";
 import { createRunsApp } from "../../../src/http/run-routes.ts";
 import { eventStream } from "../../../src/http/server-sent-events.ts";
 import { Annotation, END, encodeValue, START, StateGraph } from "../../../src/mod.ts";
-import { claimStore } from "../../../src/peer/membership/bind-store-to-cluster.ts";
+import { bindStoreToCluster } from "../../../src/peer/membership/bind-store-to-cluster.ts";
 import { type Ids, systemPorts } from "../../../src/ports.ts";
 import { redactedRuns } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import type { DataMethod } from "../../../src/run/intercept-data-api-calls.ts";
@@ -524,7 +524,7 @@ test("a bootstrapping peer reports a store timeout and retries", async () => {
   const { saver: documents, ports } = cluster.addCoordinator().coordinator;
   const problems: string[] = [];
   const options = { documents, ports, newCluster: false, signal: new AbortController().signal };
-  await cluster.settle(claimStore("a,b,c", { ...options, onProblem: (problem) => problems.push(problem) }));
+  await cluster.settle(bindStoreToCluster("a,b,c", { ...options, onProblem: (problem) => problems.push(problem) }));
   expect(problems).toEqual([mentioning("DeadlineExceeded")]);
 });
 

@@ -1,7 +1,7 @@
 import { inspect } from "node:util";
 import postgres from "postgres";
 import { expect, test } from "vitest";
-import { checkCredentials } from "../../../adapters/host/config/detect-unescaped-credentials.ts";
+import { rejectUnescapedCredentials } from "../../../adapters/host/config/detect-unescaped-credentials.ts";
 import { openStore } from "../../../adapters/host/config/store-url.ts";
 import { parseUrl } from "../../../adapters/postgres/connection/url.ts";
 import { invalidField } from "../../support/error-matchers.ts";
@@ -21,11 +21,13 @@ test.each([
 
 test.each(["postgres://me@corp:a@b@host/db", "postgres://host/db?user=me@corp&password=a@b"])(
   "accepts an unambiguous @: %s",
-  (url) => expect(() => checkCredentials(url, "url")).not.toThrow(),
+  (url) => expect(() => rejectUnescapedCredentials(url, "url")).not.toThrow(),
 );
 
 test("requires an @ in a database name to be percent-encoded", () => {
-  expect(() => checkCredentials("postgres://host/db@corp", "url")).toThrow(invalidField("url", "%40", "database"));
+  expect(() => rejectUnescapedCredentials("postgres://host/db@corp", "url")).toThrow(
+    invalidField("url", "%40", "database"),
+  );
   const { options } = postgres(parseUrl("postgres://me:a%40b@host/db%40corp").url!);
   expect(options).toMatchObject({ host: ["host"], pass: "a@b", database: "db@corp" });
 });

@@ -6,7 +6,7 @@ import type { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { end as endState } from "../../../src/run/lifecycle/state-transitions.ts";
-import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { queueManyRuns } from "../../support/queue-many-runs.ts";
@@ -61,7 +61,7 @@ function oneStepGraph(saver: Saver) {
 test("fails instead of hanging if a run of another graph version holds the thread", async () => {
   const saver = new MemorySaver();
   const { plan } = oneStepGraph(saver);
-  const abandoned = makeSpec(
+  const abandoned = buildRunSpec(
     {
       threadId: "t",
       graph: { name: "g", version: "v1" },
@@ -156,7 +156,7 @@ test("executes two concurrent calls with the same runId once", async () => {
 
 test("waits for a run of any graph that a live coordinator has queued", async () => {
   const saver = new MemorySaver();
-  const before = makeSpec(
+  const before = buildRunSpec(
     {
       threadId: "t",
       graph: { name: "other", version: "v1" },

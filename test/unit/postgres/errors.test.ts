@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { toStoreError } from "../../../adapters/postgres/errors.ts";
+import { toSaverError } from "../../../adapters/postgres/errors.ts";
 import { transientCodes } from "../../../src/run/store/transient-errors.ts";
 
 it.each([
@@ -8,7 +8,7 @@ it.each([
   ["a missing privilege", "42501", true],
   ["corrupt data", "XX001", false],
 ])("classifies %s (%s) as transient: %s", (_, code, waits) => {
-  expect(transientCodes.includes(toStoreError({ code, severity_local: "ERROR" }).code)).toBe(waits);
+  expect(transientCodes.includes(toSaverError({ code, severity_local: "ERROR" }).code)).toBe(waits);
 });
 
 it.each([
@@ -18,5 +18,5 @@ it.each([
   ["ERROR", "Couldn't connect to compute node", "Unavailable"],
   ["ERROR", "invalid memory alloc request size", "Internal"],
 ])("classifies %s XX000 %j as %s", (severity, message, code) => {
-  expect(toStoreError({ code: "XX000", severity_local: severity, message }).code).toBe(code);
+  expect(toSaverError({ code: "XX000", severity_local: severity, message }).code).toBe(code);
 });

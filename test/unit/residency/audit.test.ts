@@ -8,7 +8,7 @@ import { type AuditFinding, auditRun, auditRuns, pruneAuditRecords } from "../..
 import { AuditWriter } from "../../../src/residency/audit/audit-writer.ts";
 import { installAuditKey } from "../../../src/residency/audit/signing-key.ts";
 import { StoreLocator } from "../../../src/residency/store-locator.ts";
-import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import type { StoredDocument } from "../../../src/run/store/document-store-interface.ts";
 import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { mentioning } from "../../support/error-matchers.ts";
@@ -182,7 +182,7 @@ test("counts a rejection by the store's region check in the caller's metrics", a
   const auditWriter = new AuditWriter({ store, stores: new StoreLocator(store), ports: systemPorts, metrics, region });
   const graph = { name: "g", version: "1" };
   const request = { threadId: "t", graph, kind: "input", input: new Uint8Array(), maxSteps: 5, events: [] } as const;
-  const spec = makeSpec({ ...request, context: { residency: { regions: [region] } } }, systemPorts);
+  const spec = buildRunSpec({ ...request, context: { residency: { regions: [region] } } }, systemPorts);
   const admitted = auditWriter.admit(spec, () => store.admit({ spec, coordinator: null, whenBusy: "enqueue" }));
   await expect(admitted).rejects.toMatchObject({ code: "ResidencyViolation", details: { gate: "store" } });
   expect(counts).toEqual([["agentmatic_residency_refusals_total", 1, { gate: "store" }]]);

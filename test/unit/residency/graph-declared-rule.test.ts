@@ -4,7 +4,7 @@ import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { Annotation, encodeValue, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import { anyone } from "../../../src/run/record.ts";
-import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import type { Dialer, NewRun } from "../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { Worker } from "../../../src/worker/worker.ts";
@@ -92,7 +92,7 @@ test("a worker binds the thread of a run that was admitted without the graph's r
   await using stack = new AsyncDisposableStack();
   const { saver, workers, ran } = await setUp(stack);
   const graph = { name: "bound", version: "1" };
-  const spec = makeSpec({ runId: "r", threadId: "t", graph, kind: "input", input: encodeValue({}) }, systemPorts);
+  const spec = buildRunSpec({ runId: "r", threadId: "t", graph, kind: "input", input: encodeValue({}) }, systemPorts);
   await saver.admit({ spec, coordinator: "older", whenBusy: "enqueue" });
   const context = { correlationId: "" };
   const dispatch = { type: "dispatch", runId: "r", threadId: "t", attempt: 1, graph, context, events: [] } as const;
@@ -152,7 +152,11 @@ test("an out-of-region coordinator releases an adopted run once it learns the gr
     kind: "input",
     input: encodeValue({}),
   } as const;
-  await saver.admit({ spec: makeSpec({ runId: "r", ...spec }, systemPorts), coordinator: "gone", whenBusy: "enqueue" });
+  await saver.admit({
+    spec: buildRunSpec({ runId: "r", ...spec }, systemPorts),
+    coordinator: "gone",
+    whenBusy: "enqueue",
+  });
   const stateOf = async () => (await saver.getRun("r"))!.state;
   const outside = serve("us-east-1", ["later"]);
   await outside.coordinator.connect();

@@ -6,7 +6,7 @@ import { createRegionChecker, type EnforcementPoint } from "../../../src/residen
 import { ResidencyEnforcer } from "../../../src/residency/residency-enforcer.ts";
 import { Zones } from "../../../src/residency/zones.ts";
 import type { ResidencyRule, RunSpec } from "../../../src/run/record.ts";
-import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 
@@ -30,7 +30,7 @@ function setUp(region = "eu-west-1", processRegion = region) {
     processLabel: "this application",
   });
   const spec = (residency?: ResidencyRule, threadId = "t", runId?: string): RunSpec =>
-    makeSpec(
+    buildRunSpec(
       {
         ...(runId === undefined ? {} : { runId }),
         threadId,

@@ -3,7 +3,7 @@ import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, END, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { ThreadRules } from "../../../src/residency/thread-rule-store.ts";
+import { ThreadRuleStore } from "../../../src/residency/thread-rule-store.ts";
 import { langgraphFeed, langgraphThread } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { encrypted, KeyRing } from "../../../src/savers/mod.ts";
 import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
@@ -49,7 +49,7 @@ describe("the residency rule of a copy's destination", () => {
     const saver = new MemorySaver({ store, region: eu });
     const here = counter(saver, eu);
     await here.invoke({ n: 0 }, { threadId: "strict", residency: { regions: [eu] } });
-    const rules = new ThreadRules(saver, systemPorts.ids);
+    const rules = new ThreadRuleStore(saver, systemPorts.ids);
     // `there` accesses the same store from another region.
     return { saver, here, there: counter(saver, us), rules };
   }

@@ -1,6 +1,6 @@
 import { expect, test, vi } from "vitest";
 import { AgentmaticError, Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
-import { ThreadRules } from "../../../src/residency/thread-rule-store.ts";
+import { ThreadRuleStore } from "../../../src/residency/thread-rule-store.ts";
 import { encodeThreadRecord, loadThreadRecord } from "../../../src/run/store/thread-record.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { copyThread, exportThread, importThread } from "../../../src/transfer/mod.ts";
@@ -55,12 +55,12 @@ test("a failed import leaves no documents", async () => {
 test("signals that a failed import leaves behind keep their residency rule", async () => {
   const { source, ports } = await setUp();
   const rule = { regions: ["eu-west-1"] };
-  await new ThreadRules(source, ports.ids).narrow("t", rule);
+  await new ThreadRuleStore(source, ports.ids).narrow("t", rule);
   const target = new MemorySaver({ region: "eu-west-1" });
   await new SignalInbox(target, "t", ports).append("go", "second");
   vi.spyOn(target, "commit").mockRejectedValue(new AgentmaticError("Unavailable", "down"));
   await expect(copyThread(source, "t", { to: target })).rejects.toMatchObject({ code: "Unavailable" });
-  expect(await new ThreadRules(target, ports.ids).get("t")).toEqual(rule);
+  expect(await new ThreadRuleStore(target, ports.ids).get("t")).toEqual(rule);
 });
 
 test("a branch inherits its source's metadata", async () => {

@@ -13,7 +13,7 @@ import {
   systemPorts,
 } from "../../../src/mod.ts";
 import { handOff } from "../../../src/run/lifecycle/state-transitions.ts";
-import { makeSpec } from "../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { CheckpointCache, defaultCacheLimits } from "../../../src/worker/checkpoint-cache.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 import { replayable } from "../../support/seed.ts";
@@ -197,7 +197,7 @@ test("reads a lost worker's pending writes from the store even though the head i
   await counter(here.saver).invoke({}, { threadId: "t" });
   const graph = { name: "counter", version: "1" };
   const fields = { threadId: "t", graph, kind: "input" as const, input: encodeValue({}), maxSteps: 9 };
-  const spec = makeSpec(fields, systemPorts);
+  const spec = buildRunSpec(fields, systemPorts);
   await lost.saver.admit({ spec, coordinator: null, whenBusy: "reject" });
   const claim = { runId: spec.runId, threadId: "t", attempt: 1, owner: "lost", nonce: "n".repeat(22) };
   const { fence, head } = await lost.saver.claim(claim);

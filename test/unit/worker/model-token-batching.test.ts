@@ -1,7 +1,7 @@
 /** The path of tokens from a task to a coordinator: packing, the window and the wire. */
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
-import { TokenPacker } from "../../../src/engine/events/token-event-packer.ts";
+import { TokenEventPacker } from "../../../src/engine/events/token-event-packer.ts";
 import { decodeValue, encodeValue } from "../../../src/mod.ts";
 import { EventBatchSchema } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
 import { EventBatchCodec } from "../../../src/rpc/worker/event-batch-codec.ts";
@@ -9,12 +9,12 @@ import { unpackTokens } from "../../../src/run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
 import type { ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { virtualPorts } from "../../../src/testing/virtual-clock.ts";
-import { TokenWindow } from "../../../src/worker/model-token-batching.ts";
+import { ModelTokenBatcher } from "../../../src/worker/model-token-batching.ts";
 import { stepsGraph, TestCluster } from "../cluster/test-cluster.ts";
 
 function tokenSource(runId: string): (delta: string, id?: string) => RunEvent {
   const header = { runId, kind: "messages", epoch: 1, attempt: 1, seq: 0, ns: "", node: "n", taskId: "t" } as const;
-  const packer = new TokenPacker((chunk, metadata) => ({ ...header, data: encodeValue([chunk, metadata]) }));
+  const packer = new TokenEventPacker((chunk, metadata) => ({ ...header, data: encodeValue([chunk, metadata]) }));
   return (delta, id = "m1") => packer.pack({ id, delta }, { model: "mock" });
 }
 
@@ -27,7 +27,7 @@ function openWindow(activeRuns: number) {
   return {
     ports,
     sent,
-    window: new TokenWindow({ timers: ports.timers, maxMs: 100, activeRuns: () => activeRuns, send }),
+    window: new ModelTokenBatcher({ timers: ports.timers, maxMs: 100, activeRuns: () => activeRuns, send }),
   };
 }
 

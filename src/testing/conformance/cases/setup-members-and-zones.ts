@@ -86,7 +86,7 @@ const storesAreIsolated: ConformanceCase = {
   },
 };
 
-export const storeCases: readonly ConformanceCase[] = [
+export const setupCases: readonly ConformanceCase[] = [
   setupIsIdempotent,
   identity,
   dataSurvivesClose,

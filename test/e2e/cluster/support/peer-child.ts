@@ -1,7 +1,7 @@
 /** A Raft peer process for tests to kill or freeze. It admits runs in a loop and prints its progress and failures. */
 import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
-import { openPeer } from "../../../../adapters/cluster/peers/raft-peer.ts";
+import { openRaftPeer } from "../../../../adapters/cluster/peers/raft-peer.ts";
 import { listen } from "../../../../adapters/host/server/rpc-server.ts";
 import { MemorySaver } from "../../../../src/checkpoint/memory/memory-saver.ts";
 import { silentLogger, systemPorts } from "../../../../src/ports.ts";
@@ -19,7 +19,7 @@ let isStopping = false;
 const { address, pauseMs, ...options } = JSON.parse(process.argv[2]!) as ChildOptions;
 const coordinatorId = systemPorts.ids.next();
 const load = () => ({ active: 0, slots: 1, queued: 0 });
-const peer = await openPeer({
+const peer = await openRaftPeer({
   ...options,
   id: address,
   zone: "",

@@ -5,8 +5,8 @@ import { maxBatchChars, maxBatchSize } from "../../../../adapters/redis/connecti
 import { TcpTransport } from "../../../../adapters/redis/connection/tcp-transport.ts";
 import type { ScriptCall, Transport } from "../../../../adapters/redis/connection/transport-interface.ts";
 import { makeKeys } from "../../../../adapters/redis/keys.ts";
-import { reserve, settle } from "../../../../adapters/redis/lua/indexes.ts";
-import { ScriptedSaver } from "../../../../adapters/redis/lua-saver-base.ts";
+import { releaseTokens, reserve } from "../../../../adapters/redis/lua/indexes.ts";
+import { LuaSaverBase } from "../../../../adapters/redis/lua-saver-base.ts";
 import type { Commit, Saver } from "../../../../src/checkpoint/saver.ts";
 import {
   admitAndClaim,
@@ -40,7 +40,7 @@ definePlainSuperstepTests(() => fixture.saver());
 /** Opens a saver that records its script calls and, like a proxy, routes each by its first key. */
 async function openRecordingSaver(urls: readonly string[], serverOf: (key: string) => number = () => 0) {
   const calls: ScriptCall[] = [];
-  const saver = new ScriptedSaver({ prefix: fixture.prefix }, (transportOptions): Transport => {
+  const saver = new LuaSaverBase({ prefix: fixture.prefix }, (transportOptions): Transport => {
     const servers = urls.map((url) => new TcpTransport({ url, ...transportOptions }));
     return {
       name: "Redis",
@@ -190,7 +190,7 @@ test("P12: batched admissions of a run each leave a token, and an invalid timest
   await fixture.command("EVAL", reserve, String(index.length), ...index, "r", "t", "second", "1", "");
   expect(await fixture.command("HGET", `${fixture.prefix}:{index}:open`, "r")).toMatch(/^\d+ first second$/);
   const settled = ["second", "first"].flatMap((token) => ["r", "t", token, "over"]);
-  expect(await fixture.command("EVAL", settle, String(index.length), ...index, ...settled)).toEqual([0, 1]);
+  expect(await fixture.command("EVAL", releaseTokens, String(index.length), ...index, ...settled)).toEqual([0, 1]);
   expect(await fixture.command("EXISTS", `${fixture.prefix}:{index}:open`, `${fixture.prefix}:{index}:live`)).toBe(0);
   const results = await Promise.allSettled([1, Number.NaN, 3].map((createdAtMs) => admitRun(saver, { createdAtMs })));
   expect(results.map((result) => result.status === "fulfilled" || result.reason.code)).toEqual([

@@ -4,7 +4,7 @@ import { ScriptClient } from "../../../../adapters/redis/connection/script-clien
 import type { Reply } from "../../../../adapters/redis/connection/transport-interface.ts";
 import { maxBarrierBatch, maxListedBarriers } from "../../../../adapters/redis/lua/admission-barriers.ts";
 import * as index from "../../../../adapters/redis/lua/indexes.ts";
-import { absent, admit } from "../../../../adapters/redis/lua/thread-writes.ts";
+import { admit, findAbsentRuns } from "../../../../adapters/redis/lua/thread-writes.ts";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import {
   admitAndClaim,
@@ -106,8 +106,8 @@ test("leaves no index entry when a run's completion reaches the index during its
   await using fixture = await RedisFixture.open();
   const saver = await fixture.saver();
   await admitRun(saver, run);
-  interceptOnce(index.settle, async (settle) => {
-    interceptOnce(absent, (send) => settle().then(send));
+  interceptOnce(index.releaseTokens, async (settle) => {
+    interceptOnce(findAbsentRuns, (send) => settle().then(send));
     return 1;
   });
   await cancelRun(saver);
@@ -162,7 +162,7 @@ test("an admission succeeds if its late first request creates the run before the
   const saver = await fixture.saver();
   const ahead = await admitAndClaim(saver, { threadId: "t" });
   interceptOnce(admit, (late, retry) => {
-    interceptOnce(absent, async (send) => {
+    interceptOnce(findAbsentRuns, async (send) => {
       await saver.listRuns({ limit: 10 });
       await commitFinalStep(saver, ahead);
       await late();
@@ -194,7 +194,7 @@ test("a recreated run stays live when its predecessor's completion reaches the i
   await using fixture = await RedisFixture.open();
   const [saver, other] = [await fixture.saver(), await fixture.saver()];
   let late: (() => Promise<Reply>) | undefined;
-  interceptOnce(index.settle, async (send) => {
+  interceptOnce(index.releaseTokens, async (send) => {
     late = send;
     return 1;
   });

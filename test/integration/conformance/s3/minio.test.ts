@@ -3,7 +3,7 @@ import { afterAll, beforeAll } from "vitest";
 import { deltaCases } from "../../../../src/testing/conformance/cases/channel-deltas.ts";
 import { idCases } from "../../../../src/testing/conformance/cases/id-validation.ts";
 import { memberCases } from "../../../../src/testing/conformance/cases/member-heartbeats.ts";
-import { storeCases } from "../../../../src/testing/conformance/cases/setup-members-and-zones.ts";
+import { setupCases } from "../../../../src/testing/conformance/cases/setup-members-and-zones.ts";
 import { saverCases } from "../../../../src/testing/mod.ts";
 import { startMinio } from "../../../support/minio.ts";
 import { createBucket, type S3Server, type TestBucket } from "../../../support/s3.ts";
@@ -21,7 +21,7 @@ beforeAll(async () => {
 afterAll(() => server?.stop());
 
 // The store cases always run, because MinIO differs from Ceph's gateway on IDs and members.
-const alwaysRun = [...storeCases, ...memberCases, ...idCases];
+const alwaysRun = [...setupCases, ...memberCases, ...idCases];
 // The delta cases make over a thousand commits and use no other kind of request, so only long runs repeat them here.
 const others = saverCases.filter(
   (testCase) => !alwaysRun.includes(testCase) && (isLong || !deltaCases.includes(testCase)),

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { MessageStream } from "../../../../src/agent/model/message-stream.ts";
+import { AssistantMessageStream } from "../../../../src/agent/model/message-stream.ts";
 import { checkRateLimit, parseRateLimitError, type RateLimitPolicy } from "../../../../src/agent/model/rate-limit.ts";
 import { requestModel } from "../../../../src/agent/model/request-model.ts";
 import { type NodeContext, systemPorts } from "../../../../src/mod.ts";
@@ -50,7 +50,12 @@ async function callModel(
     callSpan: () => noSpan,
     checkRegion() {},
   } as Partial<NodeContext> as NodeContext;
-  const { message } = await requestModel({ model, rateLimit }, { prompt: [] }, new MessageStream("id", node), node);
+  const { message } = await requestModel(
+    { model, rateLimit },
+    { prompt: [] },
+    new AssistantMessageStream("id", node),
+    node,
+  );
   return message.content;
 }
 

@@ -20,7 +20,7 @@ import {
 } from "../../../../src/mod.ts";
 import { graphRefOf, servesVersion } from "../../../../src/run/graph-version.ts";
 import type { Runner } from "../../../../src/run/runner-interface.ts";
-import { registerGraphs } from "../../../../src/worker/register-graphs-in-catalog.ts";
+import { registerGraphsInCatalog } from "../../../../src/worker/register-graphs-in-catalog.ts";
 import { scripted, toolCallPart } from "../model-helpers.ts";
 
 const input = { messages: { role: "user", content: "pay" } } as const;
@@ -174,7 +174,7 @@ test.each([
   async (caller, state, expected) => {
     const { saver, paid, release } = createShop();
     const { plan } = release(caller);
-    if (state === "recorded") await registerGraphs(saver, systemPorts, [plan], false);
+    if (state === "recorded") await registerGraphsInCatalog(saver, systemPorts, [plan], false);
     const worker = new LocalRunner({
       plan: release("a function that allows").plan,
       saver,

@@ -13,7 +13,7 @@ import {
   StateGraph,
   systemPorts,
 } from "../../../../src/mod.ts";
-import { makeSpec } from "../../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../../../src/run/request/build-run-spec.ts";
 
 const started: string[] = [];
 const plan: Plan = new StateGraph({ go: Annotation<boolean>() })
@@ -30,7 +30,7 @@ async function execute(lease: HeldLease, scope: CancellationScope = new Cancella
   const saver = new MemorySaver();
   const graph = { name: plan.name, version: plan.version };
   const fields = { threadId: "t", graph, kind: "input" as const, input: encodeValue({ go: true }), maxSteps: 9 };
-  const spec = makeSpec(fields, systemPorts);
+  const spec = buildRunSpec(fields, systemPorts);
   await saver.admit({ spec, coordinator: null, whenBusy: "reject" });
   const claim = await saver.claim({ runId: spec.runId, threadId: "t", attempt: 1, owner: "w", nonce: "n".repeat(22) });
   const hooks = { wants: () => false, emit: () => {}, cancellation: scope, draining: () => false };

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { z } from "zod";
 import { Overwrite } from "../../../../src/graph/command.ts";
 import {
-  checkUpdate,
+  parseWithSchema,
   type StandardResult,
   type StandardSchema,
   validate,
@@ -242,20 +242,20 @@ describe("a schema that misbehaves", () => {
     ["returns nothing", () => undefined as never, errorWith("InvalidArgument", {}, "place.x", "validate()")],
     ["returns an empty issue list", () => ({ issues: [] }), invalidField("place.x")],
   ] as const)("causes an InvalidArgument error if it %s", (_what, check, error) => {
-    expect(() => checkUpdate(fakeSchema(check), 1, "place.x")).toThrow(error);
+    expect(() => parseWithSchema(fakeSchema(check), 1, "place.x")).toThrow(error);
   });
 
   test("causes an InvalidArgument error if it rejects", async () => {
     const schema = fakeSchema(async () => {
       throw new Error("late");
     });
-    await expect(checkUpdate(schema, 1, "x")).rejects.toThrow(errorWith("InvalidArgument", {}, "x:", "late"));
+    await expect(parseWithSchema(schema, 1, "x")).rejects.toThrow(errorWith("InvalidArgument", {}, "x:", "late"));
   });
 
   test("has only its first ten issues reported, with a count of the rest", () => {
     const issues = Array.from({ length: 13 }, (_, index) => ({ message: "no", path: [index] }));
     expect(() =>
-      checkUpdate(
+      parseWithSchema(
         fakeSchema(() => ({ issues })),
         1,
         "x",
@@ -265,9 +265,9 @@ describe("a schema that misbehaves", () => {
 });
 
 test("validates synchronously if the schema is synchronous", async () => {
-  expect(checkUpdate(z.coerce.number(), "5", "x")).toBe(5);
+  expect(parseWithSchema(z.coerce.number(), "5", "x")).toBe(5);
   expect(
-    checkUpdate(
+    parseWithSchema(
       fakeSchema(async () => ({ value: 6 })),
       "5",
       "x",

@@ -1,5 +1,10 @@
 import { expect, test } from "vitest";
-import { newThread, packThread, type Thread, unpackThread } from "../../../../adapters/s3/head/thread-head.ts";
+import {
+  newThread,
+  packThread,
+  type ThreadHeadObject,
+  unpackThread,
+} from "../../../../adapters/s3/head/thread-head.ts";
 import { makeBloom, mayContain } from "../../../../adapters/s3/history/bloom-filter.ts";
 import {
   type CommitEntry,
@@ -29,7 +34,7 @@ function commit(seq: number, bytes = 10): Omit<CommitEntry, "pos"> {
 
 /** Returns a thread with that many commits, the objects that it spilled, and the largest size of its head. */
 function growThread(commits: number): {
-  thread: Thread;
+  thread: ThreadHeadObject;
   objects: Map<string, NewObject["body"]>;
   maxHeadBytes: number;
 } {
@@ -83,7 +88,7 @@ test("the head stays small however long the thread gets", () => {
 
 test("round-trips a head, and rejects one that is misplaced, truncated or in a newer format", () => {
   const { thread } = growThread(200);
-  const head: Thread = { ...thread, stamps: ["s1", "s0"], nonce: "n", activeRun: "r", touchedMs: 5 };
+  const head: ThreadHeadObject = { ...thread, stamps: ["s1", "s0"], nonce: "n", activeRun: "r", touchedMs: 5 };
   expect(unpackThread(packThread(head), "key", "t")).toEqual(head);
   expect(() => unpackThread(packThread(head), "key", "other")).toThrow(errorWith("DataLoss", {}, "thread"));
   expect(() => unpackThread(packThread(head).slice(0, 40), "key")).toThrow(

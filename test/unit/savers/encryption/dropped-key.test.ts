@@ -6,7 +6,7 @@ import { encrypted, erase, KeyRing, ThreadExpiry } from "../../../../src/savers/
 import { listGraphs } from "../../../../src/service/operations/list-graphs.ts";
 import { deleteExpiredItems } from "../../../../src/store/delete-expired-items.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
-import { registerGraphs } from "../../../../src/worker/register-graphs-in-catalog.ts";
+import { registerGraphsInCatalog } from "../../../../src/worker/register-graphs-in-catalog.ts";
 
 const builder = new StateGraph({ sleeps: Annotation<boolean>() })
   .addNode("work", async ({ sleeps }, ctx) => {
@@ -96,8 +96,8 @@ test("an unreadable run or document is logged once, however often it is listed",
 test("a key rotation re-encrypts the catalog of each graph that workers serve", async () => {
   const { open, saver, ports } = await setUp("graph/retired");
   const plans = ["1", "2"].map((version) => builder.plan({ name: "g", version }));
-  for (const plan of plans) await registerGraphs(open("old"), ports, [plan], false);
-  await registerGraphs(open("new", "old"), ports, plans.slice(1), false);
+  for (const plan of plans) await registerGraphsInCatalog(open("old"), ports, [plan], false);
+  await registerGraphsInCatalog(open("new", "old"), ports, plans.slice(1), false);
   expect(await readCatalog(saver, "g")).toMatchObject([{ version: "1" }, { version: "2" }]);
   expect(await listGraphs(saver)).toHaveLength(2);
 });

@@ -9,7 +9,7 @@ import { MemoryStore } from "../../../../src/checkpoint/memory/memory-store.ts";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
-import { makeSpec } from "../../../../src/run/request/build-run-spec.ts";
+import { buildRunSpec } from "../../../../src/run/request/build-run-spec.ts";
 import { encrypted, erase, KeyRing } from "../../../../src/savers/mod.ts";
 import { DocumentCollection } from "../../../../src/service/document-collection.ts";
 import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";
@@ -95,7 +95,7 @@ async function documentsOf(saver: Saver): Promise<readonly string[]> {
 async function queueRun(saver: Saver, threadId: string): Promise<void> {
   const graph = { name: "echo", version: "1" };
   const what = { runId: "waiting", threadId, graph, kind: "input", input: new Uint8Array([1]) } as const;
-  const spec = makeSpec({ ...what, context: { caller: "user-42" } }, systemPorts);
+  const spec = buildRunSpec({ ...what, context: { caller: "user-42" } }, systemPorts);
   await saver.admit({ spec, coordinator: null, whenBusy: "enqueue" });
 }
 
