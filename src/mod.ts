@@ -4,11 +4,11 @@ export type { ContextWindowOptions, SummarizeOptions } from "./agent/context/con
 export type { Download } from "./agent/context/resolve-files.ts";
 export { type McpClient, type McpTool, type McpToolsOptions, mcpTools } from "./agent/mcp/mcp-tools.ts";
 export type { AgentMessage, FinishReason, MessageInput, MessagesUpdate, PromptEdits } from "./agent/messages.ts";
-export type { LanguageModel } from "./agent/model/call-language-model.ts";
+export type { LanguageModel } from "./agent/model/ai-sdk-version-adapter.ts";
 export type { CallSettings, ToolChoice } from "./agent/model/call-settings.ts";
-export type { AlternativeModel } from "./agent/model/fallback-models.ts";
+export type { AlternativeModel } from "./agent/model/retry/fallback-models.ts";
 export type { Conversation, PrepareStep, StepInfo, StepOverrides, SystemPrompt } from "./agent/model/prepare-step.ts";
-export type { RateLimitPolicy } from "./agent/model/rate-limit.ts";
+export type { RateLimitPolicy } from "./agent/model/retry/provider-rate-limit.ts";
 export { type AgentChannels, type AgentState, createReactAgent, type ReactAgentOptions } from "./agent/react-agent.ts";
 export type { Citation } from "./agent/retrieval/citations.ts";
 export { type KeywordOptions, keywordRetriever } from "./agent/retrieval/keyword-retriever.ts";
@@ -34,8 +34,8 @@ export {
   type ToolRunContext,
   tool,
 } from "./agent/tools/tool.ts";
-export { ToolOutput } from "./agent/tools/tool-output-classes.ts";
-export type { Price, Usage } from "./agent/usage/usage-and-budget.ts";
+export { ToolOutput } from "./agent/tools/output/multimodal-tool-output.ts";
+export type { Price, Usage } from "./agent/usage/token-usage.ts";
 export {
   type ClusterBinding,
   CompiledGraph,
@@ -51,7 +51,7 @@ export type { StreamConfig, StreamMode } from "./api/stream-chunks.ts";
 export { decodeValue, encodeValue } from "./checkpoint/codec/state-codec.ts";
 export { MemorySaver, type MemorySaverOptions } from "./checkpoint/memory/memory-saver.ts";
 export { MemoryStore } from "./checkpoint/memory/memory-store.ts";
-export type { OpenInterrupt } from "./checkpoint/read-interrupts-and-resumes.ts";
+export type { OpenInterrupt } from "./checkpoint/decode-stored-interrupts.ts";
 export type * from "./checkpoint/saver.ts";
 export { AgentmaticError, type ErrorCause, type ErrorCode, errorCodes } from "./errors.ts";
 export {
@@ -137,7 +137,7 @@ export { RunControl } from "./run/lifecycle/graceful-stop-control.ts";
 export type * from "./run/record.ts";
 export type { Durability } from "./run/request/run-settings.ts";
 export type { SignalOptions, SignalReceipt } from "./run/request/signal-request.ts";
-export type { StoreItem } from "./run/thread-search-and-store-api.ts";
+export type { StoreItem } from "./run/api/thread-search-and-store-api.ts";
 export {
   type EmbeddingIndex,
   LongTermStore,

@@ -6,9 +6,9 @@ import { AgentmaticError } from "../../src/errors.ts";
 import { GatewayRouter } from "../../src/residency/cross-zone/gateway-router.ts";
 import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
 import type { Runner } from "../../src/run/runner-interface.ts";
-import type { RunsApi } from "../../src/run/runs-api.ts";
+import type { RunsApi } from "../../src/run/api/runs-api.ts";
 import type { GraphRef } from "../../src/run/worker-protocol-types.ts";
-import { withServiceErrors } from "../../src/service/caller-residency-wrapper.ts";
+import { withServiceErrors } from "../../src/service/bind-caller-residency-rule.ts";
 import { auditKeyFrom } from "../host/config/audit-key.ts";
 import { environment } from "../host/config/environment.ts";
 import { zonesFrom } from "../host/config/residency-zones.ts";
@@ -17,7 +17,7 @@ import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.
 import { type ClusterOptions, checkClusterOptions, type FromDnsOptions, resolvePorts } from "./cluster-options.ts";
 import { Coordinator } from "./coordinator.ts";
 import { openSaverFromEnv } from "./open-saver-from-env.ts";
-import { PeerApplicationClient } from "./peers/peer-client.ts";
+import { PeerApplicationClient } from "./peers/peer-application-client.ts";
 import { connectRuns, type RunsClient } from "./runs-client.ts";
 
 /**

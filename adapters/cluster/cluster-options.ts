@@ -2,7 +2,7 @@
 import { checkQueue, type QueueOptions } from "../../src/coordinator/queue/limits.ts";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { type LoadBalancing, resolveStrategy, type Strategy } from "../../src/placement/strategies.ts";
-import type { Discovery } from "../../src/placement/worker-discovery.ts";
+import type { Discovery } from "../../src/placement/worker-discovery-interface.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import type { ZoneTable } from "../../src/residency/zones.ts";
 import type { Dialer } from "../../src/run/worker-protocol-types.ts";

@@ -6,9 +6,9 @@ export type { CoordinatorEvent } from "../../src/coordinator/events/cluster-even
 export type { KeyLimits, QueueOptions } from "../../src/coordinator/queue/limits.ts";
 export type { WorkerView } from "../../src/placement/placement-input-types.ts";
 export type { LoadBalancing, Strategy } from "../../src/placement/strategies.ts";
-export type { Discovery } from "../../src/placement/worker-discovery.ts";
-export { dataApiOf } from "../../src/run/intercept-data-api-calls.ts";
-export type * from "../../src/run/runs-api.ts";
+export type { Discovery } from "../../src/placement/worker-discovery-interface.ts";
+export { dataApiOf } from "../../src/run/api/intercept-data-api-calls.ts";
+export type * from "../../src/run/api/runs-api.ts";
 export type {
   CreateThreadRequest,
   DataApi,
@@ -24,14 +24,14 @@ export type {
   ThreadStatus,
   ThreadsPage,
   ThreadView,
-} from "../../src/run/thread-search-and-store-api.ts";
+} from "../../src/run/api/thread-search-and-store-api.ts";
 export type {
   GraphDescription,
   Timeline,
   TimelineRequest,
   TimelineSpan,
   TimelineStep,
-} from "../../src/run/timeline-and-graph-api.ts";
+} from "../../src/run/api/timeline-and-graph-api.ts";
 export type { Token } from "../host/auth/bearer-interceptor.ts";
 export { type JwtOptions, jwtAccess } from "../host/auth/jwt.ts";
 export type { ClientTls, TlsOptions } from "../host/auth/tls.ts";
@@ -39,8 +39,8 @@ export type { ApplicationLogger } from "../host/logging/application-logger.ts";
 export { ClusterConfig } from "./cluster-config.ts";
 export type { ClusterOptions, FromDnsOptions } from "./cluster-options.ts";
 export { Coordinator } from "./coordinator.ts";
-export { type LangGraphFetchOptions, langGraphFetch } from "./langgraph-fetch.ts";
+export { type LangGraphFetchOptions, langGraphFetch } from "./server/langgraph-fetch-handler.ts";
 export { connectRuns, type RunsClient } from "./runs-client.ts";
-export { runsFetch } from "./runs-fetch-handler.ts";
-export type { ServedRuns } from "./runs-server-dependencies.ts";
-export { type RunsServer, type ServeRunsOptions, serveRuns } from "./serve-runs.ts";
+export { runsFetch } from "./server/runs-fetch-handler.ts";
+export type { ServedRuns } from "./server/runs-server-dependencies.ts";
+export { type RunsServer, type ServeRunsOptions, serveRuns } from "./server/serve-runs.ts";

@@ -5,7 +5,7 @@ import { invalid } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
 import { runClient } from "../../src/rpc/runs/client.ts";
 import { createFailoverRuns } from "../../src/rpc/runs/failover-runs-client.ts";
-import type { RunsApi } from "../../src/run/runs-api.ts";
+import type { RunsApi } from "../../src/run/api/runs-api.ts";
 import { yieldToIo } from "../host/server/yield-to-io.ts";
 import { createConnectionFactory, type DialOptions, type RpcConnection } from "./transport/rpc-connection.ts";
 

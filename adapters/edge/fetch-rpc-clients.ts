@@ -8,7 +8,7 @@ import { runClient } from "../../src/rpc/runs/client.ts";
 import { createFailoverRuns } from "../../src/rpc/runs/failover-runs-client.ts";
 import { CallPerRunLink } from "../../src/rpc/worker/call-per-run-link.ts";
 import { workerClient } from "../../src/rpc/worker/client.ts";
-import type { RunsApi } from "../../src/run/runs-api.ts";
+import type { RunsApi } from "../../src/run/api/runs-api.ts";
 import type { Dialer } from "../../src/run/worker-protocol-types.ts";
 import { bearerTokenInterceptor, type Token } from "../host/auth/bearer-interceptor.ts";
 

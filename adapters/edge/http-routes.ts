@@ -6,14 +6,14 @@ import { requiredActions } from "../../src/auth/route-permissions.ts";
 import { valueToJson } from "../../src/checkpoint/codec/to-lossy-json.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { toErrorResponse } from "../../src/http/error-response.ts";
-import { createOperationsApp, type Health } from "../../src/http/health-and-metrics-routes.ts";
-import { createRunsApp } from "../../src/http/run-routes.ts";
+import { createOperationsApp, type Health } from "../../src/http/routes/health-and-metrics-routes.ts";
+import { createRunsApp } from "../../src/http/create-runs-app.ts";
 import { regionHeader } from "../../src/residency/cross-zone/redacted-runs-api.ts";
 import { detailsHeader, retryAfterHeader } from "../../src/rpc/conversion/errors.ts";
 import { rpcFetch } from "../../src/rpc/fetch-handler.ts";
 import { runRoutes } from "../../src/rpc/runs/routes.ts";
 import { workerRoutes } from "../../src/rpc/worker/routes.ts";
-import type { RunsApi } from "../../src/run/runs-api.ts";
+import type { RunsApi } from "../../src/run/api/runs-api.ts";
 import { readQueueDepths } from "../../src/run/store/queue-depth-reports.ts";
 import { metricNames } from "../../src/telemetry/metrics/metric-definitions.ts";
 import type { PrometheusTextMetrics } from "../../src/telemetry/metrics/prometheus-text.ts";
@@ -21,7 +21,7 @@ import { authenticateCaller, type Caller, unauthenticatedError } from "../host/a
 import { endCallsOnRevocation } from "../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
 import type { EdgeWorkerOptions } from "./options.ts";
-import { edgePorts } from "./ports.ts";
+import { edgePorts } from "./console-logger-ports.ts";
 import type { RequestScopedCluster } from "./request-scoped-cluster.ts";
 
 interface Bindings {

@@ -2,7 +2,7 @@
 
 import type { Access } from "../../src/auth/grant.ts";
 import type { OptionNames } from "../../src/errors.ts";
-import type { ContextOf } from "../../src/run/runs-api.ts";
+import type { ContextOf } from "../../src/run/api/runs-api.ts";
 import type { RequestScopeOptions } from "./request-scoped-cluster.ts";
 
 /** Options for `edgeWorker`. */

@@ -12,7 +12,7 @@ import { type Ports, sleep } from "../../src/ports.ts";
 import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
 import { anyone } from "../../src/run/record.ts";
 import type { BoundRequest } from "../../src/run/runner-interface.ts";
-import { rethrowAsServiceError } from "../../src/run/store/transient-errors.ts";
+import { rethrowAsServiceError } from "../../src/run/errors/transient-store-errors.ts";
 import type { Dialer, WorkerEndpoint } from "../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../src/service/runs-service.ts";
 import type { WebhookSettings } from "../../src/service/webhooks/webhook-settings.ts";
@@ -26,7 +26,7 @@ import { collectPlans, type Graphs } from "../host/config/exported-graphs.ts";
 import { withCommitMetrics } from "../host/telemetry/commit-metrics.ts";
 import { deduplicateRunMetrics } from "../host/telemetry/deduplicate-run-metrics.ts";
 import { overFetch } from "./fetch-rpc-clients.ts";
-import { edgePorts } from "./ports.ts";
+import { edgePorts } from "./console-logger-ports.ts";
 
 /** @deprecated Use `RequestScopeOptions`. */
 export type VisitOptions = RequestScopeOptions;

@@ -3,7 +3,7 @@
 import { valueToJson } from "../../src/checkpoint/codec/to-lossy-json.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
-import { createOperationsApp, type Health } from "../../src/http/health-and-metrics-routes.ts";
+import { createOperationsApp, type Health } from "../../src/http/routes/health-and-metrics-routes.ts";
 import { sleep } from "../../src/ports.ts";
 import { Zones } from "../../src/residency/zones.ts";
 import { workerRoutes } from "../../src/rpc/worker/routes.ts";

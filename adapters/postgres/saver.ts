@@ -37,7 +37,7 @@ import {
 import type { Admission, Admitted, Member, RunQuery } from "../../src/run/store/run-store-interface.ts";
 import { environment } from "../host/config/environment.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
-import { BatchedCommit, checkClaimer, checkWrite } from "./batching/parameters.ts";
+import { BatchedCommit, checkClaimer, checkWrite } from "./batching/statement-parameters.ts";
 import { createWriteBatchers, failedCommit, maxQueued, type WriteBatchers } from "./batching/write-batchers.ts";
 import { driverOptions } from "./connection/driver-options.ts";
 import type { NotificationListener } from "./connection/notification-listener.ts";
@@ -53,7 +53,7 @@ import { admit, getRun, listRuns, updateRun } from "./operations/runs.ts";
 import { createSearchIndex } from "./operations/search.ts";
 import { checkOptions, optionNames, type PostgresSaverOptions } from "./options.ts";
 import { checkTexts } from "./sql/validate-values.ts";
-import { StoreContext } from "./store-setup.ts";
+import { StoreContext } from "./store-context.ts";
 
 const defaultSchema = "agentmatic";
 const defaultConnections = 6;

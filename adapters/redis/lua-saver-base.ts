@@ -44,7 +44,7 @@ import { claim, renew } from "./operations/leases.ts";
 import { beat, members, removeMember } from "./operations/member-heartbeats.ts";
 import { deleteRun, prune } from "./operations/prune.ts";
 import { admit } from "./operations/run-admission.ts";
-import * as runs from "./operations/runs-and-members.ts";
+import * as runs from "./operations/runs.ts";
 import { type CommonSaverOptions, checkOptions } from "./options.ts";
 import { StoreContext } from "./store-context.ts";
 

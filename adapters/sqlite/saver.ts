@@ -60,7 +60,7 @@ import {
 } from "./connection/connection.ts";
 import { ReplacedFileGuard } from "./connection/replaced-file-guard.ts";
 import { fromEnvironment, parseUrl } from "./connection/url.ts";
-import { toSaverError } from "./errors.ts";
+import { toSaverError } from "./connection/errors.ts";
 import {
   getCheckpoint,
   listCheckpoints,

@@ -6,7 +6,7 @@
 import { readdir, readFile, readlink, realpath, stat } from "node:fs/promises";
 import { type Clock, sleep, systemPorts, type Timers } from "../../src/ports.ts";
 import { type Database, openDatabase } from "./connection/driver.ts";
-import { isBusy, toSaverError } from "./errors.ts";
+import { isBusy, toSaverError } from "./connection/errors.ts";
 
 const pollIntervalMs = 20;
 /** Caps the time counted between two polls, since a longer gap means that this process or the machine was paused. */

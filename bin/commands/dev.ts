@@ -14,13 +14,13 @@ import { accessPolicy, isLocalAddress } from "../server/access-policy.ts";
 import { startLocalCluster } from "../server/connect-or-start-cluster.ts";
 import { createDefaultSqliteStore } from "../server/default-sqlite-store.ts";
 import { defaultLocalWorkers, maxLocalWorkers } from "../server/local-workers.ts";
-import { ReloadingLangGraphApi } from "../server/reloading-api.ts";
+import { ReloadingLangGraphApi } from "../server/reloading-langgraph-api.ts";
 import { langGraphPath, openProject, type ServedProject, warnIfIndexIsUnusable } from "../server/served-project.ts";
 import { listenForStopSignal } from "../server/stop-signal.ts";
 import type { WorkerCommand } from "../server/worker-process.ts";
 import { addressOption, integerOption, originsOption } from "../settings/option-parsers.ts";
-import { defaultServer } from "../worker-cli/listen-address.ts";
-import { SourceWatcher } from "./source-watcher.ts";
+import { defaultServer } from "../settings/listen-address.ts";
+import { SourceWatcher } from "../server/source-watcher.ts";
 
 interface Flags {
   readonly listen: string;

@@ -5,7 +5,7 @@ import type { Command } from "commander";
 import { auditKeyFrom } from "../../adapters/host/config/audit-key.ts";
 import { environment } from "../../adapters/host/config/environment.ts";
 import { zonesFrom } from "../../adapters/host/config/residency-zones.ts";
-import { openStore } from "../../adapters/host/config/store-url.ts";
+import { openStore } from "../../adapters/host/config/open-store-from-url.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";

@@ -10,9 +10,9 @@ import {
   maxMs,
   originsOption,
 } from "../settings/option-parsers.ts";
-import type { AuthFlags } from "../worker-cli/auth-options.ts";
+import type { AuthFlags } from "../settings/auth-options.ts";
 import type { Flags } from "../worker-cli/flags.ts";
-import type { TlsFlags } from "../worker-cli/tls-options.ts";
+import type { TlsFlags } from "../settings/tls-options.ts";
 import { maxLocalWorkers } from "./local-workers.ts";
 
 type PortFlags = Partial<Pick<Flags, "listen" | "metrics" | "origins" | "maxConnections" | "maxClientConnections">>;

@@ -4,7 +4,7 @@ import { parseAddress } from "../../adapters/host/network/address.ts";
 import { startOperationsServer } from "../../adapters/host/server/operations-server.ts";
 import type { Listener } from "../../adapters/host/server/rpc-server.ts";
 import type { Telemetry } from "../../adapters/host/telemetry/telemetry.ts";
-import { createOperationsApp } from "../../src/http/health-and-metrics-routes.ts";
+import { createOperationsApp } from "../../src/http/routes/health-and-metrics-routes.ts";
 
 /** Serves /healthz, /readyz and /metrics. Readiness ignores workers: without them, reads work and runs are queued. */
 export async function serveHealthAndMetrics(

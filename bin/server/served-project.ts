@@ -1,7 +1,7 @@
 /** What `serve` and `dev` serve: a module that exports graphs, or a project described by langgraph.json. */
 import { existsSync } from "node:fs";
 import { resolve } from "node:path";
-import type { LangGraphFetchOptions } from "../../adapters/cluster/langgraph-fetch.ts";
+import type { LangGraphFetchOptions } from "../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { collectGraphs } from "../../adapters/host/config/exported-graphs.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";

@@ -1,6 +1,6 @@
 /** The life of `agentmatic serve`, from reading the project to a graceful shutdown. */
 import process from "node:process";
-import { langGraphFetch } from "../../adapters/cluster/langgraph-fetch.ts";
+import { langGraphFetch } from "../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { serveRuns } from "../../adapters/cluster/mod.ts";
 import { environment } from "../../adapters/host/config/environment.ts";
 import { formatFrom, levelFrom } from "../../adapters/host/logging/log-settings.ts";
@@ -9,9 +9,9 @@ import { formatAddress } from "../../adapters/host/network/address.ts";
 import { startTelemetry } from "../../adapters/host/telemetry/telemetry.ts";
 import type { Logger } from "../../src/ports.ts";
 import { defaultModule, findDefaultModule } from "../loader/load-graphs.ts";
-import { accessFrom } from "../worker-cli/auth-options.ts";
-import { defaultServer, portFrom } from "../worker-cli/listen-address.ts";
-import { tlsFrom } from "../worker-cli/tls-options.ts";
+import { accessFrom } from "../settings/auth-options.ts";
+import { defaultServer, portFrom } from "../settings/listen-address.ts";
+import { tlsFrom } from "../settings/tls-options.ts";
 import { type AccessSettings, accessPolicy, mayListenPublicly } from "./access-policy.ts";
 import { connectCluster, frontsCluster, startLocalCluster } from "./connect-or-start-cluster.ts";
 import type { ServeFlags } from "./serve-flags.ts";

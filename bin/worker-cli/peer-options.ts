@@ -5,7 +5,7 @@ import { normalizePem, readTextFile } from "../../adapters/host/config/read-text
 import { redactIfSecret } from "../../adapters/host/config/redact-error-values.ts";
 import { invalid } from "../../src/errors.ts";
 import { webhooksFrom } from "../settings/webhook-options.ts";
-import { jwtFrom } from "./auth-options.ts";
+import { jwtFrom } from "../settings/auth-options.ts";
 import type { Flags } from "./flags.ts";
 
 /** Returns undefined without --peers. Throws `InvalidArgument`. */

@@ -21,14 +21,14 @@ import { loadProjectEnv } from "../langgraph-json/project-loader.ts";
 import { loadEnvFiles } from "../loader/env-files.ts";
 import { findDefaultModule } from "../loader/load-graphs.ts";
 import { storeSetting } from "../settings/configured-store.ts";
-import { accessFrom, checkSecure, describeExposure, isListenerExposed, regionTokenFrom } from "./auth-options.ts";
+import { accessFrom, checkSecure, describeExposure, isListenerExposed, regionTokenFrom } from "../settings/auth-options.ts";
 import { type Flags, labelsFrom, parseFlags } from "./flags.ts";
-import { addressFromPort } from "./listen-address.ts";
+import { addressFromPort } from "../settings/listen-address.ts";
 import { migrateStore } from "./migrate-store.ts";
 import { takeParentAccess } from "./parent-token.ts";
 import { peerOptionsFrom } from "./peer-options.ts";
 import { type EmbeddedGraphs, resolveGraphsAndStore } from "./resolve-graphs-and-store.ts";
-import { tlsFrom } from "./tls-options.ts";
+import { tlsFrom } from "../settings/tls-options.ts";
 
 /** One worker, or several behind one port. */
 type RunningServer = Pick<WorkerServer, "address" | "metricsAddress" | "close">;

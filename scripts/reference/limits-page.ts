@@ -1,15 +1,15 @@
 import { defaultBusyMs, defaultDrainMs } from "../../adapters/host/config/worker-options.ts";
 import { maxTokens } from "../../src/auth/bearer-tokens.ts";
 import { reauthorizeIntervalMs } from "../../src/auth/watch-credential-revocation.ts";
-import { maxValueDepth } from "../../src/checkpoint/codec/path-and-size-tracker.ts";
+import { maxValueDepth } from "../../src/checkpoint/codec/encoder-traversal-state.ts";
 import { maxEncodedValueBytes } from "../../src/checkpoint/codec/state-codec.ts";
 import { defaultMaxCommitBytes } from "../../src/checkpoint/size-limits.ts";
 import { defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "../../src/coordinator/options.ts";
 import { defaultMaxQueued } from "../../src/coordinator/queue/limits.ts";
 import { writeRetryMs } from "../../src/engine/persistence/store-retry.ts";
 import { defaultMaxFanOut, defaultMaxSteps } from "../../src/graph/execution-plan.ts";
-import { maxMessageBytes } from "../../src/rpc/request-field-limits.ts";
-import { maxCauses } from "../../src/run/error-cause.ts";
+import { maxMessageBytes } from "../../src/rpc/limits/request-field-limits.ts";
+import { maxCauses } from "../../src/run/errors/serialize-error-cause.ts";
 import { maxUnreadBytes } from "../../src/run/events/run-event.ts";
 import { maxIdBytes } from "../../src/run/ids.ts";
 import { historyMax } from "../../src/run/record.ts";

@@ -5,8 +5,8 @@ import type { SourceTypes } from "./source-types.ts";
 
 const typeModules = [
   "src/errors.ts",
-  "src/run/runs-api.ts",
-  "src/run/thread-search-and-store-api.ts",
+  "src/run/api/runs-api.ts",
+  "src/run/api/thread-search-and-store-api.ts",
   "src/run/request/signal-request.ts",
 ];
 

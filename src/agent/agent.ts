@@ -24,13 +24,13 @@ import {
   readUpdate,
   textOf,
 } from "./messages.ts";
-import { checkModel, type LanguageModel } from "./model/call-language-model.ts";
+import { checkModel, type LanguageModel } from "./model/ai-sdk-version-adapter.ts";
 import { type CallSettings, callSettingNames, readCallSettings } from "./model/call-settings.ts";
-import { type AlternativeModel, readFallbacks } from "./model/fallback-models.ts";
+import { type AlternativeModel, readFallbacks } from "./model/retry/fallback-models.ts";
 import { agentOptionHints, checkFunction, checkSystem, nodePolicies } from "./model/model-settings.ts";
 import type { PrepareStep, SystemPrompt } from "./model/prepare-step.ts";
-import { checkRateLimit, type RateLimitPolicy } from "./model/rate-limit.ts";
-import { createStructuredOutput } from "./model/structured-output.ts";
+import { checkRateLimit, type RateLimitPolicy } from "./model/retry/provider-rate-limit.ts";
+import { createStructuredOutput } from "./model/response/structured-output.ts";
 import {
   type AgentChannels,
   type AgentState,
@@ -42,7 +42,7 @@ import { checkSharedLimit, type SharedModelLimit } from "./shared-rate-limit.ts"
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
 import { checkRegionName } from "./tools/tool.ts";
 import { checkBudgetOption } from "./usage/budget.ts";
-import { checkPrice, type Price } from "./usage/usage-and-budget.ts";
+import { checkPrice, type Price } from "./usage/token-usage.ts";
 
 type Saver = Exclude<NonNullable<StateGraphCompileOptions["checkpointer"]>, boolean>;
 

@@ -17,12 +17,12 @@ import {
   readModelSettings,
 } from "./model/model-settings.ts";
 import { type ModelTurn, runModelTurn } from "./model/model-turn.ts";
-import { createStructuredOutput } from "./model/structured-output.ts";
+import { createStructuredOutput } from "./model/response/structured-output.ts";
 import { attachToolManifest } from "./tools/attach-tool-manifest.ts";
 import { planToolCallTasks } from "./tools/plan-tool-call-tasks.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
 import { runToolCall, type ToolCall } from "./tools/run-tool-call.ts";
-import { type Usage, usageChannel } from "./usage/usage-and-budget.ts";
+import { type Usage, usageChannel } from "./usage/token-usage.ts";
 
 /** Options for `createReactAgent`. */
 export interface ReactAgentOptions<Output = undefined> extends StateGraphCompileOptions, ModelSettings {

@@ -1,6 +1,6 @@
 import { AgentmaticError, invalid } from "../errors.ts";
 import { removeMessage } from "../graph/state/messages-channel.ts";
-import { type AnswerOptions, AssistantAnswerStream } from "./assistant-answer-stream.ts";
+import { type AnswerOptions, AssistantAnswerStream } from "./ui-stream/assistant-answer-stream.ts";
 import type { ChatThread } from "./chat-thread.ts";
 import {
   answerTo,

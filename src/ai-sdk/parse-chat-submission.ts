@@ -1,7 +1,7 @@
 /** Extracts what is new from the conversation that `useChat` posts. The client's copy of the history is ignored. */
 import type { LanguageModelV4FilePart, LanguageModelV4TextPart } from "@ai-sdk/provider";
 import type { AgentMessage } from "../agent/messages.ts";
-import type { OpenInterrupt } from "../checkpoint/read-interrupts-and-resumes.ts";
+import type { OpenInterrupt } from "../checkpoint/decode-stored-interrupts.ts";
 import { isApprovalRequest } from "../engine/interrupts/tool-approval-positions.ts";
 import { invalid } from "../errors.ts";
 import { checkOneOf, isObject } from "../run/request/field-validators.ts";

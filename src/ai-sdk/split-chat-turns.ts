@@ -1,6 +1,6 @@
 /** Splits a stored conversation into turns, each a user message with its replies. */
 import type { AgentMessage } from "../agent/messages.ts";
-import type { OpenInterrupt } from "../checkpoint/read-interrupts-and-resumes.ts";
+import type { OpenInterrupt } from "../checkpoint/decode-stored-interrupts.ts";
 
 /** A chat as the store has it. */
 export interface ChatConversation {

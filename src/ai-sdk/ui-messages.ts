@@ -1,6 +1,6 @@
 /** Converts a stored conversation to the AI SDK's `UIMessage` format. */
 import type { AgentMessage } from "../agent/messages.ts";
-import type { OpenInterrupt } from "../checkpoint/read-interrupts-and-resumes.ts";
+import type { OpenInterrupt } from "../checkpoint/decode-stored-interrupts.ts";
 import { type ChatConversation, splitChatTurns } from "./split-chat-turns.ts";
 import {
   abandoned,

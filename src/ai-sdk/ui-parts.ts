@@ -3,7 +3,7 @@ import type { LanguageModelV4FilePart, LanguageModelV4ToolResultOutput } from "@
 import type { AgentMessage } from "../agent/messages.ts";
 import type { ApprovalRequest } from "../agent/tools/approval.ts";
 import { toBase64 } from "../checkpoint/codec/base64.ts";
-import type { OpenInterrupt } from "../checkpoint/read-interrupts-and-resumes.ts";
+import type { OpenInterrupt } from "../checkpoint/decode-stored-interrupts.ts";
 import { isApprovalRequest } from "../engine/interrupts/tool-approval-positions.ts";
 
 /** What clients may see of a conversation. */

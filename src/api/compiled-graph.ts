@@ -1,4 +1,4 @@
-import { endInterrupts, needsAnswer } from "../checkpoint/read-interrupts-and-resumes.ts";
+import { endInterrupts, needsAnswer } from "../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { type EphemeralRunOptions, runEphemeral } from "../engine/execution/ephemeral-run.ts";
 import { buildBranchRequest, type StateUpdateRequest } from "../engine/state/state-update-request.ts";
@@ -25,14 +25,14 @@ import type { EventKind } from "../run/events/run-event.ts";
 import { graphRefOf } from "../run/graph-version.ts";
 import { checkCopy, checkId } from "../run/ids.ts";
 import { checkCount, checkObject } from "../run/request/field-validators.ts";
-import type { JsonObject } from "../run/request/json-types-and-limits.ts";
+import type { JsonObject } from "../run/request/json-types.ts";
 import type { SignalOptions, SignalReceipt } from "../run/request/signal-request.ts";
 import type { BoundRequest, RunHandle, Runner } from "../run/runner-interface.ts";
 import { forkThreadRecord } from "../run/store/thread-record.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
 import { installedSpans } from "../telemetry/tracing/tracing-interface.ts";
 import type { Mutable } from "../util/mutable-type.ts";
-import type { WaitingRunResumer } from "./continue-waiting-runs.ts";
+import type { WaitingRunResumer } from "./waiting-run-resumer.ts";
 import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
 import {
   type HistoryOptions,
@@ -577,7 +577,7 @@ export class CompiledGraph<
     if (this.#waits) return this.#waits;
     const saver = await this.#requireSaver();
     const runner = this.#runner ?? (await this.#openRunner());
-    const { WaitingRunResumer } = await import("./continue-waiting-runs.ts");
+    const { WaitingRunResumer } = await import("./waiting-run-resumer.ts");
     this.#waits ??= new WaitingRunResumer({
       graph: graphRefOf(this.plan),
       saver,

@@ -1,13 +1,13 @@
 /** Converts a completed or interrupted run into the result of `invoke`. */
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
-import { type OpenInterrupt, toOpenInterrupt } from "../checkpoint/read-interrupts-and-resumes.ts";
+import { type OpenInterrupt, toOpenInterrupt } from "../checkpoint/decode-stored-interrupts.ts";
 import type { runEphemeral } from "../engine/execution/ephemeral-run.ts";
 import type { Values } from "../engine/state/apply-channel-writes.ts";
 import { selectOutput, visibleOutput } from "../engine/state/select-graph-output.ts";
 import { AgentmaticError } from "../errors.ts";
 import { INTERRUPT, type Plan } from "../graph/execution-plan.ts";
 import type { ChannelSpec, StateOf } from "../graph/state/channels.ts";
-import { fromRunErrorValue } from "../run/error-cause.ts";
+import { fromRunErrorValue } from "../run/errors/serialize-error-cause.ts";
 import { isObject } from "../run/request/field-validators.ts";
 import type { LiveEnd, RunEnd } from "../run/worker-protocol-types.ts";
 import type { InvokeConfig } from "./invoke-config.ts";

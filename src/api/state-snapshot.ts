@@ -7,12 +7,12 @@ import {
   pendingInterrupts,
   readInterrupts,
   toOpenInterrupt,
-} from "../checkpoint/read-interrupts-and-resumes.ts";
+} from "../checkpoint/decode-stored-interrupts.ts";
 import type { Saver, StoredCheckpoint } from "../checkpoint/saver.ts";
 import { formatTaskResult } from "../engine/events/stream-events.ts";
 import { blankSnapshot } from "../engine/state/in-memory-snapshot.ts";
 import { loadSnapshot } from "../engine/state/load-snapshot.ts";
-import { planTasks, type Task } from "../engine/state/plan-and-apply-superstep.ts";
+import { planTasks, type Task } from "../engine/tasks/plan-superstep-tasks.ts";
 import { visibleOutput } from "../engine/state/select-graph-output.ts";
 import { callNamespace, threadNamespace } from "../engine/subgraphs/namespaces.ts";
 import type { ErrorValue } from "../errors.ts";

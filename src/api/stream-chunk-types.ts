@@ -1,5 +1,5 @@
 /** The types of what `stream` yields, by stream mode. */
-import type { OpenInterrupt } from "../checkpoint/read-interrupts-and-resumes.ts";
+import type { OpenInterrupt } from "../checkpoint/decode-stored-interrupts.ts";
 import type { ErrorValue } from "../errors.ts";
 import type { ChannelSpec, StateOf, UpdateFor } from "../graph/state/channels.ts";
 import type { MessageChunk } from "../run/events/message-chunk-type.ts";

@@ -2,7 +2,7 @@
 
 import type { CheckpointEventData } from "../checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
-import type { OpenInterrupt } from "../checkpoint/read-interrupts-and-resumes.ts";
+import type { OpenInterrupt } from "../checkpoint/decode-stored-interrupts.ts";
 import { visibleOutput } from "../engine/state/select-graph-output.ts";
 import { findPlanByNamespace } from "../engine/subgraphs/namespaces.ts";
 import { AgentmaticError, invalid } from "../errors.ts";

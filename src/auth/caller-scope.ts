@@ -1,7 +1,7 @@
 /** Scopes the runs API to a caller: it sees only its tenant's runs, and its new runs get its residency rule. */
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ids } from "../ports.ts";
-import type { RuledRuns, RunsApi } from "../run/runs-api.ts";
+import type { RuledRuns, RunsApi } from "../run/api/runs-api.ts";
 import type { Grant } from "./grant.ts";
 import { scopeRunsToTenant } from "./tenant-isolation.ts";
 

@@ -3,8 +3,8 @@
  * a run on disconnect, and slowing it down through backpressure.
  */
 import { AgentmaticError } from "../errors.ts";
-import { dataMethods, interceptDataCalls } from "../run/intercept-data-api-calls.ts";
-import type { RunsApi, WaitOptions } from "../run/runs-api.ts";
+import { dataMethods, interceptDataCalls } from "../run/api/intercept-data-api-calls.ts";
+import type { RunsApi, WaitOptions } from "../run/api/runs-api.ts";
 
 export function readOnlyRuns(runs: RunsApi): RunsApi {
   const deny = async (): Promise<never> => {

@@ -1,4 +1,4 @@
-import type { RunsApi } from "../run/runs-api.ts";
+import type { RunsApi } from "../run/api/runs-api.ts";
 import { isRevocation } from "./watch-credential-revocation.ts";
 
 /**

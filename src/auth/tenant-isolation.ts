@@ -7,8 +7,8 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ids } from "../ports.ts";
 import { annotateForkError, mapErrorRunId } from "../run/errors/idempotent-retry-advice.ts";
 import { checkId, newRunId, newThreadIdInSameZone, withoutZone, zoned, zoneOf } from "../run/ids.ts";
-import { dataApiOf, interceptDataCalls } from "../run/intercept-data-api-calls.ts";
-import { moveRun } from "../run/move-run-to-version.ts";
+import { dataApiOf, interceptDataCalls } from "../run/api/intercept-data-api-calls.ts";
+import { moveRun } from "../run/api/move-run-to-version.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import type {
   JoinFrame,
@@ -19,9 +19,9 @@ import type {
   ScheduleRequest,
   ScheduleView,
   ThreadState,
-} from "../run/runs-api.ts";
+} from "../run/api/runs-api.ts";
 import { langgraphPrefix } from "../run/store/langgraph-thread-ids.ts";
-import type { DataApi, ThreadView } from "../run/thread-search-and-store-api.ts";
+import type { DataApi, ThreadView } from "../run/api/thread-search-and-store-api.ts";
 
 const separator = "/";
 const defaultThreadLimit = 100;

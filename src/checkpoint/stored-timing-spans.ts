@@ -2,7 +2,7 @@
  * A run's timing is stored inside its commits. It therefore costs no extra write, and is encrypted, pruned and erased
  * with the state.
  */
-import type { TimelineAttempt, TimelineSpan } from "../run/timeline-and-graph-api.ts";
+import type { TimelineAttempt, TimelineSpan } from "../run/api/timeline-and-graph-api.ts";
 
 /** `agoMs` is how long before the commit the span started. Trailing fields default to "ok" and 0. */
 export type StoredSpan = readonly [

@@ -23,7 +23,7 @@ import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import { checkContext, checkMs } from "../run/request/field-validators.ts";
 import { checkValueCount } from "../run/request/input-limits.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-interface.ts";
-import type { RunWait } from "../run/runs-api.ts";
+import type { RunWait } from "../run/api/runs-api.ts";
 import type { GraphCatalog } from "../run/store/graph-version-catalog.ts";
 import type { Admitted } from "../run/store/run-store-interface.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";

@@ -1,6 +1,6 @@
 import type { Saver } from "../checkpoint/saver.ts";
 import type { Strategy } from "../placement/strategies.ts";
-import type { Discovery } from "../placement/worker-discovery.ts";
+import type { Discovery } from "../placement/worker-discovery-interface.ts";
 import type { Ports } from "../ports.ts";
 import type { EnforcementPoint } from "../residency/enforcement-points.ts";
 import type { Zones } from "../residency/zones.ts";

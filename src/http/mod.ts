@@ -3,6 +3,6 @@ export {
   type Health,
   type OperationsOptions,
   prometheusContentType,
-} from "./health-and-metrics-routes.ts";
+} from "./routes/health-and-metrics-routes.ts";
 export type { RunsEnv } from "./parse-run-options.ts";
-export { createRunsApp, type RunsAppOptions } from "./run-routes.ts";
+export { createRunsApp, type RunsAppOptions } from "./create-runs-app.ts";

@@ -5,7 +5,7 @@ import { checkOneOf } from "../run/request/field-validators.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import type { RunSettings } from "../run/request/run-settings.ts";
 import { traceOf } from "../run/request/trace-context.ts";
-import type { NewRunOptions } from "../run/runs-api.ts";
+import type { NewRunOptions } from "../run/api/runs-api.ts";
 import type { RunContext } from "../run/worker-protocol-types.ts";
 import { checkNestedObject } from "./request-body.ts";
 

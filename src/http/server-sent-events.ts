@@ -1,7 +1,7 @@
 /** A run's events as server-sent events (https://html.spec.whatwg.org/multipage/server-sent-events.html). */
 import { AgentmaticError } from "../errors.ts";
 import type { Timers } from "../ports.ts";
-import type { JoinFrame } from "../run/runs-api.ts";
+import type { JoinFrame } from "../run/api/runs-api.ts";
 import { heartbeatIntervalMs, orTimeout } from "../util/stream-keepalive.ts";
 import { maskUnexpectedError } from "./error-response.ts";
 import { MessageChunkCompactor } from "./message-chunk-compactor.ts";

@@ -13,7 +13,7 @@ import { csrfMiddleware } from "./request/csrf-middleware.ts";
 import { errorResponse } from "./request/error-responses.ts";
 import { runRoutes } from "./runs/run-routes.ts";
 import { storeRoutes } from "./store-routes.ts";
-import { NewRunNotifier } from "./streams/run-notifier.ts";
+import { NewRunNotifier } from "./streams/new-run-notifier.ts";
 import { threadStreamRoutes } from "./streams/thread-stream-routes.ts";
 import { stateRoutes } from "./threads/state-routes.ts";
 import { threadRoutes } from "./threads/thread-routes.ts";

@@ -1,9 +1,9 @@
 /** A cron is a record with the client's payload and, while it is enabled, a schedule with the same ID. */
 import { Hono } from "hono";
 import { omitUndefined } from "../http/request-body.ts";
-import type { JsonObject } from "../run/request/json-types-and-limits.ts";
-import type { ScheduleRequest, ScheduleView } from "../run/runs-api.ts";
-import { isInfrastructureError } from "../run/store/transient-errors.ts";
+import type { JsonObject } from "../run/request/json-types.ts";
+import type { ScheduleRequest, ScheduleView } from "../run/api/runs-api.ts";
+import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
 import { findRunnableAssistant, resolveAssistantId } from "./assistants/assistant-records.ts";
 import { toTimestamp } from "./iso-timestamp.ts";
 import type { ApiCall, ApiEnv } from "./request/api-call-context.ts";
@@ -12,7 +12,7 @@ import { type AuthFilter, hasEntries, matchesFilter } from "./request/metadata-f
 import { pageResponse, readPage, sortAndSlice } from "./request/paging.ts";
 import { RequestFields, readFields } from "./request/request-fields.ts";
 import { toStoredId } from "./request/zone-prefixed-ids.ts";
-import { toSubmitRequest } from "./runs/submit-request.ts";
+import { toSubmitRequest } from "./runs/to-submit-request.ts";
 import { readStreamModes } from "./streams/stream-modes.ts";
 import { authorizeThread, findThread } from "./threads/thread-access.ts";
 

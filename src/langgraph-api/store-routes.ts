@@ -1,7 +1,7 @@
 /** The long-term store. Items have no metadata, so authorization handlers check or rewrite `value.namespace`. */
 import { Hono } from "hono";
 import { AgentmaticError, invalid } from "../errors.ts";
-import type { ItemsApi, StoreItem } from "../run/thread-search-and-store-api.ts";
+import type { ItemsApi, StoreItem } from "../run/api/thread-search-and-store-api.ts";
 import { LongTermStore } from "../store/long-term-store.ts";
 import { overrideMethods } from "../util/override-methods.ts";
 import { toTimestamp } from "./iso-timestamp.ts";

@@ -25,7 +25,7 @@ import { currentGraph, isTerminal, type ResidencyRule, type RunRecord, type RunS
 import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-interface.ts";
 import type { Admitted } from "../run/store/run-store-interface.ts";
-import { isInfrastructureError } from "../run/store/transient-errors.ts";
+import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { installedMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { installedSpans } from "../telemetry/tracing/tracing-interface.ts";

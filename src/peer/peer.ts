@@ -3,7 +3,7 @@ import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { type MemberId, none } from "../raft/types.ts";
 import type { Ownership } from "../run/peer-ownership-interface.ts";
-import type { PeerLoad, PeerMember, PeerStatus, RemoveOptions } from "./admin-api.ts";
+import type { PeerLoad, PeerMember, PeerStatus, RemoveOptions } from "./admin-api-types.ts";
 import { ConsensusOutageTracker } from "./consensus-outage-tracker.ts";
 import { DiskLog, type LogSizes, type RecoveredLog } from "./log/disk-log.ts";
 import type { DataDirectory } from "./log/file-system-interface.ts";
@@ -16,7 +16,7 @@ import {
 } from "./membership/bootstrap.ts";
 import { JoinGuard } from "./membership/join-guard.ts";
 import { MemberIdentity } from "./membership/member-identity.ts";
-import { RaftOwnership } from "./peer-ownership.ts";
+import { RaftOwnership } from "./raft-ownership.ts";
 import { Proposer } from "./proposer.ts";
 import type { Timing } from "./raft-driver.ts";
 import { RunningRaftMember } from "./running-raft-member.ts";

@@ -3,7 +3,7 @@ import type { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { type MemberId, none, type SoftState } from "../raft/types.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../util/backoff.ts";
-import type { PeerLoad } from "./admin-api.ts";
+import type { PeerLoad } from "./admin-api-types.ts";
 import type { ConsensusOutageTracker } from "./consensus-outage-tracker.ts";
 import type { DiskLog, RecoveredLog } from "./log/disk-log.ts";
 import { FailureDetector } from "./membership/failure-detector.ts";

@@ -12,7 +12,7 @@ import { invalid } from "../errors.ts";
 import { checkId, zoned, zoneOf } from "../run/ids.ts";
 import { checkCount, checkLength, checkOneOf } from "../run/request/field-validators.ts";
 import { checkMetadata, metadataTerms } from "../run/request/metadata.ts";
-import type { SearchRequest } from "../run/thread-search-and-store-api.ts";
+import type { SearchRequest } from "../run/api/thread-search-and-store-api.ts";
 import { scanningIndex } from "./scanning-index.ts";
 
 const defaultLimit = 100;

@@ -20,7 +20,7 @@ import {
   type ThreadRecord,
   threadRecordPrefix,
 } from "../run/store/thread-record.ts";
-import type { ThreadStatus } from "../run/thread-search-and-store-api.ts";
+import type { ThreadStatus } from "../run/api/thread-search-and-store-api.ts";
 
 const runsPerPage = 500;
 const maxScannedRuns = 250_000;

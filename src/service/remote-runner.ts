@@ -15,7 +15,7 @@ import { EventBacklog, eventBytes, waitForBoth } from "../run/events/event-backp
 import type { EventKind, RunEvent } from "../run/events/run-event.ts";
 import { cancelOnAbort } from "../run/lifecycle/cancel-on-abort.ts";
 import type { BoundRequest, RunHandle, Runner } from "../run/runner-interface.ts";
-import type { JoinedEvent, RunResult, RunsApi } from "../run/runs-api.ts";
+import type { JoinedEvent, RunResult, RunsApi } from "../run/api/runs-api.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 
 /** Backpressure starts when this many events are unread. */

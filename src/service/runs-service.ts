@@ -51,19 +51,19 @@ import type {
   ThreadsRequest,
   UpdateStateRequest,
   WaitOptions,
-} from "../run/runs-api.ts";
+} from "../run/api/runs-api.ts";
 import { forkThreadRecord } from "../run/store/thread-record.ts";
-import type { DataApi } from "../run/thread-search-and-store-api.ts";
+import type { DataApi } from "../run/api/thread-search-and-store-api.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { deleteExpiredItems } from "../store/delete-expired-items.ts";
 import { Poller } from "../util/poller.ts";
-import { type CallerRule, createCallerApi } from "./caller-residency-wrapper.ts";
+import { type CallerRule, createCallerApi } from "./bind-caller-residency-rule.ts";
 import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";
 import { DisconnectCanceller } from "./disconnect-canceller.ts";
 import { readCursor } from "./events/cursor.ts";
 import { FeedRegistry } from "./events/feed-registry.ts";
 import { deleteTemporaryThreads } from "./operations/delete-temporary-threads.ts";
-import { prepareFork } from "./operations/fork-thread.ts";
+import { prepareFork } from "./operations/prepare-thread-fork.ts";
 import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.ts";
 import { listThreadIds } from "./operations/list-thread-ids.ts";
 import { prepareRetryRequest } from "./operations/prepare-retry-request.ts";

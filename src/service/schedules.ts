@@ -13,9 +13,9 @@ import { isResidencyShorthand } from "../run/request/normalize-run-context.ts";
 import { normalizeScheduledRun, scheduledRunId } from "../run/request/normalize-scheduled-run.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
 import { whenBusyNames } from "../run/runner-interface.ts";
-import type { RunsApi, ScheduleRequest, ScheduleView } from "../run/runs-api.ts";
+import type { RunsApi, ScheduleRequest, ScheduleView } from "../run/api/runs-api.ts";
 import type { DocumentStore } from "../run/store/document-store-interface.ts";
-import { isInfrastructureError } from "../run/store/transient-errors.ts";
+import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
 import { Poller } from "../util/poller.ts";
 import { DocumentCollection, type DocumentEntry } from "./document-collection.ts";
 

@@ -13,11 +13,11 @@ import { checkId, checkZone, zoned, zoneOf } from "../run/ids.ts";
 import { isPlaceholderRun } from "../run/lifecycle/claim-only-runs.ts";
 import { type ResidencyRule, type RunRecord, runStatuses } from "../run/record.ts";
 import { checkContext, checkOneOf } from "../run/request/field-validators.ts";
-import type { JsonObject } from "../run/request/json-types-and-limits.ts";
+import type { JsonObject } from "../run/request/json-types.ts";
 import { checkMetadata, definedEntries, metadataTerms } from "../run/request/metadata.ts";
 import { type CallerContext, normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
-import type { RunsPage, RunView } from "../run/run-response-types.ts";
+import type { RunsPage, RunView } from "../run/api/run-response-types.ts";
 import { retryOnConflict } from "../run/store/document-store-helpers.ts";
 import { langgraphPrefix, stateThreadOf, threadOf } from "../run/store/langgraph-thread-ids.ts";
 import { activeRun } from "../run/store/run-store-interface.ts";
@@ -46,8 +46,8 @@ import {
   type ThreadsPage,
   type ThreadView,
   threadStatuses,
-} from "../run/thread-search-and-store-api.ts";
-import type { GraphDescription, Timeline, TimelineRequest } from "../run/timeline-and-graph-api.ts";
+} from "../run/api/thread-search-and-store-api.ts";
+import type { GraphDescription, Timeline, TimelineRequest } from "../run/api/timeline-and-graph-api.ts";
 import { executeSearch, searchIndexOf } from "../search/execute-search.ts";
 import { DocumentBackedStore, type ItemAccess } from "../store/document-backed-store.ts";
 import { deleteInbox } from "../waits/signal-inbox.ts";

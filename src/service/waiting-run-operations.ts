@@ -1,5 +1,5 @@
 /** Wakes, signals, cancels and describes the runs that are in a durable wait. */
-import { endInterrupts } from "../checkpoint/read-interrupts-and-resumes.ts";
+import { endInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../errors.ts";
 import { checkId } from "../run/ids.ts";
@@ -7,14 +7,14 @@ import type { RunRecord } from "../run/record.ts";
 import { checkContext } from "../run/request/field-validators.ts";
 import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
-import type { RunView, RunWait } from "../run/runs-api.ts";
+import type { RunView, RunWait } from "../run/api/runs-api.ts";
 import { encodeTimer, type Timer } from "../run/store/timer-documents.ts";
 import { earliestWakeMs, type WaitInterrupt } from "../waits/pending-waits.ts";
 import { readWaitStatus } from "../waits/read-wait-status.ts";
 import { sendSignal } from "../waits/send-signal.ts";
 import { TimerScheduler } from "../waits/timer-scheduler.ts";
 import { buildWakeRequest, wakeRunId } from "../waits/wake-run-request.ts";
-import type { CallerRule } from "./caller-residency-wrapper.ts";
+import type { CallerRule } from "./bind-caller-residency-rule.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
 import { WaitingRunWebhooks } from "./webhooks/waiting-run-webhooks.ts";
 

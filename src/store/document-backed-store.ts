@@ -21,7 +21,7 @@ import type {
   PutItemRequest,
   SearchItemsRequest,
   StoreItem,
-} from "../run/thread-search-and-store-api.ts";
+} from "../run/api/thread-search-and-store-api.ts";
 import { compileFilter } from "./item-filter.ts";
 import {
   checkLabels,

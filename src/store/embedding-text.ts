@@ -1,4 +1,4 @@
-import type { Json, JsonObject } from "../run/request/json-types-and-limits.ts";
+import type { Json, JsonObject } from "../run/request/json-types.ts";
 
 /**
  * Joins the selected fields of a value into the text to embed. A path is `$` for the whole value, or steps such as

@@ -2,7 +2,7 @@
 import { compareCodePoints } from "../checkpoint/code-point-order.ts";
 import { invalid } from "../errors.ts";
 import { isObject } from "../run/request/field-validators.ts";
-import type { Json, JsonObject } from "../run/request/json-types-and-limits.ts";
+import type { Json, JsonObject } from "../run/request/json-types.ts";
 import { canonicalJson, checkJsonObject, definedEntries } from "../run/request/metadata.ts";
 
 type Condition = (actual: Json | undefined) => boolean;

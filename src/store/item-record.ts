@@ -9,7 +9,7 @@ import { checkLength, isObject } from "../run/request/field-validators.ts";
 import { hashJson } from "../run/request/metadata.ts";
 import { readVersionedDocument } from "../run/store/document-store-helpers.ts";
 import { damagedDocument, itemPrefix, type StoredDocument } from "../run/store/document-store-interface.ts";
-import type { StoreItem } from "../run/thread-search-and-store-api.ts";
+import type { StoreItem } from "../run/api/thread-search-and-store-api.ts";
 
 const format = 1;
 export const maxNamespaceDepth = 32;

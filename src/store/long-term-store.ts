@@ -1,13 +1,13 @@
 /** The application's view of the long-term store, in a node or over the runs API. */
 import { AgentmaticError, checkNames, invalid } from "../errors.ts";
-import type { JsonObject } from "../run/request/json-types-and-limits.ts";
+import type { JsonObject } from "../run/request/json-types.ts";
 import type {
   ItemScope,
   ItemsApi,
   ListNamespacesRequest,
   SearchItemsRequest,
   StoreItem,
-} from "../run/thread-search-and-store-api.ts";
+} from "../run/api/thread-search-and-store-api.ts";
 import { embeddingText } from "./embedding-text.ts";
 
 /** Configures semantic search, which needs Postgres with the pgvector extension. */

@@ -5,7 +5,7 @@ import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { checkOutboundCall } from "../residency/check-outbound-call.ts";
 import { zoneOf } from "../run/ids.ts";
-import { type DataMethod, interceptDataCalls } from "../run/intercept-data-api-calls.ts";
+import { type DataMethod, interceptDataCalls } from "../run/api/intercept-data-api-calls.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import { eachRun } from "../run/store/run-store-interface.ts";
 import { loadThreadRecord } from "../run/store/thread-record.ts";

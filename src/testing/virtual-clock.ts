@@ -179,7 +179,7 @@ function seededRandom(seed: number): () => number {
 async function preloadLazyModules(): Promise<void> {
   await Promise.all([
     import("../local/local-runner.ts"),
-    import("../api/continue-waiting-runs.ts"),
+    import("../api/waiting-run-resumer.ts"),
     import("../policy/rate-limit/limit-registry.ts"),
   ]);
   await yieldToEventLoop();

@@ -5,7 +5,7 @@ import {
   readInterrupts,
   type StoredInterrupt,
   type Wait,
-} from "../checkpoint/read-interrupts-and-resumes.ts";
+} from "../checkpoint/decode-stored-interrupts.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
 import type { StoredSignal } from "./signal-inbox.ts";
 

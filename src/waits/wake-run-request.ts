@@ -6,7 +6,7 @@ import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex, utf8ToBytes } from "@noble/hashes/utils.js";
 import { encodeValue } from "../checkpoint/codec/state-codec.ts";
 import { currentGraph, type RunRecord } from "../run/record.ts";
-import type { JsonObject } from "../run/request/json-types-and-limits.ts";
+import type { JsonObject } from "../run/request/json-types.ts";
 import type { BoundRequest } from "../run/runner-interface.ts";
 
 /** The part of a resume run's input that makes it a wake run. */

@@ -13,8 +13,8 @@ import { isTerminal } from "../run/record.ts";
 import type { Dispatch, RunEnd, StoreRef, WorkerInfo } from "../run/worker-protocol-types.ts";
 import { metricNames } from "../telemetry/metrics/metric-definitions.ts";
 import { type Metrics, noMetrics } from "../telemetry/metrics/metrics-interface.ts";
-import { AttemptExecutor } from "./attempt-executor.ts";
-import { CrashQuarantine } from "./crash-quarantine.ts";
+import { AttemptExecutor } from "./execution/attempt-executor.ts";
+import { CrashQuarantine } from "./execution/crash-quarantine.ts";
 import { DrainPolicy } from "./drain-policy.ts";
 import {
   checkWorkerOptions,
@@ -24,7 +24,7 @@ import {
   type WorkerOptions,
 } from "./options.ts";
 import { registerGraphsInCatalog } from "./register-graphs-in-catalog.ts";
-import { RunEventPublisher, type RunSubscriber } from "./run-event-publisher.ts";
+import { RunEventPublisher, type RunSubscriber } from "./execution/run-event-publisher.ts";
 import { maxTunedSlots, SlotTuner } from "./slot-tuner.ts";
 
 const idleAfterMs = 6_000;

@@ -4,7 +4,7 @@
 import type { WorkerEndpoint } from "../run/worker-protocol-types.ts";
 import type { WorkerOptions } from "./options.ts";
 import { RunExecutionSlots } from "./run-execution-slots.ts";
-import { WorkerApiEndpoint } from "./worker-api-endpoint.ts";
+import { WorkerApiEndpoint } from "./api/worker-api-endpoint.ts";
 
 export type { WorkerOptions } from "./options.ts";
 

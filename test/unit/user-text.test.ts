@@ -7,7 +7,7 @@ import { tokenFileAccess } from "../../adapters/host/auth/port-authentication.ts
 import { readPem } from "../../adapters/host/auth/tls.ts";
 import { node } from "../../adapters/node/mod.ts";
 import { credentials } from "../../bin/commands/cluster/server-connection.ts";
-import { jwtFrom, regionTokenFrom } from "../../bin/worker-cli/auth-options.ts";
+import { jwtFrom, regionTokenFrom } from "../../bin/settings/auth-options.ts";
 import { labelsFrom, parseFlags } from "../../bin/worker-cli/flags.ts";
 import { parseTokens } from "../../src/auth/bearer-tokens.ts";
 import { silentLogger } from "../../src/ports.ts";

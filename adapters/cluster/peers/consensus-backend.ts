@@ -2,8 +2,8 @@
 import type { ConnectRouter } from "@connectrpc/connect";
 import type { StoreIdentity } from "../../../src/checkpoint/saver.ts";
 import type { AgentmaticError } from "../../../src/errors.ts";
-import type { PeerLoad } from "../../../src/peer/admin-api.ts";
-import type { Discovery } from "../../../src/placement/worker-discovery.ts";
+import type { PeerLoad } from "../../../src/peer/admin-api-types.ts";
+import type { Discovery } from "../../../src/placement/worker-discovery-interface.ts";
 import type { Ports } from "../../../src/ports.ts";
 import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";
 import type { ResolvedPeerOptions } from "../../host/config/peer-options.ts";

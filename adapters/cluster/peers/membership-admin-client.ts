@@ -1,5 +1,5 @@
 import { invalid } from "../../../src/errors.ts";
-import type { PeersApi } from "../../../src/peer/admin-api.ts";
+import type { PeersApi } from "../../../src/peer/admin-api-types.ts";
 import { createFailoverMembershipClient } from "../../../src/rpc/peer/failover-membership-client.ts";
 import { createRaftDialer, type RaftDialOptions } from "./raft-dialer.ts";
 

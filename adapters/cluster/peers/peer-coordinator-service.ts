@@ -6,12 +6,12 @@ import type { ConnectRouter } from "@connectrpc/connect";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { createRunsApp } from "../../../src/http/run-routes.ts";
+import { createRunsApp } from "../../../src/http/create-runs-app.ts";
 import { leastLoaded, preferLocalWorker, resolveStrategy } from "../../../src/placement/strategies.ts";
 import { type Logger, type Ports, sleep } from "../../../src/ports.ts";
 import type { Zones } from "../../../src/residency/zones.ts";
 import { runRoutes } from "../../../src/rpc/runs/routes.ts";
-import type { RunsApi } from "../../../src/run/runs-api.ts";
+import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import type { Dialer, RemoteWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
@@ -26,9 +26,9 @@ import type { Fallback, Handlers } from "../../host/server/request-listener.ts";
 import { yieldToIo } from "../../host/server/yield-to-io.ts";
 import { deduplicateRunMetrics } from "../../host/telemetry/deduplicate-run-metrics.ts";
 import type { RaftMetrics } from "../../host/telemetry/metrics-sampler.ts";
-import { createDialer } from "../transport/dialer.ts";
+import { createDialer } from "../transport/worker-dialer.ts";
 import { createRegionVerifier, withRegionAttestation } from "../transport/region-attestation.ts";
-import { webhookNetwork } from "../webhook-network.ts";
+import { webhookNetwork } from "../transport/dns-pinned-webhook-network.ts";
 import { type ConsensusBackend, openConsensusBackend } from "./consensus-backend.ts";
 
 export interface PeerCoordinatorServiceOptions {

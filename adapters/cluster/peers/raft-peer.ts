@@ -1,7 +1,7 @@
 /** Runs a Raft member in this process, with its log on disk and RPC connections to the other members. */
 import type { ConnectRouter } from "@connectrpc/connect";
 import { type AgentmaticError, invalid } from "../../../src/errors.ts";
-import type { PeerLoad, PeerStatus, PeersApi } from "../../../src/peer/admin-api.ts";
+import type { PeerLoad, PeerStatus, PeersApi } from "../../../src/peer/admin-api-types.ts";
 import { resolveTiming } from "../../../src/peer/failure-detection-timeouts.ts";
 import { defaultLogSizes } from "../../../src/peer/log/disk-log.ts";
 import { parseInitialCluster } from "../../../src/peer/membership/bootstrap.ts";

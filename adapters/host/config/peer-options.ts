@@ -3,7 +3,7 @@ import type { ConnectRouter } from "@connectrpc/connect";
 import type { QueueOptions } from "../../../src/coordinator/queue/limits.ts";
 import { type AgentmaticError, invalid } from "../../../src/errors.ts";
 import type { LoadBalancing, Strategy } from "../../../src/placement/strategies.ts";
-import type { ContextOf } from "../../../src/run/runs-api.ts";
+import type { ContextOf } from "../../../src/run/api/runs-api.ts";
 import type { WebhookSettings } from "../../../src/service/webhooks/webhook-settings.ts";
 import type { Caller } from "../auth/caller-authorization.ts";
 import type { JwtIssuer } from "../auth/jwt.ts";

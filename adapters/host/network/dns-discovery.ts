@@ -2,7 +2,7 @@
 import { lookup, Resolver, resolveSrv } from "node:dns/promises";
 import { isIP } from "node:net";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
-import type { Discovery } from "../../../src/placement/worker-discovery.ts";
+import type { Discovery } from "../../../src/placement/worker-discovery-interface.ts";
 import { formatAddress, parseAddress } from "./address.ts";
 
 /** A longer answer indicates a misconfigured DNS zone and is truncated. */

@@ -3,7 +3,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import process from "node:process";
 import { createInterface } from "node:readline";
-import type { Health } from "../../../src/http/health-and-metrics-routes.ts";
+import type { Health } from "../../../src/http/routes/health-and-metrics-routes.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../../src/util/backoff.ts";
 import { isInExecutable } from "../package-info.ts";

@@ -21,7 +21,7 @@ import { type Logger, systemPorts } from "../../../src/ports.ts";
 import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { toConnectError } from "../../../src/rpc/conversion/errors.ts";
 import { alwaysReady, healthRoutes, type Readiness } from "../../../src/rpc/health-service.ts";
-import { limitRequestValues } from "../../../src/rpc/json-value-count-limit.ts";
+import { limitRequestValues } from "../../../src/rpc/limits/request-value-count-limit.ts";
 import { reflectionRoutes } from "../../../src/rpc/reflection-service.ts";
 import {
   authenticateCaller,

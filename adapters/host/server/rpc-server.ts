@@ -11,7 +11,7 @@ import { createServer as createHttpServer, type Server as HttpServer } from "nod
 import { createServer as createHttp2Server, type Http2Server, type ServerHttp2Session } from "node:http2";
 import type { Server, Socket } from "node:net";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { maxMessageBytes } from "../../../src/rpc/request-field-limits.ts";
+import { maxMessageBytes } from "../../../src/rpc/limits/request-field-limits.ts";
 import { createSocketServer, type TlsOptions } from "../auth/tls.ts";
 import type { Address } from "../network/address.ts";
 import { bind } from "../network/bind.ts";

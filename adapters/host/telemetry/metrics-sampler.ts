@@ -1,7 +1,7 @@
 /** Periodically samples CPU, memory, event loop delay, circuit breaker, Raft and queue depth metrics. */
 import process from "node:process";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
-import type { PeerStatus } from "../../../src/peer/admin-api.ts";
+import type { PeerStatus } from "../../../src/peer/admin-api-types.ts";
 import { type BreakerState, defaultBreakers } from "../../../src/policy/circuit-breaker.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { readQueueDepths } from "../../../src/run/store/queue-depth-reports.ts";

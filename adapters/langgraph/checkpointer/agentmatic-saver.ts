@@ -22,7 +22,7 @@ import { environment } from "../../host/config/environment.ts";
 import { buildCheckpoint, type CheckpointChannels, readChannels, serializeCheckpoint } from "../codec/checkpoint.ts";
 import { migratePendingSends, storedIdOf, toCheckpointTuple } from "../codec/checkpoint-tuple.ts";
 import { serializeWrites, toTaskWrites } from "../codec/pending-writes.ts";
-import { toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../codec/stored-thread-id.ts";
 import type { ExpectedHead } from "./claim-thread.ts";
 import { loadDeltaHistory, ReturnedCheckpoints } from "./delta-channel-history.ts";
 import { InvocationWriter } from "./invocation-writer.ts";

@@ -18,7 +18,7 @@ import { BoundedMap } from "../bounded-map.ts";
 import { readChannels } from "../codec/checkpoint.ts";
 import { deserializeValue } from "../codec/deserialize-value.ts";
 import { readPendingWrites } from "../codec/pending-writes.ts";
-import { toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../codec/stored-thread-id.ts";
 
 /** Ancestors are read in pages, because most of them are consecutive checkpoints. */
 const pageSize = 50;

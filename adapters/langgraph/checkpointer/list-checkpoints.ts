@@ -19,7 +19,7 @@ import { threadOf } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { valueOnlyNamespace } from "../../../src/transfer/import/commit-renumberer.ts";
 import { readChannels, readMetadata } from "../codec/checkpoint.ts";
 import { migratePendingSends, toCheckpointTuple } from "../codec/checkpoint-tuple.ts";
-import { toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../codec/stored-thread-id.ts";
 
 const pageSize = 50;
 

@@ -29,7 +29,7 @@ import { hostedUpdateKey, langgraphFeed } from "../../../src/run/store/langgraph
 import { deleteThreadRecord } from "../../../src/run/store/thread-record.ts";
 import type { AgentmaticStoreOptions } from "../agentmatic-store.ts";
 import { AgentmaticSaver } from "../checkpointer/agentmatic-saver.ts";
-import { type CompiledLangGraph, copyGraph } from "./definition/compiled-graph-type.ts";
+import { type CompiledLangGraph, copyGraph } from "./definition/compiled-graph-helpers.ts";
 import { describeForAssistantApi } from "./definition/describe-for-assistant-api.ts";
 import { graphVersion } from "./definition/graph-version.ts";
 import { type GraphSource, toGraphSource } from "./definition/resolve-exported-graph.ts";

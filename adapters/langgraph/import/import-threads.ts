@@ -14,7 +14,7 @@ import { writeThread } from "../../../src/transfer/import/write-thread.ts";
 import { BoundedMap } from "../bounded-map.ts";
 import { buildCheckpoint, type CheckpointChannels } from "../codec/checkpoint.ts";
 import { toTaskWrites } from "../codec/pending-writes.ts";
-import { toStoredThreadId } from "../codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../codec/stored-thread-id.ts";
 import type { Source, SourceCheckpoint } from "./source-database-interface.ts";
 
 /** Options for importing threads into a store. */

@@ -1,6 +1,6 @@
 import { AgentmaticError } from "../../../src/errors.ts";
 import { textArray } from "../sql/array-literals.ts";
-import type { StoreContext } from "../store-setup.ts";
+import type { StoreContext } from "../store-context.ts";
 
 /** After a statement timeout, finds which of its threads are locked by another transaction. Never throws. */
 export async function findLockedThreads(

@@ -14,9 +14,9 @@ import type { Admission, Admitted } from "../../../src/run/store/run-store-inter
 import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
 import { acceptedSummaryFields, type CommitShape, claimFields, commitVerdictFields } from "../sql/fenced-writes.ts";
 import { type NamedRow, nameRow, nameRows, type Rows, toHead } from "../sql/rows.ts";
-import { nameRecordRow, type RecordField, toRecord } from "../sql/run-record.ts";
+import { nameRecordRow, type RecordField, toRecord } from "../sql/run-record-columns.ts";
 import { admitFields } from "../sql/runs.ts";
-import type { StoreContext } from "../store-setup.ts";
+import type { StoreContext } from "../store-context.ts";
 import { again, Batcher } from "./batcher.ts";
 import { findLockedThreads } from "./find-locked-threads.ts";
 import {
@@ -28,7 +28,7 @@ import {
   commitParameters,
   putWritesParameters,
   shapeOf,
-} from "./parameters.ts";
+} from "./statement-parameters.ts";
 
 /** The entry and byte limits of one batched statement. */
 export const maxBatchEntries = 128;

@@ -7,7 +7,7 @@ import { connect, isIP, type Socket } from "node:net";
 import { connect as secure } from "node:tls";
 import type { Sql } from "postgres";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { connectionError } from "../errors.ts";
+import { connectionError } from "./errors.ts";
 import type { HostPort } from "./url.ts";
 
 /** The driver's resolved settings, including those missing from its type definitions. */

@@ -7,7 +7,7 @@ import { type Ports, sleep } from "../../../src/ports.ts";
 import { backoffDelayMs } from "../../../src/util/backoff.ts";
 import { Semaphore } from "../../../src/util/semaphore.ts";
 import { environment } from "../../host/config/environment.ts";
-import { connectionError, isConnectionError, isConnectTimeout, isContention, toSaverError } from "../errors.ts";
+import { connectionError, isConnectionError, isConnectTimeout, isContention, toSaverError } from "./errors.ts";
 import type { Rows } from "../sql/rows.ts";
 import type { DriverOptions } from "./driver-options.ts";
 import { executeQuery } from "./driver-workarounds.ts";

@@ -5,7 +5,7 @@
 import type { Socket } from "node:net";
 import postgres, { type Sql } from "postgres";
 import type { Ports } from "../../../src/ports.ts";
-import { connectionError } from "../errors.ts";
+import { connectionError } from "./errors.ts";
 import { freshDriverState } from "./driver-workarounds.ts";
 import { openSocket, type SocketSettings } from "./open-socket.ts";
 import type { HostPort } from "./url.ts";

@@ -1,7 +1,7 @@
 /** Parses the Postgres connection URL and the related environment variables. */
 import { isIP } from "node:net";
 import { invalid } from "../../../src/errors.ts";
-import { rejectUnescapedCredentials } from "../../host/config/detect-unescaped-credentials.ts";
+import { rejectUnescapedCredentials } from "../../host/config/reject-unescaped-credentials.ts";
 import { unquote } from "../../host/config/unquote.ts";
 import { parseUrlParameters, percentDecode, type UrlParameters } from "./url-parameters.ts";
 

@@ -12,12 +12,12 @@ import {
   threadQueryMax,
 } from "../../../src/checkpoint/saver.ts";
 import { checkLimit } from "../../../src/checkpoint/store-errors.ts";
-import { toCheckpoints } from "../sql/checkpoints.ts";
+import { toCheckpoints } from "../sql/checkpoint-reads.ts";
 import { toCommits } from "../sql/list-commits.ts";
 import { nameRow, toHead } from "../sql/rows.ts";
 import { headFields } from "../sql/statements.ts";
 import { checkText, checkTexts } from "../sql/validate-values.ts";
-import type { StoreContext } from "../store-setup.ts";
+import type { StoreContext } from "../store-context.ts";
 
 export async function head(store: StoreContext, threadId: string): Promise<ThreadHead | undefined> {
   await store.checkIds({ threadId });

@@ -13,7 +13,7 @@ import {
 import { hourMs } from "../sql/migrations.ts";
 import { nameRow } from "../sql/rows.ts";
 import { checkText, toTimestamp } from "../sql/validate-values.ts";
-import type { StoreContext } from "../store-setup.ts";
+import type { StoreContext } from "../store-context.ts";
 import { maxRaceRetries } from "./runs.ts";
 
 const expiryConcurrency = 4;

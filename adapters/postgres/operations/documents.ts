@@ -12,7 +12,7 @@ import type { Parameter } from "../connection/retrying-client.ts";
 import { byteLiteral, textArray } from "../sql/array-literals.ts";
 import { toDocument } from "../sql/documents.ts";
 import { checkText, toTimestamp } from "../sql/validate-values.ts";
-import type { StoreContext } from "../store-setup.ts";
+import type { StoreContext } from "../store-context.ts";
 import { explainMissingSearchSchema } from "./search.ts";
 
 export async function getDocument(store: StoreContext, key: string): Promise<StoredDocument | undefined> {

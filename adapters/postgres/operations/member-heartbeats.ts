@@ -3,7 +3,7 @@ import { type Member, maxMembers } from "../../../src/run/store/run-store-interf
 import { memberFields } from "../sql/member-heartbeats.ts";
 import { nameRow, nameRows } from "../sql/rows.ts";
 import { checkText } from "../sql/validate-values.ts";
-import type { StoreContext } from "../store-setup.ts";
+import type { StoreContext } from "../store-context.ts";
 
 export async function beat(store: StoreContext, memberId: string): Promise<number> {
   checkText("memberId", memberId);

@@ -20,9 +20,9 @@ import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Parameter } from "../connection/retrying-client.ts";
 import { byteArray, intArray } from "../sql/array-literals.ts";
-import { headSnapshotFields, indexFields, removeFields, writtenFields } from "../sql/history.ts";
+import { headSnapshotFields, indexFields, removeFields, writtenFields } from "../sql/prune.ts";
 import { bytes, json, nameRow, nameRows, type Row } from "../sql/rows.ts";
-import type { StoreContext } from "../store-setup.ts";
+import type { StoreContext } from "../store-context.ts";
 import { beingDeletedError } from "./delete-thread.ts";
 import { getRun } from "./runs.ts";
 

@@ -4,11 +4,11 @@ import type { RenewRequest, RenewResult } from "../../../src/checkpoint/saver.ts
 import { fencedOutResult } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { findLockedThreads } from "../batching/find-locked-threads.ts";
-import { renewParameters } from "../batching/parameters.ts";
+import { renewParameters } from "../batching/statement-parameters.ts";
 import { maxBatchEntries } from "../batching/write-batchers.ts";
 import { renewFields } from "../sql/fenced-writes.ts";
 import { nameRows } from "../sql/rows.ts";
-import type { StoreContext } from "../store-setup.ts";
+import type { StoreContext } from "../store-context.ts";
 
 export async function renewLeases(
   store: StoreContext,

@@ -10,14 +10,14 @@ import {
   maxRunsPerQuery,
   type RunQuery,
 } from "../../../src/run/store/run-store-interface.ts";
-import { admitEntry } from "../batching/parameters.ts";
+import { admitEntry } from "../batching/statement-parameters.ts";
 import { type AdmitBatcher, toTaken } from "../batching/write-batchers.ts";
 import { byteLiteral, textArray } from "../sql/array-literals.ts";
 import { encodeJson, type Row } from "../sql/rows.ts";
-import { nameRecordRow, toRecord } from "../sql/run-record.ts";
+import { nameRecordRow, toRecord } from "../sql/run-record-columns.ts";
 import { confirmRunFields, updateRunFields } from "../sql/runs.ts";
 import { checkText } from "../sql/validate-values.ts";
-import type { StoreContext } from "../store-setup.ts";
+import type { StoreContext } from "../store-context.ts";
 
 /** The retry limit for a statement that was invalidated by a concurrent change. */
 export const maxRaceRetries = 64;

@@ -7,7 +7,7 @@ import type { Parameter } from "../connection/retrying-client.ts";
 import { textArray } from "../sql/array-literals.ts";
 import { nameRow, nameRows } from "../sql/rows.ts";
 import { nearestStatement, searchDialect } from "../sql/search.ts";
-import type { StoreContext } from "../store-setup.ts";
+import type { StoreContext } from "../store-context.ts";
 
 export function createSearchIndex(store: StoreContext, name: string): SearchIndex {
   const schema = `"${name}"`;

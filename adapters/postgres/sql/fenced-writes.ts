@@ -8,7 +8,7 @@
  * other's changes, so later steps read RETURNING.
  */
 import { batchTableSql, type Columns, nextParameterNumber } from "./batch-as-array-parameters.ts";
-import { recordColumns } from "./run-record.ts";
+import { recordColumns } from "./run-record-columns.ts";
 import { notifySql, setLastUsed, successorOf, unfinishedStatuses } from "./shared-fragments.ts";
 
 const fenceColumns: Columns = [

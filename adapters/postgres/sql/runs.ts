@@ -1,7 +1,7 @@
 /** SQL for run records. Statements that modify a run lock its thread's head first (P17). */
 import { batchTableSql, type Columns } from "./batch-as-array-parameters.ts";
 import { hourMs } from "./migrations.ts";
-import { recordColumns } from "./run-record.ts";
+import { recordColumns } from "./run-record-columns.ts";
 import { notifySql, runsOf, setLastUsed, successorOf, unfinishedStatuses } from "./shared-fragments.ts";
 
 export interface RunStatements {

@@ -1,10 +1,10 @@
 /** Assembles all SQL statements for a schema. The tables are defined in `migrations.ts`. */
 
-import { type CheckpointStatements, checkpointStatements } from "./checkpoints.ts";
+import { type CheckpointStatements, checkpointStatements } from "./checkpoint-reads.ts";
 import { type DeletionStatements, deletionStatements } from "./delete-thread.ts";
 import { type DocumentStatements, documentStatements } from "./documents.ts";
 import { type CommitShape, claim, commit, putWrites, renew } from "./fenced-writes.ts";
-import { type PruneStatements, pruneStatements } from "./history.ts";
+import { type PruneStatements, pruneStatements } from "./prune.ts";
 import { listCommitsSql } from "./list-commits.ts";
 import { type MemberStatements, memberStatements } from "./member-heartbeats.ts";
 import { type RunStatements, runStatements } from "./runs.ts";

@@ -1,6 +1,6 @@
 /** Reads Redis connection settings from a URL or from environment variables. */
 import { invalid } from "../../../src/errors.ts";
-import { rejectUnescapedCredentials } from "../../host/config/detect-unescaped-credentials.ts";
+import { rejectUnescapedCredentials } from "../../host/config/reject-unescaped-credentials.ts";
 import { unquote } from "../../host/config/unquote.ts";
 import { sentinelAdvice } from "./errors.ts";
 

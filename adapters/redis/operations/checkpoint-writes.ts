@@ -13,7 +13,7 @@ import { type FastPathCommit, isFastPathCommit, tipsOf } from "../lua/fast-path-
 import * as scripts from "../lua/thread-writes.ts";
 import type { StoreContext } from "../store-context.ts";
 import { ok, toFailedWrite } from "./fast-path-committer.ts";
-import { releaseTokenInBackground } from "./runs-and-members.ts";
+import { releaseTokenInBackground } from "./runs.ts";
 
 /** Commits can use any connection, because a thread has only one in flight at a time. */
 const unordered = { trafficClass: "unordered" } as const;

@@ -9,7 +9,7 @@ import * as reads from "../lua/thread-reads.ts";
 import { removeThread, touch as touchScript } from "../lua/thread-writes.ts";
 import type { StoreContext } from "../store-context.ts";
 import { removeRunIndexEntries, unindexRun } from "./remove-run-index-entries.ts";
-import { locateRun } from "./runs-and-members.ts";
+import { locateRun } from "./runs.ts";
 
 /** A sweep checks this many threads at a time, in ID order, out of at most `maxCandidates`. */
 const sweepBatchSize = 200;

@@ -18,7 +18,7 @@ import * as removals from "../lua/prune.ts";
 import type { StoreContext } from "../store-context.ts";
 import { type CommitRow, readCommitPages } from "./checkpoint-reads.ts";
 import { unindexRun } from "./remove-run-index-entries.ts";
-import { locateRun, readRecord } from "./runs-and-members.ts";
+import { locateRun, readRecord } from "./runs.ts";
 
 /** Keeps each script short, because a script blocks the server. */
 const maxCommitsPerScript = 500;

@@ -19,7 +19,7 @@ import { touchThread } from "../lua/indexes.ts";
 import { admit as admitScript } from "../lua/thread-writes.ts";
 import type { StoreContext } from "../store-context.ts";
 import { removeRunIndexEntries } from "./remove-run-index-entries.ts";
-import { readRecord, releaseTokenInBackground } from "./runs-and-members.ts";
+import { readRecord, releaseTokenInBackground } from "./runs.ts";
 
 /**
  * Admission rewrites an index entry older than this, because entries that have no record after an hour may be evicted.

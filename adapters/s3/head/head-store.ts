@@ -9,7 +9,7 @@ import type { BucketClient, FetchedObject } from "../connection/bucket-client.ts
 import type { EndEntry } from "../history/log-entries.ts";
 import { isFull, spill } from "../history/paged-log.ts";
 import type { S3Keys } from "../keys.ts";
-import { maxStamps, packThread, type ThreadHeadObject, unpackThread } from "./thread-head.ts";
+import { maxStamps, packThread, type ThreadHeadObject, unpackThread } from "./thread-head-object.ts";
 
 /**
  * A pure update of a head, which is applied again after a conflict. It throws `AgentmaticError` to reject the

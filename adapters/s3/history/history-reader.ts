@@ -5,7 +5,7 @@ import { collectChannelData, referencedCommits } from "../../../src/checkpoint/d
 import type { StoredCheckpoint, TaskWrites } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { BucketClient } from "../connection/bucket-client.ts";
-import type { ThreadHeadObject } from "../head/thread-head.ts";
+import type { ThreadHeadObject } from "../head/thread-head-object.ts";
 import { LruCache } from "../lru-cache.ts";
 import { mayContain } from "./bloom-filter.ts";
 import {

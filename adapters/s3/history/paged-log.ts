@@ -3,7 +3,7 @@
  * are in a tree of immutable pages, so the head stays small however long the thread grows.
  */
 
-import type { ThreadHeadObject } from "../head/thread-head.ts";
+import type { ThreadHeadObject } from "../head/thread-head-object.ts";
 import { type LogEntry, nodeRef, packNode, packPage, pageRef, sizeOf, type TreeRef } from "./log-entries.ts";
 
 /** The tail is moved into pages once it exceeds either limit. */

@@ -8,7 +8,7 @@ import type {
   StoredCheckpoint,
   StoredCommit,
 } from "../../../src/checkpoint/saver.ts";
-import type { ThreadHeadObject } from "../head/thread-head.ts";
+import type { ThreadHeadObject } from "../head/thread-head-object.ts";
 import { type HistoryReader, retryIfRewritten } from "../history/history-reader.ts";
 import { type CommitEntry, checkpointKey, namespaceKey } from "../history/log-entries.ts";
 import { unpackCommit } from "../history/payloads.ts";

@@ -5,7 +5,7 @@ import { isTerminal, type RunRecord, terminalStatuses } from "../../../src/run/r
 import type { RunQuery } from "../../../src/run/store/run-store-interface.ts";
 import type { ListedObject } from "../connection/bucket-client.ts";
 import { findRunView, toRunView } from "../head/head-changes.ts";
-import type { ThreadHeadObject } from "../head/thread-head.ts";
+import type { ThreadHeadObject } from "../head/thread-head-object.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
 import type { HeadRun } from "../history/log-entries.ts";
 import { copySpec } from "../run-object-store.ts";

@@ -4,7 +4,7 @@ import { type HistoryRow, type PrunePlan, planPrune, planRunRemoval } from "../.
 import type { PruneRequest } from "../../../src/checkpoint/saver.ts";
 import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
 import { isDeleted, StaleReadError } from "../head/head-changes.ts";
-import type { ThreadHeadObject } from "../head/thread-head.ts";
+import type { ThreadHeadObject } from "../head/thread-head-object.ts";
 import type { CommitEntry } from "../history/log-entries.ts";
 import type { StoreContext } from "../store-context.ts";
 import { processPendingDeletes } from "./pending-deletes-manifest.ts";

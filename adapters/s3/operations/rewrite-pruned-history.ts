@@ -3,7 +3,7 @@
 import type { ChangedValues } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import { keepReferenced, type PrunePlan, type ReferencedChannels } from "../../../src/checkpoint/prune-plan.ts";
 import { replaceHead, withDeleted } from "../head/head-changes.ts";
-import type { ThreadHeadObject } from "../head/thread-head.ts";
+import type { ThreadHeadObject } from "../head/thread-head-object.ts";
 import { type CommitEntry, checkpointKey, type LogEntry, type TreeRef } from "../history/log-entries.ts";
 import { appendPages, buildPages, type NewObject } from "../history/paged-log.ts";
 import { type PayloadTarget, packCommit, storePayload, unpackCommit } from "../history/payloads.ts";

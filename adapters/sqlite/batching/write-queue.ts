@@ -11,7 +11,7 @@ import { yieldToIo } from "../../host/server/yield-to-io.ts";
 import { busyDelayMs, lockTimeoutError, type RetryPorts } from "../connection/busy-retry.ts";
 import type { SqliteConnection, SqliteSession } from "../connection/connection.ts";
 import type { ReplacedFileGuard } from "../connection/replaced-file-guard.ts";
-import { isBusy, toSaverError } from "../errors.ts";
+import { isBusy, toSaverError } from "../connection/errors.ts";
 import { checkStoredFormat } from "../store-identity.ts";
 
 /** Jobs beyond this queue length fail with `ResourceExhausted`. */

@@ -2,7 +2,7 @@
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Clock, type Random, sleep, type Timers } from "../../../src/ports.ts";
 import { withJitter } from "../../../src/util/backoff.ts";
-import { isBusy } from "../errors.ts";
+import { isBusy } from "./errors.ts";
 
 /**
  * SQLite does not signal when a lock is released, and writers hold it for about 1 ms. With four busy processes, polling

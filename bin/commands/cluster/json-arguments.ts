@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { readTextFile } from "../../../adapters/host/config/read-text-file.ts";
 import { invalid } from "../../../src/errors.ts";
-import type { Json, JsonObject } from "../../../src/run/request/json-types-and-limits.ts";
+import type { Json, JsonObject } from "../../../src/run/request/json-types.ts";
 import { checkMetadata } from "../../../src/run/request/metadata.ts";
 
 /** Parses JSON text, the file in `@FILE`, or stdin for `@-`. Throws `InvalidArgument` that names the option. */

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type Command, Option } from "commander";
 import type { RunsClient } from "../../../adapters/cluster/runs-client.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { dataApiOf } from "../../../src/run/intercept-data-api-calls.ts";
+import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
 import { type RunStatus, runStatuses } from "../../../src/run/record.ts";
 import type { SignalOptions } from "../../../src/run/request/signal-request.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
@@ -13,7 +13,7 @@ import { formatTable, type Output } from "../output.ts";
 import { formatFrame, formatRun, formatRunRow } from "./format-run.ts";
 import { parseJson, parseMetadata } from "./json-arguments.ts";
 import { addMoveAndCancel } from "./move-and-cancel-runs.ts";
-import { addRunSearch } from "./search-and-thread-records.ts";
+import { addRunSearch } from "./search.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
 
 /** Exit codes for a followed run that did not succeed. */

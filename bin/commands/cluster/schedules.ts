@@ -1,7 +1,7 @@
 /** `agentmatic schedules …`: manages scheduled runs. */
 import type { Command } from "commander";
 import { invalid } from "../../../src/errors.ts";
-import type { ScheduleView } from "../../../src/run/runs-api.ts";
+import type { ScheduleView } from "../../../src/run/api/runs-api.ts";
 import { formatTable } from "../output.ts";
 import { parseJson } from "./json-arguments.ts";
 import { withRunsClient } from "./server-connection.ts";

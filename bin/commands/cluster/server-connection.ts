@@ -3,8 +3,8 @@
 import type { Command } from "commander";
 import { connectRuns, type RunsClient } from "../../../adapters/cluster/runs-client.ts";
 import { environment, splitList } from "../../../adapters/host/config/environment.ts";
-import { defaultServer } from "../../worker-cli/listen-address.ts";
-import { tlsFrom } from "../../worker-cli/tls-options.ts";
+import { defaultServer } from "../../settings/listen-address.ts";
+import { tlsFrom } from "../../settings/tls-options.ts";
 import { type Output, outputFor } from "../output.ts";
 
 /** The most records that the runs API returns for one request. */

@@ -1,11 +1,11 @@
 /** `agentmatic threads …`: manages threads and shows their state and history. */
 import type { Command } from "commander";
-import { dataApiOf } from "../../../src/run/intercept-data-api-calls.ts";
-import type { ThreadState } from "../../../src/run/runs-api.ts";
+import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
+import type { ThreadState } from "../../../src/run/api/runs-api.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
 import { formatTable, previewJson } from "../output.ts";
 import { parseMetadata } from "./json-arguments.ts";
-import { addThreadSearch } from "./search-and-thread-records.ts";
+import { addThreadSearch } from "./search.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
 
 export function addThreads(program: Command): void {

@@ -3,7 +3,7 @@ import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { FleetStatus, RunsPage, WorkerStatus } from "../../../src/run/runs-api.ts";
+import type { FleetStatus, RunsPage, WorkerStatus } from "../../../src/run/api/runs-api.ts";
 import { formatAge, formatTable } from "../output.ts";
 import { withRunsClient } from "./server-connection.ts";
 

@@ -6,7 +6,7 @@ import type { Command } from "commander";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
 import { formatTable, outputFor } from "../output.ts";
-import { defaultWorkerAddress, inspectSetup } from "./inspect-store-and-workers.ts";
+import { defaultWorkerAddress, inspectSetup } from "./inspect-setup.ts";
 import { type Diagnosis, diagnose, type MetricsSample, parseSample } from "./scaling-diagnosis.ts";
 
 const defaultMetrics = "127.0.0.1:9091";

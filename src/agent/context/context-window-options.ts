@@ -2,8 +2,8 @@
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { checkCount, isObject } from "../../run/request/field-validators.ts";
 import type { AgentMessage } from "../messages.ts";
-import type { LanguageModel } from "../model/call-language-model.ts";
-import { type AlternativeModel, readAlternativeModel } from "../model/fallback-models.ts";
+import type { LanguageModel } from "../model/ai-sdk-version-adapter.ts";
+import { type AlternativeModel, readAlternativeModel } from "../model/retry/fallback-models.ts";
 import { estimateTokens } from "./trim-messages.ts";
 
 /** Limits what is sent to the model. The stored conversation always stays whole. */

@@ -4,7 +4,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { type AgentMessage, type PromptEdits, userMessage } from "../messages.ts";
 import { buildPrompt } from "../model/build-prompt.ts";
-import { isContextLengthError, isPromptRejection, toLogFields } from "../model/classify-model-errors.ts";
+import { isContextLengthError, isPromptRejection, toLogFields } from "../model/retry/classify-model-errors.ts";
 import type { ContextWindowSettings } from "./context-window-options.ts";
 import { limitToolOutput } from "./limit-tool-output.ts";
 import { hasFiles } from "./message-files.ts";

@@ -3,7 +3,7 @@ import type { LanguageModelV4Prompt } from "@ai-sdk/provider";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { loadSdkUtilities } from "../load-ai-sdk-utilities.ts";
-import type { LanguageModel } from "../model/call-language-model.ts";
+import type { LanguageModel } from "../model/ai-sdk-version-adapter.ts";
 import { type FileOrText, type FilePart, listFiles, omittedFileNote, replaceFiles } from "./message-files.ts";
 
 /**

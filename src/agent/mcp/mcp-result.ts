@@ -1,7 +1,7 @@
 /** Converts Model Context Protocol (MCP) tool results to output for the model. */
 import { AgentmaticError } from "../../errors.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import { ToolOutput } from "../tools/tool-output-classes.ts";
+import { ToolOutput } from "../tools/output/multimodal-tool-output.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
 type Part = ToolOutput["parts"][number];

@@ -12,14 +12,14 @@ import type { Download } from "../context/resolve-files.ts";
 import { checkSharedLimit, type SharedModelLimit } from "../shared-rate-limit.ts";
 import { checkRegionName, type Tool, toRetryPolicies } from "../tools/tool.ts";
 import { checkBudgetOption } from "../usage/budget.ts";
-import { checkPrice, type Price } from "../usage/usage-and-budget.ts";
-import { checkModel, type LanguageModel } from "./call-language-model.ts";
+import { checkPrice, type Price } from "../usage/token-usage.ts";
+import { checkModel, type LanguageModel } from "./ai-sdk-version-adapter.ts";
 import { type CallSettings, callSettingNames, readCallSettings } from "./call-settings.ts";
-import { type AlternativeModel, readFallbacks } from "./fallback-models.ts";
+import { type AlternativeModel, readFallbacks } from "./retry/fallback-models.ts";
 import type { TurnOptions } from "./model-turn.ts";
 import { selectTools } from "./offer-tools.ts";
 import type { PrepareStep, SystemPrompt } from "./prepare-step.ts";
-import { checkRateLimit, type RateLimitPolicy } from "./rate-limit.ts";
+import { checkRateLimit, type RateLimitPolicy } from "./retry/provider-rate-limit.ts";
 
 export interface ModelSettings extends CallSettings {
   llm: LanguageModel;

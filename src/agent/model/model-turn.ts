@@ -7,14 +7,14 @@ import type { ContextWindowSettings } from "../context/context-window-options.ts
 import { type AgentMessage, getToolCalls, textOf, userMessage } from "../messages.ts";
 import type { Tool } from "../tools/tool.ts";
 import { TurnUsage } from "../usage/turn-usage.ts";
-import type { Usage } from "../usage/usage-and-budget.ts";
-import { type AlternativeModel, requestWithFallbacks, switchModel } from "./fallback-models.ts";
-import { AssistantMessageStream } from "./message-stream.ts";
-import type { AssistantMessage } from "./model-response.ts";
+import type { Usage } from "../usage/token-usage.ts";
+import { type AlternativeModel, requestWithFallbacks, switchModel } from "./retry/fallback-models.ts";
+import { AssistantMessageStream } from "./response/assistant-message-stream.ts";
+import type { AssistantMessage } from "./response/to-assistant-message.ts";
 import { offerTools, selectTools } from "./offer-tools.ts";
 import { type Conversation, resolveStep, type StepOptions } from "./prepare-step.ts";
 import type { ModelRequest, ModelRequestOptions, ModelResponse } from "./request-model.ts";
-import type { StructuredOutput } from "./structured-output.ts";
+import type { StructuredOutput } from "./response/structured-output.ts";
 
 export interface TurnOptions extends StepOptions {
   readonly tools: readonly Tool[];

@@ -4,10 +4,10 @@ import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { type AgentMessage, type MessageInput, readMessages } from "../messages.ts";
 import { checkRegionName } from "../tools/tool.ts";
-import { checkPrice, type Usage, usageForRun } from "../usage/usage-and-budget.ts";
-import { checkModel, type LanguageModel } from "./call-language-model.ts";
+import { checkPrice, type Usage, usageForRun } from "../usage/token-usage.ts";
+import { checkModel, type LanguageModel } from "./ai-sdk-version-adapter.ts";
 import { type CallSettings, callSettingNames, mergeCallSettings, readCallSettings } from "./call-settings.ts";
-import { type AlternativeModel, alternativeModelNames, switchModel } from "./fallback-models.ts";
+import { type AlternativeModel, alternativeModelNames, switchModel } from "./retry/fallback-models.ts";
 import type { ModelRequestOptions } from "./request-model.ts";
 
 /** The agent's state at the start of a model turn. */

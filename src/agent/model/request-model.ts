@@ -12,13 +12,13 @@ import { noSpan } from "../../telemetry/tracing/tracing-interface.ts";
 import { hasFiles } from "../context/message-files.ts";
 import { type Download, resolveFiles } from "../context/resolve-files.ts";
 import { acquirePermit, type SharedModelLimit } from "../shared-rate-limit.ts";
-import { type Price, type Usage, usageOfCall } from "../usage/usage-and-budget.ts";
-import { callModel, type LanguageModel, normalizeResponse, openStream } from "./call-language-model.ts";
+import { type Price, type Usage, usageOfCall } from "../usage/token-usage.ts";
+import { callModel, type LanguageModel, normalizeResponse, openStream } from "./ai-sdk-version-adapter.ts";
 import type { CallSettings } from "./call-settings.ts";
-import type { AssistantMessageStream } from "./message-stream.ts";
-import { type AssistantMessage, dropIncompleteCalls, toAssistantMessage } from "./model-response.ts";
-import { RequestRetries, type RequestRetryOptions } from "./request-retries.ts";
-import { assembleResponse } from "./response-stream.ts";
+import type { AssistantMessageStream } from "./response/assistant-message-stream.ts";
+import { type AssistantMessage, dropIncompleteCalls, toAssistantMessage } from "./response/to-assistant-message.ts";
+import { RequestRetries, type RequestRetryOptions } from "./retry/request-retries.ts";
+import { assembleResponse } from "./response/assemble-response.ts";
 
 export interface ModelRequestOptions extends RequestRetryOptions {
   readonly model: LanguageModel;

@@ -20,7 +20,7 @@ import {
 } from "../model/model-settings.ts";
 import { runModelTurn } from "../model/model-turn.ts";
 import { checkRegionName } from "../tools/tool.ts";
-import { type Usage, usageChannel } from "../usage/usage-and-budget.ts";
+import { type Usage, usageChannel } from "../usage/token-usage.ts";
 import { type Citation, resolveCitations } from "./citations.ts";
 import {
   buildAnswerPrompt,

@@ -22,7 +22,7 @@ import { planToolCallTasks } from "../tools/plan-tool-call-tasks.ts";
 import { readToolSet, type ToolSet } from "../tools/read-tool-set.ts";
 import { runToolCall, type ToolCall } from "../tools/run-tool-call.ts";
 import type { Tool } from "../tools/tool.ts";
-import { type Usage, usageChannel } from "../usage/usage-and-budget.ts";
+import { type Usage, usageChannel } from "../usage/token-usage.ts";
 import type { OutputMode } from "./sub-agent-report.ts";
 import { checkDepth, readTeam, type SupervisedAgent, supervisorRole, type TeamMember } from "./sub-agents.ts";
 

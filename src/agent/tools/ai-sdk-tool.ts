@@ -6,8 +6,8 @@ import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { isStandardSchema, parseWithSchema } from "../../graph/standard-schema.ts";
 import { convertSchemaWithSdk, loadSdkUtilities } from "../load-ai-sdk-utilities.ts";
 import { buildPrompt } from "../model/build-prompt.ts";
-import { fromSdkOutput } from "./ai-sdk-tool-output.ts";
-import { ResultConversionError } from "./to-tool-output.ts";
+import { fromSdkOutput } from "./output/ai-sdk-tool-output.ts";
+import { ResultConversionError } from "./output/to-tool-output.ts";
 import { readPolicies, type Tool, type ToolContext, type ToolDefinition, type ToolPolicies } from "./tool.ts";
 
 /**

@@ -8,7 +8,7 @@ import { withTimeout } from "../../policy/timeout.ts";
 import { genAi } from "../../telemetry/tracing/gen-ai-attributes.ts";
 import { isSessionLostError } from "../mcp/mcp-connection.ts";
 import { acquirePermit } from "../shared-rate-limit.ts";
-import { ResultConversionError, unwrapResult } from "./to-tool-output.ts";
+import { ResultConversionError, unwrapResult } from "./output/to-tool-output.ts";
 import { type Tool, toRetryPolicies } from "./tool.ts";
 import type { ToolCallContext } from "./tool-call-context.ts";
 

@@ -2,7 +2,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { AgentMessage } from "../messages.ts";
 import { getToolCalls } from "../messages.ts";
-import type { Usage } from "../usage/usage-and-budget.ts";
+import type { Usage } from "../usage/token-usage.ts";
 import type { ToolCall } from "./run-tool-call.ts";
 
 /** Limits the tool calls in one response, to stop a runaway model. */

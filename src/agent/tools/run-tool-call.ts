@@ -6,11 +6,11 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Budget, NodeContext } from "../../graph/nodes/node-context.ts";
 import type { AgentMessage } from "../messages.ts";
 import { type InheritedUsage, UsageTracker } from "../usage/nested-usage-tracker.ts";
-import type { Usage } from "../usage/usage-and-budget.ts";
+import type { Usage } from "../usage/token-usage.ts";
 import { requestApproval } from "./approval.ts";
 import { effectiveApproval } from "./enforce-caller-approvals.ts";
 import { executeWithPolicies, isRunLevelError } from "./execute-with-policies.ts";
-import { ResultConversionError, toEditedToolOutput, toToolOutput } from "./to-tool-output.ts";
+import { ResultConversionError, toEditedToolOutput, toToolOutput } from "./output/to-tool-output.ts";
 import { type Tool, unknownToolError } from "./tool.ts";
 import { ToolCallContext } from "./tool-call-context.ts";
 

@@ -4,7 +4,7 @@ import { AgentmaticError, checkNames, invalid } from "../../errors.ts";
 import type { Budget } from "../../graph/nodes/node-context.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { budgetNames } from "../../run/request/run-settings.ts";
-import { minPromptCost, type Price, type Usage } from "./usage-and-budget.ts";
+import { minPromptCost, type Price, type Usage } from "./token-usage.ts";
 
 /**
  * Returns the limits on the run's total usage, or undefined if there are none. For a top-level agent, the run's limits

@@ -5,7 +5,7 @@ import type { Budget, Nestable, NodeContext } from "../../graph/nodes/node-conte
 import { isObject } from "../../run/request/field-validators.ts";
 import type { AgentMessage } from "../messages.ts";
 import { effectiveBudget } from "./budget.ts";
-import { addUsage, noUsage, type Usage, usageChannel, usageForRun, usageSince } from "./usage-and-budget.ts";
+import { addUsage, noUsage, type Usage, usageChannel, usageForRun, usageSince } from "./token-usage.ts";
 
 /** The usage that a tool call inherits from the calling agent. */
 export interface InheritedUsage {

@@ -3,7 +3,7 @@ import type { LanguageModelV4Usage } from "@ai-sdk/provider";
 import type { Budget, NodeContext } from "../../graph/nodes/node-context.ts";
 import { checkBudget, checkUsageReported } from "./budget.ts";
 import { findUsageTracker, getBudgetStatus, type UsageTracker } from "./nested-usage-tracker.ts";
-import { addUsage, noUsage, type Price, type Usage, usageForRun } from "./usage-and-budget.ts";
+import { addUsage, noUsage, type Price, type Usage, usageForRun } from "./token-usage.ts";
 
 export class TurnUsage {
   readonly #context: NodeContext;

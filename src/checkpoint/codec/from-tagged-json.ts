@@ -3,7 +3,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { fromBase64 } from "./base64.ts";
 import { maxRegexpLength, tagKey } from "./json-type-tags.ts";
 import { setOwn } from "./own-property-access.ts";
-import { maxValueDepth } from "./path-and-size-tracker.ts";
+import { maxValueDepth } from "./encoder-traversal-state.ts";
 
 /** The deepest JSON that the codec writes. A tag adds an object and an array to each level of the value. */
 export const maxJsonDepth: number = 2 * maxValueDepth + 2;

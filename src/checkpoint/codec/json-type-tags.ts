@@ -4,7 +4,7 @@
  */
 import { toBase64 } from "./base64.ts";
 import { readOwn } from "./own-property-access.ts";
-import { notSerializable, type Segment, type TraversalState } from "./path-and-size-tracker.ts";
+import { notSerializable, type Segment, type TraversalState } from "./encoder-traversal-state.ts";
 
 export const tagKey = "$am";
 

@@ -1,5 +1,5 @@
 /** Reads and writes properties of user data without running getters or touching prototypes. */
-import { notSerializable, type TraversalState } from "./path-and-size-tracker.ts";
+import { notSerializable, type TraversalState } from "./encoder-traversal-state.ts";
 
 const lookupGetter = (Object.prototype as { __lookupGetter__?: (key: string) => unknown }).__lookupGetter__;
 

@@ -4,7 +4,7 @@
  */
 
 import { AgentmaticError } from "../../errors.ts";
-import type { Json } from "../../run/request/json-types-and-limits.ts";
+import type { Json } from "../../run/request/json-types.ts";
 import { toBase64 } from "./base64.ts";
 import { maxJsonDepth } from "./from-tagged-json.ts";
 import { decodeValue } from "./state-codec.ts";

@@ -8,7 +8,7 @@ import {
   notSerializable,
   type Segment,
   type TraversalState,
-} from "./path-and-size-tracker.ts";
+} from "./encoder-traversal-state.ts";
 
 /** Throws `StateNotSerializable` with the offending value's path, starting at `root`. */
 export function toTaggedJson(value: unknown, root: string, maxBytes: number): unknown {

@@ -12,7 +12,7 @@ import {
   selectOutputValues,
 } from "../checkpoint-body.ts";
 import { decodeValue } from "../codec/state-codec.ts";
-import type { OpenInterrupt } from "../read-interrupts-and-resumes.ts";
+import type { OpenInterrupt } from "../decode-stored-interrupts.ts";
 import type { Checkpoint, StoredCheckpoint } from "../saver.ts";
 
 type Values = Readonly<Record<string, unknown>>;

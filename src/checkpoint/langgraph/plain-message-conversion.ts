@@ -3,7 +3,7 @@
  * is flat, as in LangGraph's server API: `{ type: "human", id, content }`.
  */
 import { isObject } from "../../run/request/field-validators.ts";
-import { maxValueDepth } from "../codec/path-and-size-tracker.ts";
+import { maxValueDepth } from "../codec/encoder-traversal-state.ts";
 import { corruptDataError } from "./multi-value-envelope.ts";
 
 const classesByType: ReadonlyMap<unknown, string> = new Map([

@@ -9,7 +9,7 @@ import { zoneOf } from "../../run/ids.ts";
 import { listRunsToCancel } from "../../run/lifecycle/multitask-strategies.ts";
 import { currentGraph, type HandoffReason, keyOf, logNames, type RunRecord } from "../../run/record.ts";
 import { checkWireLimits } from "../../run/request/build-run-spec.ts";
-import type { RunWait } from "../../run/runs-api.ts";
+import type { RunWait } from "../../run/api/runs-api.ts";
 import { exponentialDelayMs, withJitter } from "../../util/backoff.ts";
 import { consensusWait, explainPlacement, threadWait } from "../queue/explain-wait.ts";
 import type { QueueOptions } from "../queue/limits.ts";

@@ -10,7 +10,7 @@ import { checkEachEvent } from "../../residency/check-each-event.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { currentGraph, logNames, type RunRecord, type RunSpec } from "../../run/record.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
-import { transientCodes } from "../../run/store/transient-errors.ts";
+import { transientCodes } from "../../run/errors/transient-store-errors.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 import type { Fleet } from "../workers/fleet.ts";
 import type { TrackedRun } from "./tracked-run.ts";

@@ -1,7 +1,7 @@
 /** Polls worker discovery to keep the fleet's addresses current: periodically, and sooner after a worker is lost. */
 import { AgentmaticError } from "../../errors.ts";
 import { DiscoveredAddresses } from "../../placement/discovered-addresses.ts";
-import type { Discovery } from "../../placement/worker-discovery.ts";
+import type { Discovery } from "../../placement/worker-discovery-interface.ts";
 import type { Ports } from "../../ports.ts";
 import { withJitter } from "../../util/backoff.ts";
 import type { ConnectionProblem } from "./explain-connection-errors.ts";

@@ -1,6 +1,6 @@
 /** Explains why a coordinator cannot connect to its workers, and whether waiting can help. */
 import { AgentmaticError, type ErrorCode } from "../../errors.ts";
-import { flattenCauses, serializeCause } from "../../run/error-cause.ts";
+import { flattenCauses, serializeCause } from "../../run/errors/serialize-error-cause.ts";
 import type { RunSpec } from "../../run/record.ts";
 
 export interface ConnectionProblem {

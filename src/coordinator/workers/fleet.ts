@@ -4,7 +4,7 @@ import type { Saver, StoreIdentity } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { WorkerView } from "../../placement/placement-input-types.ts";
 import { replacementsFor } from "../../placement/served-versions.ts";
-import type { Discovery } from "../../placement/worker-discovery.ts";
+import type { Discovery } from "../../placement/worker-discovery-interface.ts";
 import type { Ports } from "../../ports.ts";
 import { servesVersion } from "../../run/graph-version.ts";
 import type { ResidencyRule } from "../../run/record.ts";

@@ -9,7 +9,7 @@ import {
 } from "../../checkpoint/stored-timing-spans.ts";
 import type { CallSpan } from "../../graph/nodes/node-context.ts";
 import type { Clock } from "../../ports.ts";
-import type { TimelineAttempt, TimelineSpan, TimelineSpanKind } from "../../run/timeline-and-graph-api.ts";
+import type { TimelineAttempt, TimelineSpan, TimelineSpanKind } from "../../run/api/timeline-and-graph-api.ts";
 import { genAi } from "../../telemetry/tracing/gen-ai-attributes.ts";
 import type { Attributes } from "../../telemetry/tracing/tracing-interface.ts";
 

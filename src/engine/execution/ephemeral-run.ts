@@ -11,7 +11,7 @@ import type { RunSettings } from "../../run/request/run-settings.ts";
 import { noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-id-attributes.ts";
 import { noSpan, noSpans, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
-import { runAttributes } from "../events/span-attributes-and-metrics.ts";
+import { runAttributes } from "../events/tracing-span-attributes.ts";
 import { NoopJournal } from "../persistence/checkpoint-journal.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
 import { selectOutput } from "../state/select-graph-output.ts";

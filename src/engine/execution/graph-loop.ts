@@ -24,7 +24,7 @@ import {
   initialSnapshot,
   type Snapshot,
 } from "../state/in-memory-snapshot.ts";
-import { planTasks, type Task } from "../state/plan-and-apply-superstep.ts";
+import { planTasks, type Task } from "../tasks/plan-superstep-tasks.ts";
 import { filterAcceptedOutcomes, retractRejectedWrites } from "../state/retract-rejected-writes.ts";
 import { inputToUpdates, validateInput } from "../state/validate-updates.ts";
 import { dropOutdatedWrites } from "../state/version-migration.ts";

@@ -1,6 +1,6 @@
 /** Separates infrastructure errors, which another attempt may recover from, from errors of the graph itself. */
 import { AgentmaticError, type ErrorCode } from "../../errors.ts";
-import { infrastructureCodes } from "../../run/store/transient-errors.ts";
+import { infrastructureCodes } from "../../run/errors/transient-store-errors.ts";
 
 /** Wraps a store error, a lost lease or a drain. Errors thrown by nodes are never wrapped in it. */
 export class InfrastructureError {

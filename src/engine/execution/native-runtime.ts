@@ -21,7 +21,7 @@ import { formatCheckpointId, type Snapshot } from "../state/in-memory-snapshot.t
 import { commandToInput, prepareCommandWrites } from "../state/prepare-input-command.ts";
 import { selectOutput } from "../state/select-graph-output.ts";
 import { parseStateUpdate } from "../state/state-update-request.ts";
-import type { DurableWaitManager } from "../waits/run-waits.ts";
+import type { DurableWaitManager } from "../waits/durable-wait-manager.ts";
 import { GraphLoop, type LoopResult } from "./graph-loop.ts";
 import type { GraphRuntime, RuntimeContext } from "./graph-runtime-interface.ts";
 import { asInfrastructureCall } from "./infrastructure-error.ts";

@@ -2,7 +2,7 @@
 
 import { encodeInterrupts, encodeOutcome } from "../../checkpoint/codec/event-payload.ts";
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { toOpenInterrupt } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import { toOpenInterrupt } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Claim, Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
@@ -10,7 +10,7 @@ import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { Documents } from "../../policy/rate-limit/shared-limit.ts";
 import type { Ports } from "../../ports.ts";
 import type { Zones } from "../../residency/zones.ts";
-import { runErrorValue } from "../../run/error-cause.ts";
+import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
 import { isTerminal, type ResidencyRule, type TraceContext } from "../../run/record.ts";
@@ -20,7 +20,7 @@ import { type Metrics, noMetrics } from "../../telemetry/metrics/metrics-interfa
 import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-id-attributes.ts";
 import { noSpan, noSpans, type Span, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
-import { runAttributes, runIdAttributes } from "../events/span-attributes-and-metrics.ts";
+import { runAttributes, runIdAttributes } from "../events/tracing-span-attributes.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { openJournal } from "../persistence/buffered-journals.ts";
 import type { StoreJournal } from "../persistence/checkpoint-journal.ts";
@@ -28,7 +28,7 @@ import type { HeldLease } from "../persistence/lease-keeper.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import { SubgraphRunner } from "../subgraphs/subgraph-runner.ts";
 import { toRunError } from "../tasks/control-flow-exceptions.ts";
-import { DurableWaitManager } from "../waits/run-waits.ts";
+import { DurableWaitManager } from "../waits/durable-wait-manager.ts";
 import { type CancellationScope, runEndedError } from "./cancellation-scope.ts";
 import { type GraphRuntime, isHostedPlan } from "./graph-runtime-interface.ts";
 import { asInfrastructureCall, InfrastructureError, recoverableCodes } from "./infrastructure-error.ts";

@@ -3,7 +3,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { describeLocation } from "../state/apply-channel-writes.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
-import type { Task } from "../state/plan-and-apply-superstep.ts";
+import type { Task } from "../tasks/plan-superstep-tasks.ts";
 
 const maxNamesInError = 5;
 

@@ -16,7 +16,7 @@ import type { ContentRecorder } from "../../telemetry/tracing/content-recorder.t
 import type { Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";
-import type { DurableWaitManager } from "../waits/run-waits.ts";
+import type { DurableWaitManager } from "../waits/durable-wait-manager.ts";
 import type { CancellationScope } from "./cancellation-scope.ts";
 
 export interface RunScope {

@@ -1,11 +1,11 @@
 /** Lets callers resume interrupts that were raised before `updateState`, which gives the interrupted tasks new IDs. */
 import { decodeBody } from "../../checkpoint/checkpoint-body.ts";
 import { encodeValue, stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
-import { pendingInterrupts, readInterrupts, readResumeValues } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import { pendingInterrupts, readInterrupts, readResumeValues } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { nodePath } from "../../graph/execution-plan.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";
-import { sendTaskPath } from "../state/plan-and-apply-superstep.ts";
+import { sendTaskPath } from "../tasks/plan-superstep-tasks.ts";
 import type { ResumeValues } from "./resume-values.ts";
 
 /** The number of consecutive state updates that a pending interrupt survives. */

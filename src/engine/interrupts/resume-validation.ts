@@ -1,6 +1,6 @@
 /** Validates resume values, and reopens the interrupts whose values were invalid. */
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { readResumeValues } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import { readResumeValues } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { InterruptOptions } from "../../graph/nodes/node-context.ts";

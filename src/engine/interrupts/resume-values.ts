@@ -9,7 +9,7 @@ import {
   readInterrupts,
   readResumeValues,
   type StoredResumeValue,
-} from "../../checkpoint/read-interrupts-and-resumes.ts";
+} from "../../checkpoint/decode-stored-interrupts.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { isObject } from "../../run/request/field-validators.ts";

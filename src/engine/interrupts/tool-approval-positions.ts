@@ -3,7 +3,7 @@
  * that changes an approval setting shifts those positions. The record keeps each answer with the request it was meant for.
  */
 
-import { readInterrupts, readResumeValues } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import { readInterrupts, readResumeValues } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 

@@ -6,7 +6,7 @@
 import type { Claim, Commit, Fence, RunFinish, Saver, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import { runErrorValue } from "../../run/error-cause.ts";
+import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import type { TraceContext } from "../../run/record.ts";
 import { type Attributes, noSpan, type Span, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";

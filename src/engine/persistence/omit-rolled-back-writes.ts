@@ -1,6 +1,6 @@
 /** Returns a checkpoint without the resume values and Commands that rolled-back runs added to it. */
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { readResumeValues } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import { readResumeValues } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { isCommandFromRun } from "./pending-commands.ts";
 

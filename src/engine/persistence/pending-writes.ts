@@ -2,11 +2,11 @@
 
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { isDone } from "../../checkpoint/commit-types.ts";
-import type { StoredInterrupt } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import type { StoredInterrupt } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { holdUnknownWrites } from "../state/hold-writes-to-unknown-channels.ts";
-import type { Task } from "../state/plan-and-apply-superstep.ts";
+import type { Task } from "../tasks/plan-superstep-tasks.ts";
 import type { TaskOutcome, TaskResult } from "../tasks/task-result.ts";
 import { omitUntrackedFromResult } from "./omit-untracked-channels.ts";
 import { resultSerializationError } from "./serialization-errors.ts";

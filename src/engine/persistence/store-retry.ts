@@ -2,7 +2,7 @@
 import type { Commit, Saver, TaskWritesRequest, WriteResult } from "../../checkpoint/saver.ts";
 import { AgentmaticError, type ErrorCode } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
-import { infrastructureCodes } from "../../run/store/transient-errors.ts";
+import { infrastructureCodes } from "../../run/errors/transient-store-errors.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 
 /** How long one call is retried while the store is unreachable. */

@@ -3,7 +3,7 @@ import type { CheckpointBody, SendTask } from "../../checkpoint/checkpoint-body.
 import type { RunFinish } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import { runErrorValue } from "../../run/error-cause.ts";
+import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import { discardIfPromise } from "../../util/discard-if-promise.ts";
 import type { Values } from "./apply-channel-writes.ts";
 

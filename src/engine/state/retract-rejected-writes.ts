@@ -9,7 +9,7 @@ import { buildRetractionWrite, mergePendingWrites } from "../persistence/pending
 import type { TaskOutcome } from "../tasks/task-result.ts";
 import { previewOutcomes } from "./apply-superstep.ts";
 import type { Snapshot } from "./in-memory-snapshot.ts";
-import type { Task } from "./plan-and-apply-superstep.ts";
+import type { Task } from "../tasks/plan-superstep-tasks.ts";
 
 export interface CompletedTask extends TaskOutcome {
   readonly task: Task;

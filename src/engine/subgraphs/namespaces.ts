@@ -4,7 +4,7 @@ import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
 import type { SubgraphState } from "../../graph/nodes/node-context.ts";
 import type { SubgraphCall, TaskLocation } from "../execution/run-scope-types.ts";
 import { checkpointIdPrefix, formatCheckpointId } from "../state/in-memory-snapshot.ts";
-import type { Task } from "../state/plan-and-apply-superstep.ts";
+import type { Task } from "../tasks/plan-superstep-tasks.ts";
 
 /** Returns the checkpoint ID and namespace that idempotency keys use for this location. */
 function originalLocation(location: TaskLocation): Pick<TaskLocation, "ns" | "checkpointId"> {

@@ -1,5 +1,5 @@
-import { dataMethods } from "../../run/intercept-data-api-calls.ts";
-import { isInfrastructureError } from "../../run/store/transient-errors.ts";
+import { dataMethods } from "../../run/api/intercept-data-api-calls.ts";
+import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import type { LongTermStore } from "../../store/long-term-store.ts";
 import { storeForRun } from "../../store/store-for-run.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";

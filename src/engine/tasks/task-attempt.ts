@@ -12,7 +12,7 @@ import { type InterruptSite, resumeOrInterrupt } from "../interrupts/interrupt.t
 import { interruptId } from "../interrupts/resume-values.ts";
 import { lateApprovalIndex } from "../interrupts/tool-approval-positions.ts";
 import { checkpointIdPrefix } from "../state/in-memory-snapshot.ts";
-import type { Task } from "../state/plan-and-apply-superstep.ts";
+import type { Task } from "./plan-superstep-tasks.ts";
 import { originalTaskId, subgraphNamespaces } from "../subgraphs/namespaces.ts";
 
 export type ContextTask = Pick<Task, "id" | "index" | "path" | "isErrorHandler"> & {

@@ -2,7 +2,7 @@
 import type { SendTask } from "../../checkpoint/checkpoint-body.ts";
 import type { ChannelWriter } from "../state/apply-channel-writes.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
-import type { Task } from "../state/plan-and-apply-superstep.ts";
+import type { Task } from "./plan-superstep-tasks.ts";
 
 /** A task's channel updates and routing, in their stored form. */
 export interface TaskResult {

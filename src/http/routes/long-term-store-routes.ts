@@ -7,7 +7,7 @@ import type {
   ListNamespacesRequest,
   PutItemRequest,
   SearchItemsRequest,
-} from "../../run/thread-search-and-store-api.ts";
+} from "../../run/api/thread-search-and-store-api.ts";
 import { type RunsContext, type RunsEnv, resolveContext } from "../parse-run-options.ts";
 import { readBody } from "../request-body.ts";
 

@@ -1,7 +1,7 @@
 /** The HTTP routes that manage schedules. */
 import type { Hono } from "hono";
 import { invalid } from "../../errors.ts";
-import type { RunsApi, ScheduleRequest } from "../../run/runs-api.ts";
+import type { RunsApi, ScheduleRequest } from "../../run/api/runs-api.ts";
 import { checkOptions, type RunsEnv, submitFields } from "../parse-run-options.ts";
 import { checkNestedObject, readBody } from "../request-body.ts";
 

@@ -1,6 +1,6 @@
 /** The HTTP routes that search runs and threads. */
 import type { Hono } from "hono";
-import type { DataApi, SearchRunsRequest, SearchThreadsRequest } from "../../run/thread-search-and-store-api.ts";
+import type { DataApi, SearchRunsRequest, SearchThreadsRequest } from "../../run/api/thread-search-and-store-api.ts";
 import type { RunsEnv } from "../parse-run-options.ts";
 import { readBody } from "../request-body.ts";
 

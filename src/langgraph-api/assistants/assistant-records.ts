@@ -1,7 +1,7 @@
 /** An assistant is a graph with a versioned configuration. Each graph has a default one, which is stored only if edited. */
 import { sha1 } from "@noble/hashes/legacy.js";
 import { bytesToHex, concatBytes, hexToBytes, utf8ToBytes } from "@noble/hashes/utils.js";
-import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
+import type { JsonObject } from "../../run/request/json-types.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import { toTimestamp } from "../iso-timestamp.ts";
 import type { ApiCall } from "../request/api-call-context.ts";

@@ -4,7 +4,7 @@ import { isOverwrite } from "../../graph/command.ts";
 import { isMessagesChannel, isRemoval, removeMessage } from "../../graph/state/messages-channel.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import type { Json } from "../../run/request/json-types-and-limits.ts";
+import type { Json } from "../../run/request/json-types.ts";
 import type { ServedGraph } from "./served-graph-inspector.ts";
 
 type Fields = Readonly<Record<string, unknown>>;

@@ -1,7 +1,7 @@
 /** Authenticates and authorizes end users with the handlers of a LangGraph `Auth` object. */
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
+import type { JsonObject } from "../../run/request/json-types.ts";
 import type { AuthFilter } from "./metadata-filters.ts";
 
 /** An instance of `Auth` from `@langchain/langgraph-sdk/auth`. Its published type hides the handlers. */

@@ -1,6 +1,6 @@
 /** Matches a resource's metadata against the filters of searches and authorization handlers. */
 import { isObject } from "../../run/request/field-validators.ts";
-import type { Json, JsonObject } from "../../run/request/json-types-and-limits.ts";
+import type { Json, JsonObject } from "../../run/request/json-types.ts";
 import { canonicalJson } from "../../run/request/metadata.ts";
 
 /** For each metadata key, an equal value, `{ $eq }` or `{ $contains }`. */

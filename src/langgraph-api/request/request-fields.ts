@@ -2,7 +2,7 @@
 import { invalid } from "../../errors.ts";
 import { readJson } from "../../http/request-body.ts";
 import { checkCount, checkOneOf, isObject } from "../../run/request/field-validators.ts";
-import type { Json, JsonObject } from "../../run/request/json-types-and-limits.ts";
+import type { Json, JsonObject } from "../../run/request/json-types.ts";
 import { unsupported } from "./api-errors.ts";
 
 const maxIds = 1_000;

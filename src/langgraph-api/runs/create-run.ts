@@ -6,10 +6,10 @@ import { sleep } from "../../ports.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
 import { zoned, zoneOf } from "../../run/ids.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
-import type { SubmitRequest, ThreadState } from "../../run/runs-api.ts";
+import type { JsonObject } from "../../run/request/json-types.ts";
+import type { SubmitRequest, ThreadState } from "../../run/api/runs-api.ts";
 import { temporaryKey } from "../../run/store/thread-record.ts";
-import type { ThreadView } from "../../run/thread-search-and-store-api.ts";
+import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
 import { findRunnableAssistant } from "../assistants/assistant-records.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound, notFound, unsupported } from "../request/api-errors.ts";
@@ -19,7 +19,7 @@ import { allEventKinds, readStreamModes, toEventKinds } from "../streams/stream-
 import { findThread, tryCreateThread } from "../threads/thread-access.ts";
 import { type FoundRun, listRuns, toDelayedRun, waitUntilAdmitted } from "./find-runs.ts";
 import { detailsKey, detailsOf } from "./run-views.ts";
-import { toSubmitRequest } from "./submit-request.ts";
+import { toSubmitRequest } from "./to-submit-request.ts";
 
 /** How the client follows the run, which decides what is recorded for it. `protocol` is stream protocol v2. */
 export type Delivery = "background" | "wait" | "stream" | "protocol";

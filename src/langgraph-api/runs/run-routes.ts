@@ -3,7 +3,7 @@ import { errorValue, invalid } from "../../errors.ts";
 import { keepAliveJsonResponse } from "../../http/keep-alive-json-response.ts";
 import { readJson } from "../../http/request-body.ts";
 import { runStatuses } from "../../run/record.ts";
-import type { OnDisconnect } from "../../run/runs-api.ts";
+import type { OnDisconnect } from "../../run/api/runs-api.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
 import { ignoreDenied, ignoreNotFound, unsupported } from "../request/api-errors.ts";
 import { toPublicError, toRunError } from "../request/error-responses.ts";
@@ -12,7 +12,7 @@ import { RequestFields, readFields, readQuery } from "../request/request-fields.
 import { mayAddress, toPublicId } from "../request/zone-prefixed-ids.ts";
 import { eventStreamResponse } from "../streams/event-stream-response.ts";
 import { readStreamModes } from "../streams/stream-modes.ts";
-import { type RunStreamOptions, streamRun } from "../streams/v1-run-stream.ts";
+import { type RunStreamOptions, streamRun } from "../streams/protocol-v1/run-stream.ts";
 import { authorizeThread } from "../threads/thread-access.ts";
 import { createRun } from "./create-run.ts";
 import {

@@ -1,4 +1,4 @@
-import type { JoinFrame, JoinOptions, ThreadState } from "../../run/runs-api.ts";
+import type { JoinFrame, JoinOptions, ThreadState } from "../../run/api/runs-api.ts";
 import { findMessages, toClientValues } from "../graphs/message-conversion.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";

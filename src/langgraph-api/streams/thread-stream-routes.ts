@@ -6,8 +6,8 @@ import { readFields, readQuery } from "../request/request-fields.ts";
 import { authorizeThread, findThread } from "../threads/thread-access.ts";
 import { eventStreamResponse } from "./event-stream-response.ts";
 import { streamThreadV1 } from "./protocol-v1/thread-stream.ts";
-import { executeCommand } from "./v2-protocol-commands.ts";
-import { readSubscription, streamThreadV2 } from "./v2-thread-stream.ts";
+import { executeCommand } from "./protocol-v2/execute-command.ts";
+import { readSubscription, streamThreadV2 } from "./protocol-v2/thread-stream.ts";
 import { watchThreadForRuns } from "./watch-thread-for-runs.ts";
 
 export function threadStreamRoutes(): Hono<ApiEnv> {

@@ -1,7 +1,7 @@
 import { Hono } from "hono";
 import { invalid } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
-import type { ThreadView } from "../../run/thread-search-and-store-api.ts";
+import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
 import { fromClientValues } from "../graphs/message-conversion.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
 import { withAuthUser } from "../request/authorizer.ts";

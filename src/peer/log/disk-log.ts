@@ -15,7 +15,7 @@ import {
   encodeWrite,
   type LogPosition,
   type LogWrite,
-} from "./wal-and-snapshot-codec.ts";
+} from "./record-codec.ts";
 
 export interface LogSizes {
   /** A new segment starts once the current one reaches this size. */

@@ -1,7 +1,7 @@
 /** Rebuilds the Raft log and hard state by replaying write-ahead log records in order. */
 import { AgentmaticError } from "../../errors.ts";
 import { type Entry, type HardState, none, type Snapshot } from "../../raft/types.ts";
-import type { LogPosition, LogWrite } from "./wal-and-snapshot-codec.ts";
+import type { LogPosition, LogWrite } from "./record-codec.ts";
 
 export class LogReplay {
   hardState: HardState = { term: 0, vote: none, commit: 0 };

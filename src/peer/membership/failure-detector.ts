@@ -2,7 +2,7 @@
 import type { Ports } from "../../ports.ts";
 import { tallyVotes } from "../../raft/quorum.ts";
 import type { ConfState, MemberId } from "../../raft/types.ts";
-import type { PeerLoad } from "../admin-api.ts";
+import type { PeerLoad } from "../admin-api-types.ts";
 import { disconnectTimeoutMs, silenceTimeoutMs } from "../failure-detection-timeouts.ts";
 import type { OwnershipState } from "../state/ownership-state.ts";
 

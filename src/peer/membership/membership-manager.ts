@@ -2,7 +2,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import type { ConfChangeStep, MemberId, Status } from "../../raft/types.ts";
-import type { PeerLoad, PeerMember, PeersApi, RemoveOptions } from "../admin-api.ts";
+import type { PeerLoad, PeerMember, PeersApi, RemoveOptions } from "../admin-api-types.ts";
 import type { RaftDriver } from "../raft-driver.ts";
 import type { MemberState, OwnershipState } from "../state/ownership-state.ts";
 import { encodeChangePayload } from "./membership-change-payload.ts";

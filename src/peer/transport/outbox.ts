@@ -3,7 +3,7 @@
  * retransmits.
  */
 import type { MemberId, Message } from "../../raft/types.ts";
-import type { PeerLoad } from "../admin-api.ts";
+import type { PeerLoad } from "../admin-api-types.ts";
 import type { Hello, PeerFrame, SnapshotMessage } from "./peer-protocol-types.ts";
 
 export interface OutboxOptions {

@@ -3,7 +3,7 @@ import { type AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { MemberId, Message } from "../../raft/types.ts";
 import { raceAbort } from "../../util/race-abort.ts";
-import type { PeerLoad } from "../admin-api.ts";
+import type { PeerLoad } from "../admin-api-types.ts";
 import type { FailureDetector } from "../membership/failure-detector.ts";
 import type { JoinGuard } from "../membership/join-guard.ts";
 import { OutboundConnection } from "./outbound-connection.ts";

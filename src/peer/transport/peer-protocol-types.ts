@@ -3,7 +3,7 @@
  * directly.
  */
 import type { MemberId, Message } from "../../raft/types.ts";
-import type { PeerLoad, PeersApi } from "../admin-api.ts";
+import type { PeerLoad, PeersApi } from "../admin-api-types.ts";
 
 /** Sent by a peer that starts with an empty data directory. */
 export interface Introduction {

@@ -1,11 +1,11 @@
 /** Filters the runs API by the caller's region: a run is redacted if its residency rule excludes that region. */
 
 import { AgentmaticError } from "../../errors.ts";
-import { dataApiOf, interceptDataCalls } from "../../run/intercept-data-api-calls.ts";
-import { moveRun } from "../../run/move-run-to-version.ts";
+import { dataApiOf, interceptDataCalls } from "../../run/api/intercept-data-api-calls.ts";
+import { moveRun } from "../../run/api/move-run-to-version.ts";
 import type { ResidencyRule } from "../../run/record.ts";
 import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
-import type { JoinFrame, RunsApi } from "../../run/runs-api.ts";
+import type { JoinFrame, RunsApi } from "../../run/api/runs-api.ts";
 import { checkEachEvent } from "../check-each-event.ts";
 import { allowsRegion } from "../rule.ts";
 import { redactSchedules } from "./redact-schedules.ts";

@@ -4,9 +4,9 @@
  */
 import { AgentmaticError } from "../../errors.ts";
 import { checkZoneName, zoneOf } from "../../run/ids.ts";
-import { dataApiOf, interceptDataCalls } from "../../run/intercept-data-api-calls.ts";
-import { moveRun } from "../../run/move-run-to-version.ts";
-import type { RunsApi } from "../../run/runs-api.ts";
+import { dataApiOf, interceptDataCalls } from "../../run/api/intercept-data-api-calls.ts";
+import { moveRun } from "../../run/api/move-run-to-version.ts";
+import type { RunsApi } from "../../run/api/runs-api.ts";
 
 export interface Gateway {
   /** Shown in error messages. */

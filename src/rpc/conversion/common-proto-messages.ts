@@ -1,7 +1,7 @@
 /** Converts shared domain values to and from protobuf messages. `path` is the field path to report in errors. */
 import { create } from "@bufbuild/protobuf";
 import { type ErrorCause, type ErrorValue, invalid, isErrorCode } from "../../errors.ts";
-import { chainCauses, flattenCauses, maxCauses } from "../../run/error-cause.ts";
+import { chainCauses, flattenCauses, maxCauses } from "../../run/errors/serialize-error-cause.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import { baseVersion } from "../../run/graph-version.ts";
 import type { ResidencyRule, TraceContext } from "../../run/record.ts";

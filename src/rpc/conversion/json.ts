@@ -3,7 +3,7 @@ import type { JsonObject } from "@bufbuild/protobuf";
 import type { Value } from "@bufbuild/protobuf/wkt";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { isPlainObject } from "../../run/request/field-validators.ts";
-import type { Json } from "../../run/request/json-types-and-limits.ts";
+import type { Json } from "../../run/request/json-types.ts";
 import { maxJsonDepth } from "../../run/request/measure-json.ts";
 
 /** Throws `StateNotSerializable`, naming the path below `path`, for anything that is not a JSON value. */

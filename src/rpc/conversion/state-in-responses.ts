@@ -4,7 +4,7 @@
  */
 import type { Value } from "@bufbuild/protobuf/wkt";
 import { invalid } from "../../errors.ts";
-import type { Json } from "../../run/request/json-types-and-limits.ts";
+import type { Json } from "../../run/request/json-types.ts";
 import { maxJsonDepth, measureJson } from "../../run/request/measure-json.ts";
 import { jsonFromWire, jsonToWire } from "./json.ts";
 

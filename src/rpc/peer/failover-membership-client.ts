@@ -1,6 +1,6 @@
 /** A membership client that fails over between peers, any of which can serve a call. */
 import { AgentmaticError } from "../../errors.ts";
-import type { PeersApi } from "../../peer/admin-api.ts";
+import type { PeersApi } from "../../peer/admin-api-types.ts";
 
 /** Tries the next peer on `Unavailable`. Membership changes are idempotent, so they are safe to repeat. */
 export function createFailoverMembershipClient(peers: readonly PeersApi[]): PeersApi {

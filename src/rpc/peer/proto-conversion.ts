@@ -1,7 +1,7 @@
 /** Converts peer frames and Raft messages to and from protobuf. `path` is the field path to report in errors. */
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { invalid } from "../../errors.ts";
-import type { PeerLoad, PeerMember } from "../../peer/admin-api.ts";
+import type { PeerLoad, PeerMember } from "../../peer/admin-api-types.ts";
 import type { Hello, PeerFrame } from "../../peer/transport/peer-protocol-types.ts";
 import type { ConfChange, ConfState, Entry, MemberId, Message, Proposal, Snapshot } from "../../raft/types.ts";
 import { requireField, toSafeInteger } from "../conversion/common-proto-messages.ts";

@@ -5,7 +5,7 @@ import type { PeerEndpoint } from "../../peer/transport/peer-protocol-types.ts";
 import { fromConnectError } from "../conversion/errors.ts";
 import { type ExchangeRequest, PeerService } from "../gen/agentmatic/v1/raft_pb.ts";
 import { createErrorMapper, mapStreamErrors } from "../handler-errors.ts";
-import { checkRequest } from "../request-field-limits.ts";
+import { checkRequest } from "../limits/request-field-limits.ts";
 import { flatMapAsync } from "../streams/flat-map-async.ts";
 import { frameFromWire, memberToWire } from "./proto-conversion.ts";
 

@@ -1,7 +1,7 @@
 /** Implements `RunsApi` for a remote coordinator over a Connect transport. */
 import { createClient, type Transport } from "@connectrpc/connect";
 import { AgentmaticError } from "../../errors.ts";
-import type { RunResult, RunsApi } from "../../run/runs-api.ts";
+import type { RunResult, RunsApi } from "../../run/api/runs-api.ts";
 import { kindsToWire } from "../conversion/common-proto-messages.ts";
 import { statusToWire } from "../conversion/enums.ts";
 import { fromConnectError } from "../conversion/errors.ts";
@@ -24,8 +24,8 @@ import {
   stateFromWire,
   submissionToWire,
 } from "./proto-conversion.ts";
-import { threadClient } from "./thread-search-and-store-client.ts";
-import { searchToWire } from "./thread-search-and-store-conversion.ts";
+import { threadClient } from "./threads/client.ts";
+import { searchToWire } from "./threads/proto-conversion.ts";
 import { graphDescriptionFromWire, timelineFromWire } from "./timeline-and-graph-conversion.ts";
 
 /** A larger submission gets its own RPC, so that it cannot delay or fail other multiplexed calls. */

@@ -22,7 +22,7 @@ import type {
   SubmitRequest,
   ThreadState,
   WaitReason,
-} from "../../run/runs-api.ts";
+} from "../../run/api/runs-api.ts";
 import {
   contextFromWire,
   contextToWire,

@@ -3,10 +3,10 @@
 import type { ConnectRouter, ServiceImpl } from "@connectrpc/connect";
 import { AgentmaticError } from "../../errors.ts";
 import { type Clock, systemPorts, type Timers } from "../../ports.ts";
-import { dataApiOf } from "../../run/intercept-data-api-calls.ts";
-import { moveRun } from "../../run/move-run-to-version.ts";
+import { dataApiOf } from "../../run/api/intercept-data-api-calls.ts";
+import { moveRun } from "../../run/api/move-run-to-version.ts";
 import { rejectIdentityKeys } from "../../run/request/reject-identity-keys.ts";
-import type { ContextOf, JoinFrame, JoinOptions, NewRunOptions, RunsApi } from "../../run/runs-api.ts";
+import type { ContextOf, JoinFrame, JoinOptions, NewRunOptions, RunsApi } from "../../run/api/runs-api.ts";
 import { withHeartbeats } from "../../util/stream-keepalive.ts";
 import { kindsFromWire } from "../conversion/common-proto-messages.ts";
 import { statusFromWire } from "../conversion/enums.ts";
@@ -20,7 +20,7 @@ import {
   type WaitRequest,
 } from "../gen/agentmatic/v1/service_pb.ts";
 import { createErrorMapper, mapStreamErrors } from "../handler-errors.ts";
-import { checkRequest } from "../request-field-limits.ts";
+import { checkRequest } from "../limits/request-field-limits.ts";
 import type { EventLoopYield } from "../streams/batch-frames.ts";
 import { longTermStoreHandlers } from "./long-term-store/handlers.ts";
 import { serveMultiplexedCalls } from "./multiplex-server.ts";
@@ -39,8 +39,8 @@ import {
   stateToWire,
   submissionFromWire,
 } from "./proto-conversion.ts";
-import { searchFromWire } from "./thread-search-and-store-conversion.ts";
-import { threadHandlers } from "./thread-search-and-store-handlers.ts";
+import { searchFromWire } from "./threads/proto-conversion.ts";
+import { threadHandlers } from "./threads/handlers.ts";
 import { asMessageInit } from "./timeline-and-graph-conversion.ts";
 import { type CallContext, type Caller, createUnaryWrapper, resolveCaller } from "./unary-handler.ts";
 

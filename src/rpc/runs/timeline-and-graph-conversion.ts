@@ -1,6 +1,6 @@
 /** Converts timelines and graph descriptions, whose messages have the same fields as the API's types. */
 import type { Message } from "@bufbuild/protobuf";
-import type { GraphDescription, Timeline, TimelineSpan } from "../../run/timeline-and-graph-api.ts";
+import type { GraphDescription, Timeline, TimelineSpan } from "../../run/api/timeline-and-graph-api.ts";
 import type * as wire from "../gen/agentmatic/v1/service_pb.ts";
 
 type DeepMutable<T> = { -readonly [Key in keyof T]: DeepMutable<T[Key]> };

@@ -3,7 +3,7 @@ import type { ConnectRouter, HandlerContext, ServiceImpl } from "@connectrpc/con
 import { AgentmaticError } from "../../errors.ts";
 import { systemPorts } from "../../ports.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
-import type { Json } from "../../run/request/json-types-and-limits.ts";
+import type { Json } from "../../run/request/json-types.ts";
 import { traceOf } from "../../run/request/trace-context.ts";
 import type { Dispatch, ExecuteFrame, NewRun, RunEnd, WorkerEndpoint } from "../../run/worker-protocol-types.ts";
 import { withHeartbeats } from "../../util/stream-keepalive.ts";
@@ -12,7 +12,7 @@ import { abortError, fromConnectError } from "../conversion/errors.ts";
 import { encodeResponseJson } from "../conversion/state-in-responses.ts";
 import { type LinkRequest, WorkerService } from "../gen/agentmatic/v1/worker_pb.ts";
 import { createErrorMapper, mapStreamErrors } from "../handler-errors.ts";
-import { checkRequest } from "../request-field-limits.ts";
+import { checkRequest } from "../limits/request-field-limits.ts";
 import { batchFrames, type EventLoopYield } from "../streams/batch-frames.ts";
 import { flatMapAsync } from "../streams/flat-map-async.ts";
 import { EventBatchCodec } from "./event-batch-codec.ts";

@@ -1,6 +1,6 @@
 /** Adds to an error the run or thread ID with which the caller can retry without creating a duplicate. */
 import { AgentmaticError } from "../../errors.ts";
-import { infrastructureCodes, isInfrastructureError } from "../store/transient-errors.ts";
+import { infrastructureCodes, isInfrastructureError } from "./transient-store-errors.ts";
 
 /** Adds the run ID to a store error that occurred after acceptance: the call failed, but the run continues. */
 export function annotateAcceptedError(thrown: unknown, runId: string): unknown {

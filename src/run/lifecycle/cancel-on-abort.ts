@@ -1,6 +1,6 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Logger, Ports } from "../../ports.ts";
-import { infrastructureCodes } from "../store/transient-errors.ts";
+import { infrastructureCodes } from "../errors/transient-store-errors.ts";
 
 export const cancelRetryMs = 1_000;
 

@@ -7,7 +7,7 @@ import { type Priority, priorities, type RunKind, type RunSpec } from "../record
 import type { GraphRef, RunContext } from "../worker-protocol-types.ts";
 import { checkContext, checkCount, checkLength, checkOneOf } from "./field-validators.ts";
 import { hashRunInput } from "./hash-run-input.ts";
-import type { JsonObject } from "./json-types-and-limits.ts";
+import type { JsonObject } from "./json-types.ts";
 import { checkMetadata, metadataTerms } from "./metadata.ts";
 import { sanitizeTraceContext } from "./trace-context.ts";
 

@@ -1,5 +1,5 @@
 /** Measures the depth and size of JSON, so that limits can be enforced. */
-import type { Json } from "./json-types-and-limits.ts";
+import type { Json } from "./json-types.ts";
 
 /** Protobuf parsers reject more than 100 nested messages, and each JSON level takes two or three. */
 export const maxJsonDepth = 32;

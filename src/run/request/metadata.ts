@@ -3,7 +3,7 @@ import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex } from "@noble/hashes/utils.js";
 import { invalid } from "../../errors.ts";
 import { isObject, isPlainObject } from "./field-validators.ts";
-import type { Json, JsonObject } from "./json-types-and-limits.ts";
+import type { Json, JsonObject } from "./json-types.ts";
 import { maxJsonDepth } from "./measure-json.ts";
 
 const maxMetadataKeys = 64;

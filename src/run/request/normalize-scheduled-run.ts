@@ -1,4 +1,4 @@
-import type { ScheduleRequest, ScheduleView } from "../runs-api.ts";
+import type { ScheduleRequest, ScheduleView } from "../api/runs-api.ts";
 import { checkMetadata } from "./metadata.ts";
 import { normalizeRunContext } from "./normalize-run-context.ts";
 

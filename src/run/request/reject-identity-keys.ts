@@ -4,7 +4,7 @@
  */
 import { invalid } from "../../errors.ts";
 import { overrideMethods } from "../../util/override-methods.ts";
-import type { NewRunOptions, RunsApi } from "../runs-api.ts";
+import type { NewRunOptions, RunsApi } from "../api/runs-api.ts";
 import { hostedUpdateKey } from "../store/langgraph-thread-ids.ts";
 import { isObject } from "./field-validators.ts";
 import type { RunSettings } from "./run-settings.ts";

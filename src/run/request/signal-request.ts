@@ -1,7 +1,7 @@
 /** The arguments and result of sending a signal to a thread. */
 import { invalid } from "../../errors.ts";
 import { checkName } from "../ids.ts";
-import type { Json } from "./json-types-and-limits.ts";
+import type { Json } from "./json-types.ts";
 import type { CallerContext } from "./normalize-run-context.ts";
 
 /** Options for sending a signal to a thread. */

@@ -1,7 +1,7 @@
 /** A thread's metadata is a separate document, so changing it needs no claim and commits never touch it. */
 import type { Ports } from "../../ports.ts";
 import { isObject } from "../request/field-validators.ts";
-import type { JsonObject } from "../request/json-types-and-limits.ts";
+import type { JsonObject } from "../request/json-types.ts";
 import { metadataTerms } from "../request/metadata.ts";
 import { deleteByKey, putIfAbsent, readVersionedDocument } from "./document-store-helpers.ts";
 import {

@@ -14,7 +14,7 @@ import {
   type RunStatus,
 } from "../../run/record.ts";
 import { termLength } from "../../run/request/metadata.ts";
-import type { BlindTerms } from "../transform/blinded-index.ts";
+import type { BlindTerms } from "../transform/blinded-search-index.ts";
 import { toHex } from "../transform/byte-utils.ts";
 import { type ContentTransform, transformsOf } from "../transform/content-transform-interface.ts";
 import { TransformedSaver } from "../transform/transformed-saver.ts";

@@ -1,6 +1,6 @@
 /** Determines from a thread's run records whether it may be cleaned up. */
 
-import { pendingInterrupts } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
 import type { RunRecord } from "../../run/record.ts";

@@ -37,7 +37,7 @@ import {
   type StoredDocument,
 } from "../../run/store/document-store-interface.ts";
 import type { Admission, Admitted, Member, RunQuery } from "../../run/store/run-store-interface.ts";
-import { blindedSearchIndex } from "./blinded-index.ts";
+import { blindedSearchIndex } from "./blinded-search-index.ts";
 import { type ContentTransform, transformsOf } from "./content-transform-interface.ts";
 import {
   bodyLocation,

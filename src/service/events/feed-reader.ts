@@ -11,7 +11,7 @@ import {
   ProvisionalTracker,
   writeCursor,
 } from "./cursor.ts";
-import type { ReplayBuffer } from "./event-buffer.ts";
+import type { ReplayBuffer } from "./replay-buffer.ts";
 
 /** An event and the ID to resume after it; "" if the event may be repeated. */
 export interface FeedEvent {

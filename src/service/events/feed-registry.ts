@@ -7,7 +7,7 @@ import { type EventKind, hasProvisionalKind } from "../../run/events/run-event.t
 import type { RunRecord } from "../../run/record.ts";
 import { readSettings } from "../../run/request/run-settings.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
-import type { JoinedEvent } from "../../run/runs-api.ts";
+import type { JoinedEvent } from "../../run/api/runs-api.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { isServerShutdown } from "../detect-disconnect-or-shutdown.ts";
 import { joinedEvent } from "../response-views.ts";

@@ -2,7 +2,7 @@
 import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { measureJson } from "../../run/request/measure-json.ts";
-import type { ThreadState } from "../../run/runs-api.ts";
+import type { ThreadState } from "../../run/api/runs-api.ts";
 
 /** About 250 MB of heap if all of them are objects. */
 const maxPageValues = 4_000_000;

@@ -6,9 +6,9 @@ import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { ResumeValues } from "../../engine/interrupts/resume-values.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { currentGraph, type RunRecord } from "../../run/record.ts";
-import type { JsonObject } from "../../run/request/json-types-and-limits.ts";
+import type { JsonObject } from "../../run/request/json-types.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
-import type { CallerRule } from "../caller-residency-wrapper.ts";
+import type { CallerRule } from "../bind-caller-residency-rule.ts";
 import { resolveGraphVersion } from "./resolve-graph-version.ts";
 
 /** Throws `FailedPrecondition` if the thread has advanced since the run, or if no worker serves the graph. */

@@ -8,7 +8,7 @@ import { isPublished } from "../../checkpoint/langgraph/hosted-graph-checkpoint-
 import { encodeNamespace } from "../../checkpoint/langgraph/namespace-encoding.ts";
 import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
-import type { HistoryRequest, StateRequest, ThreadState } from "../../run/runs-api.ts";
+import type { HistoryRequest, StateRequest, ThreadState } from "../../run/api/runs-api.ts";
 import { isHostedClaim, stateThreadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { addWrapperState, companionThreadState, publishedThreadState } from "../langgraph-checkpoint-views.ts";
 import { threadState } from "../response-views.ts";

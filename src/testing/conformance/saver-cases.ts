@@ -18,7 +18,7 @@ import { raceCases } from "./cases/races.ts";
 import { admissionCases } from "./cases/run-admission.ts";
 import { finishCases } from "./cases/run-completion.ts";
 import { runCases } from "./cases/run-records.ts";
-import { setupCases } from "./cases/setup-members-and-zones.ts";
+import { setupCases } from "./cases/store-setup.ts";
 import { threadCases } from "./cases/threads.ts";
 import type { ConformanceCase } from "./conformance-case.ts";
 

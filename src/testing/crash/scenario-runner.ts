@@ -6,7 +6,7 @@ import { readStateSnapshot } from "../../api/state-snapshot.ts";
 import { encodeInput } from "../../api/validate-input.ts";
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { isDone } from "../../checkpoint/commit-types.ts";
-import { needsAnswer, pendingInterrupts } from "../../checkpoint/read-interrupts-and-resumes.ts";
+import { needsAnswer, pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { CancellationScope } from "../../engine/execution/cancellation-scope.ts";
 import { executeRun } from "../../engine/execution/run-attempt.ts";

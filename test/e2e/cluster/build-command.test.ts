@@ -5,9 +5,9 @@ import { mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from "node:
 import { tmpdir } from "node:os";
 import { delimiter, dirname, join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { imageArgs } from "../../../bin/commands/executable/build.ts";
-import { containerFile } from "../../../bin/commands/executable/container-file.ts";
-import { writeImportMap } from "../../../bin/commands/executable/deno-import-map.ts";
+import { imageArgs } from "../../../bin/commands/packaging/build-command.ts";
+import { containerFile } from "../../../bin/commands/packaging/container-file.ts";
+import { writeImportMap } from "../../../bin/commands/packaging/deno-import-map.ts";
 import { buildIfNeeded } from "../../../scripts/build.ts";
 import { run, start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";

@@ -1,6 +1,6 @@
 /** Tests worker processes that share a port. Coordinators see each process, and other clients see one worker. */
 import { expect, test } from "vitest";
-import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { collectFrames, newRun } from "../../integration/rpc/worker-protocol-cases.ts";
 import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";

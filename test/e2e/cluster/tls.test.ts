@@ -3,7 +3,7 @@ import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
-import { describeExposure } from "../../../bin/worker-cli/auth-options.ts";
+import { describeExposure } from "../../../bin/settings/auth-options.ts";
 import { parseFlags } from "../../../bin/worker-cli/flags.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { isLong } from "../../support/seed.ts";

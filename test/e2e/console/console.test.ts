@@ -9,7 +9,7 @@ import { listen } from "../../../adapters/host/server/rpc-server.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { buildConsole } from "../../../scripts/build-console.ts";
 import { tokenAccess } from "../../../src/auth/bearer-tokens.ts";
-import type { SubmitRequest } from "../../../src/run/runs-api.ts";
+import type { SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { openBrowser } from "../../support/browser.ts";
 import { bundled } from "../../support/bundle.ts";
 import { start } from "../../support/process.ts";

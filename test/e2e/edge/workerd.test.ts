@@ -5,7 +5,7 @@ import { connectRuns, overFetch } from "../../../adapters/edge/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { UpstashSaver } from "../../../adapters/redis/upstash.ts";
 import { CompiledGraph } from "../../../src/mod.ts";
-import type { JoinedEvent, RunsApi } from "../../../src/run/runs-api.ts";
+import type { JoinedEvent, RunsApi } from "../../../src/run/api/runs-api.ts";
 import { sharedRedis } from "../../support/redis.ts";
 import { RestProxy } from "../../support/redis-rest.ts";
 import { until } from "../../support/wait.ts";

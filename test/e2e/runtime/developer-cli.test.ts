@@ -4,7 +4,7 @@ import { expect, it } from "vitest";
 import { connectRuns } from "../../../adapters/cluster/mod.ts";
 import { parseJson } from "../../../bin/commands/cluster/json-arguments.ts";
 import { parseFlags } from "../../../bin/worker-cli/flags.ts";
-import { addressFromPort } from "../../../bin/worker-cli/listen-address.ts";
+import { addressFromPort } from "../../../bin/settings/listen-address.ts";
 import { bundled } from "../../support/bundle.ts";
 import { start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";

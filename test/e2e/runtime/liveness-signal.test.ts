@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { collectFrames, newRun } from "../../integration/rpc/worker-protocol-cases.ts";
 import { start } from "../../support/process.ts";
 import { waitForWorker } from "../../support/readiness.ts";

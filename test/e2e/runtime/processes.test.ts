@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { AgentmaticError } from "../../../src/mod.ts";
 import { bundled } from "../../support/bundle.ts";
 import { start } from "../../support/process.ts";

@@ -1,6 +1,6 @@
 /** Prints the region that this runtime reads from a worker's TLS certificate. */
 
-import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { listen } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";

@@ -6,7 +6,7 @@ import * as grpc from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
-import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import type { DialProtocol } from "../../../adapters/cluster/transport/rpc-connection.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { valueToJson } from "../../../src/checkpoint/codec/to-lossy-json.ts";

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { request } from "node:http";
 import { request as requestSecurely } from "node:https";
-import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { isLong } from "../../support/seed.ts";
 import { certificate } from "../../support/tls.ts";
 import { until } from "../../support/wait.ts";

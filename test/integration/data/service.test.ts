@@ -9,8 +9,8 @@ import { makeProgram } from "../../../bin/commands/program.ts";
 import { AgentmaticError, Annotation, LongTermStore, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { filterRunsByRegion } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
-import { dataApiOf } from "../../../src/run/intercept-data-api-calls.ts";
-import type { RunsApi, SubmitRequest } from "../../../src/run/runs-api.ts";
+import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
+import type { RunsApi, SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { storeForRun } from "../../../src/store/store-for-run.ts";
 import { errorWith, nodeFailedWith } from "../../support/error-matchers.ts";
 

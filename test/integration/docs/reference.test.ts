@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { describe, expect, it } from "vitest";
 import { generateReference } from "../../../scripts/reference/generate-reference.ts";
 import { createRunsApp } from "../../../src/http/mod.ts";
-import type { RunsApi } from "../../../src/run/runs-api.ts";
+import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { root } from "../../support/imports.ts";
 
 interface OpenApi {

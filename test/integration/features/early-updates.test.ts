@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished } from "vitest";
 import { Annotation, CompiledGraph, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
-import type { JoinedEvent } from "../../../src/run/runs-api.ts";
+import type { JoinedEvent } from "../../../src/run/api/runs-api.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
 

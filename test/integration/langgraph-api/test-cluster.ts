@@ -1,6 +1,6 @@
 /** A worker and any number of API replicas on one in-memory store. Clients reach a replica without a socket. */
 import { Client } from "@langchain/langgraph-sdk";
-import { type LangGraphFetchOptions, langGraphFetch } from "../../../adapters/cluster/langgraph-fetch.ts";
+import { type LangGraphFetchOptions, langGraphFetch } from "../../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { ClusterConfig, type ClusterOptions } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";

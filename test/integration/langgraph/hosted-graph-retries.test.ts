@@ -8,7 +8,7 @@ import { decodeValue, encodeValue } from "../../../src/checkpoint/codec/state-co
 import { decodeChannelValues } from "../../../src/checkpoint/decode-channel-values.ts";
 import { loadRunResult } from "../../../src/checkpoint/load-run-result.ts";
 import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-saver.ts";
-import type { OpenInterrupt } from "../../../src/checkpoint/read-interrupts-and-resumes.ts";
+import type { OpenInterrupt } from "../../../src/checkpoint/decode-stored-interrupts.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { isTerminal, type RunRecord } from "../../../src/run/record.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";

@@ -10,7 +10,7 @@ import {
 } from "@langchain/langgraph";
 import { describe, expect, it } from "vitest";
 import { AgentmaticSaver } from "../../../adapters/langgraph/mod.ts";
-import type { JoinedEvent, JoinOptions, RunsApi } from "../../../src/run/runs-api.ts";
+import type { JoinedEvent, JoinOptions, RunsApi } from "../../../src/run/api/runs-api.ts";
 import { chatGraph, featureGraph, orderGraph, State } from "./sample-graphs.ts";
 import { contentsOf, serveHosted } from "./serve-hosted.ts";
 

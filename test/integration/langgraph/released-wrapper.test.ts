@@ -8,7 +8,7 @@ import { expect, it, onTestFinished } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { decodeChannelValues } from "../../../src/checkpoint/decode-channel-values.ts";
-import { pendingInterrupts } from "../../../src/checkpoint/read-interrupts-and-resumes.ts";
+import { pendingInterrupts } from "../../../src/checkpoint/decode-stored-interrupts.ts";
 import { handOff } from "../../../src/run/lifecycle/state-transitions.ts";
 import { executeAttempt } from "./execute-attempt.ts";
 import { chatGraph, interruptGraph, orderGraph } from "./sample-graphs.ts";

@@ -16,7 +16,7 @@ import {
   StateGraph,
 } from "../../../src/mod.ts";
 import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
-import type { RunsApi } from "../../../src/run/runs-api.ts";
+import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { collect } from "../../support/collect.ts";
 import { refusingAddress } from "../../support/unreachable.ts";

@@ -5,7 +5,7 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
-import type { OnDisconnect, RunsApi } from "../../../src/run/runs-api.ts";
+import type { OnDisconnect, RunsApi } from "../../../src/run/api/runs-api.ts";
 import { until } from "../../support/wait.ts";
 
 /** Records the run ID of each `wait` and `join` call in `calls`. */

@@ -6,7 +6,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { systemPorts, type Timers } from "../../../src/ports.ts";
 import { runClient } from "../../../src/rpc/runs/client.ts";
 import { runRoutes } from "../../../src/rpc/runs/routes.ts";
-import type { RunResult, RunsApi } from "../../../src/run/runs-api.ts";
+import type { RunResult, RunsApi } from "../../../src/run/api/runs-api.ts";
 import { until } from "../../support/wait.ts";
 
 /** A second passes in a millisecond. */

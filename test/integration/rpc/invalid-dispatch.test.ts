@@ -7,7 +7,7 @@ import { serveWorker } from "../../../adapters/node/mod.ts";
 import { encodeValue, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { LinkRequestSchema } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
-import { checkRequest, maxMessageBytes } from "../../../src/rpc/request-field-limits.ts";
+import { checkRequest, maxMessageBytes } from "../../../src/rpc/limits/request-field-limits.ts";
 import { batchFrames } from "../../../src/rpc/streams/batch-frames.ts";
 import {
   decodeLinkRequests,

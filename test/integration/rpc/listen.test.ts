@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
 import { connect, Server, type Socket } from "node:net";
 import { afterEach, describe, expect, it, vi } from "vitest";
-import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { formatAddress, isLoopback, parseAddress } from "../../../adapters/host/network/address.ts";
 import { type Listener, type ListenOptions, listen } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";

@@ -5,7 +5,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { runClient } from "../../../src/rpc/runs/client.ts";
 import { runRoutes } from "../../../src/rpc/runs/routes.ts";
-import type { RunResult, RunsApi, RunView, SubmitRequest } from "../../../src/run/runs-api.ts";
+import type { RunResult, RunsApi, RunView, SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { until } from "../../support/wait.ts";
 
 const encoded = { kind: "input", input: new Uint8Array([1, 2, 3]) } as const;

@@ -10,7 +10,7 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { listen } from "../../../adapters/host/server/rpc-server.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { type Action, actions } from "../../../src/auth/grant.ts";
-import { createRunsApp } from "../../../src/http/run-routes.ts";
+import { createRunsApp } from "../../../src/http/create-runs-app.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger } from "../../../src/ports.ts";
 import { PeerService } from "../../../src/rpc/gen/agentmatic/v1/raft_pb.ts";

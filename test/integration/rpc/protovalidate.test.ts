@@ -24,7 +24,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { PeerService } from "../../../src/rpc/gen/agentmatic/v1/raft_pb.ts";
 import { RunService } from "../../../src/rpc/gen/agentmatic/v1/service_pb.ts";
 import { WorkerService } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
-import { checkRequest, fieldLimits, maxItemLength, openEnums } from "../../../src/rpc/request-field-limits.ts";
+import { checkRequest, fieldLimits, maxItemLength, openEnums } from "../../../src/rpc/limits/request-field-limits.ts";
 
 const services = [RunService, WorkerService, PeerService];
 /** Longer samples take seconds to build and exercise no further code. */

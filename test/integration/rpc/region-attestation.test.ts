@@ -7,7 +7,7 @@ import { readFileSync } from "node:fs";
 import { exportJWK, generateKeyPair, SignJWT } from "jose";
 import { afterEach, describe, expect, it } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
-import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { certificateRegions } from "../../../adapters/host/auth/certificate-region.ts";
 import type { JwtIssuer } from "../../../adapters/host/auth/jwt.ts";
 import type { TlsOptions } from "../../../adapters/host/auth/tls.ts";

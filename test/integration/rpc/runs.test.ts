@@ -14,7 +14,7 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { Annotation, entrypoint, interrupt, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
-import type { JoinFrame, RunsApi } from "../../../src/run/runs-api.ts";
+import type { JoinFrame, RunsApi } from "../../../src/run/api/runs-api.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { collect } from "../../support/collect.ts";
 import { until } from "../../support/wait.ts";

@@ -2,7 +2,7 @@
 import { expect, onTestFinished, test } from "vitest";
 import { ClusterConfig, connectRuns, runsFetch, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { createRunsApp } from "../../../src/http/run-routes.ts";
+import { createRunsApp } from "../../../src/http/create-runs-app.ts";
 import { Annotation, MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import { DocumentCollection } from "../../../src/service/document-collection.ts";
 import { until } from "../../support/wait.ts";

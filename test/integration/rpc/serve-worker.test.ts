@@ -1,8 +1,8 @@
 // @isolate It installs or reads process-wide telemetry.
 import { afterEach, describe, expect, it } from "vitest";
-import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { collectPlans } from "../../../adapters/host/config/exported-graphs.ts";
-import { openStore } from "../../../adapters/host/config/store-url.ts";
+import { openStore } from "../../../adapters/host/config/open-store-from-url.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { type ServeWorkerOptions, serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";

@@ -13,7 +13,7 @@ import {
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { inspectSetup } from "../../../bin/commands/doctor/inspect-store-and-workers.ts";
+import { inspectSetup } from "../../../bin/commands/doctor/inspect-setup.ts";
 import { Annotation, MemorySaver, type Saver, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger } from "../../../src/ports.ts";
 import { bundled } from "../../support/bundle.ts";

@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { connect } from "node:tls";
 import { afterEach, describe, expect, it, vi } from "vitest";
-import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { type ClientTls, checkTls, readPem } from "../../../adapters/host/auth/tls.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { type ListenOptions, listen } from "../../../adapters/host/server/rpc-server.ts";

@@ -1,7 +1,7 @@
 /** A token's residency rule applies to every run that its holder starts. */
 import { afterEach, expect, it } from "vitest";
 import { ClusterConfig, connectRuns, parseTokens, serveRuns, tokenAccess } from "../../../adapters/cluster/mod.ts";
-import { createDialer } from "../../../adapters/cluster/transport/dialer.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";

@@ -181,6 +181,6 @@ export const rules: readonly Rule[] = [
   {
     name: "P29",
     invariant: "permits rotate if there are more coordinators than slots",
-    changes: [{ file: "src/worker/worker-api-endpoint.ts", from: "this.#turn = turn;", to: "" }],
+    changes: [{ file: "src/worker/api/worker-api-endpoint.ts", from: "this.#turn = turn;", to: "" }],
   },
 ];

@@ -11,7 +11,7 @@ import { runClient } from "../../../src/rpc/runs/client.ts";
 import { runRoutes } from "../../../src/rpc/runs/routes.ts";
 import { workerClient } from "../../../src/rpc/worker/client.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
-import type { RunsApi } from "../../../src/run/runs-api.ts";
+import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import type { Dialer } from "../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { Worker } from "../../../src/worker/worker.ts";

@@ -13,7 +13,7 @@ import * as scripts from "../../../adapters/redis/lua/thread-writes.ts";
 import { deleteThread } from "../../../adapters/redis/operations/delete-thread.ts";
 import { deleteRun } from "../../../adapters/redis/operations/prune.ts";
 import { admit } from "../../../adapters/redis/operations/run-admission.ts";
-import { getRun, listRuns, readRecord, updateRun } from "../../../adapters/redis/operations/runs-and-members.ts";
+import { getRun, listRuns, readRecord, updateRun } from "../../../adapters/redis/operations/runs.ts";
 import { StoreContext } from "../../../adapters/redis/store-context.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { systemPorts as ports } from "../../../src/ports.ts";

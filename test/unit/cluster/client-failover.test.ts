@@ -8,7 +8,7 @@ import type {
   RunView,
   SubmitRequest,
   UpdateStateRequest,
-} from "../../../src/run/runs-api.ts";
+} from "../../../src/run/api/runs-api.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { mentioning } from "../../support/error-matchers.ts";
 

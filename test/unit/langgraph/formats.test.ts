@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import { toStoredThreadId } from "../../../adapters/langgraph/codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../../../adapters/langgraph/codec/stored-thread-id.ts";
 import { applyByteDeltas, createByteDelta } from "../../../src/checkpoint/deltas/byte-deltas.ts";
 import {
   computeDelta,

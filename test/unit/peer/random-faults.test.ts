@@ -3,7 +3,7 @@
  * checks that everything it acknowledged still holds.
  */
 import { expect, it } from "vitest";
-import type { PeerMember } from "../../../src/peer/admin-api.ts";
+import type { PeerMember } from "../../../src/peer/admin-api-types.ts";
 import { encodeState } from "../../../src/peer/state/snapshot-codec.ts";
 import { sleep } from "../../../src/ports.ts";
 import { isLong, replayable } from "../../support/seed.ts";

@@ -4,7 +4,7 @@ import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { AgentmaticError, Annotation, MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import { checkEachEvent, maxReadAhead } from "../../../src/residency/check-each-event.ts";
 import { filterRunsByRegion } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
-import type { RunsApi } from "../../../src/run/runs-api.ts";
+import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import type { Dialer } from "../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import type { NodeContext } from "../../../src/graph/nodes/node-context.ts";
 import { START, StateGraph } from "../../../src/mod.ts";
-import type { JoinedEvent, JoinOptions } from "../../../src/run/runs-api.ts";
+import type { JoinedEvent, JoinOptions } from "../../../src/run/api/runs-api.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { generator } from "../../support/seed.ts";
 import { collectEvents, listChannel, stepsGraph, TestCluster } from "../cluster/test-cluster.ts";

@@ -1,6 +1,6 @@
 /** Describes a LangGraph.js graph for the assistant routes of the LangGraph API. */
 import { describeChannels, type GraphInspector } from "../../../../src/langgraph-api/graphs/served-graph-inspector.ts";
-import { type CompiledLangGraph, stateChannels } from "./compiled-graph-type.ts";
+import { type CompiledLangGraph, stateChannels } from "./compiled-graph-helpers.ts";
 
 export function describeForAssistantApi(graph: CompiledLangGraph): GraphInspector {
   return {

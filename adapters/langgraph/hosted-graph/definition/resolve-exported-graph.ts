@@ -1,7 +1,7 @@
 /** Turns whatever a LangGraph.js project exports into a compiled graph. */
 import type { LangGraphRunnableConfig } from "@langchain/langgraph";
 import { invalid } from "../../../../src/errors.ts";
-import type { CompiledLangGraph } from "./compiled-graph-type.ts";
+import type { CompiledLangGraph } from "./compiled-graph-helpers.ts";
 
 export interface GraphSource {
   /** Undefined for a factory or a promise, whose graph is unknown until a run needs it. */

@@ -10,7 +10,7 @@ import {
   type PlanNode,
   START,
 } from "../../../../src/graph/execution-plan.ts";
-import { type CompiledLangGraph, stateChannels } from "./compiled-graph-type.ts";
+import { type CompiledLangGraph, stateChannels } from "./compiled-graph-helpers.ts";
 
 interface Edge {
   readonly source: string;

@@ -21,7 +21,7 @@ import type { HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { type CheckpointFactory, InvocationWriter } from "../../checkpointer/invocation-writer.ts";
 import { buildCheckpoint, serializeCheckpoint } from "../../codec/checkpoint.ts";
 import { serializeWrites, toTaskWrites } from "../../codec/pending-writes.ts";
-import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 import { finishedTaskIds } from "./interrupt-ledger.ts";
 
 const serde = new JsonPlusSerializer();

@@ -16,7 +16,7 @@ import {
   readInterrupts,
   readResumeValues,
   type StoredResumeValue,
-} from "../../../../src/checkpoint/read-interrupts-and-resumes.ts";
+} from "../../../../src/checkpoint/decode-stored-interrupts.ts";
 import type { TaskWrites } from "../../../../src/checkpoint/saver.ts";
 import type { ResumeValues } from "../../../../src/engine/interrupts/resume-values.ts";
 import { AgentmaticError, invalid } from "../../../../src/errors.ts";

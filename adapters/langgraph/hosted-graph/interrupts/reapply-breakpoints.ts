@@ -3,7 +3,7 @@
  * store breakpoints, and skips them when it loads a checkpoint.
  */
 import type { BaseCheckpointSaver, Checkpoint, CheckpointTuple } from "@langchain/langgraph-checkpoint";
-import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
+import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
 
 export type Breakpoints = readonly string[] | "*";
 

@@ -7,7 +7,7 @@ import { parseResumeRequest, type ResumeValues } from "../../../../src/engine/in
 import { invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { langgraphFeed } from "../../../../src/run/store/langgraph-thread-ids.ts";
-import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
+import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
 import { toWire, type WireValue } from "../state/wire-values.ts";
 import type { HostedSettings } from "./decode-run-settings.ts";
 

@@ -2,10 +2,10 @@
 
 import type { RunControl } from "@langchain/langgraph";
 import { type CheckpointTuple, INTERRUPT } from "@langchain/langgraph-checkpoint";
-import type { OpenInterrupt } from "../../../../src/checkpoint/read-interrupts-and-resumes.ts";
+import type { OpenInterrupt } from "../../../../src/checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
-import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
+import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
 import { unknownInterruptId } from "../interrupts/interrupt-ledger.ts";
 import { hitsInterruptAfter } from "../interrupts/reapply-breakpoints.ts";
 import { importLangGraph } from "../lazy-import-langgraph.ts";

@@ -18,13 +18,13 @@ import {
   RESUME,
 } from "@langchain/langgraph-checkpoint";
 import { encodeNamespace } from "../../../../src/checkpoint/langgraph/namespace-encoding.ts";
-import type { OpenInterrupt } from "../../../../src/checkpoint/read-interrupts-and-resumes.ts";
+import type { OpenInterrupt } from "../../../../src/checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
-import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 import { addBreakpointSentinel, removeBreakpointSentinel } from "../interrupts/reapply-breakpoints.ts";
 
 export interface AttemptSaverOptions {

@@ -20,7 +20,7 @@ import { provisionalKinds } from "../../../../src/run/events/run-event.ts";
 import { langgraphDetails } from "../../../../src/run/store/langgraph-thread-ids.ts";
 import type { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
-import { type CompiledLangGraph, outputChannels, stateChannels } from "../definition/compiled-graph-type.ts";
+import { type CompiledLangGraph, outputChannels, stateChannels } from "../definition/compiled-graph-helpers.ts";
 import { readGraphState } from "../state/read-graph-state.ts";
 import { commonPrefixLength, isEqual, reuseUnchangedValues } from "../state/reuse-unchanged-values.ts";
 import { toPlainData } from "../state/wire-values.ts";

@@ -22,8 +22,8 @@ import { AgentmaticError } from "../../../../src/errors.ts";
 import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
-import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
-import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
+import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
+import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
 import {
   createLedger,
   type InterruptLedger,

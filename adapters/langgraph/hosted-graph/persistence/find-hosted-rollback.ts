@@ -3,7 +3,7 @@ import { findRollback } from "../../../../src/run/lifecycle/multitask-strategies
 import type { RunRecord } from "../../../../src/run/record.ts";
 import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
-import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 import type { HostedRollback } from "./attempt-saver.ts";
 
 const pageSize = 20;

@@ -8,7 +8,7 @@ import type { RuntimeContext } from "../../../../src/engine/execution/graph-runt
 import { AgentmaticError, invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
-import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
+import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 
 /** Checkpoint IDs by subgraph namespace. Never empty. */
 export type CheckpointMap = Readonly<Record<string, string>>;

@@ -2,10 +2,10 @@
 import type { StateSnapshot } from "@langchain/langgraph";
 import { type BaseCheckpointSaver, type CheckpointTuple, copyCheckpoint } from "@langchain/langgraph-checkpoint";
 import type { HostedTask } from "../../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
-import type { OpenInterrupt } from "../../../../src/checkpoint/read-interrupts-and-resumes.ts";
+import type { OpenInterrupt } from "../../../../src/checkpoint/decode-stored-interrupts.ts";
 import { END } from "../../../../src/graph/execution-plan.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
-import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
+import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
 import { toPlainData } from "./wire-values.ts";
 
 export interface GraphState {

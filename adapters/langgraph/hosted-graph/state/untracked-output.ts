@@ -1,6 +1,6 @@
 /** Delivers the `UntrackedValue`s that LangGraph returns to its caller but never stores. */
 import { isObject } from "../../../../src/run/request/field-validators.ts";
-import { type CompiledLangGraph, copyGraph, outputChannels } from "../definition/compiled-graph-type.ts";
+import { type CompiledLangGraph, copyGraph, outputChannels } from "../definition/compiled-graph-helpers.ts";
 import { toPlainData } from "./wire-values.ts";
 
 /**

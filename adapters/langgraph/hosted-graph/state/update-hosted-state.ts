@@ -9,8 +9,8 @@ import { hostedUpdateKey } from "../../../../src/run/store/langgraph-thread-ids.
 import { copyThread } from "../../../../src/transfer/thread-transfer.ts";
 import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import { belongsToInvocation, claimRunPrefix } from "../../checkpointer/claim-run-ids.ts";
-import { toStoredThreadId } from "../../codec/thread-and-namespace-ids.ts";
-import { type CompiledLangGraph, copyGraph } from "../definition/compiled-graph-type.ts";
+import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
+import { type CompiledLangGraph, copyGraph } from "../definition/compiled-graph-helpers.ts";
 import { type HostedSettings, hasPlainOptions, omitReservedKeys } from "../invocation/decode-run-settings.ts";
 import type { CompanionThreadSync } from "../persistence/companion-thread-sync.ts";
 import { fromWire, type WireValue } from "./wire-values.ts";

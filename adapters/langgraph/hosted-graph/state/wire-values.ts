@@ -3,7 +3,7 @@
  */
 
 import { JsonPlusSerializer } from "@langchain/langgraph-checkpoint";
-import { maxValueDepth } from "../../../../src/checkpoint/codec/path-and-size-tracker.ts";
+import { maxValueDepth } from "../../../../src/checkpoint/codec/encoder-traversal-state.ts";
 import { parseSerialized, stringifySerialized } from "../../../../src/checkpoint/langgraph/plain-message-conversion.ts";
 import { deserializeValue } from "../../codec/deserialize-value.ts";
 

@@ -1,6 +1,6 @@
 /** Runs a graph through whichever of LangGraph's streaming methods yields the requested modes. */
 import { invalid } from "../../../../src/errors.ts";
-import type { CompiledLangGraph } from "../definition/compiled-graph-type.ts";
+import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
 import type { StreamSettings } from "../invocation/decode-run-settings.ts";
 import { importLangGraph } from "../lazy-import-langgraph.ts";
 

@@ -3,7 +3,7 @@ import { isTerminal } from "../../../run/record.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";
 import type { FoundRun } from "../../runs/find-runs.ts";
 import type { EventBatches } from "../event-stream-response.ts";
-import { streamRun } from "../v1-run-stream.ts";
+import { streamRun } from "./run-stream.ts";
 
 /** Concatenates the v1 streams of a thread's runs. An event ID is the run's ID and the position within that run. */
 export async function* streamThreadV1(

@@ -1,6 +1,6 @@
 /** Implements the long-term store for a remote coordinator. */
 import type { Client } from "@connectrpc/connect";
-import type { ItemRequest, ItemsApi } from "../../../run/thread-search-and-store-api.ts";
+import type { ItemRequest, ItemsApi } from "../../../run/api/thread-search-and-store-api.ts";
 import { objectToWire } from "../../conversion/json.ts";
 import type { RunService } from "../../gen/agentmatic/v1/service_pb.ts";
 import { unaryMethod } from "../../unary-call.ts";

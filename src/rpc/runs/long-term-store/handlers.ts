@@ -1,6 +1,6 @@
 /** The `RunService` handlers for the long-term store. */
 import type { ServiceImpl } from "@connectrpc/connect";
-import type { ItemsApi } from "../../../run/thread-search-and-store-api.ts";
+import type { ItemsApi } from "../../../run/api/thread-search-and-store-api.ts";
 import { contextFromWire, requireField } from "../../conversion/common-proto-messages.ts";
 import type { RunService } from "../../gen/agentmatic/v1/service_pb.ts";
 import type { WrapUnary } from "../unary-handler.ts";

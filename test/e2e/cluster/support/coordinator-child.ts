@@ -4,7 +4,7 @@
  */
 import process from "node:process";
 import { ClusterConfig, Coordinator } from "../../../../adapters/cluster/mod.ts";
-import { openStore } from "../../../../adapters/host/config/store-url.ts";
+import { openStore } from "../../../../adapters/host/config/open-store-from-url.ts";
 import { AgentmaticError } from "../../../../src/mod.ts";
 import type { RunHandle } from "../../../../src/run/runner-interface.ts";
 import { gated, type RelayInput, relay, relayStart } from "../graphs.ts";

@@ -2,7 +2,7 @@
 // `npm run test:integration` samples a third of the cases.
 import postgres from "postgres";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { isConnectionError } from "../../../../adapters/postgres/errors.ts";
+import { isConnectionError } from "../../../../adapters/postgres/connection/errors.ts";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { admitRun, bytes, requireRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { displayTitle, saverCases } from "../../../../src/testing/mod.ts";

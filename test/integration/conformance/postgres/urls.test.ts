@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pipeline } from "node:stream";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { openStore } from "../../../../adapters/host/config/store-url.ts";
+import { openStore } from "../../../../adapters/host/config/open-store-from-url.ts";
 import { parseUrl } from "../../../../adapters/postgres/connection/url.ts";
 import { admitAndClaim, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
 import { createDatabase } from "../../../support/postgres.ts";

@@ -3,7 +3,7 @@ import { afterAll, beforeAll } from "vitest";
 import { deltaCases } from "../../../../src/testing/conformance/cases/channel-deltas.ts";
 import { idCases } from "../../../../src/testing/conformance/cases/id-validation.ts";
 import { memberCases } from "../../../../src/testing/conformance/cases/member-heartbeats.ts";
-import { setupCases } from "../../../../src/testing/conformance/cases/setup-members-and-zones.ts";
+import { setupCases } from "../../../../src/testing/conformance/cases/store-setup.ts";
 import { saverCases } from "../../../../src/testing/mod.ts";
 import { startMinio } from "../../../support/minio.ts";
 import { createBucket, type S3Server, type TestBucket } from "../../../support/s3.ts";

@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { resolveStrategy } from "../../../../src/placement/strategies.ts";
 import { type MetricName, metricNames } from "../../../../src/telemetry/metrics/metric-definitions.ts";
-import { divideSlots } from "../../../../src/worker/allocate-slots-to-coordinators.ts";
+import { divideSlots } from "../../../../src/worker/api/allocate-slots-to-coordinators.ts";
 import { parseYaml } from "../../../e2e/deploy/manifests.ts";
 import { root } from "../../../support/imports.ts";
 import { generator } from "../../../support/seed.ts";

@@ -6,7 +6,7 @@
 import type { Placeable, WorkerView } from "../../../../src/placement/placement-input-types.ts";
 import type { Strategy } from "../../../../src/placement/strategies.ts";
 import { findCandidates } from "../../../../src/placement/worker-filters.ts";
-import { type divideSlots, turnOf } from "../../../../src/worker/allocate-slots-to-coordinators.ts";
+import { type divideSlots, turnOf } from "../../../../src/worker/api/allocate-slots-to-coordinators.ts";
 import type { EventQueue } from "./event-queue.ts";
 
 const graph = { name: "g", version: "1" };

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { z } from "zod";
-import { toJson } from "../../../../src/agent/tools/result-to-json.ts";
+import { toJson } from "../../../../src/agent/tools/output/result-to-json.ts";
 import { Command } from "../../../../src/graph/command.ts";
 import { type StandardSchema, tool } from "../../../../src/mod.ts";
 import { errorWith, invalidField, type Mention, mentioning } from "../../../support/error-matchers.ts";

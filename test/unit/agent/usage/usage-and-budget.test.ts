@@ -11,7 +11,7 @@ import {
   noUsage,
   usageOfCall,
   usageSince,
-} from "../../../../src/agent/usage/usage-and-budget.ts";
+} from "../../../../src/agent/usage/token-usage.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 
 const providerUsage = (input: number | undefined, output: number | undefined, cached?: number) => ({

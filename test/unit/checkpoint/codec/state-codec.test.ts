@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from "node:util";
 import { runInNewContext } from "node:vm";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { maxValueDepth } from "../../../../src/checkpoint/codec/path-and-size-tracker.ts";
+import { maxValueDepth } from "../../../../src/checkpoint/codec/encoder-traversal-state.ts";
 import {
   decodeValue,
   encodeValue,

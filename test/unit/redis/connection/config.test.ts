@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { openStore } from "../../../../adapters/host/config/store-url.ts";
+import { openStore } from "../../../../adapters/host/config/open-store-from-url.ts";
 import { fromEnvironment, parseUrl } from "../../../../adapters/redis/connection/config.ts";
 import { RedisSaver } from "../../../../adapters/redis/mod.ts";
 import { invalidField } from "../../../support/error-matchers.ts";

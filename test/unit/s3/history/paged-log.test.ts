@@ -4,7 +4,7 @@ import {
   packThread,
   type ThreadHeadObject,
   unpackThread,
-} from "../../../../adapters/s3/head/thread-head.ts";
+} from "../../../../adapters/s3/head/thread-head-object.ts";
 import { makeBloom, mayContain } from "../../../../adapters/s3/history/bloom-filter.ts";
 import {
   type CommitEntry,

@@ -1,6 +1,6 @@
 import { inspect } from "node:util";
 import { describe, expect, it } from "vitest";
-import { loadSaverWrapper } from "../../../../adapters/host/config/saver-wrappers.ts";
+import { loadSaverWrapper } from "../../../../adapters/host/config/saver-wrappers-from-env.ts";
 import { MemorySaver } from "../../../../src/mod.ts";
 import { compressed, encrypted, KeyRing } from "../../../../src/savers/mod.ts";
 import { transformsOf } from "../../../../src/savers/transform/content-transform-interface.ts";

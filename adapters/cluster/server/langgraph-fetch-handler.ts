@@ -1,0 +1,171 @@
+/** Serves a coordinator's runs through the API of LangGraph's Agent Server. */
+import type { Access, Action } from "../../../src/auth/grant.ts";
+import { checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
+import { type CorsOptions, withCors } from "../../../src/http/cors.ts";
+import { withBasePath } from "../../../src/http/strip-base-path.ts";
+import { createLangGraphApp, type RouteGroup } from "../../../src/langgraph-api/app.ts";
+import { indexGraphs, type ServedGraph } from "../../../src/langgraph-api/graphs/served-graph-inspector.ts";
+import { RecordStore } from "../../../src/langgraph-api/record-store.ts";
+import type { CallerScope } from "../../../src/langgraph-api/request/api-call-context.ts";
+import {
+  type AuthHandlers,
+  allowAll,
+  authenticateUser,
+  type LangGraphAuth,
+  readAuthHandlers,
+} from "../../../src/langgraph-api/request/authorizer.ts";
+import type { LangGraphCors } from "../../../src/langgraph-api/request/cors.ts";
+import { checkOutboundCall } from "../../../src/residency/check-outbound-call.ts";
+import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
+import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
+import { normalizeRunContext } from "../../../src/run/request/normalize-run-context.ts";
+import type { ContextOf } from "../../../src/run/api/runs-api.ts";
+import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
+import type { EmbeddingIndex } from "../../../src/store/long-term-store.ts";
+import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
+import { authenticateCaller, type Caller, RegionBoundary } from "../../host/auth/caller-authorization.ts";
+import { endCallsOnRevocation } from "../../host/auth/end-calls-on-revocation.ts";
+import { logCallError } from "../../host/logging/log-call-error.ts";
+import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
+
+/** Options for `langGraphFetch`. */
+export interface LangGraphFetchOptions extends CorsOptions {
+  /** Compiled graphs, agents and results of `fromLangGraph`, which workers must serve too. Names become `graph_id`s. */
+  readonly graphs: readonly ServedGraph[];
+  /** The path that the handler is served under, such as `/langgraph`. Default: the root. */
+  readonly basePath?: string | undefined;
+  /** A LangGraph `Auth`, which authenticates end users and authorizes their requests. Default: none. */
+  readonly auth?: LangGraphAuth | undefined;
+  /** Checks the token in `x-api-key`, or else in `Authorization`. With `auth`, both must pass. Default: none. */
+  readonly access?: Access | undefined;
+  /** The `http.cors` of a langgraph.json. It takes precedence over `origins`. */
+  readonly cors?: LangGraphCors | undefined;
+  /** Groups of routes to leave out. Default: none. */
+  readonly disable?: readonly RouteGroup[] | undefined;
+  /** Enables semantic search in the store routes. */
+  readonly storeIndex?: EmbeddingIndex | undefined;
+  readonly contextOf?: ContextOf | undefined;
+}
+
+const optionNames: OptionNames<LangGraphFetchOptions> = {
+  graphs: true,
+  basePath: true,
+  auth: true,
+  access: true,
+  origins: true,
+  cors: true,
+  disable: true,
+  storeIndex: true,
+  contextOf: true,
+};
+
+/**
+ * Returns a fetch handler for LangGraph clients such as the SDK, `useStream` and `RemoteGraph`. Any number of replicas
+ * can serve one store. Without `auth` or `access`, every request has full access.
+ *
+ * @throws `InvalidArgument` for an invalid option.
+ * @example
+ * const langgraph = langGraphFetch(coordinator, { graphs: [agent], basePath: "/langgraph", auth });
+ * app.all("/langgraph/*", (context) => langgraph(context.req.raw));
+ */
+export function langGraphFetch(
+  coordinator: ServedRuns,
+  options: LangGraphFetchOptions,
+): (request: Request) => Promise<Response> {
+  checkNames("", options, optionNames);
+  const { basePath, origins, cors, disable = [], storeIndex } = options;
+  const { ports } = coordinator;
+  const app = createLangGraphApp({
+    graphs: indexGraphs(options.graphs),
+    ports,
+    cors,
+    origins,
+    disable,
+    storeIndex,
+    authenticate: createAuthenticator(coordinator, options),
+    onError: (thrown) => logCallError(ports.logger, "service", thrown),
+  });
+  const handler = withCors(
+    cors ? undefined : origins,
+    withBasePath(basePath, async (request) => await app.fetch(request)),
+  );
+  startBackgroundJobs(coordinator);
+  return handler;
+}
+
+function createAuthenticator(
+  coordinator: ServedRuns,
+  options: LangGraphFetchOptions,
+): (request: Request, needed: readonly Action[]) => Promise<CallerScope> {
+  const { ports, saver, enforcer = coordinator.binder } = coordinator;
+  const { access, contextOf } = options;
+  const handlers = options.auth === undefined ? undefined : readAuthHandlers(options.auth);
+  const actions = handlers && !options.disable?.includes("store") ? unguardedStoreActions(handlers).join() : "";
+  if (actions)
+    ports.logger.log("warn", 'All users share the store routes, because Auth has no "store" handler', { actions });
+  const boundary = new RegionBoundary(saver, enforcer);
+  const restrict = (caller: Caller) => boundary.restrictRuns(coordinator.runs, caller, ports.ids);
+  const resolveZone = createZoneResolver(saver);
+  return async ({ url, method, headers }, needed) => {
+    const granted = access && (await authenticateCaller(access, withApiKeyAsBearer(headers), needed));
+    const auth = handlers ? await authenticateUser(handlers, new Request(url, { method, headers })) : allowAll;
+    const region = headers.get(regionHeader);
+    const caller: Caller = {
+      ...granted,
+      resolvedRegion: region === null ? undefined : await boundary.resolveRegion(region),
+    };
+    const { tenant, reauthorize } = caller;
+    const context = normalizeRunContext({
+      ...(auth.user && { caller: auth.user.identity }),
+      ...(await contextOf?.(headers)),
+    });
+    const rules = [context.residency?.regions, caller.residency].filter((names) => names !== undefined);
+    const zone = await resolveZone(rules.flat());
+    const runs = restrict(caller);
+    return {
+      runs: endCallsOnRevocation(runs, reauthorize, ports.timers),
+      data: dataApiOf(runs),
+      records: new RecordStore(
+        dataApiOf(restrict({ ...caller, tenant: undefined })),
+        { tenant, zone: zone || undefined },
+        context,
+      ),
+      auth,
+      context,
+      zone,
+      reauthorize,
+      checkRegion(modelRegion) {
+        for (const regions of zone ? [...rules, [zone]] : rules)
+          checkOutboundCall(enforcer?.read({ regions }) ?? { regions }, "The embedding model", modelRegion, noMetrics);
+      },
+    };
+  };
+}
+
+function unguardedStoreActions({ callbacks = {} }: AuthHandlers): string[] {
+  const isGuarded = (action: string) =>
+    [`store:${action}`, "store", `*:${action}`, "*"].some((event) => callbacks[event]);
+  return ["put", "get", "delete", "search", "list_namespaces"].filter((action) => !isGuarded(action));
+}
+
+/** With several zones, the caller's residency rule selects one. */
+function createZoneResolver(saver: ServedRuns["saver"]): (residency: readonly string[]) => Promise<string> {
+  let storeZone: string | undefined;
+  return async (residency) => {
+    if (!saver?.zones) {
+      storeZone ??= (await saver?.identity().catch(rethrowAsServiceError))?.zone ?? "";
+      return storeZone;
+    }
+    const zone = [...residency, ""].find((name) => saver.zones?.has(name));
+    if (zone === undefined)
+      throw invalid("residency", "must name one of the store's zones. Set it in the token or with contextOf.");
+    return zone;
+  };
+}
+
+function withApiKeyAsBearer(headers: Headers): Headers {
+  const key = headers.get("x-api-key");
+  const copy = new Headers(headers);
+  if (key) copy.set("authorization", `Bearer ${key}`);
+  return copy;
+}

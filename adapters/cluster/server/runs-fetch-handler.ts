@@ -1,0 +1,80 @@
+/** Serves a coordinator's runs API as a fetch handler, inside an existing web server. */
+import type { Access } from "../../../src/auth/grant.ts";
+import { requiredActions } from "../../../src/auth/route-permissions.ts";
+import { checkNames, type OptionNames } from "../../../src/errors.ts";
+import { type CorsOptions, withCors } from "../../../src/http/cors.ts";
+import { toErrorResponse } from "../../../src/http/error-response.ts";
+import { createRunsApp, type RunsAppOptions } from "../../../src/http/create-runs-app.ts";
+import { withBasePath } from "../../../src/http/strip-base-path.ts";
+import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
+import { rpcFetch } from "../../../src/rpc/fetch-handler.ts";
+import { runRoutes } from "../../../src/rpc/runs/routes.ts";
+import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import { authenticateCaller, RegionBoundary, unauthenticatedError } from "../../host/auth/caller-authorization.ts";
+import { endCallsOnRevocation } from "../../host/auth/end-calls-on-revocation.ts";
+import { logCallError } from "../../host/logging/log-call-error.ts";
+import { isConsolePath, serveConsoleFile } from "../../host/server/web-console-files.ts";
+import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
+
+export interface RunsFetchOptions extends CorsOptions, Pick<RunsAppOptions, "contextOf"> {
+  /** The path that the handler is served under, such as `/api/agents`. Default: the root. */
+  readonly basePath?: string;
+  /** Serves the web console at `/console` under `basePath`. Default: false. */
+  readonly console?: boolean;
+  /** Authenticates requests, as in `serveRuns`. Default: every request has full access. */
+  readonly access?: Access;
+}
+
+const fetchNames: OptionNames<RunsFetchOptions> = {
+  basePath: true,
+  console: true,
+  origins: true,
+  access: true,
+  contextOf: true,
+};
+
+/**
+ * Returns a fetch handler that serves the runs API over Connect, gRPC-web, and JSON with server-sent events.
+ * Starts the coordinator's schedule and webhook pollers, which run until it is closed.
+ *
+ * @throws `InvalidArgument` for an invalid option.
+ * @example
+ * const agents = runsFetch(coordinator, { basePath: "/agents" });
+ * app.all("/agents/*", (context) => agents(context.req.raw));
+ */
+export function runsFetch(
+  coordinator: ServedRuns,
+  { access, basePath, origins, console, ...options }: RunsFetchOptions = {},
+): (request: Request) => Promise<Response> {
+  checkNames("", options, fetchNames);
+  const { runs, ports, saver, enforcer = coordinator.binder } = coordinator;
+  startBackgroundJobs(coordinator);
+  const onError = (thrown: unknown) => logCallError(ports.logger, "service", thrown);
+  const createHandlers = (api: RunsApi, accessError?: unknown) => {
+    const rpc = rpcFetch(runRoutes(api, { ...options, onError }), accessError);
+    const app = createRunsApp(api, { ...options, timers: ports.timers, onError });
+    return async (request: Request) =>
+      (await rpc(request)) ?? (accessError ? toErrorResponse(accessError) : await app.fetch(request));
+  };
+  const unrestricted = createHandlers(runs);
+  const boundary = new RegionBoundary(saver, enforcer);
+  const authorizeAndServe = async (request: Request) => {
+    const { headers, method, url } = request;
+    if (console && isConsolePath(new URL(url).pathname)) return await serveConsoleFile(request);
+    const region = headers.get(regionHeader);
+    let handle = unrestricted;
+    try {
+      const needed = requiredActions(method, new URL(url).pathname, headers.get("accept"));
+      const caller = access && (await authenticateCaller(access, headers, needed));
+      const resolvedRegion = region === null ? undefined : await boundary.resolveRegion(region);
+      if (caller || resolvedRegion !== undefined) {
+        const allowed = boundary.restrictRuns(runs, { ...caller, resolvedRegion }, ports.ids);
+        handle = createHandlers(endCallsOnRevocation(allowed, caller?.reauthorize, ports.timers));
+      }
+    } catch (thrown) {
+      handle = createHandlers(runs, thrown ?? unauthenticatedError());
+    }
+    return await handle(request);
+  };
+  return withCors(origins, withBasePath(basePath, authorizeAndServe));
+}

@@ -1,0 +1,29 @@
+import type { Saver } from "../../../src/checkpoint/saver.ts";
+import type { Ports } from "../../../src/ports.ts";
+import type { RuleLookup } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
+import type { RuledRuns, RunsApi } from "../../../src/run/api/runs-api.ts";
+
+/** The parts of a `Coordinator` that the runs server needs. */
+export interface ServedRuns {
+  readonly runs: RunsApi | RuledRuns;
+  readonly ports: Ports;
+  /**
+   * Provides the store's region for residency filtering. Without it, applications that declare a region see no run
+   * state.
+   */
+  readonly saver?: Pick<Saver, "identity" | "zones">;
+  /** Looks up the residency rules of threads and runs. */
+  readonly enforcer?: RuleLookup;
+  /** Starts polling for due timers, schedules and webhooks. */
+  startBackgroundJobs?(): void;
+  /** @deprecated Use `enforcer`. */
+  readonly binder?: RuleLookup;
+  /** @deprecated Use `startBackgroundJobs`. */
+  tend?(): void;
+}
+
+/** Prefers the deprecated name, which an application's wrapper or subclass may have overridden. */
+export function startBackgroundJobs(served: ServedRuns): void {
+  if (served.tend) served.tend();
+  else served.startBackgroundJobs?.();
+}

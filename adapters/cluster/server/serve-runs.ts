@@ -1,0 +1,95 @@
+/** Serves a coordinator's runs API on its own port. */
+
+import type { Access } from "../../../src/auth/grant.ts";
+import { checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
+import type { CorsOptions } from "../../../src/http/cors.ts";
+import { createRunsApp, type RunsAppOptions } from "../../../src/http/create-runs-app.ts";
+import { runRoutes } from "../../../src/rpc/runs/routes.ts";
+import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import { RegionBoundary } from "../../host/auth/caller-authorization.ts";
+import { checkTls, type TlsOptions } from "../../host/auth/tls.ts";
+import { logCallError } from "../../host/logging/log-call-error.ts";
+import { type Address, parseAddress } from "../../host/network/address.ts";
+import type { Handlers, MountOptions } from "../../host/server/request-listener.ts";
+import { listen, type PortLimits } from "../../host/server/rpc-server.ts";
+import { yieldToIo } from "../../host/server/yield-to-io.ts";
+import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
+
+/** Options for `serveRuns`. */
+export interface ServeRunsOptions extends CorsOptions, MountOptions, Pick<RunsAppOptions, "contextOf"> {
+  /** `HOST:PORT`; port 0 takes a free one. */
+  readonly listen: string;
+  /** With `ca`, clients must present a certificate from that CA. Default: plaintext. */
+  readonly tls?: TlsOptions;
+  /**
+   * Authenticates requests: `tokenAccess`, `jwtAccess` or a custom function. Default: anyone who can reach the port has
+   * full access.
+   */
+  readonly access?: Access;
+  readonly coordinator: ServedRuns;
+  /** Resource limits for the port. */
+  readonly limits?: PortLimits;
+  /**
+   * Serves the web console at `/console`. On a loopback address without `access` or `tls`, the port then accepts only
+   * loopback names in the Host header. Default: false.
+   */
+  readonly console?: boolean;
+}
+
+const serveNames: OptionNames<ServeRunsOptions> = {
+  listen: true,
+  tls: true,
+  access: true,
+  coordinator: true,
+  limits: true,
+  mounts: true,
+  console: true,
+  origins: true,
+  contextOf: true,
+};
+
+/** A listening server for the runs API, returned by `serveRuns`. */
+export interface RunsServer {
+  /** The bound address, including the assigned port. */
+  readonly address: Address;
+  /** Stops the server, giving in-flight calls `graceMs` (default 0) to finish. The coordinator stays open. */
+  close(options?: { graceMs?: number }): Promise<void>;
+}
+
+/**
+ * Serves the runs API on one port over gRPC, gRPC-web, Connect, and JSON with server-sent events.
+ *
+ * @throws `InvalidArgument` for an invalid option, or `FailedPrecondition` if the address cannot be bound.
+ *
+ * @example
+ * const server = await serveRuns({ listen: "127.0.0.1:9095", coordinator });
+ */
+export async function serveRuns(options: ServeRunsOptions): Promise<RunsServer> {
+  checkNames("", options, serveNames);
+  const { listen: address, tls, access, coordinator, limits, origins, console, mounts, ...appOptions } = options;
+  const badPath = Object.keys(mounts ?? {}).find((path) => !/^\/[\w.-]+$/.test(path));
+  if (badPath !== undefined) throw invalid("mounts", `"${badPath}" must be a top-level path, such as "/langgraph"`);
+  if (tls) checkTls(tls, "server");
+  const { runs, ports, saver, enforcer = coordinator.binder } = coordinator;
+  const boundary = new RegionBoundary(saver, enforcer);
+  const { clock, logger, timers } = ports;
+  const onError = (thrown: unknown) => logCallError(ports.logger, "service", thrown);
+  const createHandlers = (api: RunsApi): Handlers => {
+    const app = createRunsApp(api, { ...appOptions, timers, onError });
+    return { routes: runRoutes(api, { ...appOptions, onError, turn: yieldToIo, clock }), fallback: app.fetch };
+  };
+  startBackgroundJobs(coordinator);
+  return await listen({
+    ...limits,
+    address: parseAddress("listen", address),
+    tls,
+    access,
+    origins,
+    mounts,
+    console,
+    ...createHandlers(runs),
+    handlersFor: (caller) => createHandlers(boundary.restrictRuns(runs, caller, ports.ids)),
+    resolveRegion: boundary.resolveRegion,
+    logger,
+  });
+}

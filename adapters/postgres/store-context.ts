@@ -1,0 +1,209 @@
+/** Holds the state shared by all operations, and creates and verifies the store's identity. */
+
+import type { StoreIdentity } from "../../src/checkpoint/saver.ts";
+import { checkStoredRegion } from "../../src/checkpoint/validate-store-region.ts";
+import { AgentmaticError } from "../../src/errors.ts";
+import type { Ids, Ports } from "../../src/ports.ts";
+import { checkId, checkZone } from "../../src/run/ids.ts";
+import type { Parameter, RetryingClient, StatementOptions } from "./connection/retrying-client.ts";
+import { toSaverError } from "./connection/errors.ts";
+import { setupSearch } from "./operations/search-setup.ts";
+import { format, setupStatement } from "./sql/migrations.ts";
+import { nameRow, type Row, type Rows } from "./sql/rows.ts";
+import { identityFields, type Statements, statements } from "./sql/statements.ts";
+
+/** Health probes fail fast, whereas startup waits longer for the server. */
+const probeRetries = 1;
+const startupRetries = 8;
+/** Migrating a large store, or waiting for another process to do so, can take minutes. */
+const setupLimitMs = 10 * 60 * 1000;
+
+export interface StoreContextOptions {
+  readonly client: RetryingClient;
+  readonly schema: string;
+  /** The expected zone. If undefined, the stored zone is accepted. */
+  readonly zone: string | undefined;
+  readonly region: string | undefined;
+  readonly unfenced: boolean;
+  /** Whether a transaction pooler may be in front of the server. */
+  readonly pooler: boolean;
+  readonly ids: Ids;
+}
+
+/** The subset of `RetryingClient` that the operations use. */
+export interface StoreConnection {
+  run(statement: string, parameters: readonly Parameter[], options?: StatementOptions): Promise<Rows>;
+  readonly clock: Ports["clock"];
+  pause(ms: number): Promise<void>;
+  close(): Promise<void>;
+}
+
+export class StoreContext {
+  readonly client: StoreConnection;
+  readonly statements: Statements;
+  readonly #options: StoreContextOptions;
+  #pendingIdentity: Promise<StoreIdentity> | undefined;
+  #verifiedIdentity: StoreIdentity | undefined;
+  /** The ID of the first verified store. Connections to any other store are rejected. */
+  #id: string | undefined;
+
+  constructor(options: StoreContextOptions) {
+    this.#options = options;
+    const { client } = options;
+    const explain = (error: AgentmaticError) => this.#explain(error);
+    this.client = {
+      run: (statement, parameters, given) => client.run(statement, parameters, given, explain),
+      clock: client.clock,
+      pause: (ms) => client.pause(ms),
+      close: () => client.close(),
+    };
+    client.verifyStore = (query) => this.#verifyStore(query);
+    this.statements = statements(options.schema, options.unfenced);
+  }
+
+  async setup(): Promise<void> {
+    const found = await this.#read(startupRetries);
+    if (!found || found.format < format) {
+      const { client, schema, zone = "", region = "", ids } = this.#options;
+      const limitMs = setupLimitMs;
+      await client.run(setupStatement(schema, { storeId: ids.next(), zone, region, limitMs }), [], { limitMs });
+    }
+    await this.identity(startupRetries);
+    await setupSearch(this.#options.client, this.#options.schema, this.#options.pooler);
+  }
+
+  /**
+   * Always queries the server, and fails fast by default, because health probes use it. Throws `FailedPrecondition` if
+   * the format, zone or region does not match.
+   */
+  async identity(connectionRetries: number = probeRetries): Promise<StoreIdentity> {
+    const found = await this.#read(connectionRetries);
+    const { schema, zone, region } = this.#options;
+    if (!found) throw mismatch(schema, "is not set up: call setup() once", { reason: "not-set-up" });
+    if (found.format > format)
+      throw mismatch(
+        schema,
+        `has format ${found.format}, but this version supports up to ${format}. Upgrade agentmatic.`,
+        { reason: "newer-format", format: found.format },
+      );
+    if (found.format < format) {
+      const problem = `has the older format ${found.format}. To migrate it to format ${format}, call setup() once.`;
+      throw mismatch(schema, problem, { reason: "older-format", format: found.format });
+    }
+    if (zone !== undefined && zone !== found.zone) {
+      throw mismatch(
+        schema,
+        `belongs to zone "${found.zone}", not zone "${zone}". Check the URL and the zone option.`,
+        { field: "zone", given: zone, stored: found.zone },
+      );
+    }
+    checkStoredRegion(`Postgres schema ${schema}`, found.region, region);
+    this.#id = found.id;
+    return found;
+  }
+
+  async setRegion(region: string): Promise<void> {
+    const { schema } = this.#options;
+    if ((await this.#read(startupRetries))?.region === "") await this.client.run(this.statements.setRegion, [region]);
+    checkStoredRegion(`Postgres schema ${schema}`, (await this.identity()).region, region);
+  }
+
+  /** Verifies the identity once and caches it. Every operation awaits this first. */
+  ready(): Promise<StoreIdentity> {
+    this.#pendingIdentity ??= this.#identify();
+    return this.#pendingIdentity;
+  }
+
+  /** Whether the identity is already verified, so that a caller can skip awaiting `ready()`. */
+  get isReady(): boolean {
+    return this.#verifiedIdentity !== undefined;
+  }
+
+  async #identify(): Promise<StoreIdentity> {
+    try {
+      this.#verifiedIdentity = await this.identity(startupRetries);
+      return this.#verifiedIdentity;
+    } catch (error) {
+      this.#pendingIdentity = undefined;
+      throw error;
+    }
+  }
+
+  /** Like `ready`, and also throws `InvalidArgument` or `ResidencyViolation` for IDs that this store cannot hold. */
+  async checkIds(ids: Readonly<Record<string, string>>): Promise<StoreIdentity> {
+    for (const field in ids) checkId(field, ids[field]);
+    const identity = this.#verifiedIdentity ?? (await this.ready());
+    for (const field in ids) checkZone(identity.zone, `${field} ${ids[field]}`, ids[field]!);
+    return identity;
+  }
+
+  /** A missing table or column suggests that another process migrated the schema, which `identity` reports clearly. */
+  async #explain(error: AgentmaticError): Promise<void> {
+    if (isSchemaMismatch(error)) await this.identity(startupRetries);
+  }
+
+  /** An address can start pointing to a different store, after a DNS change or a rebuilt host. */
+  async #verifyStore(query: (statement: string) => Promise<Rows>): Promise<void> {
+    if (this.#id !== undefined) this.#identityOf(await query(this.statements.identity).catch(noneIfMissing));
+  }
+
+  async #read(connectionRetries: number): Promise<StoreIdentity | undefined> {
+    const { client } = this.#options;
+    const rows = await client
+      .run(this.statements.identity, [], { urgent: true, connectionRetries })
+      .catch(noneIfMissing);
+    try {
+      return this.#identityOf(rows);
+    } catch (error) {
+      // Behind a pooler the server changes without a new connection.
+      client.dropConnections();
+      throw error;
+    }
+  }
+
+  #identityOf([row]: readonly Row[]): StoreIdentity | undefined {
+    const { schema } = this.#options;
+    const {
+      format: stored,
+      id,
+      zone,
+      region,
+      synchronousCommit,
+      byteaOutput,
+      arrayNulls,
+    } = nameRow(identityFields, row);
+    if (this.#id !== undefined && id !== this.#id) {
+      const text = `The Postgres schema "${schema}" is not the store that this process first connected to. If it was replaced on purpose, restart the process.`;
+      throw new AgentmaticError("Unavailable", text, { details: { reason: "store-replaced" } });
+    }
+    // With "off", a server crash can lose acknowledged commits.
+    if (synchronousCommit === "off")
+      throw mismatch(
+        schema,
+        "is on a server with synchronous_commit = off, which can lose commits. Turn it on for this role.",
+        { setting: "synchronous_commit" },
+      );
+    // The driver parses only hex `bytea` output, and batch arrays contain nulls.
+    const unsupported =
+      byteaOutput === "escape" ? "bytea_output = escape" : arrayNulls === "off" ? "array_nulls = off" : undefined;
+    if (unsupported) throw mismatch(schema, `cannot be used with ${unsupported}. Restore the default with ALTER ROLE.`);
+    return row && { id: String(id), zone: String(zone), region: String(region), format: Number(stored) };
+  }
+}
+
+function noneIfMissing(thrown: unknown): readonly Row[] {
+  if (isMissing(toSaverError(thrown))) return [];
+  throw thrown;
+}
+
+function isSchemaMismatch(error: unknown): boolean {
+  return isMissing(error) || (AgentmaticError.is(error) && error.details.sqlstate === "42703");
+}
+
+function isMissing(error: unknown): boolean {
+  return AgentmaticError.is(error) && ["42P01", "3F000"].includes(String(error.details.sqlstate));
+}
+
+function mismatch(schema: string, problem: string, details: AgentmaticError["details"] = {}): AgentmaticError {
+  return new AgentmaticError("FailedPrecondition", `the Postgres schema "${schema}" ${problem}`, { details });
+}

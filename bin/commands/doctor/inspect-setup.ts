@@ -1,0 +1,94 @@
+/** Connects to a set-up's store and workers as an application would. It writes nothing and starts no runs. */
+import process from "node:process";
+import { connectRuns } from "../../../adapters/cluster/runs-client.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
+import { environment, splitList } from "../../../adapters/host/config/environment.ts";
+import { collectPlans } from "../../../adapters/host/config/exported-graphs.ts";
+import { zonesFrom } from "../../../adapters/host/config/residency-zones.ts";
+import { packageVersion } from "../../../adapters/host/package-info.ts";
+import { AgentmaticError } from "../../../src/errors.ts";
+import { Zones } from "../../../src/residency/zones.ts";
+import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
+import { graphRefOf } from "../../../src/run/graph-version.ts";
+import type { RemoteWorker, StoreRef, ToWorker, WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
+import { loadGraphs } from "../../loader/load-graphs.ts";
+import { withConfiguredStore } from "../../settings/configured-store.ts";
+import { credentials } from "../cluster/server-connection.ts";
+import { type Check, checkSetup, connectionFailure, failed, type ReachedWorker } from "./setup-checks.ts";
+
+export interface SetupFlags {
+  readonly store?: string;
+  readonly workers?: string;
+  readonly graphs?: string;
+  readonly server?: string;
+}
+
+export const defaultWorkerAddress = "127.0.0.1:9090";
+const timeoutMs = 10_000;
+
+export async function inspectSetup(flags: SetupFlags): Promise<Check[]> {
+  const env = environment();
+  const { server = env.AGENTMATIC_SERVER, graphs: module = env.AGENTMATIC_GRAPHS } = flags;
+  const graphs = module ? collectPlans(await loadGraphs(module, process.cwd()), "--graphs").map(graphRefOf) : [];
+  const failures: Check[] = [];
+  const store = await identifyStore(flags).catch((thrown: unknown) => {
+    const { code, message } = AgentmaticError.from(thrown);
+    // A client of the runs API needs no store of its own.
+    const isOptional = server && flags.store === undefined && code === "InvalidArgument";
+    if (!isOptional) failures.push(failed("store", message));
+    return undefined;
+  });
+  const results =
+    server && flags.workers === undefined
+      ? await listWorkers(server)
+      : await Promise.all(
+          splitList(flags.workers || env.AGENTMATIC_WORKERS || defaultWorkerAddress).map((address) =>
+            reachWorker(address, store),
+          ),
+        );
+  failures.push(...results.filter((result) => "status" in result));
+  const workers = results.filter((result) => "info" in result);
+  const location = { region: env.AGENTMATIC_REGION ?? "", zones: new Zones(zonesFrom(env)) };
+  return [...checkSetup({ store, workers, graphs, packageVersion, ...location }), ...failures];
+}
+
+async function identifyStore(flags: SetupFlags): Promise<StoreRef> {
+  return await withConfiguredStore(flags, async (saver) => {
+    const { id, zone, region } = await saver.identity();
+    return { id, zone, region, kind: saver.kind, shared: saver.shared };
+  });
+}
+
+async function listWorkers(server: string): Promise<(ReachedWorker | Check)[]> {
+  await using runs = connectRuns(splitList(server), credentials());
+  try {
+    const { workers, problems } = await runs.workers(AbortSignal.timeout(timeoutMs));
+    const results = [
+      ...workers.filter(({ healthy }) => healthy),
+      ...problems.map(({ address, error }) => failed("workers", `${address}, seen from the server: ${error.message}`)),
+    ];
+    return results.length > 0 ? results : [failed("workers", "The server is connected to no workers.")];
+  } catch (thrown) {
+    return [connectionFailure(server, thrown)];
+  }
+}
+
+async function reachWorker(address: string, store: StoreRef | undefined): Promise<ReachedWorker | Check> {
+  const worker = createDialer({ transport: "grpc", ...credentials() }).dial(address);
+  const signal = AbortSignal.timeout(timeoutMs);
+  try {
+    return { address, info: store ? await handshake(worker, store, signal) : (await worker.describe(signal)).worker };
+  } catch (thrown) {
+    return connectionFailure(address, thrown);
+  } finally {
+    await worker.close();
+  }
+}
+
+/** Performs a coordinator's handshake, in which the worker verifies the token's permissions and the store. */
+async function handshake(worker: RemoteWorker, store: StoreRef, signal: AbortSignal): Promise<WorkerInfo> {
+  const outbound = new AsyncQueue<ToWorker>(1);
+  outbound.push({ type: "hello", coordinatorId: "doctor", store, graphs: [], packageVersion });
+  for await (const frame of worker.link(outbound, signal)) if (frame.type === "welcome") return frame.worker;
+  throw new AgentmaticError("Unavailable", `The worker did not complete the handshake within ${timeoutMs} ms.`);
+}

@@ -1,0 +1,43 @@
+/** Converts a tool's return value to JSON for the model. */
+import type { JSONValue } from "@ai-sdk/provider";
+import { AgentmaticError } from "../../../errors.ts";
+import { isCommand } from "../../../graph/command.ts";
+
+/** Values nested deeper than this are assumed to be circular. */
+const maxDepth = 100;
+/** Shared references are expanded at every occurrence, so a small object graph can grow exponentially. */
+const maxValues = 1_000_000;
+
+/**
+ * Converts a value like `JSON.stringify`: it calls `toJSON` and omits `undefined` fields.
+ *
+ * @throws `StateNotSerializable`, with the path, for values that JSON cannot preserve: Map, Set, bytes, bigint, NaN,
+ * functions and symbols.
+ */
+export function toJson(value: unknown, path: string, depth = 0, visited = { values: 0 }): JSONValue {
+  if (++visited.values > maxValues) throw notSerializableError(path, `exceeds the limit of ${maxValues} values`);
+  if (value === null || value === undefined) return null;
+  if (typeof value === "string" || typeof value === "boolean") return value;
+  if (typeof value === "number") {
+    if (Number.isFinite(value)) return value;
+    throw notSerializableError(path, `is ${value}`);
+  }
+  if (typeof value !== "object") throw notSerializableError(path, `is a ${typeof value}`);
+  if (depth > maxDepth)
+    throw notSerializableError(path, `is nested deeper than ${maxDepth} levels, or contains itself`);
+  if ("toJSON" in value && typeof value.toJSON === "function") return toJson(value.toJSON(), path, depth + 1, visited);
+  // `Array.from` also visits the holes of sparse arrays, which become null.
+  if (Array.isArray(value))
+    return Array.from(value, (item, index) => toJson(item, `${path}[${index}]`, depth + 1, visited));
+  const kind = Object.prototype.toString.call(value).slice(8, -1);
+  if (kind !== "Object") throw notSerializableError(path, `is of type ${kind}`);
+  // LangGraph.js tools may return a Command. Reject it here, because it would be silently ignored.
+  if (isCommand(value)) throw notSerializableError(path, "is a Command");
+  const fields = Object.entries(value).filter(([, field]) => field !== undefined);
+  return Object.fromEntries(fields.map(([key, field]) => [key, toJson(field, `${path}.${key}`, depth + 1, visited)]));
+}
+
+function notSerializableError(path: string, problem: string): AgentmaticError {
+  const message = `${path}: ${problem}, which cannot be sent to a model as JSON; return plain values`;
+  return new AgentmaticError("StateNotSerializable", message, { details: { path } });
+}

@@ -1,0 +1,55 @@
+/** Adds the graph, node and task names to the errors that nodes throw. */
+import { AgentmaticError } from "../../errors.ts";
+import type { Plan } from "../../graph/execution-plan.ts";
+import { pointStackAtCause } from "../../run/errors/serialize-error-cause.ts";
+import { isObject } from "../../run/request/field-validators.ts";
+import { isControlFlowException } from "./control-flow-exceptions.ts";
+
+/** Errors raised by subgraphs. The engine assigned their codes, so the codes are preserved. */
+const subgraphErrors: WeakSet<object> = new WeakSet();
+
+export function tagSubgraphError(thrown: unknown): unknown {
+  if (AgentmaticError.is(thrown)) subgraphErrors.add(thrown);
+  return thrown;
+}
+
+/** Maps the error of a durable call to the call's name. */
+const callNamesByError: WeakMap<object, string> = new WeakMap();
+
+/** Tags an error with its call's name without wrapping it, so that the node can still catch the original error. */
+export function tagCallError(thrown: unknown, name: string): unknown {
+  if (isObject(thrown) && !isControlFlowException(thrown) && !callNamesByError.has(thrown))
+    callNamesByError.set(thrown, name);
+  return thrown;
+}
+
+/** Adds the graph and node names to a timeout or circuit breaker error. */
+export function wrapPolicyError(plan: Plan, node: string, thrown: unknown): unknown {
+  if (!AgentmaticError.is(thrown, "Timeout", "CircuitOpen") || thrown.details.node !== undefined) return thrown;
+  const { code, details, message, retryAfterMs, cause } = thrown;
+  const prefixed = message.startsWith(`"${node}" `) ? message : `"${node}": ${message}`;
+  return new AgentmaticError(code, `graph "${plan.name}", node ${prefixed}`, {
+    cause,
+    details: { ...details, node },
+    ...(retryAfterMs === undefined ? {} : { retryAfterMs }),
+  });
+}
+
+/** Wraps every node error, so that an error code thrown by user code is never mistaken for a store error. */
+export function wrapNodeError(plan: Plan, node: string, thrown: unknown): AgentmaticError {
+  const isFromSubgraph = AgentmaticError.is(thrown) && subgraphErrors.has(thrown);
+  const task = isObject(thrown) ? callNamesByError.get(thrown) : undefined;
+  const location = `graph "${plan.name}", node "${node}"${task === undefined ? "" : `, task "${task}"`}`;
+  const origin = { node, ...(task === undefined ? {} : { task }) };
+  if (isFromSubgraph || AgentmaticError.is(thrown, "BudgetExceeded", "CircuitOpen", "ResidencyViolation", "Timeout")) {
+    const details = { ...thrown.details, ...origin };
+    const wrapped = new AgentmaticError(thrown.code, `${location}: ${thrown.message}`, {
+      cause: thrown,
+      details,
+      ...(thrown.retryAfterMs === undefined ? {} : { retryAfterMs: thrown.retryAfterMs }),
+    });
+    return pointStackAtCause(wrapped);
+  }
+  const message = `${location}: ${AgentmaticError.from(thrown).message}`;
+  return pointStackAtCause(new AgentmaticError("NodeFailed", message, { cause: thrown, details: origin }));
+}

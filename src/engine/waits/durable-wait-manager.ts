@@ -1,0 +1,176 @@
+/**
+ * The store side of durable waits during one run attempt: it ends the waits that are over when the attempt begins, and
+ * sets timers for those that remain when it stops. See docs/internals/waits.md.
+ */
+import { withWrites } from "../../checkpoint/apply-commit-to-checkpoint.ts";
+import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import {
+  readInterrupts,
+  readResumeValues,
+  type StoredResumeValue,
+  type Wait,
+} from "../../checkpoint/decode-stored-interrupts.ts";
+import type { Saver, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
+import { AgentmaticError } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import type { RunSpec } from "../../run/record.ts";
+import { encodeTimer } from "../../run/store/timer-documents.ts";
+import {
+  awaitsSignal,
+  type EndedWait,
+  earliestWakeMs,
+  pendingWaits,
+  raisedWaits,
+  selectEndedWaits,
+} from "../../waits/pending-waits.ts";
+import { readActiveWaits } from "../../waits/read-wait-status.ts";
+import { SignalInbox } from "../../waits/signal-inbox.ts";
+import { type WakeInput, wakeRunId } from "../../waits/wake-run-request.ts";
+import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
+import { earlierResumeValues } from "../interrupts/resume-values.ts";
+import { isApprovalRequest } from "../interrupts/tool-approval-positions.ts";
+import type { Journal } from "../persistence/checkpoint-journal.ts";
+import { retryStoreCall } from "../persistence/store-retry.ts";
+
+export interface StoredWait {
+  readonly wait: Wait;
+  readonly timedOut: boolean;
+}
+
+export class DurableWaitManager {
+  readonly #saver: Saver;
+  readonly #spec: RunSpec;
+  readonly #journal: Journal;
+  readonly #ports: Ports;
+  readonly #stored: Map<string, StoredWait> = new Map();
+
+  constructor(saver: Saver, spec: RunSpec, journal: Journal, ports: Ports) {
+    this.#saver = saver;
+    this.#spec = spec;
+    this.#journal = journal;
+    this.#ports = ports;
+  }
+
+  /** Returns the wait that an earlier execution stored under this interrupt ID. */
+  find(id: string): StoredWait | undefined {
+    return this.#stored.get(id);
+  }
+
+  /** Makes the waits in these writes available to `find`. */
+  index(writes: readonly TaskWrites[]): void {
+    for (const { id, wait } of raisedWaits({ writes })) this.#stored.set(id, { wait, timedOut: false });
+    for (const { id, wait, signalId } of resumeValuesIn(writes))
+      if (wait) this.#stored.set(id, { wait, timedOut: signalId === undefined });
+  }
+
+  /** Throws `ThreadBusy` if this run's input or state update would silently discard a wait. */
+  async checkNotWaiting(head: StoredCheckpoint): Promise<void> {
+    const { kind, threadId, displaces } = this.#spec;
+    if (displaces) return;
+    const active = await this.#callStore(() => readActiveWaits(this.#saver, threadId, head));
+    // New input replaces an unanswered interrupt whether or not it has a deadline.
+    const blocking = active.find(({ wait }) => kind === "update" || wait.kind !== "deadline");
+    if (!blocking) return;
+    const fix = kind === "update" ? "invoke it with new Command({ update })" : 'pass whenBusy: "interrupt"';
+    const text = `Thread ${threadId} is waiting in node "${blocking.node}". Cancel run ${blocking.owner}, or ${fix}.`;
+    throw new AgentmaticError("ThreadBusy", text, { details: { waiting: blocking.wait.kind } });
+  }
+
+  /** Whether this is a wake run that must not continue the graph: a cancellation, or one that another run overtook. */
+  isObsoleteWake(head: StoredCheckpoint, wake: WakeInput | undefined): boolean {
+    const { runId } = this.#spec;
+    // The retry of a wake run has the same input but another ID, and is an ordinary resume.
+    if (typeof wake?.after !== "string" || wakeRunId(wake.after) !== runId) return false;
+    if (wake.cancel) return true;
+    const hasStarted = resumeValuesIn(head.writes).some((value) => value.runId === runId);
+    return !hasStarted && !pendingWaits(head).some(({ owner }) => owner === wake.after);
+  }
+
+  /** Throws `FailedPrecondition` for an answer that was submitted after its deadline, even if no timer has fired yet. */
+  checkDeadlines(head: StoredCheckpoint, answers: readonly TaskWrites[]): void {
+    for (const { id, wait } of selectEndedWaits(pendingWaits(head), [], this.#spec.createdAtMs)) {
+      if (wait.kind !== "deadline" || !resumeValuesIn(answers).some((answer) => answer.id === id)) continue;
+      const text = `Cannot resume interrupt ${id}: it timed out at ${new Date(wait.untilMs!).toISOString()}. The thread continues without this answer.`;
+      throw new AgentmaticError("FailedPrecondition", text, { details: { field: `resume.${id}` } });
+    }
+  }
+
+  /**
+   * Ends the waits that have a signal or have run out of time, and returns the writes that it stored for them. That fenced
+   * write decides each race. Signals leave the inbox only after it, and before any node can see them.
+   */
+  async endDueWaits(head: StoredCheckpoint, answers: readonly TaskWrites[]): Promise<readonly TaskWrites[]> {
+    if (this.#stored.size === 0) return [];
+    const answered = withWrites(head, answers);
+    // An earlier attempt may have crashed between the two steps.
+    await this.#removeDeliveredSignals(answered.writes);
+    const waits = pendingWaits(answered);
+    const signals = awaitsSignal(waits) ? await this.#callStore(() => this.#inbox.list()) : [];
+    // Use the run's admission time as the current time. It comes from the clock that fired the timer, and it does not
+    // expire an interrupt whose answer was submitted in time but is still queued.
+    const writes = buildEndWrites(answered, selectEndedWaits(waits, signals, this.#spec.createdAtMs), this.#spec.runId);
+    if (writes.length === 0) return writes;
+    await this.#journal.save(writes);
+    await this.#journal.flush();
+    await this.#removeDeliveredSignals(writes);
+    return writes;
+  }
+
+  /**
+   * Sets timers for the waits in the run's final writes, and returns those writes with this run as the waits' owner. The
+   * timers are stored first: one without a wait is harmless, but a wait without one would never end.
+   */
+  async setTimers(writes: readonly TaskWrites[]): Promise<readonly TaskWrites[]> {
+    const { runId, threadId } = this.#spec;
+    const waits = raisedWaits({ writes });
+    // The immediate timer finds the signals that arrive before the final commit.
+    const times = [earliestWakeMs(waits), ...(awaitsSignal(waits) ? [this.#ports.clock.wallMs()] : [])];
+    for (const dueMs of times.filter(Number.isFinite)) {
+      const timer = encodeTimer({ dueMs, runId, threadId }, this.#ports.ids);
+      await this.#callStore(() => this.#saver.putDocument(timer));
+    }
+    return writes.map((write) => {
+      if (write.kind !== "interrupt") return write;
+      const owned = readInterrupts(write).map((raised) => (raised.wait ? { ...raised, owner: runId } : raised));
+      return { ...write, data: encodeValue(owned, "interrupt") };
+    });
+  }
+
+  /** Leaves out a failed run's copies of waits that are already stored, so that these keep their owner and its timer. */
+  omitStoredWaits(writes: readonly TaskWrites[]): readonly TaskWrites[] {
+    if (this.#stored.size === 0) return writes;
+    return writes.filter((write) => !raisedWaits({ writes: [write] }).some(({ id }) => this.#stored.has(id)));
+  }
+
+  async #removeDeliveredSignals(writes: readonly TaskWrites[]): Promise<void> {
+    const ids = new Set(resumeValuesIn(writes).flatMap(({ signalId }) => signalId ?? []));
+    if (ids.size > 0) await this.#callStore(() => this.#inbox.remove(ids));
+  }
+
+  get #inbox(): SignalInbox {
+    return new SignalInbox(this.#saver, this.#spec.threadId, this.#ports);
+  }
+
+  #callStore<T>(call: () => Promise<T>): Promise<T> {
+    return asInfrastructureCall(retryStoreCall(this.#ports, call));
+  }
+}
+
+function resumeValuesIn(writes: readonly TaskWrites[]): StoredResumeValue[] {
+  return writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
+}
+
+function buildEndWrites(head: StoredCheckpoint, ended: readonly EndedWait[], runId: string): TaskWrites[] {
+  const endedById = new Map(ended.map((end) => [end.id, end]));
+  return head.writes.flatMap((write): TaskWrites[] => {
+    const values = raisedWaits({ writes: [write] }).flatMap(({ id, value, wait }): StoredResumeValue[] => {
+      const end = endedById.get(id);
+      if (!end) return [];
+      const outcome = end.signal ? { value: end.signal.payload, signalId: end.signal.id } : { value: null };
+      return [{ id, runId, wait, approval: isApprovalRequest(value), ...outcome }];
+    });
+    if (values.length === 0) return [];
+    const data = encodeValue([...earlierResumeValues(head, write.taskId), ...values], "resume");
+    return [{ ...write, kind: "resume", data }];
+  });
+}

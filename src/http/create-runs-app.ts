@@ -1,0 +1,64 @@
+/** The HTTP API for runs: JSON routes, and server-sent events for streaming. */
+
+import { Hono } from "hono";
+import { AgentmaticError, invalid } from "../errors.ts";
+import { systemPorts, type Timers } from "../ports.ts";
+import { dataApiOf } from "../run/api/intercept-data-api-calls.ts";
+import { rejectIdentityKeys } from "../run/request/reject-identity-keys.ts";
+import type { ContextOf } from "../run/api/runs-api.ts";
+import { type PolledRuns, startPollers } from "../run/api/runs-api.ts";
+import { checkCsrf } from "./csrf.ts";
+import { toErrorResponse } from "./error-response.ts";
+import { limitBodySize } from "./limit-body-size.ts";
+import type { RunsEnv } from "./parse-run-options.ts";
+import { addLongTermStoreRoutes } from "./routes/long-term-store-routes.ts";
+import { addRunRoutes } from "./routes/run-routes.ts";
+import { addScheduleRoutes } from "./routes/schedule-routes.ts";
+import { addSearchRoutes } from "./routes/search-routes.ts";
+import { addThreadRoutes } from "./routes/thread-routes.ts";
+
+/** Options for `createRunsApp`. */
+export interface RunsAppOptions {
+  readonly contextOf?: ContextOf;
+  /** The maximum size of a request body. Defaults to 16 MiB. */
+  readonly bodyMaxBytes?: number;
+  readonly timers?: Timers;
+  /** Receives unexpected errors, which clients see only as "internal error". */
+  readonly onError?: (error: unknown) => void;
+}
+
+const defaultMaxBodyBytes = 16 * 1024 * 1024;
+
+/**
+ * Creates a Hono app with the routes for runs, threads, schedules and workers. Mount it or serve its `fetch`.
+ *
+ * @example app.route("/agents", createRunsApp(coordinator.runs));
+ */
+export function createRunsApp(api: PolledRuns, options: RunsAppOptions = {}): Hono<RunsEnv> {
+  const { timers = systemPorts.timers, bodyMaxBytes = defaultMaxBodyBytes, contextOf, onError } = options;
+  if (!(bodyMaxBytes >= 0)) throw invalid("bodyMaxBytes", `must be a number of bytes, got ${bodyMaxBytes}`);
+  api[startPollers]?.();
+  const runs = rejectIdentityKeys(api);
+  const data = dataApiOf(runs);
+  const app = new Hono<RunsEnv>();
+  const errorResponse = (thrown: unknown) => {
+    if (!AgentmaticError.is(thrown)) onError?.(thrown);
+    return toErrorResponse(thrown);
+  };
+  app.onError(errorResponse);
+  app.use(async (c, next) => {
+    checkCsrf(c.req.raw);
+    c.set("known", (await contextOf?.(c.req.raw.headers)) ?? {});
+    await next();
+  });
+  app.use(limitBodySize(bodyMaxBytes));
+
+  addRunRoutes(app, runs, { timers, errorResponse, onError });
+  addThreadRoutes(app, runs, data);
+  addScheduleRoutes(app, runs);
+  addSearchRoutes(app, data);
+  addLongTermStoreRoutes(app, data);
+  app.get("/workers", async (c) => c.json(await runs.workers()));
+
+  return app;
+}

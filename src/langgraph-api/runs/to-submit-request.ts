@@ -1,0 +1,132 @@
+/** Translates the body of a LangGraph run into a request to the runs API. */
+import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { toResumeValues } from "../../engine/interrupts/resume-values.ts";
+import { invalid } from "../../errors.ts";
+import { omitUndefined } from "../../http/request-body.ts";
+import type { Json, JsonObject } from "../../run/request/json-types.ts";
+import type { RunSettings } from "../../run/request/run-settings.ts";
+import { whenBusyNames } from "../../run/runner-interface.ts";
+import type { EncodedRun, SubmitRequest } from "../../run/api/runs-api.ts";
+import { type Assistant, requireGraph } from "../assistants/assistant-records.ts";
+import { fromClientInput, fromClientValues } from "../graphs/message-conversion.ts";
+import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
+import { allowAll, withAuthUser } from "../request/authorizer.ts";
+import { RequestFields } from "../request/request-fields.ts";
+import { toHostedModes } from "../streams/stream-modes.ts";
+import { detailsKey, type RunDetails } from "./run-views.ts";
+
+export interface RunDraft {
+  readonly assistant: Assistant;
+  readonly fields: RequestFields;
+  readonly metadata: JsonObject;
+  /** The stream modes that a client gets if it joins the run without naming any. */
+  readonly streamModes: readonly string[];
+  /** The stream modes that the worker emits, which may be more than `streamModes`. */
+  readonly recordedModes: readonly string[];
+  /** The ID as the client knows it. Absent for a cron. */
+  readonly runId?: string;
+  readonly ordinal?: number;
+}
+
+/** The worker reads a hosted graph's options from these context keys, including who the user is. */
+const reservedContextKeys = ["langgraph", "__langgraph__"];
+
+export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
+  const { assistant, fields, metadata, streamModes, ordinal } = draft;
+  const graph = requireGraph(call, assistant.graph_id);
+  const config = mergeConfigs(new RequestFields(assistant.config, "config"), fields.nested("config"));
+  const checkpoint = fields.nested("checkpoint");
+  const strategy = fields.oneOf("multitask_strategy", whenBusyNames) ?? "enqueue";
+  const subgraphs = fields.boolean("stream_subgraphs") ?? false;
+  const details: RunDetails = omitUndefined({
+    assistantId: assistant.assistant_id,
+    strategy,
+    streamModes,
+    subgraphs,
+    ordinal,
+  });
+  const breakpoints = (name: string) => {
+    const nodes = fields.strings(name);
+    return nodes?.includes("*") && !graph.plan.hosted ? [...graph.plan.nodes.keys()] : nodes;
+  };
+  const settings: RunSettings = omitUndefined({
+    context: buildContext(call, graph, draft, config),
+    interruptBefore: breakpoints("interrupt_before"),
+    interruptAfter: breakpoints("interrupt_after"),
+    maxConcurrency: config.integer("max_concurrency", 1),
+    subgraphs,
+  });
+  const input = fields.object("command") ? undefined : fields.value("input");
+  return omitUndefined({
+    graph: assistant.graph_id,
+    input: input === undefined ? undefined : fromClientInput(graph, input),
+    encoded: input === undefined ? encodeCommand(graph, fields.nested("command")) : undefined,
+    checkpointId:
+      checkpoint.nested("checkpoint_map").string("") ??
+      checkpoint.string("checkpoint_id") ??
+      fields.string("checkpoint_id") ??
+      config.nested("configurable").string("checkpoint_id"),
+    whenBusy: strategy,
+    maxSteps: config.integer("recursion_limit", 1) ?? config.integer("recursionLimit", 1),
+    webhook: fields.string("webhook"),
+    context: call.context,
+    metadata: { ...metadata, [detailsKey]: details },
+    settings,
+  });
+}
+
+function mergeConfigs(defaults: RequestFields, overrides: RequestFields): RequestFields {
+  const configurable = { ...defaults.object("configurable"), ...overrides.object("configurable") };
+  return new RequestFields({ ...defaults.json, ...overrides.json, configurable }, "config");
+}
+
+function buildContext(
+  { auth }: ApiCall,
+  graph: ServedGraph,
+  draft: RunDraft,
+  config: RequestFields,
+): RunSettings["context"] {
+  const { assistant, fields, metadata, recordedModes, runId } = draft;
+  const context = { ...assistant.context, ...fields.object("context") };
+  const {
+    thread_id: _thread,
+    checkpoint_id: _checkpoint,
+    run_id: _run,
+    ...configurable
+  } = config.object("configurable") ?? {};
+  if (!graph.plan.hosted) return withAuthUser(auth, { ...configurable, ...context });
+  for (const key of reservedContextKeys)
+    if (key in context) throw invalid(`context.${key}`, "is reserved; choose another name");
+  const ids = omitUndefined({ assistant_id: assistant.assistant_id, graph_id: assistant.graph_id, run_id: runId });
+  const checkpoint_map = fields.nested("checkpoint").object("checkpoint_map");
+  const options = omitUndefined({
+    configurable: omitUndefined({ ...withAuthUser(auth, configurable), ...ids, checkpoint_map }),
+    metadata: withAuthUser(allowAll, { ...assistant.metadata, ...config.object("metadata"), ...metadata, ...ids }),
+    tags: config.strings("tags"),
+    runName: config.string("run_name"),
+    streamModes: toHostedModes(recordedModes, fields.boolean("stream_subgraphs") ?? false),
+  });
+  return { ...withAuthUser(allowAll, context), __langgraph__: options };
+}
+
+/** An empty command continues from the checkpoint, like a null input. */
+function encodeCommand(graph: ServedGraph, command: RequestFields): EncodedRun {
+  const [resume, update, goto] = ["resume", "update", "goto"].map((name) => command.value(name));
+  const targets = Array.isArray(goto) ? goto : [goto];
+  const request = omitUndefined({
+    answers: resume === undefined ? { kind: "none" } : toResumeValues(resume),
+    update: update === undefined ? undefined : fromClientValues(graph, update),
+    goto: goto === undefined ? undefined : targets.map((target) => toTarget(graph, target)),
+  });
+  return { kind: "resume", input: encodeValue(request, "command") };
+}
+
+function toTarget(graph: ServedGraph, target: Json): Json {
+  if (typeof target === "string") return target;
+  const send = new RequestFields(target, "command.goto");
+  return {
+    node: send.requiredString("node"),
+    args: fromClientValues(graph, send.value("input") ?? send.value("args") ?? null),
+  };
+}

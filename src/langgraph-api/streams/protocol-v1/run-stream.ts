@@ -1,0 +1,54 @@
+/** Stream protocol v1: the events of one run, which any replica can resume from `Last-Event-ID`. */
+import { omitUndefined } from "../../../http/request-body.ts";
+import type { OnDisconnect } from "../../../run/api/runs-api.ts";
+import type { ApiCall } from "../../request/api-call-context.ts";
+import type { FoundRun } from "../../runs/find-runs.ts";
+import { detailsOf } from "../../runs/run-views.ts";
+import type { EventBatches } from "../event-stream-response.ts";
+import { joinRun, readResumedMessageIds } from "../join-run.ts";
+import { ModelEndSynthesizer } from "./model-end-synthesizer.ts";
+import { V1EventEncoder } from "./event-encoder.ts";
+import { isMessagesMode, toEventKinds } from "../stream-modes.ts";
+
+export interface RunStreamOptions {
+  readonly onDisconnect: OnDisconnect;
+  /** Default: the modes that the run was created with. */
+  readonly modes?: readonly string[] | undefined;
+  readonly lastEventId?: string | undefined;
+}
+
+const firstEventId = "0";
+const finalEventId = "end";
+
+export async function* streamRun(
+  call: ApiCall,
+  run: FoundRun,
+  options: RunStreamOptions,
+  signal: AbortSignal,
+): EventBatches {
+  const { onDisconnect, lastEventId, modes = detailsOf(run).streamModes ?? ["values"] } = options;
+  if (lastEventId === finalEventId) return;
+  const after = !lastEventId || lastEventId === "-1" ? undefined : lastEventId;
+  const encoder = new V1EventEncoder(call, run, modes, after);
+  const isHosted = call.graphs.get(run.graph.name)?.plan.hosted === true;
+  const modelEnds = modes.includes("events")
+    ? new ModelEndSynthesizer({ isHosted, isResumed: after !== undefined })
+    : undefined;
+  const frames = joinRun(call, run, omitUndefined({ after, onDisconnect, events: toEventKinds(modes) }), signal);
+  // Joining precedes the first event, so that a client that disconnects right after it still cancels the run.
+  const first = frames.next();
+  first.catch(() => undefined);
+  try {
+    if (after === undefined) yield [{ ...encoder.metadata(1), id: firstEventId }];
+    if (modes.some(isMessagesMode)) encoder.skipMessages(await readResumedMessageIds(call, run));
+    for (let next = await first; !next.done; next = await frames.next()) {
+      const frame = next.value;
+      const encoded = frame.type === "end" ? encoder.end(frame) : encoder.encode(frame);
+      const events = modelEnds?.amend(encoded) ?? encoded;
+      const last = events.pop();
+      if (last) yield [...events, { ...last, id: frame.type === "end" ? finalEventId : frame.id }];
+    }
+  } finally {
+    await frames.return();
+  }
+}

@@ -1,0 +1,111 @@
+/** Stream protocol v2: a subscription to a thread, which replays recent events and stays open across runs. */
+import { invalid } from "../../../errors.ts";
+import { isTerminal } from "../../../run/record.ts";
+import { isObject } from "../../../run/request/field-validators.ts";
+import type { ApiCall } from "../../request/api-call-context.ts";
+import { RequestFields } from "../../request/request-fields.ts";
+import { toPublicId } from "../../request/zone-prefixed-ids.ts";
+import type { FoundRun } from "../../runs/find-runs.ts";
+import { detailsOf } from "../../runs/run-views.ts";
+import { AbandonedMessageRemover } from "./abandoned-message-remover.ts";
+import type { EventBatches, ServerSentEvent } from "../event-stream-response.ts";
+import { joinRun, readResumedMessageIds } from "../join-run.ts";
+import { allEventKinds } from "../stream-modes.ts";
+import { type SequencedEvent, V2EventEncoder } from "./event-encoder.ts";
+
+export interface Subscription {
+  readonly channels: readonly string[];
+  readonly namespaces: readonly (readonly string[])[];
+  readonly depth: number;
+  readonly since: number | undefined;
+}
+
+/** Finished runs are sent in few writes, because the SDK stops at a run's end unless more follows at once. */
+const maxBatchEvents = 200;
+
+export function readSubscription(fields: RequestFields): Subscription {
+  const channels = fields.strings("channels");
+  if (!channels?.length) throw invalid("channels", "must name at least one channel");
+  return {
+    channels,
+    namespaces: (fields.list("namespaces") ?? []).map(
+      (path) => new RequestFields({ namespaces: path }).strings("namespaces") ?? [],
+    ),
+    depth: fields.integer("depth") ?? Number.POSITIVE_INFINITY,
+    since: fields.integer("since"),
+  };
+}
+
+export async function* streamThreadV2(
+  call: ApiCall,
+  batches: AsyncIterable<FoundRun[]>,
+  subscription: Subscription,
+  signal: AbortSignal,
+): EventBatches {
+  let ordinal = 0;
+  let isReplay = true;
+  for await (const runs of batches) {
+    // The SDK would mistake an earlier run's end for that of the run it has just started.
+    const first =
+      isReplay && subscription.since === undefined ? runs.findIndex(({ status }) => !isTerminal(status)) : 0;
+    const unsent: ServerSentEvent[] = [];
+    for (const [index, run] of runs.entries()) {
+      ordinal = Math.max(ordinal + 1, detailsOf(run).ordinal ?? 0);
+      if (index < first) continue;
+      const isFinished = isTerminal(run.status);
+      const isHistory = isReplay && isFinished && index < runs.length - 1;
+      const showsMessages = !isHistory && subscription.channels.includes("messages");
+      for await (const events of encodeRun(call, run, { ordinal, showsMessages }, signal)) {
+        // Clients ignore events that are older than the state they have loaded.
+        const timestamp = isHistory ? run.createdAtMs : call.ports.clock.wallMs();
+        for (const event of events)
+          if (matches(subscription, event)) unsent.push(toWireEvent(toPublicId(call, run.runId), event, timestamp));
+        if (unsent.length > (isFinished ? maxBatchEvents : 0)) yield unsent.splice(0);
+      }
+    }
+    if (unsent.length > 0) yield unsent;
+    isReplay = false;
+  }
+}
+
+async function* encodeRun(
+  call: ApiCall,
+  run: FoundRun,
+  { ordinal, showsMessages }: { readonly ordinal: number; readonly showsMessages: boolean },
+  signal: AbortSignal,
+): AsyncGenerator<SequencedEvent[], void> {
+  const graph = call.graphs.get(run.graph.name);
+  const encoder = new V2EventEncoder(run, graph, ordinal);
+  const abandoned = showsMessages && graph?.plan.hosted ? new AbandonedMessageRemover(call, run.runId) : undefined;
+  await abandoned?.load();
+  encoder.skipMessages(await readResumedMessageIds(call, run));
+  // A queued run is not `running` until its first event.
+  const start = encoder.start();
+  for await (const frame of joinRun(call, run, { events: allEventKinds, output: false }, signal)) {
+    const events = frame.type === "end" ? encoder.end(frame) : encoder.encode(frame);
+    yield [...start.splice(0), ...(abandoned?.amend(frame, events) ?? events)];
+  }
+}
+
+function matches(
+  { channels, namespaces, depth, since = 0 }: Subscription,
+  { method, namespace, data, seq }: SequencedEvent,
+): boolean {
+  const isNamed = method === "custom" && isObject(data) && channels.includes(`custom:${data.name}`);
+  if (seq <= since || !(isNamed || channels.includes(method.split(".")[0]!))) return false;
+  // A label without a task ID matches every task of that node.
+  const isUnder = (prefix: readonly string[]) =>
+    namespace.length - prefix.length <= depth &&
+    prefix.every((label, at) => label === namespace[at] || label === namespace[at]?.split(":")[0]);
+  return namespaces.length === 0 || namespaces.some(isUnder);
+}
+
+function toWireEvent(
+  runId: string,
+  { key, seq, method, ...params }: SequencedEvent,
+  timestamp: number,
+): ServerSentEvent {
+  // The SDK reads the run's ID from event IDs of this form.
+  const id = `synth:${encodeURIComponent(runId)}:${key}`;
+  return { event: method, id, data: { type: "event", event_id: id, seq, method, params: { ...params, timestamp } } };
+}

@@ -1,0 +1,74 @@
+/** A run as the API reports it. */
+import type { ErrorValue } from "../../errors.ts";
+import type { AttemptRecord, RunStatus } from "../record.ts";
+import type { JsonObject } from "../request/json-types.ts";
+import type { GraphRef } from "../worker-protocol-types.ts";
+
+export interface RunView {
+  readonly runId: string;
+  readonly threadId: string;
+  readonly graph: GraphRef;
+  readonly status: RunStatus;
+  readonly attempt: number;
+  /** True for the thread's active run, and false for runs queued behind it. */
+  readonly active: boolean;
+  readonly cancelRequested: boolean;
+  readonly createdAtMs: number;
+  readonly caller?: string;
+  readonly metadata?: JsonObject;
+  readonly correlationId: string;
+  /** The worker that is executing the run or executed it last. */
+  readonly workerId?: string;
+  /** The checkpoint that holds the result. */
+  readonly checkpointId?: string;
+  readonly error?: ErrorValue;
+  /** Attempts that ended without ending the run. */
+  readonly history: readonly AttemptRecord[];
+  /**
+   * Why a queued run is not executing. Set by `get` and `list`, from what the answering coordinator knows. `get` also sets it
+   * for an interrupted run in a durable wait.
+   */
+  readonly waiting?: RunWait;
+  /** The wake run that continued the thread after this run's durable wait. Set by `get`. */
+  readonly nextRunId?: string;
+}
+
+/**
+ * - `thread`: an earlier run on its thread has not finished.
+ * - `no-worker`: no available worker serves its graph.
+ * - `moving`: no worker serves its version, and it is about to move to another one.
+ * - `version`: no worker serves its version, and it cannot move automatically. The run is stranded.
+ * - `residency`: no available worker is in its zone or allowed regions.
+ * - `limit`: its queue key has reached a concurrency or rate limit.
+ * - `capacity`: all suitable workers are busy.
+ * - `consensus`: the answering peer has no quorum.
+ * - `dispatch`: a worker is available and has not claimed the run yet.
+ * - `sleep`, `signal`, `deadline`: the run stopped at `ctx.sleep`, `ctx.waitForSignal` or an interrupt with a timeout.
+ */
+export type WaitReason =
+  | "thread"
+  | "no-worker"
+  | "moving"
+  | "version"
+  | "residency"
+  | "limit"
+  | "capacity"
+  | "consensus"
+  | "dispatch"
+  | "sleep"
+  | "signal"
+  | "deadline";
+
+export interface RunWait {
+  readonly reason: WaitReason;
+  /** An explanation for people. Its wording may change. */
+  readonly message: string;
+  /** When a durable wait ends at the latest, in Unix milliseconds. */
+  readonly untilMs?: number;
+}
+
+export interface RunsPage {
+  readonly runs: readonly RunView[];
+  /** Where the next page begins; absent after the last one. A page may have fewer runs than asked for. */
+  readonly next?: string;
+}

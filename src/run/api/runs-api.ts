@@ -1,0 +1,350 @@
+/**
+ * The API that clients use to manage runs on a cluster. `RunsService` and the RPC client implement it, and `rpc` and
+ * `http` serve it. Values are JSON unless marked as encoded.
+ */
+import type { ErrorValue } from "../../errors.ts";
+import type { DeliveryOptions } from "../events/delivery-options.ts";
+import type { EventKind } from "../events/run-event.ts";
+import type { Priority, ResidencyRule, RunKind, RunStatus } from "../record.ts";
+import type { Json, JsonObject } from "../request/json-types.ts";
+import type { CallerContext } from "../request/normalize-run-context.ts";
+import type { RunSettings } from "../request/run-settings.ts";
+import type { RunsPage, RunView } from "./run-response-types.ts";
+import type { WhenBusy } from "../runner-interface.ts";
+import type { DataApi } from "./thread-search-and-store-api.ts";
+import type { RunContext, RunEnd, WorkerInfo } from "../worker-protocol-types.ts";
+
+export type { RunsPage, RunView, RunWait, WaitReason } from "./run-response-types.ts";
+
+export interface MoveOptions {
+  /** Default: the newest version that a worker serves and that can continue the run. */
+  readonly version?: string;
+}
+
+export interface InterruptView {
+  readonly id: string;
+  readonly value: Json;
+}
+
+export interface RunResult {
+  readonly run: RunView;
+  /** The final state, or null if the run produced none or the caller set `output: false`. */
+  readonly output: Json;
+  /** The pending interrupts, if the run's status is `interrupted`. */
+  readonly interrupts: readonly InterruptView[];
+  /** Replaces `output` and `interrupts` if `encoded` was requested. Values too large to send are absent. */
+  readonly encoded?: Pick<RunEnd, "values" | "interrupts">;
+}
+
+/** Options shared by all requests that create a run. */
+export interface NewRunOptions extends DeliveryOptions {
+  /** Event kinds to buffer from the start of the run, for a `join` that follows. */
+  readonly events?: readonly EventKind[];
+  /** An idempotency key: repeating a call with the same ID returns the same run. Default: generated. */
+  readonly runId?: string;
+  /** The graph version. Default: the thread's version, or else the one that most workers serve. */
+  readonly version?: string;
+  readonly context?: CallerContext;
+  readonly whenBusy?: WhenBusy;
+  readonly maxSteps?: number;
+  readonly maxAttempts?: number;
+  /** The run's timeout in milliseconds from admission. Default: none. */
+  readonly deadlineMs?: number;
+  /** The queue key for limits and fair scheduling. Default: `context.caller`. */
+  readonly key?: string;
+  readonly priority?: Priority;
+  readonly settings?: RunSettings;
+  /** Labels to find the run by with `searchRuns`: at most 64 keys and 16 KiB of JSON. */
+  readonly metadata?: JsonObject;
+  /** An HTTP or HTTPS URL to notify when the run ends. Requires `webhooks.secret` on the coordinators. */
+  readonly webhook?: string;
+}
+
+/** A run's input and settings in the state codec, which preserves values that JSON cannot represent. */
+export interface EncodedRun {
+  readonly kind: RunKind;
+  readonly input: Uint8Array;
+  readonly settings?: Uint8Array;
+}
+
+export interface SubmitRequest extends NewRunOptions {
+  /** The name of the graph to run. */
+  readonly graph: string;
+  /** Default: a new thread with the same ID as the run. */
+  readonly threadId?: string;
+  readonly input?: Json;
+  /** The checkpoint to start from instead of the thread's current one. */
+  readonly checkpointId?: string;
+  /** Replaces `input` and `settings`, for clients that use the state codec. */
+  readonly encoded?: EncodedRun;
+}
+
+export interface ResumeRequest extends NewRunOptions {
+  readonly threadId: string;
+  /**
+   * The resume value, or resume values by interrupt ID. If omitted, the thread continues from its current checkpoint.
+   */
+  readonly answer?: Json;
+  /** Default: the graph of the thread's last run. */
+  readonly graph?: string;
+}
+
+export interface UpdateStateRequest extends NewRunOptions {
+  readonly threadId: string;
+  readonly values: Json;
+  /** The node to attribute the update to. Default: the node that wrote last. */
+  readonly asNode?: string;
+  /** The checkpoint to build on instead of the current one, which makes a fork within the thread. */
+  readonly checkpointId?: string;
+  readonly graph?: string;
+}
+
+export type OnDisconnect = "continue" | "cancel";
+
+export interface WaitOptions extends Pick<DeliveryOptions, "output"> {
+  /**
+   * What happens to the run if the caller disconnects before it ends. A broken connection counts as a disconnect even
+   * if the caller reconnects elsewhere; a server shutdown does not. Default: `continue`.
+   */
+  readonly onDisconnect?: OnDisconnect;
+  /** Returns results and events in the state codec instead of JSON. Default: false. */
+  readonly encoded?: boolean;
+}
+
+export interface JoinOptions extends WaitOptions, DeliveryOptions {
+  /** The ID of the last event received. The stream resumes after it and delivers each committed event once. */
+  readonly after?: string;
+  /** The event kinds to stream, which must stay the same when resuming. Default: all except `tasks`. */
+  readonly events?: readonly EventKind[];
+  /** Set to false so that this subscriber never applies backpressure to the run. Remote clients cannot set it. */
+  readonly awaited?: false;
+}
+
+export interface JoinedEvent {
+  readonly type: "event";
+  /** The cursor to pass as `after`. Empty if the event may be delivered again. */
+  readonly id: string;
+  readonly kind: EventKind;
+  readonly attempt: number;
+  /** The commit's number on the thread; 0 for provisional events. */
+  readonly seq: number;
+  readonly ns: string;
+  readonly node: string;
+  readonly taskId: string;
+  /** The run's correlation ID, as in its spans and logs. Empty if the server does not send it. */
+  readonly correlationId: string;
+  /** False for a committed event whose commit may still be lost (durability `async` and `exit`). */
+  readonly durable?: false;
+  readonly data: Json;
+  /** Replaces `data` if `encoded` was requested. */
+  readonly encoded?: Uint8Array;
+}
+
+export type JoinFrame = JoinedEvent | ({ readonly type: "end" } & RunResult);
+
+export interface ListRunsRequest {
+  readonly statuses?: readonly RunStatus[];
+  readonly threadId?: string;
+  /** The name of a graph. */
+  readonly graph?: string;
+  readonly caller?: string;
+  /** The `next` cursor of the previous page. */
+  readonly after?: string;
+  readonly limit?: number;
+}
+
+/** A task of a checkpoint's next superstep. */
+export interface TaskView {
+  readonly id: string;
+  /** The name of its node. */
+  readonly name: string;
+  readonly interrupts: readonly InterruptView[];
+  readonly error?: string;
+  /** What the task wrote, if it finished before the run stopped. */
+  readonly result?: Json;
+  /** The namespace of its subgraph, to pass to `getState` and `getHistory`. */
+  readonly ns?: string;
+}
+
+export interface ThreadState {
+  readonly threadId: string;
+  readonly checkpointId: string;
+  readonly parentId?: string;
+  readonly runId: string;
+  readonly step: number;
+  /** `input`, `loop`, `fork` or `update`. */
+  readonly source: string;
+  readonly createdAtMs?: number;
+  readonly values: Json;
+  /** The nodes scheduled to run next. */
+  readonly next: readonly string[];
+  readonly interrupts: readonly InterruptView[];
+  /** Present only for LangGraph.js graphs. */
+  readonly tasks?: readonly TaskView[];
+  /** The subgraph namespace, or "" for the root graph. */
+  readonly ns: string;
+}
+
+export interface StateRequest {
+  readonly threadId: string;
+  /** Default: the thread's current checkpoint. */
+  readonly checkpointId?: string;
+  readonly ns?: string;
+}
+
+export interface HistoryRequest {
+  readonly threadId: string;
+  /** Only checkpoints before this one. */
+  readonly before?: string;
+  readonly limit?: number;
+  readonly ns?: string;
+}
+
+export interface ForkRequest {
+  readonly threadId: string;
+  readonly checkpointId?: string;
+  /** Default: generated. If a call fails with `details.newThreadId`, the thread may exist; retry with that ID. */
+  readonly newThreadId?: string;
+}
+
+export interface CheckpointRef {
+  readonly threadId: string;
+  readonly checkpointId: string;
+}
+
+export interface ThreadsRequest {
+  /** The last thread ID of the previous page. */
+  readonly after?: string;
+  readonly limit?: number;
+}
+
+export interface WorkerStatus {
+  readonly info: WorkerInfo;
+  readonly address: string;
+  readonly healthy: boolean;
+  readonly draining: boolean;
+  /** The number of this coordinator's runs on the worker. `permits` is how many more it may dispatch. */
+  readonly active: number;
+  readonly permits: number;
+}
+
+export interface FleetStatus {
+  readonly coordinatorId: string;
+  readonly workers: readonly WorkerStatus[];
+  /** Configured workers that cannot be used, by address. */
+  readonly problems: readonly { readonly address: string; readonly error: ErrorValue }[];
+  /** Accepted runs that are not placed yet, at this coordinator. */
+  readonly queueDepth: number;
+  /** The name of the consensus backend. Absent if the coordinator is not a peer. */
+  readonly consensus?: string;
+  /** The Raft leader's address, if one is known. */
+  readonly leader?: string;
+  /** This coordinator's last five minutes, oldest first. */
+  readonly activity?: readonly ActivitySample[];
+}
+
+/** What a coordinator did in five seconds. */
+export interface ActivitySample {
+  readonly startMs: number;
+  /** The runs that ended with any status. `failed` counts the failed and dead ones among them. */
+  readonly ended: number;
+  readonly failed: number;
+  /** The highest queue depth. */
+  readonly queueDepth: number;
+}
+
+/**
+ * Derives a caller's context, such as `caller` and `residency`, from request headers. It overrides the context in the
+ * request. Throw `Unauthenticated` or `PermissionDenied` to reject the request.
+ */
+export type ContextOf = (headers: Headers) => CallerContext | Promise<CallerContext>;
+
+export interface ScheduleRequest {
+  readonly scheduleId: string;
+  /** A cron expression such as `0 7 * * 1-5`: minute, hour, day, month and weekday, optionally preceded by seconds. */
+  readonly cron?: string;
+  /** The time zone of `cron`, such as `Europe/Berlin`. Default: UTC. */
+  readonly timeZone?: string;
+  /** Runs once at this Unix time in milliseconds, instead of using `cron`. */
+  readonly atMs?: number;
+  /** The run to submit. Without a `threadId`, each run gets a new thread. */
+  readonly run: Omit<SubmitRequest, "runId">;
+}
+
+export interface ScheduleView extends ScheduleRequest {
+  /** As requested, with `context.residency` always in the form `{ regions }`. */
+  readonly run: Omit<ScheduleRequest["run"], "context"> & { readonly context?: Partial<RunContext> };
+  /** The Unix time of the next run, in milliseconds. */
+  readonly nextMs: number;
+  /** The run that was started last. */
+  readonly lastRunId?: string;
+  /** Why the last scheduled run could not be started. That run is not retried. */
+  readonly problem?: string;
+}
+
+/** Key of a method on a coordinator's own runs: whatever serves them calls it to start the schedule and webhook pollers. */
+export const startPollers: unique symbol = Symbol("startPollers");
+
+export interface PolledRuns extends RunsApi {
+  [startPollers]?(): void;
+}
+
+/** Submits, observes and manages runs and threads. Local and remote implementations both throw `AgentmaticError`. */
+export interface RunsApi extends Partial<DataApi> {
+  /** Submits a run and resolves once it is durable. Throws like `Coordinator.start`. */
+  submit(request: SubmitRequest, signal?: AbortSignal): Promise<RunView>;
+  /** Resolves when the run ends with any status, including `failed` and `interrupted`. */
+  wait(runId: string, options?: WaitOptions, signal?: AbortSignal): Promise<RunResult>;
+  /** Streams the run's events from the start or from `options.after`. The last frame is the result. */
+  join(runId: string, options?: JoinOptions, signal?: AbortSignal): AsyncIterable<JoinFrame>;
+  /** Returns a run's current status. Throws `NotFound` if it does not exist. */
+  get(runId: string, signal?: AbortSignal): Promise<RunView>;
+  list(request?: ListRunsRequest, signal?: AbortSignal): Promise<RunsPage>;
+  /**
+   * Requests cancellation. For a run that stopped at a durable wait, it cancels the wait or the latest wake run, and returns
+   * that wake run. Does nothing if the run has ended in any other way.
+   */
+  cancel(runId: string, signal?: AbortSignal): Promise<RunView>;
+  /**
+   * Continues a failed, cancelled or dead-lettered run as a new run, whose ID is derived from the old one.
+   *
+   * @throws `ThreadBusy` if the thread has an unfinished run, unless the old run never applied its input.
+   * `FailedPrecondition` if there is nothing to retry or the thread has advanced since.
+   */
+  retry(runId: string, signal?: AbortSignal): Promise<RunView>;
+  /**
+   * Continues a queued run on another version of its graph, even if it is pinned or the change is not additive. The run
+   * keeps its ID and its place on the thread. Does nothing if it is already on a matching version that a worker serves.
+   * Optional only for custom implementations.
+   *
+   * @throws `FailedPrecondition` if the run is not queued, no worker serves the version, or the version has neither the
+   * run's next nodes nor a `migrate` function.
+   */
+  move?(runId: string, options?: MoveOptions, signal?: AbortSignal): Promise<RunView>;
+  resume(request: ResumeRequest, signal?: AbortSignal): Promise<RunView>;
+  /** Throws `NotFound` for a thread without checkpoints. */
+  getState(request: StateRequest, signal?: AbortSignal): Promise<ThreadState>;
+  /** Lists a thread's checkpoints, newest first. */
+  getHistory(request: HistoryRequest, signal?: AbortSignal): Promise<readonly ThreadState[]>;
+  updateState(request: UpdateStateRequest, signal?: AbortSignal): Promise<CheckpointRef>;
+  /**
+   * Creates a thread from another thread's checkpoint, with the same residency rules. Idempotent for a given
+   * `newThreadId`, even if the source has advanced.
+   */
+  fork(request: ForkRequest, signal?: AbortSignal): Promise<CheckpointRef>;
+  threads(request?: ThreadsRequest, signal?: AbortSignal): Promise<readonly string[]>;
+  workers(signal?: AbortSignal): Promise<FleetStatus>;
+  /** Creates or replaces a schedule. Each tick starts one run. */
+  putSchedule(request: ScheduleRequest, signal?: AbortSignal): Promise<ScheduleView>;
+  /** Deletes a schedule without affecting the runs it has started. Throws `NotFound` if it does not exist. */
+  deleteSchedule(scheduleId: string, signal?: AbortSignal): Promise<void>;
+  schedules(signal?: AbortSignal): Promise<readonly ScheduleView[]>;
+}
+
+export interface RuledRuns extends RunsApi {
+  /**
+   * Returns a view of the API that applies a residency rule to every run, fork and schedule it creates. A request may
+   * narrow the rule; widening it throws `ResidencyViolation`.
+   */
+  under(rule: ResidencyRule): RunsApi;
+}

@@ -1,0 +1,54 @@
+/** Prepares the run that copies a checkpoint into a new thread. */
+
+import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { findForkSource } from "../../checkpoint/langgraph/companion-thread.ts";
+import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
+import type { StateUpdateRequest } from "../../engine/state/state-update-request.ts";
+import { AgentmaticError } from "../../errors.ts";
+import type { RunRecord } from "../../run/record.ts";
+import type { BoundRequest } from "../../run/runner-interface.ts";
+import type { ForkRequest, NewRunOptions } from "../../run/api/runs-api.ts";
+import type { CallerRule } from "../bind-caller-residency-rule.ts";
+
+interface Fork {
+  readonly options: NewRunOptions;
+  /** The run that wrote the checkpoint. The new thread uses its graph. */
+  readonly previousRun: RunRecord;
+  readonly runFields: Pick<BoundRequest, "threadId" | "kind" | "input" | "within">;
+}
+
+/** Throws `NotFound`, `FailedPrecondition`, `ResidencyViolation`. */
+export async function prepareFork(
+  { saver, enforcer }: CoordinatorCore,
+  { threadId, checkpointId }: ForkRequest,
+  newThreadId: string,
+  callerRule: CallerRule,
+): Promise<Fork> {
+  const residency = await enforcer.checkThread(threadId);
+  // The run ID is derived from the thread ID so that it keeps the tenant prefix.
+  const runId = `${newThreadId}~fork`;
+  // A repeated request copies the same checkpoint, even if the source thread has advanced.
+  const wanted = checkpointId ?? copiedCheckpointId(await saver.getRun(runId), threadId);
+  const { runId: sourceRunId, checkpointId: from } = await findForkSource(saver, threadId, wanted);
+  const previousRun = await saver.getRun(sourceRunId);
+  if (!previousRun)
+    throw new AgentmaticError(
+      "FailedPrecondition",
+      `Cannot fork: run ${sourceRunId}, which wrote checkpoint ${from}, was deleted. Choose another checkpoint.`,
+    );
+  const input = encodeValue({ kind: "copy", threadId, checkpointId: from } satisfies StateUpdateRequest);
+  // A requested rule must not be wider than the caller's, so the two are intersected through `within` instead.
+  const within = callerRule && (residency ? [residency, callerRule] : [callerRule]);
+  const context = { caller: previousRun.spec.caller ?? "", ...(residency && !callerRule ? { residency } : {}) };
+  return {
+    options: { runId, whenBusy: "reject", context },
+    previousRun,
+    runFields: { threadId: newThreadId, kind: "update", input, ...(within ? { within } : {}) },
+  };
+}
+
+/** Returns the checkpoint ID that the run copies, if it is a fork of this thread. */
+function copiedCheckpointId(record: RunRecord | undefined, threadId: string): string | undefined {
+  const edit = record?.spec.kind === "update" ? (decodeValue(record.spec.input) as StateUpdateRequest | null) : null;
+  return edit?.kind === "copy" && edit.threadId === threadId ? edit.checkpointId : undefined;
+}

@@ -1,0 +1,196 @@
+/** Executes run attempts on a worker: checks residency, claims the thread and runs the graph under a lease. */
+import { loadRunResult } from "../../checkpoint/load-run-result.ts";
+import { residencyAuditedSaver } from "../../checkpoint/residency-audited-saver.ts";
+import type { Claim, Saver } from "../../checkpoint/saver.ts";
+import { TimelineRecorder } from "../../engine/events/timeline-recorder.ts";
+import type { CancellationScope } from "../../engine/execution/cancellation-scope.ts";
+import { executeRun } from "../../engine/execution/run-attempt.ts";
+import { LeaseKeeper } from "../../engine/persistence/lease-keeper.ts";
+import { AgentmaticError, type ErrorValue, errorValue } from "../../errors.ts";
+import type { Plan } from "../../graph/execution-plan.ts";
+import type { Ports } from "../../ports.ts";
+import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
+import { handOff } from "../../run/lifecycle/state-transitions.ts";
+import { isTerminal, logNames, type ResidencyRule, type RunState } from "../../run/record.ts";
+import { buildRunSpec } from "../../run/request/build-run-spec.ts";
+import type { Dispatch, InlineRun, RunEnd, WorkerInfo } from "../../run/worker-protocol-types.ts";
+import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
+import { type Metrics, noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
+import { noSpans } from "../../telemetry/tracing/tracing-interface.ts";
+import { CheckpointCache } from "./checkpoint-cache.ts";
+import type { CrashQuarantine } from "./crash-quarantine.ts";
+import type { DrainPolicy } from "../drain-policy.ts";
+import { logRunFailure } from "./log-run-failure.ts";
+import type { WorkerOptions } from "../options.ts";
+import type { RunEventPublisher } from "./run-event-publisher.ts";
+
+/** The parts of a worker that its attempts use. */
+export interface ExecutingWorker {
+  readonly id: string;
+  readonly ports: Ports;
+  readonly saver: Saver;
+  readonly leaseMs: number;
+  readonly plans: ReadonlyMap<string, Plan>;
+  readonly enforcer: ResidencyEnforcer;
+  readonly info: WorkerInfo;
+  readonly draining: boolean;
+  readonly drainPolicy: DrainPolicy;
+}
+
+type ClaimedAttempt = Pick<Parameters<typeof executeRun>[0], "plan" | "claim" | "lease" | "cancellation" | "residency">;
+
+export class AttemptExecutor {
+  readonly #worker: ExecutingWorker;
+  readonly #options: WorkerOptions;
+  readonly #quarantine: CrashQuarantine;
+  readonly #metrics: Metrics;
+  readonly #leases: LeaseKeeper;
+  readonly #checkpointCache: CheckpointCache = new CheckpointCache();
+
+  constructor(worker: ExecutingWorker, quarantine: CrashQuarantine, options: WorkerOptions) {
+    this.#worker = worker;
+    this.#options = options;
+    this.#quarantine = quarantine;
+    this.#metrics = options.metrics ?? noMetrics;
+    this.#leases = new LeaseKeeper(worker.saver, worker.ports, { leaseMs: worker.leaseMs });
+  }
+
+  close(): void {
+    this.#leases.close();
+  }
+
+  auditRejection({ runId, attempt, context }: Dispatch, thrown: unknown): void {
+    const run = { spec: { runId, ...context }, state: { attempt, history: [] } };
+    void this.#worker.enforcer.auditWriter.recordRejection(run, thrown, { worker: this.#worker.id });
+  }
+
+  /** Never rejects: an attempt that fails without ending its run returns an end frame with status `queued`. */
+  async execute(dispatch: Dispatch, publisher: RunEventPublisher, cancellation: CancellationScope): Promise<RunEnd> {
+    const { saver, ports, id, plans, enforcer } = this.#worker;
+    const { runId, threadId, attempt, graph } = dispatch;
+    const startMs = ports.clock.monotonicMs();
+    let claim: Claim;
+    let threadRule: ResidencyRule | undefined;
+    try {
+      const inline = dispatch.inline && !saver.shared ? await this.#admitInline(dispatch, dispatch.inline) : undefined;
+      // The run already finished while the coordinator was disconnected.
+      if (inline && isTerminal(inline.status)) return await loadRunResult(saver, runId, threadId, inline);
+      const claimAttempt = inline?.attempt ?? attempt;
+      const checkThread = () => enforcer.checkThread(threadId, plans.get(graph.name)!.residency);
+      threadRule = await checkThread();
+      const waited = attempt > 1 && (await this.#quarantine.waitForTurn(dispatch, cancellation));
+      // The thread's residency rule may have narrowed during the wait.
+      if (waited) threadRule = await checkThread();
+      claim = await saver.claim({
+        runId,
+        threadId,
+        attempt: claimAttempt,
+        owner: id,
+        nonce: ports.ids.next(),
+        ...(dispatch.epoch === undefined ? {} : { proposedEpoch: dispatch.epoch }),
+      });
+    } catch (thrown) {
+      this.auditRejection(dispatch, thrown);
+      return stoppedFrame(dispatch, AgentmaticError.from(thrown));
+    }
+    const lease = this.#leases.hold(claim, startMs, cancellation);
+    try {
+      // Check residency against the stored record, rather than trusting the dispatch.
+      const plan = plans.get(graph.name)!;
+      const { auditWriter } = enforcer;
+      const { spec } = claim.record;
+      const check = () => enforcer.checkClaim(spec, plan.residency, threadRule);
+      const residency = await auditWriter.recordClaim(claim.record, id, check);
+      const end = await this.#runGraph(dispatch, publisher, startMs, { plan, claim, lease, cancellation, residency });
+      if (end.status === "failed" && end.error) logRunFailure(ports.logger, spec, residency, end.error);
+      if (end.error?.code === "FencedOut") this.#metrics.add(metricNames.fencedOut, 1);
+      if (end.status === "queued" && this.#worker.draining) await this.#handOff(dispatch);
+      return end;
+    } catch (thrown) {
+      return stoppedFrame(dispatch, AgentmaticError.from(thrown));
+    } finally {
+      lease.release();
+      this.#metrics.observe(metricNames.runSeconds, (ports.clock.monotonicMs() - startMs) / 1_000);
+    }
+  }
+
+  #runGraph(
+    dispatch: Dispatch,
+    publisher: RunEventPublisher,
+    startMs: number,
+    { plan, claim, lease, cancellation, residency }: ClaimedAttempt,
+  ): Promise<RunEnd> {
+    const { saver, ports, enforcer, id } = this.#worker;
+    const audited = residencyAuditedSaver(saver, claim, enforcer.auditWriter, id);
+    const { config } = this.#options;
+    const { workerId, name: workerName, region } = this.#worker.info;
+    return executeRun({
+      plan,
+      // A memory store needs no cache.
+      saver: saver.shared ? this.#checkpointCache.wrap(audited, claim) : audited,
+      documents: saver,
+      claim,
+      lease,
+      ports,
+      wants: (kind) => publisher.wants(kind),
+      emit: (event) => publisher.emit(event),
+      packsTokens: true,
+      timeline: new TimelineRecorder(ports.clock, { attempt: dispatch.attempt, workerId, workerName, region }),
+      omitOutput: dispatch.omitOutput,
+      backpressure: () => publisher.waitForCapacity(),
+      cancellation,
+      draining: () => this.#worker.draining && this.#worker.drainPolicy.shouldHandOff(dispatch.graph.name, residency),
+      residency,
+      zones: this.#options.zones,
+      spans: this.#options.spans ?? noSpans,
+      metrics: this.#metrics,
+      ...(dispatch.context.trace ? { trace: dispatch.context.trace } : {}),
+      ...(dispatch.leftMs === undefined ? {} : { untilMs: startMs + dispatch.leftMs }),
+      ...(config ? { config } : {}),
+    });
+  }
+
+  /** Without a shared store, the record is built from the dispatch and kept in this worker's memory. */
+  async #admitInline(dispatch: Dispatch, { maxSteps, ...inline }: InlineRun): Promise<RunState> {
+    const { runId, threadId, graph, context } = dispatch;
+    const stepLimit = maxSteps === 0 ? {} : { maxSteps };
+    const spec = buildRunSpec({ runId, threadId, graph, context, ...inline, ...stepLimit }, this.#worker.ports);
+    const { record } = await this.#worker.saver.admit({ spec, coordinator: null, whenBusy: "enqueue" });
+    return record.state;
+  }
+
+  /** Hands a run off mid-superstep and notifies its coordinator. A broken stream would count as a failed attempt. */
+  async forceHandOff(dispatch: Dispatch, publisher: RunEventPublisher): Promise<void> {
+    await this.#handOff(dispatch);
+    const text = "The worker is draining, and its grace period ended before the run finished.";
+    publisher.end(stoppedFrame(dispatch, new AgentmaticError("Unavailable", text)));
+  }
+
+  /** Queues the run's next attempt, for its coordinator to place. */
+  async #handOff({ runId, context }: Dispatch): Promise<void> {
+    try {
+      const record = await this.#worker.saver.getRun(runId);
+      if (!record || isTerminal(record.state.status) || record.state.owner !== this.#worker.id) return;
+      if (record.state.status !== "running") return;
+      const coordinator = record.state.coordinator ?? "";
+      await this.#worker.saver.updateRun(runId, {
+        ...handOff(record, coordinator, "drained", this.#worker.ports.clock.wallMs()),
+        coordinator: record.state.coordinator,
+      });
+      this.#metrics.add(metricNames.handoffs, 1, { reason: "drained" });
+    } catch (thrown) {
+      const error = AgentmaticError.from(thrown);
+      this.#worker.ports.logger.log("warn", "Failed to hand off a run; it will be recovered when its lease expires", {
+        ...logNames({ runId, ...context }),
+        code: error.code,
+      });
+    }
+  }
+}
+
+/** Builds the end frame of an attempt that failed without ending its run. */
+function stoppedFrame(dispatch: Dispatch, error: AgentmaticError): RunEnd {
+  const value: ErrorValue = errorValue(error);
+  const { runId, attempt } = dispatch;
+  return { type: "end", runId, attempt, epoch: 0, status: "queued", checkpointId: null, error: value };
+}
