@@ -2,9 +2,9 @@
 import process from "node:process";
 import { CommanderError } from "commander";
 import { environment } from "../adapters/host/config/environment.ts";
+import { openStore } from "../adapters/host/config/open-store-from-url.ts";
 import { redactArgs } from "../adapters/host/config/redact-error-values.ts";
 import { loadSaverWrapper } from "../adapters/host/config/saver-wrappers-from-env.ts";
-import { openStore } from "../adapters/host/config/open-store-from-url.ts";
 /** Imports threads from a LangGraph.js database: `agentmatic-import --from postgres://… --to sqlite:./runs.db`. */
 import { escapeControls, escapeLine } from "../adapters/host/logging/escape-controls.ts";
 import { packageVersion } from "../adapters/host/package-info.ts";

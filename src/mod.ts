@@ -6,8 +6,8 @@ export { type McpClient, type McpTool, type McpToolsOptions, mcpTools } from "./
 export type { AgentMessage, FinishReason, MessageInput, MessagesUpdate, PromptEdits } from "./agent/messages.ts";
 export type { LanguageModel } from "./agent/model/ai-sdk-version-adapter.ts";
 export type { CallSettings, ToolChoice } from "./agent/model/call-settings.ts";
-export type { AlternativeModel } from "./agent/model/retry/fallback-models.ts";
 export type { Conversation, PrepareStep, StepInfo, StepOverrides, SystemPrompt } from "./agent/model/prepare-step.ts";
+export type { AlternativeModel } from "./agent/model/retry/fallback-models.ts";
 export type { RateLimitPolicy } from "./agent/model/retry/provider-rate-limit.ts";
 export { type AgentChannels, type AgentState, createReactAgent, type ReactAgentOptions } from "./agent/react-agent.ts";
 export type { Citation } from "./agent/retrieval/citations.ts";
@@ -24,6 +24,7 @@ export type { SupervisedAgent, SupervisedGraph } from "./agent/supervisor/sub-ag
 export { createSupervisor, type SupervisorChannels, type SupervisorOptions } from "./agent/supervisor/supervisor.ts";
 export type { AiSdkTool } from "./agent/tools/ai-sdk-tool.ts";
 export type { ApprovalAnswer, ApprovalRequest } from "./agent/tools/approval.ts";
+export { ToolOutput } from "./agent/tools/output/multimodal-tool-output.ts";
 export type { ToolSet } from "./agent/tools/read-tool-set.ts";
 export {
   type Approval,
@@ -34,7 +35,6 @@ export {
   type ToolRunContext,
   tool,
 } from "./agent/tools/tool.ts";
-export { ToolOutput } from "./agent/tools/output/multimodal-tool-output.ts";
 export type { Price, Usage } from "./agent/usage/token-usage.ts";
 export {
   type ClusterBinding,
@@ -49,9 +49,9 @@ export type { CheckpointConfig, StateSnapshot, TaskSnapshot } from "./api/state-
 export type { MessageMetadata, StreamChunk, StreamData, TaskChunk } from "./api/stream-chunk-types.ts";
 export type { StreamConfig, StreamMode } from "./api/stream-chunks.ts";
 export { decodeValue, encodeValue } from "./checkpoint/codec/state-codec.ts";
+export type { OpenInterrupt } from "./checkpoint/decode-stored-interrupts.ts";
 export { MemorySaver, type MemorySaverOptions } from "./checkpoint/memory/memory-saver.ts";
 export { MemoryStore } from "./checkpoint/memory/memory-store.ts";
-export type { OpenInterrupt } from "./checkpoint/decode-stored-interrupts.ts";
 export type * from "./checkpoint/saver.ts";
 export { AgentmaticError, type ErrorCause, type ErrorCode, errorCodes } from "./errors.ts";
 export {
@@ -132,12 +132,12 @@ export type { LimitPass } from "./policy/rate-limit/limit-registry.ts";
 export type { RetryPolicy } from "./policy/retry.ts";
 export type { TimeoutPolicy } from "./policy/timeout.ts";
 export * from "./ports.ts";
+export type { StoreItem } from "./run/api/thread-search-and-store-api.ts";
 export type { MessageChunk } from "./run/events/message-chunk-type.ts";
 export { RunControl } from "./run/lifecycle/graceful-stop-control.ts";
 export type * from "./run/record.ts";
 export type { Durability } from "./run/request/run-settings.ts";
 export type { SignalOptions, SignalReceipt } from "./run/request/signal-request.ts";
-export type { StoreItem } from "./run/api/thread-search-and-store-api.ts";
 export {
   type EmbeddingIndex,
   LongTermStore,

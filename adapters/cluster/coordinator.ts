@@ -7,9 +7,9 @@ import { AgentmaticError } from "../../src/errors.ts";
 import { resolveStrategy } from "../../src/placement/strategies.ts";
 import type { GatewayRouter } from "../../src/residency/cross-zone/gateway-router.ts";
 import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
-import type { BoundRequest } from "../../src/run/runner-interface.ts";
 import type { RuledRuns, RunsApi } from "../../src/run/api/runs-api.ts";
 import { startPollers } from "../../src/run/api/runs-api.ts";
+import type { BoundRequest } from "../../src/run/runner-interface.ts";
 import { RunsService } from "../../src/service/runs-service.ts";
 import type { WebhookSettings } from "../../src/service/webhooks/webhook-settings.ts";
 import { installedMetrics } from "../../src/telemetry/metrics/metrics-interface.ts";
@@ -18,8 +18,8 @@ import { environment } from "../host/config/environment.ts";
 import { deduplicateRunMetrics } from "../host/telemetry/deduplicate-run-metrics.ts";
 import { isExportEnabled } from "../host/telemetry/otel-env.ts";
 import { type ClusterOptions, resolvePorts } from "./cluster-options.ts";
-import { createDialer } from "./transport/worker-dialer.ts";
 import { webhookNetwork } from "./transport/dns-pinned-webhook-network.ts";
+import { createDialer } from "./transport/worker-dialer.ts";
 
 /** The parts of a `ClusterConfig` that a coordinator reads. */
 interface ClusterSettings {

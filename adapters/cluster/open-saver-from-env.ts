@@ -2,8 +2,8 @@ import type { Saver } from "../../src/checkpoint/saver.ts";
 import { invalid } from "../../src/errors.ts";
 import type { Logger } from "../../src/ports.ts";
 import { environment } from "../host/config/environment.ts";
-import { loadSaverWrapper } from "../host/config/saver-wrappers-from-env.ts";
 import { openStore } from "../host/config/open-store-from-url.ts";
+import { loadSaverWrapper } from "../host/config/saver-wrappers-from-env.ts";
 import { storeUrlFromEnv } from "../host/config/store-url-from-env.ts";
 
 /** Opens the store that a worker with this environment would use, with the same encryption and compression. */

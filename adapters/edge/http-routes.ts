@@ -5,9 +5,9 @@ import { cors } from "hono/cors";
 import { requiredActions } from "../../src/auth/route-permissions.ts";
 import { valueToJson } from "../../src/checkpoint/codec/to-lossy-json.ts";
 import { AgentmaticError } from "../../src/errors.ts";
+import { createRunsApp } from "../../src/http/create-runs-app.ts";
 import { toErrorResponse } from "../../src/http/error-response.ts";
 import { createOperationsApp, type Health } from "../../src/http/routes/health-and-metrics-routes.ts";
-import { createRunsApp } from "../../src/http/create-runs-app.ts";
 import { regionHeader } from "../../src/residency/cross-zone/redacted-runs-api.ts";
 import { detailsHeader, retryAfterHeader } from "../../src/rpc/conversion/errors.ts";
 import { rpcFetch } from "../../src/rpc/fetch-handler.ts";
@@ -20,8 +20,8 @@ import type { PrometheusTextMetrics } from "../../src/telemetry/metrics/promethe
 import { authenticateCaller, type Caller, unauthenticatedError } from "../host/auth/caller-authorization.ts";
 import { endCallsOnRevocation } from "../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
-import type { EdgeWorkerOptions } from "./options.ts";
 import { edgePorts } from "./console-logger-ports.ts";
+import type { EdgeWorkerOptions } from "./options.ts";
 import type { RequestScopedCluster } from "./request-scoped-cluster.ts";
 
 interface Bindings {

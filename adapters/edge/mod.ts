@@ -4,7 +4,7 @@ export { parseTokens, type Token as AccessToken, tokenAccess } from "../../src/a
 export type { Access, Action, Grant } from "../../src/auth/grant.ts";
 export type { Token } from "../host/auth/bearer-interceptor.ts";
 export { type JwtOptions, jwtAccess } from "../host/auth/jwt.ts";
+export { type EdgeContext, type EdgeWorker, edgeWorker } from "./edge-worker.ts";
 export { connectRuns, type FetchOptions, overFetch } from "./fetch-rpc-clients.ts";
 export type { EdgeWorkerOptions } from "./options.ts";
 export type { RequestScopeOptions, VisitOptions } from "./request-scoped-cluster.ts";
-export { type EdgeContext, type EdgeWorker, edgeWorker } from "./edge-worker.ts";

@@ -10,9 +10,9 @@ import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { type LoadBalancing, resolveStrategy, type Strategy } from "../../src/placement/strategies.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
 import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
+import { rethrowAsServiceError } from "../../src/run/errors/transient-store-errors.ts";
 import { anyone } from "../../src/run/record.ts";
 import type { BoundRequest } from "../../src/run/runner-interface.ts";
-import { rethrowAsServiceError } from "../../src/run/errors/transient-store-errors.ts";
 import type { Dialer, WorkerEndpoint } from "../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../src/service/runs-service.ts";
 import type { WebhookSettings } from "../../src/service/webhooks/webhook-settings.ts";
@@ -25,8 +25,8 @@ import { RegionBoundary } from "../host/auth/caller-authorization.ts";
 import { collectPlans, type Graphs } from "../host/config/exported-graphs.ts";
 import { withCommitMetrics } from "../host/telemetry/commit-metrics.ts";
 import { deduplicateRunMetrics } from "../host/telemetry/deduplicate-run-metrics.ts";
-import { overFetch } from "./fetch-rpc-clients.ts";
 import { edgePorts } from "./console-logger-ports.ts";
+import { overFetch } from "./fetch-rpc-clients.ts";
 
 /** @deprecated Use `RequestScopeOptions`. */
 export type VisitOptions = RequestScopeOptions;

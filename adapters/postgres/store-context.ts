@@ -5,8 +5,8 @@ import { checkStoredRegion } from "../../src/checkpoint/validate-store-region.ts
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ids, Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
-import type { Parameter, RetryingClient, StatementOptions } from "./connection/retrying-client.ts";
 import { toSaverError } from "./connection/errors.ts";
+import type { Parameter, RetryingClient, StatementOptions } from "./connection/retrying-client.ts";
 import { setupSearch } from "./operations/search-setup.ts";
 import { format, setupStatement } from "./sql/migrations.ts";
 import { nameRow, type Row, type Rows } from "./sql/rows.ts";

@@ -58,9 +58,9 @@ import {
   type SqliteSession,
   type Synchronous,
 } from "./connection/connection.ts";
+import { toSaverError } from "./connection/errors.ts";
 import { ReplacedFileGuard } from "./connection/replaced-file-guard.ts";
 import { fromEnvironment, parseUrl } from "./connection/url.ts";
-import { toSaverError } from "./connection/errors.ts";
 import {
   getCheckpoint,
   listCheckpoints,

@@ -16,11 +16,11 @@ import { createDefaultSqliteStore } from "../server/default-sqlite-store.ts";
 import { defaultLocalWorkers, maxLocalWorkers } from "../server/local-workers.ts";
 import { ReloadingLangGraphApi } from "../server/reloading-langgraph-api.ts";
 import { langGraphPath, openProject, type ServedProject, warnIfIndexIsUnusable } from "../server/served-project.ts";
+import { SourceWatcher } from "../server/source-watcher.ts";
 import { listenForStopSignal } from "../server/stop-signal.ts";
 import type { WorkerCommand } from "../server/worker-process.ts";
-import { addressOption, integerOption, originsOption } from "../settings/option-parsers.ts";
 import { defaultServer } from "../settings/listen-address.ts";
-import { SourceWatcher } from "../server/source-watcher.ts";
+import { addressOption, integerOption, originsOption } from "../settings/option-parsers.ts";
 
 interface Flags {
   readonly listen: string;

@@ -1,6 +1,7 @@
 /** Decides who may call the two APIs that `serve` and `dev` put on one port. */
-import type { LangGraphFetchOptions } from "../../adapters/cluster/server/langgraph-fetch-handler.ts";
+
 import type { ServeRunsOptions } from "../../adapters/cluster/mod.ts";
+import type { LangGraphFetchOptions } from "../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { isLoopback, parseAddress } from "../../adapters/host/network/address.ts";
 import { type Access, actions, type Grant } from "../../src/auth/grant.ts";
 import { AgentmaticError } from "../../src/errors.ts";

@@ -2,15 +2,15 @@
 import process from "node:process";
 import { ClusterConfig, type ClusterOptions, Coordinator } from "../../adapters/cluster/mod.ts";
 import { environment } from "../../adapters/host/config/environment.ts";
-import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers-from-env.ts";
 import { openStore } from "../../adapters/host/config/open-store-from-url.ts";
+import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers-from-env.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { invalid } from "../../src/errors.ts";
 import type { Logger } from "../../src/ports.ts";
-import { findStore, storeSetting } from "../settings/configured-store.ts";
-import { webhooksFrom } from "../settings/webhook-options.ts";
 import { jwtFrom } from "../settings/auth-options.ts";
+import { findStore, storeSetting } from "../settings/configured-store.ts";
 import { tlsFrom } from "../settings/tls-options.ts";
+import { webhooksFrom } from "../settings/webhook-options.ts";
 import { createDefaultSqliteStore } from "./default-sqlite-store.ts";
 import { defaultLocalWorkers, LocalWorkers, type LocalWorkersOptions } from "./local-workers.ts";
 import type { ServeFlags } from "./serve-flags.ts";

@@ -1,5 +1,5 @@
-import { langGraphFetch } from "../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import type { Coordinator } from "../../adapters/cluster/mod.ts";
+import { langGraphFetch } from "../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { FetchHandler } from "../../src/http/cors.ts";

@@ -2,6 +2,7 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { splitList } from "../../adapters/host/config/environment.ts";
 import { loadBalancings } from "../../src/placement/strategies.ts";
+import type { AuthFlags } from "../settings/auth-options.ts";
 import {
   addressOption,
   durationOption,
@@ -10,9 +11,8 @@ import {
   maxMs,
   originsOption,
 } from "../settings/option-parsers.ts";
-import type { AuthFlags } from "../settings/auth-options.ts";
-import type { Flags } from "../worker-cli/flags.ts";
 import type { TlsFlags } from "../settings/tls-options.ts";
+import type { Flags } from "../worker-cli/flags.ts";
 import { maxLocalWorkers } from "./local-workers.ts";
 
 type PortFlags = Partial<Pick<Flags, "listen" | "metrics" | "origins" | "maxConnections" | "maxClientConnections">>;

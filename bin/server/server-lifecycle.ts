@@ -1,7 +1,7 @@
 /** The life of `agentmatic serve`, from reading the project to a graceful shutdown. */
 import process from "node:process";
-import { langGraphFetch } from "../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { serveRuns } from "../../adapters/cluster/mod.ts";
+import { langGraphFetch } from "../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { environment } from "../../adapters/host/config/environment.ts";
 import { formatFrom, levelFrom } from "../../adapters/host/logging/log-settings.ts";
 import { stderrLogger } from "../../adapters/host/logging/stderr-logger.ts";

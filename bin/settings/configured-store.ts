@@ -1,8 +1,8 @@
 /** The store that a command uses, chosen by --store, the environment or agentmatic.config.ts. */
 import process from "node:process";
 import { type Env, environment } from "../../adapters/host/config/environment.ts";
-import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers-from-env.ts";
 import { openStore } from "../../adapters/host/config/open-store-from-url.ts";
+import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers-from-env.ts";
 import { storeUrlFromEnv } from "../../adapters/host/config/store-url-from-env.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { findConfigFile, flagError, loadGraphs } from "../loader/load-graphs.ts";

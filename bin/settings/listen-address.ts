@@ -1,7 +1,7 @@
 import type { Env } from "../../adapters/host/config/environment.ts";
 import { invalid } from "../../src/errors.ts";
-import { isListenerExposed } from "./auth-options.ts";
 import type { Flags } from "../worker-cli/flags.ts";
+import { isListenerExposed } from "./auth-options.ts";
 
 /** Where `serve` and `dev` listen, and where the other commands look for them. */
 export const defaultServer = "127.0.0.1:9095";

@@ -4,8 +4,8 @@ import type { EtcdSettings, PeerOptions } from "../../adapters/host/config/peer-
 import { normalizePem, readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { redactIfSecret } from "../../adapters/host/config/redact-error-values.ts";
 import { invalid } from "../../src/errors.ts";
-import { webhooksFrom } from "../settings/webhook-options.ts";
 import { jwtFrom } from "../settings/auth-options.ts";
+import { webhooksFrom } from "../settings/webhook-options.ts";
 import type { Flags } from "./flags.ts";
 
 /** Returns undefined without --peers. Throws `InvalidArgument`. */

@@ -20,15 +20,21 @@ import { isProjectConfig, readProjectConfig } from "../langgraph-json/project-co
 import { loadProjectEnv } from "../langgraph-json/project-loader.ts";
 import { loadEnvFiles } from "../loader/env-files.ts";
 import { findDefaultModule } from "../loader/load-graphs.ts";
+import {
+  accessFrom,
+  checkSecure,
+  describeExposure,
+  isListenerExposed,
+  regionTokenFrom,
+} from "../settings/auth-options.ts";
 import { storeSetting } from "../settings/configured-store.ts";
-import { accessFrom, checkSecure, describeExposure, isListenerExposed, regionTokenFrom } from "../settings/auth-options.ts";
-import { type Flags, labelsFrom, parseFlags } from "./flags.ts";
 import { addressFromPort } from "../settings/listen-address.ts";
+import { tlsFrom } from "../settings/tls-options.ts";
+import { type Flags, labelsFrom, parseFlags } from "./flags.ts";
 import { migrateStore } from "./migrate-store.ts";
 import { takeParentAccess } from "./parent-token.ts";
 import { peerOptionsFrom } from "./peer-options.ts";
 import { type EmbeddedGraphs, resolveGraphsAndStore } from "./resolve-graphs-and-store.ts";
-import { tlsFrom } from "../settings/tls-options.ts";
 
 /** One worker, or several behind one port. */
 type RunningServer = Pick<WorkerServer, "address" | "metricsAddress" | "close">;

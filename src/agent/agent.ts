@@ -26,11 +26,11 @@ import {
 } from "./messages.ts";
 import { checkModel, type LanguageModel } from "./model/ai-sdk-version-adapter.ts";
 import { type CallSettings, callSettingNames, readCallSettings } from "./model/call-settings.ts";
-import { type AlternativeModel, readFallbacks } from "./model/retry/fallback-models.ts";
 import { agentOptionHints, checkFunction, checkSystem, nodePolicies } from "./model/model-settings.ts";
 import type { PrepareStep, SystemPrompt } from "./model/prepare-step.ts";
-import { checkRateLimit, type RateLimitPolicy } from "./model/retry/provider-rate-limit.ts";
 import { createStructuredOutput } from "./model/response/structured-output.ts";
+import { type AlternativeModel, readFallbacks } from "./model/retry/fallback-models.ts";
+import { checkRateLimit, type RateLimitPolicy } from "./model/retry/provider-rate-limit.ts";
 import {
   type AgentChannels,
   type AgentState,

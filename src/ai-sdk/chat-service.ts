@@ -1,6 +1,5 @@
 import { AgentmaticError, invalid } from "../errors.ts";
 import { removeMessage } from "../graph/state/messages-channel.ts";
-import { type AnswerOptions, AssistantAnswerStream } from "./ui-stream/assistant-answer-stream.ts";
 import type { ChatThread } from "./chat-thread.ts";
 import {
   answerTo,
@@ -10,6 +9,7 @@ import {
 } from "./parse-chat-submission.ts";
 import { type ChatConversation, lastTurn } from "./split-chat-turns.ts";
 import { toUIMessages, type UIMessage } from "./ui-messages.ts";
+import { type AnswerOptions, AssistantAnswerStream } from "./ui-stream/assistant-answer-stream.ts";
 
 interface ChatServiceOptions extends AnswerOptions {
   readonly replayFinished?: boolean;

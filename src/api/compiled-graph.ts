@@ -32,7 +32,6 @@ import { forkThreadRecord } from "../run/store/thread-record.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
 import { installedSpans } from "../telemetry/tracing/tracing-interface.ts";
 import type { Mutable } from "../util/mutable-type.ts";
-import type { WaitingRunResumer } from "./waiting-run-resumer.ts";
 import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
 import {
   type HistoryOptions,
@@ -72,6 +71,7 @@ import {
   toStreamChunks,
 } from "./stream-chunks.ts";
 import { buildStateUpdate, checkInput, encodeInput } from "./validate-input.ts";
+import type { WaitingRunResumer } from "./waiting-run-resumer.ts";
 
 /** Connects a graph to a cluster. `ClusterConfig` implements it. */
 export interface ClusterBinding extends Readonly<Pick<CompiledGraphOptions, "region" | "zones">> {

@@ -5,11 +5,8 @@
 
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ids } from "../ports.ts";
-import { annotateForkError, mapErrorRunId } from "../run/errors/idempotent-retry-advice.ts";
-import { checkId, newRunId, newThreadIdInSameZone, withoutZone, zoned, zoneOf } from "../run/ids.ts";
 import { dataApiOf, interceptDataCalls } from "../run/api/intercept-data-api-calls.ts";
 import { moveRun } from "../run/api/move-run-to-version.ts";
-import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import type {
   JoinFrame,
   NewRunOptions,
@@ -20,8 +17,11 @@ import type {
   ScheduleView,
   ThreadState,
 } from "../run/api/runs-api.ts";
-import { langgraphPrefix } from "../run/store/langgraph-thread-ids.ts";
 import type { DataApi, ThreadView } from "../run/api/thread-search-and-store-api.ts";
+import { annotateForkError, mapErrorRunId } from "../run/errors/idempotent-retry-advice.ts";
+import { checkId, newRunId, newThreadIdInSameZone, withoutZone, zoned, zoneOf } from "../run/ids.ts";
+import type { CallerContext } from "../run/request/normalize-run-context.ts";
+import { langgraphPrefix } from "../run/store/langgraph-thread-ids.ts";
 
 const separator = "/";
 const defaultThreadLimit = 100;

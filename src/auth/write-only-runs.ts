@@ -1,9 +1,9 @@
 /** Restricts a caller who has the `run` permission but not `read`. */
 import { AgentmaticError } from "../errors.ts";
-import { copyRetryId } from "../run/errors/idempotent-retry-advice.ts";
 import { dataApiOf, dataMethods, interceptDataCalls } from "../run/api/intercept-data-api-calls.ts";
 import { moveRun } from "../run/api/move-run-to-version.ts";
 import type { NewRunOptions, RunsApi, RunView } from "../run/api/runs-api.ts";
+import { copyRetryId } from "../run/errors/idempotent-retry-advice.ts";
 
 const redactedMessage = 'Error details require the "read" permission.';
 

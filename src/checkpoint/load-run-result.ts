@@ -5,8 +5,8 @@ import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { decodeBody, selectOutputValues } from "./checkpoint-body.ts";
 import { encodeOutcome } from "./codec/event-payload.ts";
 import { decodeChannelValues } from "./decode-channel-values.ts";
-import { isPublished, publishedOutput, readPendingState } from "./langgraph/hosted-graph-checkpoint-copy.ts";
 import { pendingInterrupts } from "./decode-stored-interrupts.ts";
+import { isPublished, publishedOutput, readPendingState } from "./langgraph/hosted-graph-checkpoint-copy.ts";
 import type { Saver, StoredCheckpoint } from "./saver.ts";
 
 export async function loadRunResult(saver: Saver, runId: string, threadId: string, state: RunState): Promise<RunEnd> {

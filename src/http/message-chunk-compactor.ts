@@ -1,6 +1,7 @@
 /** Implements `format=compact`, in which a message's IDs and metadata are sent with its first token only. */
-import { isObject } from "../run/request/field-validators.ts";
+
 import type { JoinedEvent } from "../run/api/runs-api.ts";
+import { isObject } from "../run/request/field-validators.ts";
 
 export class MessageChunkCompactor {
   /** The previous event without its text, if it was a token. */

@@ -1,11 +1,11 @@
 /** Reads the run options and the caller's context that several routes accept. */
 import type { Context } from "hono";
+import type { NewRunOptions } from "../run/api/runs-api.ts";
 import { type DeliveryOptions, pickDelivery } from "../run/events/delivery-options.ts";
 import { checkOneOf } from "../run/request/field-validators.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import type { RunSettings } from "../run/request/run-settings.ts";
 import { traceOf } from "../run/request/trace-context.ts";
-import type { NewRunOptions } from "../run/api/runs-api.ts";
 import type { RunContext } from "../run/worker-protocol-types.ts";
 import { checkNestedObject } from "./request-body.ts";
 

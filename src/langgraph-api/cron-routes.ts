@@ -1,9 +1,9 @@
 /** A cron is a record with the client's payload and, while it is enabled, a schedule with the same ID. */
 import { Hono } from "hono";
 import { omitUndefined } from "../http/request-body.ts";
-import type { JsonObject } from "../run/request/json-types.ts";
 import type { ScheduleRequest, ScheduleView } from "../run/api/runs-api.ts";
 import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
+import type { JsonObject } from "../run/request/json-types.ts";
 import { findRunnableAssistant, resolveAssistantId } from "./assistants/assistant-records.ts";
 import { toTimestamp } from "./iso-timestamp.ts";
 import type { ApiCall, ApiEnv } from "./request/api-call-context.ts";

@@ -3,11 +3,11 @@
  * and erasure apply to them. They belong to a reserved tenant, which hides them from graphs and from the store routes.
  */
 
+import type { ItemScope, ItemsApi, PutItemRequest } from "../run/api/thread-search-and-store-api.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import { retryOnConflict } from "../run/store/document-store-helpers.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
-import type { ItemScope, ItemsApi, PutItemRequest } from "../run/api/thread-search-and-store-api.ts";
 import { scanPages, take } from "./request/paging.ts";
 
 type Collection = "assistants" | "crons" | "streamed-messages";

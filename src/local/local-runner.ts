@@ -15,6 +15,7 @@ import { createRegionChecker, type RegionChecker } from "../residency/enforcemen
 import { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
 import { Zones, type ZoneTable } from "../residency/zones.ts";
 import { annotateAcceptedError, annotateAdmissionError } from "../run/errors/idempotent-retry-advice.ts";
+import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
 import type { EventKind, RunEvent } from "../run/events/run-event.ts";
 import { baseVersion } from "../run/graph-version.ts";
 import type { RunControl } from "../run/lifecycle/graceful-stop-control.ts";
@@ -25,7 +26,6 @@ import { currentGraph, isTerminal, type ResidencyRule, type RunRecord, type RunS
 import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-interface.ts";
 import type { Admitted } from "../run/store/run-store-interface.ts";
-import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { installedMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { installedSpans } from "../telemetry/tracing/tracing-interface.ts";

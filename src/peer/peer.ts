@@ -16,9 +16,9 @@ import {
 } from "./membership/bootstrap.ts";
 import { JoinGuard } from "./membership/join-guard.ts";
 import { MemberIdentity } from "./membership/member-identity.ts";
-import { RaftOwnership } from "./raft-ownership.ts";
 import { Proposer } from "./proposer.ts";
 import type { Timing } from "./raft-driver.ts";
+import { RaftOwnership } from "./raft-ownership.ts";
 import { RunningRaftMember } from "./running-raft-member.ts";
 import { OwnershipState } from "./state/ownership-state.ts";
 import { OwnershipStateMachine } from "./state/ownership-state-machine.ts";

@@ -1,9 +1,9 @@
 /** Resolves a run's effective residency rule, and enforces it when the run is admitted, claimed or read. */
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
+import type { ScheduleView } from "../run/api/runs-api.ts";
 import { zoneOf } from "../run/ids.ts";
 import type { ResidencyRule, RunSpec } from "../run/record.ts";
-import type { ScheduleView } from "../run/api/runs-api.ts";
 import type { DocumentStore } from "../run/store/document-store-interface.ts";
 import { indexOfVersion, readCatalog } from "../run/store/graph-version-catalog.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";

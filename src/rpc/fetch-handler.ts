@@ -3,8 +3,8 @@
 import { type ConnectRouter, createConnectRouter, type Interceptor } from "@connectrpc/connect";
 import { createFetchHandler } from "@connectrpc/connect/protocol";
 import { toConnectError } from "./conversion/errors.ts";
-import { limitRequestValues } from "./limits/request-value-count-limit.ts";
 import { maxMessageBytes } from "./limits/request-field-limits.ts";
+import { limitRequestValues } from "./limits/request-value-count-limit.ts";
 
 /**
  * The handler returns undefined for other paths. Native gRPC is unavailable because fetch lacks HTTP trailers. If

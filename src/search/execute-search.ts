@@ -9,10 +9,10 @@ import {
   type SearchQuery,
 } from "../checkpoint/search-index-interface.ts";
 import { invalid } from "../errors.ts";
+import type { SearchRequest } from "../run/api/thread-search-and-store-api.ts";
 import { checkId, zoned, zoneOf } from "../run/ids.ts";
 import { checkCount, checkLength, checkOneOf } from "../run/request/field-validators.ts";
 import { checkMetadata, metadataTerms } from "../run/request/metadata.ts";
-import type { SearchRequest } from "../run/api/thread-search-and-store-api.ts";
 import { scanningIndex } from "./scanning-index.ts";
 
 const defaultLimit = 100;

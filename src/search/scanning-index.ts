@@ -8,6 +8,7 @@ import {
   type ThreadHit,
 } from "../checkpoint/search-index-interface.ts";
 import { AgentmaticError } from "../errors.ts";
+import type { ThreadStatus } from "../run/api/thread-search-and-store-api.ts";
 import { isPlaceholderRun } from "../run/lifecycle/claim-only-runs.ts";
 import { isTerminal, type RunRecord, type RunStatus } from "../run/record.ts";
 import { metadataTerms } from "../run/request/metadata.ts";
@@ -20,7 +21,6 @@ import {
   type ThreadRecord,
   threadRecordPrefix,
 } from "../run/store/thread-record.ts";
-import type { ThreadStatus } from "../run/api/thread-search-and-store-api.ts";
 
 const runsPerPage = 500;
 const maxScannedRuns = 250_000;

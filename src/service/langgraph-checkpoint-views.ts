@@ -3,6 +3,7 @@
 import { decodeBody, selectOutputValues } from "../checkpoint/checkpoint-body.ts";
 import { toJson } from "../checkpoint/codec/to-lossy-json.ts";
 import { decodeChannelValues } from "../checkpoint/decode-channel-values.ts";
+import { pendingInterrupts, readInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import {
   applyPendingState,
   type HostedTask,
@@ -13,10 +14,9 @@ import { interpretCheckpoint } from "../checkpoint/langgraph/interpret-checkpoin
 import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
 import { decodeNamespace } from "../checkpoint/langgraph/namespace-encoding.ts";
 import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
-import { pendingInterrupts, readInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
-import { isObject } from "../run/request/field-validators.ts";
 import type { TaskView, ThreadState } from "../run/api/runs-api.ts";
+import { isObject } from "../run/request/field-validators.ts";
 import { interruptView, stateToJson, threadState } from "./response-views.ts";
 
 /** As in LangGraph, the current state includes the writes of finished tasks, and a historical one does not. */

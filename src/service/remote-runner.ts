@@ -8,6 +8,7 @@ import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { intersectAllRules } from "../residency/rule.ts";
+import type { JoinedEvent, RunResult, RunsApi } from "../run/api/runs-api.ts";
 import { annotateAcceptedError } from "../run/errors/idempotent-retry-advice.ts";
 import { AsyncQueue } from "../run/events/async-queue.ts";
 import { type DeliveryOptions, pickDelivery } from "../run/events/delivery-options.ts";
@@ -15,7 +16,6 @@ import { EventBacklog, eventBytes, waitForBoth } from "../run/events/event-backp
 import type { EventKind, RunEvent } from "../run/events/run-event.ts";
 import { cancelOnAbort } from "../run/lifecycle/cancel-on-abort.ts";
 import type { BoundRequest, RunHandle, Runner } from "../run/runner-interface.ts";
-import type { JoinedEvent, RunResult, RunsApi } from "../run/api/runs-api.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 
 /** Backpressure starts when this many events are unread. */

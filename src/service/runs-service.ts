@@ -13,20 +13,6 @@ import type { StateUpdateRequest } from "../engine/state/state-update-request.ts
 import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../errors.ts";
 import { redactSchedules } from "../residency/cross-zone/redact-schedules.ts";
 import { redactRun } from "../residency/cross-zone/redacted-runs-api.ts";
-import {
-  annotateAcceptedError,
-  annotateForkError,
-  mapErrorRunId,
-  withRetryThreadId,
-} from "../run/errors/idempotent-retry-advice.ts";
-import { pickDelivery } from "../run/events/delivery-options.ts";
-import type { EventKind } from "../run/events/run-event.ts";
-import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.ts";
-import { currentGraph, isTerminal, type RunRecord } from "../run/record.ts";
-import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/request/field-validators.ts";
-import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
-import { checkSettings } from "../run/request/run-settings.ts";
-import { type BoundRequest, whenBusyNames } from "../run/runner-interface.ts";
 import type {
   CheckpointRef,
   FleetStatus,
@@ -52,8 +38,22 @@ import type {
   UpdateStateRequest,
   WaitOptions,
 } from "../run/api/runs-api.ts";
-import { forkThreadRecord } from "../run/store/thread-record.ts";
 import type { DataApi } from "../run/api/thread-search-and-store-api.ts";
+import {
+  annotateAcceptedError,
+  annotateForkError,
+  mapErrorRunId,
+  withRetryThreadId,
+} from "../run/errors/idempotent-retry-advice.ts";
+import { pickDelivery } from "../run/events/delivery-options.ts";
+import type { EventKind } from "../run/events/run-event.ts";
+import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.ts";
+import { currentGraph, isTerminal, type RunRecord } from "../run/record.ts";
+import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/request/field-validators.ts";
+import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
+import { checkSettings } from "../run/request/run-settings.ts";
+import { type BoundRequest, whenBusyNames } from "../run/runner-interface.ts";
+import { forkThreadRecord } from "../run/store/thread-record.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { deleteExpiredItems } from "../store/delete-expired-items.ts";
 import { Poller } from "../util/poller.ts";
@@ -63,10 +63,10 @@ import { DisconnectCanceller } from "./disconnect-canceller.ts";
 import { readCursor } from "./events/cursor.ts";
 import { FeedRegistry } from "./events/feed-registry.ts";
 import { deleteTemporaryThreads } from "./operations/delete-temporary-threads.ts";
-import { prepareFork } from "./operations/prepare-thread-fork.ts";
 import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.ts";
 import { listThreadIds } from "./operations/list-thread-ids.ts";
 import { prepareRetryRequest } from "./operations/prepare-retry-request.ts";
+import { prepareFork } from "./operations/prepare-thread-fork.ts";
 import { readThreadHistory, readThreadState } from "./operations/read-thread-state.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
 import { validateEncodedRun } from "./operations/validate-encoded-run.ts";

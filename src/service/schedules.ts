@@ -6,6 +6,8 @@
 import { Cron } from "croner";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
+import type { RunsApi, ScheduleRequest, ScheduleView } from "../run/api/runs-api.ts";
+import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
 import { checkId, zoneOf } from "../run/ids.ts";
 import { checkRunOptions } from "../run/request/build-run-spec.ts";
 import { checkContext, checkCount, checkOneOf } from "../run/request/field-validators.ts";
@@ -13,9 +15,7 @@ import { isResidencyShorthand } from "../run/request/normalize-run-context.ts";
 import { normalizeScheduledRun, scheduledRunId } from "../run/request/normalize-scheduled-run.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
 import { whenBusyNames } from "../run/runner-interface.ts";
-import type { RunsApi, ScheduleRequest, ScheduleView } from "../run/api/runs-api.ts";
 import type { DocumentStore } from "../run/store/document-store-interface.ts";
-import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
 import { Poller } from "../util/poller.ts";
 import { DocumentCollection, type DocumentEntry } from "./document-collection.ts";
 

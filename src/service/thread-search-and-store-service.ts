@@ -9,26 +9,7 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import type { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
 import { allowsRegion, intersectRules } from "../residency/rule.ts";
-import { checkId, checkZone, zoned, zoneOf } from "../run/ids.ts";
-import { isPlaceholderRun } from "../run/lifecycle/claim-only-runs.ts";
-import { type ResidencyRule, type RunRecord, runStatuses } from "../run/record.ts";
-import { checkContext, checkOneOf } from "../run/request/field-validators.ts";
-import type { JsonObject } from "../run/request/json-types.ts";
-import { checkMetadata, definedEntries, metadataTerms } from "../run/request/metadata.ts";
-import { type CallerContext, normalizeRunContext } from "../run/request/normalize-run-context.ts";
-import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
 import type { RunsPage, RunView } from "../run/api/run-response-types.ts";
-import { retryOnConflict } from "../run/store/document-store-helpers.ts";
-import { langgraphPrefix, stateThreadOf, threadOf } from "../run/store/langgraph-thread-ids.ts";
-import { activeRun } from "../run/store/run-store-interface.ts";
-import {
-  decodeThreadRecord,
-  deleteThreadRecord,
-  encodeThreadRecord,
-  loadThreadRecord,
-  type ThreadRecord,
-  threadRecordPrefix,
-} from "../run/store/thread-record.ts";
 import {
   type CreateThreadRequest,
   type DataApi,
@@ -48,6 +29,25 @@ import {
   threadStatuses,
 } from "../run/api/thread-search-and-store-api.ts";
 import type { GraphDescription, Timeline, TimelineRequest } from "../run/api/timeline-and-graph-api.ts";
+import { checkId, checkZone, zoned, zoneOf } from "../run/ids.ts";
+import { isPlaceholderRun } from "../run/lifecycle/claim-only-runs.ts";
+import { type ResidencyRule, type RunRecord, runStatuses } from "../run/record.ts";
+import { checkContext, checkOneOf } from "../run/request/field-validators.ts";
+import type { JsonObject } from "../run/request/json-types.ts";
+import { checkMetadata, definedEntries, metadataTerms } from "../run/request/metadata.ts";
+import { type CallerContext, normalizeRunContext } from "../run/request/normalize-run-context.ts";
+import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
+import { retryOnConflict } from "../run/store/document-store-helpers.ts";
+import { langgraphPrefix, stateThreadOf, threadOf } from "../run/store/langgraph-thread-ids.ts";
+import { activeRun } from "../run/store/run-store-interface.ts";
+import {
+  decodeThreadRecord,
+  deleteThreadRecord,
+  encodeThreadRecord,
+  loadThreadRecord,
+  type ThreadRecord,
+  threadRecordPrefix,
+} from "../run/store/thread-record.ts";
 import { executeSearch, searchIndexOf } from "../search/execute-search.ts";
 import { DocumentBackedStore, type ItemAccess } from "../store/document-backed-store.ts";
 import { deleteInbox } from "../waits/signal-inbox.ts";

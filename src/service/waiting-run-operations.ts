@@ -2,12 +2,12 @@
 import { endInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../errors.ts";
+import type { RunView, RunWait } from "../run/api/runs-api.ts";
 import { checkId } from "../run/ids.ts";
 import type { RunRecord } from "../run/record.ts";
 import { checkContext } from "../run/request/field-validators.ts";
 import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
-import type { RunView, RunWait } from "../run/api/runs-api.ts";
 import { encodeTimer, type Timer } from "../run/store/timer-documents.ts";
 import { earliestWakeMs, type WaitInterrupt } from "../waits/pending-waits.ts";
 import { readWaitStatus } from "../waits/read-wait-status.ts";

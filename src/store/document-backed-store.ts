@@ -7,12 +7,6 @@ import type { SearchIndex } from "../checkpoint/search-index-interface.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { allowsRegion, intersectRules } from "../residency/rule.ts";
-import type { ResidencyRule } from "../run/record.ts";
-import { checkCount } from "../run/request/field-validators.ts";
-import { checkJsonObject } from "../run/request/metadata.ts";
-import { eachDocument, retryOnConflict } from "../run/store/document-store-helpers.ts";
-import type { StoredDocument } from "../run/store/document-store-interface.ts";
-import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
 import type {
   ItemRequest,
   ItemScope,
@@ -22,6 +16,12 @@ import type {
   SearchItemsRequest,
   StoreItem,
 } from "../run/api/thread-search-and-store-api.ts";
+import type { ResidencyRule } from "../run/record.ts";
+import { checkCount } from "../run/request/field-validators.ts";
+import { checkJsonObject } from "../run/request/metadata.ts";
+import { eachDocument, retryOnConflict } from "../run/store/document-store-helpers.ts";
+import type { StoredDocument } from "../run/store/document-store-interface.ts";
+import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
 import { compileFilter } from "./item-filter.ts";
 import {
   checkLabels,

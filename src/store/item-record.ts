@@ -3,13 +3,13 @@
  * label and a hash of the whole address, so a namespace is a key range and the names are encrypted with the value.
  */
 import { invalid } from "../errors.ts";
+import type { StoreItem } from "../run/api/thread-search-and-store-api.ts";
 import { checkName, zoned } from "../run/ids.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import { checkLength, isObject } from "../run/request/field-validators.ts";
 import { hashJson } from "../run/request/metadata.ts";
 import { readVersionedDocument } from "../run/store/document-store-helpers.ts";
 import { damagedDocument, itemPrefix, type StoredDocument } from "../run/store/document-store-interface.ts";
-import type { StoreItem } from "../run/api/thread-search-and-store-api.ts";
 
 const format = 1;
 export const maxNamespaceDepth = 32;

@@ -1,6 +1,5 @@
 /** The application's view of the long-term store, in a node or over the runs API. */
 import { AgentmaticError, checkNames, invalid } from "../errors.ts";
-import type { JsonObject } from "../run/request/json-types.ts";
 import type {
   ItemScope,
   ItemsApi,
@@ -8,6 +7,7 @@ import type {
   SearchItemsRequest,
   StoreItem,
 } from "../run/api/thread-search-and-store-api.ts";
+import type { JsonObject } from "../run/request/json-types.ts";
 import { embeddingText } from "./embedding-text.ts";
 
 /** Configures semantic search, which needs Postgres with the pgvector extension. */

@@ -4,8 +4,8 @@ import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { checkOutboundCall } from "../residency/check-outbound-call.ts";
-import { zoneOf } from "../run/ids.ts";
 import { type DataMethod, interceptDataCalls } from "../run/api/intercept-data-api-calls.ts";
+import { zoneOf } from "../run/ids.ts";
 import type { ResidencyRule } from "../run/record.ts";
 import { eachRun } from "../run/store/run-store-interface.ts";
 import { loadThreadRecord } from "../run/store/thread-record.ts";
@@ -41,7 +41,10 @@ export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => cal
     const { DocumentBackedStore } = await import("./document-backed-store.ts");
     return await guard(async () => {
       owner ??= { tenant: await findTenant(saver, run) };
-      return await forward(new DocumentBackedStore(saver, { ports, allows, residency, caller }), { ...request, ...owner });
+      return await forward(new DocumentBackedStore(saver, { ports, allows, residency, caller }), {
+        ...request,
+        ...owner,
+      });
     }, method);
   });
   const checkRegion = (region: string | undefined) =>

@@ -13,9 +13,10 @@ import { isTerminal } from "../run/record.ts";
 import type { Dispatch, RunEnd, StoreRef, WorkerInfo } from "../run/worker-protocol-types.ts";
 import { metricNames } from "../telemetry/metrics/metric-definitions.ts";
 import { type Metrics, noMetrics } from "../telemetry/metrics/metrics-interface.ts";
+import { DrainPolicy } from "./drain-policy.ts";
 import { AttemptExecutor } from "./execution/attempt-executor.ts";
 import { CrashQuarantine } from "./execution/crash-quarantine.ts";
-import { DrainPolicy } from "./drain-policy.ts";
+import { RunEventPublisher, type RunSubscriber } from "./execution/run-event-publisher.ts";
 import {
   checkWorkerOptions,
   defaultHeartbeatMs,
@@ -24,7 +25,6 @@ import {
   type WorkerOptions,
 } from "./options.ts";
 import { registerGraphsInCatalog } from "./register-graphs-in-catalog.ts";
-import { RunEventPublisher, type RunSubscriber } from "./execution/run-event-publisher.ts";
 import { maxTunedSlots, SlotTuner } from "./slot-tuner.ts";
 
 const idleAfterMs = 6_000;

@@ -26,9 +26,9 @@ import type { Fallback, Handlers } from "../../host/server/request-listener.ts";
 import { yieldToIo } from "../../host/server/yield-to-io.ts";
 import { deduplicateRunMetrics } from "../../host/telemetry/deduplicate-run-metrics.ts";
 import type { RaftMetrics } from "../../host/telemetry/metrics-sampler.ts";
-import { createDialer } from "../transport/worker-dialer.ts";
-import { createRegionVerifier, withRegionAttestation } from "../transport/region-attestation.ts";
 import { webhookNetwork } from "../transport/dns-pinned-webhook-network.ts";
+import { createRegionVerifier, withRegionAttestation } from "../transport/region-attestation.ts";
+import { createDialer } from "../transport/worker-dialer.ts";
 import { type ConsensusBackend, openConsensusBackend } from "./consensus-backend.ts";
 
 export interface PeerCoordinatorServiceOptions {

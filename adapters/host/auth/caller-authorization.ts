@@ -10,9 +10,9 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ids } from "../../../src/ports.ts";
 import { filterRunsByRegion, type RuleLookup } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
 import { redactedRuns, storeAccessSuffix } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
-import type { ResidencyRule } from "../../../src/run/record.ts";
 import type { RuledRuns, RunsApi } from "../../../src/run/api/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
+import type { ResidencyRule } from "../../../src/run/record.ts";
 import { isSameRegion } from "../../../src/util/region-names.ts";
 
 const maxRegionChars = 64;

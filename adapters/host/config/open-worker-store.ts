@@ -1,7 +1,7 @@
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { Runtime } from "../create-runtime.ts";
-import { loadSaverWrapper } from "./saver-wrappers-from-env.ts";
 import { openStore } from "./open-store-from-url.ts";
+import { loadSaverWrapper } from "./saver-wrappers-from-env.ts";
 
 /** Opens a worker's store with the encryption and compression that the environment configures. */
 export async function openWorkerStore({ env, ports: { logger } }: Runtime, store: Saver | string): Promise<Saver> {

@@ -12,11 +12,11 @@ import {
   type SearchQuery,
   type ThreadHit,
 } from "../../../src/checkpoint/search-index-interface.ts";
+import type { ThreadStatus } from "../../../src/run/api/thread-search-and-store-api.ts";
 import { zoned } from "../../../src/run/ids.ts";
 import { importGraph, invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
 import type { RunStatus } from "../../../src/run/record.ts";
 import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
-import type { ThreadStatus } from "../../../src/run/api/thread-search-and-store-api.ts";
 import type { SearchDialect, SearchParameters } from "./sql-dialect-interface.ts";
 
 /** A filter with fewer matches than this has them sorted. */

@@ -1,8 +1,8 @@
 /** A pool of connections to the primary. Each connection is verified before it is used. */
 import type { Sql } from "postgres";
 import type { Ports } from "../../../src/ports.ts";
-import { connectionError, isConnectionError, mayBeTlsRejection } from "./errors.ts";
 import { nameRow } from "../sql/rows.ts";
+import { connectionError, isConnectionError, mayBeTlsRejection } from "./errors.ts";
 import type { SocketSettings } from "./open-socket.ts";
 import { Session } from "./single-connection-session.ts";
 import type { HostPort } from "./url.ts";

@@ -5,8 +5,8 @@
 import type { Socket } from "node:net";
 import postgres, { type Sql } from "postgres";
 import type { Ports } from "../../../src/ports.ts";
-import { connectionError } from "./errors.ts";
 import { freshDriverState } from "./driver-workarounds.ts";
+import { connectionError } from "./errors.ts";
 import { openSocket, type SocketSettings } from "./open-socket.ts";
 import type { HostPort } from "./url.ts";
 

@@ -4,9 +4,9 @@ import { type CheckpointStatements, checkpointStatements } from "./checkpoint-re
 import { type DeletionStatements, deletionStatements } from "./delete-thread.ts";
 import { type DocumentStatements, documentStatements } from "./documents.ts";
 import { type CommitShape, claim, commit, putWrites, renew } from "./fenced-writes.ts";
-import { type PruneStatements, pruneStatements } from "./prune.ts";
 import { listCommitsSql } from "./list-commits.ts";
 import { type MemberStatements, memberStatements } from "./member-heartbeats.ts";
+import { type PruneStatements, pruneStatements } from "./prune.ts";
 import { type RunStatements, runStatements } from "./runs.ts";
 
 export interface Statements

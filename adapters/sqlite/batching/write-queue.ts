@@ -10,8 +10,8 @@ import { sleep } from "../../../src/ports.ts";
 import { yieldToIo } from "../../host/server/yield-to-io.ts";
 import { busyDelayMs, lockTimeoutError, type RetryPorts } from "../connection/busy-retry.ts";
 import type { SqliteConnection, SqliteSession } from "../connection/connection.ts";
-import type { ReplacedFileGuard } from "../connection/replaced-file-guard.ts";
 import { isBusy, toSaverError } from "../connection/errors.ts";
+import type { ReplacedFileGuard } from "../connection/replaced-file-guard.ts";
 import { checkStoredFormat } from "../store-identity.ts";
 
 /** Jobs beyond this queue length fail with `ResourceExhausted`. */

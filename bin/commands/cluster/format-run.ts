@@ -1,8 +1,9 @@
 /** Formats runs, their events and their results for the terminal. */
+
+import type { JoinFrame, RunResult, RunView } from "../../../src/run/api/runs-api.ts";
 import { flattenCauses } from "../../../src/run/errors/serialize-error-cause.ts";
 import { terminalStatuses } from "../../../src/run/record.ts";
 import { isObject } from "../../../src/run/request/field-validators.ts";
-import type { JoinFrame, RunResult, RunView } from "../../../src/run/api/runs-api.ts";
 import { formatAge, previewJson } from "../output.ts";
 
 export function formatRun(run: RunView): string {

@@ -3,9 +3,9 @@ import process from "node:process";
 import type { Command } from "commander";
 import type { RunsClient } from "../../../adapters/cluster/runs-client.ts";
 import { AgentmaticError, type ErrorValue, errorValue, invalid } from "../../../src/errors.ts";
-import { servesVersion } from "../../../src/run/graph-version.ts";
 import { moveRun } from "../../../src/run/api/move-run-to-version.ts";
 import type { RunView } from "../../../src/run/api/runs-api.ts";
+import { servesVersion } from "../../../src/run/graph-version.ts";
 import { formatTable } from "../output.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
 

@@ -2,7 +2,6 @@
 import { type Command, Option } from "commander";
 import { invalid } from "../../../src/errors.ts";
 import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
-import { type RunStatus, runStatuses } from "../../../src/run/record.ts";
 import type { RunView } from "../../../src/run/api/runs-api.ts";
 import {
   type SearchRequest,
@@ -10,6 +9,7 @@ import {
   type ThreadView,
   threadStatuses,
 } from "../../../src/run/api/thread-search-and-store-api.ts";
+import { type RunStatus, runStatuses } from "../../../src/run/record.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
 import { formatAge, formatTable, previewJson } from "../output.ts";
 import { parseMetadata } from "./json-arguments.ts";

@@ -15,10 +15,10 @@ import { checkBudgetOption } from "../usage/budget.ts";
 import { checkPrice, type Price } from "../usage/token-usage.ts";
 import { checkModel, type LanguageModel } from "./ai-sdk-version-adapter.ts";
 import { type CallSettings, callSettingNames, readCallSettings } from "./call-settings.ts";
-import { type AlternativeModel, readFallbacks } from "./retry/fallback-models.ts";
 import type { TurnOptions } from "./model-turn.ts";
 import { selectTools } from "./offer-tools.ts";
 import type { PrepareStep, SystemPrompt } from "./prepare-step.ts";
+import { type AlternativeModel, readFallbacks } from "./retry/fallback-models.ts";
 import { checkRateLimit, type RateLimitPolicy } from "./retry/provider-rate-limit.ts";
 
 export interface ModelSettings extends CallSettings {

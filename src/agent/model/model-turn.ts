@@ -6,15 +6,15 @@ import { ContextWindow } from "../context/context-window.ts";
 import type { ContextWindowSettings } from "../context/context-window-options.ts";
 import { type AgentMessage, getToolCalls, textOf, userMessage } from "../messages.ts";
 import type { Tool } from "../tools/tool.ts";
-import { TurnUsage } from "../usage/turn-usage.ts";
 import type { Usage } from "../usage/token-usage.ts";
-import { type AlternativeModel, requestWithFallbacks, switchModel } from "./retry/fallback-models.ts";
-import { AssistantMessageStream } from "./response/assistant-message-stream.ts";
-import type { AssistantMessage } from "./response/to-assistant-message.ts";
+import { TurnUsage } from "../usage/turn-usage.ts";
 import { offerTools, selectTools } from "./offer-tools.ts";
 import { type Conversation, resolveStep, type StepOptions } from "./prepare-step.ts";
 import type { ModelRequest, ModelRequestOptions, ModelResponse } from "./request-model.ts";
+import { AssistantMessageStream } from "./response/assistant-message-stream.ts";
 import type { StructuredOutput } from "./response/structured-output.ts";
+import type { AssistantMessage } from "./response/to-assistant-message.ts";
+import { type AlternativeModel, requestWithFallbacks, switchModel } from "./retry/fallback-models.ts";
 
 export interface TurnOptions extends StepOptions {
   readonly tools: readonly Tool[];

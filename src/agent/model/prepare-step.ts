@@ -7,8 +7,8 @@ import { checkRegionName } from "../tools/tool.ts";
 import { checkPrice, type Usage, usageForRun } from "../usage/token-usage.ts";
 import { checkModel, type LanguageModel } from "./ai-sdk-version-adapter.ts";
 import { type CallSettings, callSettingNames, mergeCallSettings, readCallSettings } from "./call-settings.ts";
-import { type AlternativeModel, alternativeModelNames, switchModel } from "./retry/fallback-models.ts";
 import type { ModelRequestOptions } from "./request-model.ts";
+import { type AlternativeModel, alternativeModelNames, switchModel } from "./retry/fallback-models.ts";
 
 /** The agent's state at the start of a model turn. */
 export interface Conversation {

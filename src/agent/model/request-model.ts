@@ -15,10 +15,10 @@ import { acquirePermit, type SharedModelLimit } from "../shared-rate-limit.ts";
 import { type Price, type Usage, usageOfCall } from "../usage/token-usage.ts";
 import { callModel, type LanguageModel, normalizeResponse, openStream } from "./ai-sdk-version-adapter.ts";
 import type { CallSettings } from "./call-settings.ts";
+import { assembleResponse } from "./response/assemble-response.ts";
 import type { AssistantMessageStream } from "./response/assistant-message-stream.ts";
 import { type AssistantMessage, dropIncompleteCalls, toAssistantMessage } from "./response/to-assistant-message.ts";
 import { RequestRetries, type RequestRetryOptions } from "./retry/request-retries.ts";
-import { assembleResponse } from "./response/assemble-response.ts";
 
 export interface ModelRequestOptions extends RequestRetryOptions {
   readonly model: LanguageModel;

@@ -11,9 +11,9 @@ import type { ChatThread } from "../chat-thread.ts";
 import { messagesOf } from "../messages-from-state-update.ts";
 import type { Decision } from "../parse-chat-submission.ts";
 import { type ChatConversation, lastTurn, splitChatTurns } from "../split-chat-turns.ts";
+import type { Visibility } from "../ui-parts.ts";
 import { UIChunkLog } from "./ui-chunk-log.ts";
 import { UIMessageWriter } from "./ui-message-writer.ts";
-import type { Visibility } from "../ui-parts.ts";
 
 export interface AnswerOptions extends Visibility {
   readonly onError?: (error: unknown) => unknown;

@@ -2,7 +2,6 @@ import type { AgentMessage } from "../../agent/messages.ts";
 import type { OpenInterrupt } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
 import type { Decision } from "../parse-chat-submission.ts";
-import type { UIChunk } from "./ui-chunk-log.ts";
 import {
   abandoned,
   approvalOf,
@@ -14,6 +13,7 @@ import {
   type Visibility,
   visibleParts,
 } from "../ui-parts.ts";
+import type { UIChunk } from "./ui-chunk-log.ts";
 import { UncommittedStepStream } from "./uncommitted-step-stream.ts";
 
 /**

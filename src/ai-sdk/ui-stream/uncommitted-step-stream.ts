@@ -1,6 +1,6 @@
 import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
-import type { UIChunk } from "./ui-chunk-log.ts";
 import type { MessagePart } from "../ui-parts.ts";
+import type { UIChunk } from "./ui-chunk-log.ts";
 
 type DraftPart =
   | { readonly type: "text" | "reasoning"; text: string }

@@ -1,9 +1,9 @@
 /** Converts tags back to values. Stored data is untrusted, so it is validated and never evaluated. */
 import { AgentmaticError } from "../../errors.ts";
 import { fromBase64 } from "./base64.ts";
+import { maxValueDepth } from "./encoder-traversal-state.ts";
 import { maxRegexpLength, tagKey } from "./json-type-tags.ts";
 import { setOwn } from "./own-property-access.ts";
-import { maxValueDepth } from "./encoder-traversal-state.ts";
 
 /** The deepest JSON that the codec writes. A tag adds an object and an array to each level of the value. */
 export const maxJsonDepth: number = 2 * maxValueDepth + 2;

@@ -3,8 +3,8 @@
  * a released kind must never change.
  */
 import { toBase64 } from "./base64.ts";
-import { readOwn } from "./own-property-access.ts";
 import { notSerializable, type Segment, type TraversalState } from "./encoder-traversal-state.ts";
+import { readOwn } from "./own-property-access.ts";
 
 export const tagKey = "$am";
 

@@ -1,7 +1,5 @@
 /** Replaces values that JSON cannot represent with tags. Plain data is returned without copying. */
 import type { AgentmaticError } from "../../errors.ts";
-import { collectionTag, leafTag, tagBuiltIn, tagKey } from "./json-type-tags.ts";
-import { readOwn, setOwn } from "./own-property-access.ts";
 import {
   maxNameLength,
   maxValueDepth,
@@ -9,6 +7,8 @@ import {
   type Segment,
   type TraversalState,
 } from "./encoder-traversal-state.ts";
+import { collectionTag, leafTag, tagBuiltIn, tagKey } from "./json-type-tags.ts";
+import { readOwn, setOwn } from "./own-property-access.ts";
 
 /** Throws `StateNotSerializable` with the offending value's path, starting at `root`. */
 export function toTaggedJson(value: unknown, root: string, maxBytes: number): unknown {

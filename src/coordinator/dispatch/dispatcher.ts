@@ -6,12 +6,12 @@
 import type { StoreIdentity } from "../../checkpoint/saver.ts";
 import { AgentmaticError, errorCodes } from "../../errors.ts";
 import { unplaceableError } from "../../placement/worker-filters.ts";
+import { transientCodes } from "../../run/errors/transient-store-errors.ts";
 import type { SubscriptionOptions } from "../../run/events/delivery-options.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
 import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
 import { type HandoffReason, isTerminal, type RunRecord } from "../../run/record.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
-import { transientCodes } from "../../run/errors/transient-store-errors.ts";
 import type { RunEnd, ToCoordinator } from "../../run/worker-protocol-types.ts";
 import { FallbackVersionPlanner } from "../graph-versions/fallback-version-planner.ts";
 import { RunMover } from "../graph-versions/run-mover.ts";

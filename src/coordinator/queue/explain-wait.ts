@@ -3,8 +3,8 @@
 import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
 import { acceptsRuns } from "../../placement/served-versions.ts";
 import { findCandidates } from "../../placement/worker-filters.ts";
-import type { RunRecord } from "../../run/record.ts";
 import type { RunWait } from "../../run/api/runs-api.ts";
+import type { RunRecord } from "../../run/record.ts";
 import type { FallbackVersionPlanner } from "../graph-versions/fallback-version-planner.ts";
 import { type ConnectionProblem, describeProblems } from "../workers/explain-connection-errors.ts";
 

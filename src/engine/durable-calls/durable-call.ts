@@ -9,11 +9,11 @@ import { hash } from "../../util/string-hash.ts";
 import { createEvent, isStreamed } from "../events/stream-events.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
-import { tagCallError } from "../tasks/wrap-node-errors.ts";
-import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import { applyPolicies } from "../tasks/apply-policies.ts";
+import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import type { ContextTask, DurableCalls, TaskAttempt } from "../tasks/task-attempt.ts";
 import { startAttempt } from "../tasks/task-context.ts";
+import { tagCallError } from "../tasks/wrap-node-errors.ts";
 import { FailureReplay, saveOrStopRun } from "./failure-replay.ts";
 import type { FailureTracker, PrecedingFailure } from "./failure-tracker.ts";
 

@@ -24,12 +24,12 @@ import {
   initialSnapshot,
   type Snapshot,
 } from "../state/in-memory-snapshot.ts";
-import { planTasks, type Task } from "../tasks/plan-superstep-tasks.ts";
 import { filterAcceptedOutcomes, retractRejectedWrites } from "../state/retract-rejected-writes.ts";
 import { inputToUpdates, validateInput } from "../state/validate-updates.ts";
 import { dropOutdatedWrites } from "../state/version-migration.ts";
 import type { SubgraphInvocation } from "../subgraphs/invocation-identity.ts";
 import { createEntryTask } from "../subgraphs/namespaces.ts";
+import { planTasks, type Task } from "../tasks/plan-superstep-tasks.ts";
 import { runEntryEdges } from "../tasks/run-task.ts";
 import { emptyResult, type TaskOutcome, type TaskResult } from "../tasks/task-result.ts";
 import type { Waiter } from "./cancellation-scope.ts";

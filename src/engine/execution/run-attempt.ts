@@ -20,8 +20,8 @@ import { type Metrics, noMetrics } from "../../telemetry/metrics/metrics-interfa
 import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-id-attributes.ts";
 import { noSpan, noSpans, type Span, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
-import { runAttributes, runIdAttributes } from "../events/tracing-span-attributes.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
+import { runAttributes, runIdAttributes } from "../events/tracing-span-attributes.ts";
 import { openJournal } from "../persistence/buffered-journals.ts";
 import type { StoreJournal } from "../persistence/checkpoint-journal.ts";
 import type { HeldLease } from "../persistence/lease-keeper.ts";

@@ -9,8 +9,8 @@ import type { StateDiffTracker } from "../../telemetry/tracing/state-diff-tracke
 import { noSpan, noSpans, type Span } from "../../telemetry/tracing/tracing-interface.ts";
 import { CallResults, countFailure, createDurableCalls } from "../durable-calls/durable-call.ts";
 import { buildFailureWrite, FailureTracker } from "../durable-calls/failure-tracker.ts";
-import { nodeAttributes } from "../events/tracing-span-attributes.ts";
 import { createEvent, emitEarlyUpdate, isStreamed, visibleInput, visibleResult } from "../events/stream-events.ts";
+import { nodeAttributes } from "../events/tracing-span-attributes.ts";
 import { InvalidResumeValue, reopenInterrupts } from "../interrupts/resume-validation.ts";
 import {
   buildInterruptWrite,
@@ -20,9 +20,9 @@ import {
 } from "../persistence/pending-writes.ts";
 import { interruptSerializationError } from "../persistence/serialization-errors.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
-import type { Task } from "../tasks/plan-superstep-tasks.ts";
 import type { CompletedTask } from "../state/retract-rejected-writes.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
+import type { Task } from "../tasks/plan-superstep-tasks.ts";
 import { hasPolicies, runNodeWithPolicies } from "../tasks/run-node-with-policies.ts";
 import { getTaskInput, runTask } from "../tasks/run-task.ts";
 import type { ContextTask, DurableCalls, TaskAttempt, TaskAttemptOptions } from "../tasks/task-attempt.ts";

@@ -6,10 +6,10 @@ import type { TaskWrites } from "../../checkpoint/saver.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { buildRetractionWrite, mergePendingWrites } from "../persistence/pending-writes.ts";
+import type { Task } from "../tasks/plan-superstep-tasks.ts";
 import type { TaskOutcome } from "../tasks/task-result.ts";
 import { previewOutcomes } from "./apply-superstep.ts";
 import type { Snapshot } from "./in-memory-snapshot.ts";
-import type { Task } from "../tasks/plan-superstep-tasks.ts";
 
 export interface CompletedTask extends TaskOutcome {
   readonly task: Task;

@@ -14,8 +14,8 @@ import { ExitJournal } from "../persistence/buffered-journals.ts";
 import { type Journal, NoopJournal } from "../persistence/checkpoint-journal.ts";
 import { blankSnapshot } from "../state/in-memory-snapshot.ts";
 import { visibleOutput } from "../state/select-graph-output.ts";
-import { tagSubgraphError } from "../tasks/wrap-node-errors.ts";
 import { isControlFlowException, ParentCommand } from "../tasks/control-flow-exceptions.ts";
+import { tagSubgraphError } from "../tasks/wrap-node-errors.ts";
 import {
   firstInvocation,
   nextInvocation,

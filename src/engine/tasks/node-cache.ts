@@ -13,10 +13,10 @@ import type { RunScope } from "../execution/run-scope-types.ts";
 import { resultSerializationError } from "../persistence/serialization-errors.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { Task } from "./plan-superstep-tasks.ts";
-import { wrapNodeError } from "./wrap-node-errors.ts";
 import { callNode, resolveOutcome } from "./run-task.ts";
 import type { TaskAttempt } from "./task-attempt.ts";
 import type { TaskResult } from "./task-result.ts";
+import { wrapNodeError } from "./wrap-node-errors.ts";
 
 export interface PolicyTarget<T> {
   readonly scope: RunScope;

@@ -11,14 +11,14 @@ import {
 } from "../durable-calls/failure-tracker.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
-import type { Task } from "./plan-superstep-tasks.ts";
-import { wrapPolicyError } from "./wrap-node-errors.ts";
+import { applyPolicies, type TaskPolicies } from "./apply-policies.ts";
 import { isControlFlowException } from "./control-flow-exceptions.ts";
 import { type CacheableOutcome, nodeCacheOptions, runCacheableTask } from "./node-cache.ts";
+import type { Task } from "./plan-superstep-tasks.ts";
 import { callUserCode, getTaskInput, resolveHandlerOutcome, runTask } from "./run-task.ts";
-import { applyPolicies, type TaskPolicies } from "./apply-policies.ts";
 import type { TaskAttempt } from "./task-attempt.ts";
 import type { NodeOutcome } from "./task-result.ts";
+import { wrapPolicyError } from "./wrap-node-errors.ts";
 
 interface NodeRunOptions {
   readonly scope: RunScope;

@@ -11,14 +11,14 @@ import { InvalidResumeValue } from "../interrupts/resume-validation.ts";
 import { previewUpdates } from "../state/apply-superstep.ts";
 import { assignMessageIds } from "../state/assign-message-ids.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
-import type { Task } from "./plan-superstep-tasks.ts";
 import { hasSchema, validateUpdate } from "../state/validate-updates.ts";
-import { wrapNodeError } from "./wrap-node-errors.ts";
 import { isControlFlowException, ParentCommand } from "./control-flow-exceptions.ts";
 import { parseNodeReturn } from "./parse-node-return.ts";
+import type { Task } from "./plan-superstep-tasks.ts";
 import { isNodeTarget, resolveBranchTarget, validateSend } from "./routing-targets.ts";
 import type { TaskAttempt } from "./task-attempt.ts";
 import { emptyResult, type NodeOutcome, type TaskResult } from "./task-result.ts";
+import { wrapNodeError } from "./wrap-node-errors.ts";
 
 type UserFunction = (state: unknown, context: NodeContext) => unknown;
 

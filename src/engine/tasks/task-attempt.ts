@@ -12,8 +12,8 @@ import { type InterruptSite, resumeOrInterrupt } from "../interrupts/interrupt.t
 import { interruptId } from "../interrupts/resume-values.ts";
 import { lateApprovalIndex } from "../interrupts/tool-approval-positions.ts";
 import { checkpointIdPrefix } from "../state/in-memory-snapshot.ts";
-import type { Task } from "./plan-superstep-tasks.ts";
 import { originalTaskId, subgraphNamespaces } from "../subgraphs/namespaces.ts";
+import type { Task } from "./plan-superstep-tasks.ts";
 
 export type ContextTask = Pick<Task, "id" | "index" | "path" | "isErrorHandler"> & {
   readonly node: { readonly name: string };

@@ -2,10 +2,10 @@
 import type { Hono } from "hono";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Timers } from "../../ports.ts";
-import type { EventKind } from "../../run/events/run-event.ts";
 import { moveRun } from "../../run/api/move-run-to-version.ts";
-import type { RunStatus } from "../../run/record.ts";
 import type { JoinOptions, MoveOptions, OnDisconnect, RunsApi, SubmitRequest } from "../../run/api/runs-api.ts";
+import type { EventKind } from "../../run/events/run-event.ts";
+import type { RunStatus } from "../../run/record.ts";
 import { keepAliveJsonResponse } from "../keep-alive-json-response.ts";
 import {
   isCompact,

@@ -1,8 +1,8 @@
 /** The HTTP routes for a thread's record, state, history and signals. */
 import type { Hono } from "hono";
-import type { SignalRequest } from "../../run/request/signal-request.ts";
 import type { ForkRequest, ResumeRequest, RunsApi, UpdateStateRequest } from "../../run/api/runs-api.ts";
 import type { CreateThreadRequest, DataApi, PatchThreadRequest } from "../../run/api/thread-search-and-store-api.ts";
+import type { SignalRequest } from "../../run/request/signal-request.ts";
 import { optionFields, parseDelivery, type RunsEnv, resolveContext, withContext } from "../parse-run-options.ts";
 import { omitUndefined, parseQueryInteger, readBody } from "../request-body.ts";
 

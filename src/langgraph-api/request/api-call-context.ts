@@ -1,8 +1,8 @@
 /** What a route knows about the server and the caller. */
 import type { Ports } from "../../ports.ts";
-import type { CallerContext } from "../../run/request/normalize-run-context.ts";
 import type { RunsApi } from "../../run/api/runs-api.ts";
 import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";
+import type { CallerContext } from "../../run/request/normalize-run-context.ts";
 import type { EmbeddingIndex } from "../../store/long-term-store.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import type { RecordStore } from "../record-store.ts";

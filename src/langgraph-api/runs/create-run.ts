@@ -3,13 +3,13 @@
 import { AgentmaticError } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { sleep } from "../../ports.ts";
+import type { SubmitRequest, ThreadState } from "../../run/api/runs-api.ts";
+import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
 import { zoned, zoneOf } from "../../run/ids.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
-import type { SubmitRequest, ThreadState } from "../../run/api/runs-api.ts";
 import { temporaryKey } from "../../run/store/thread-record.ts";
-import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
 import { findRunnableAssistant } from "../assistants/assistant-records.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound, notFound, unsupported } from "../request/api-errors.ts";

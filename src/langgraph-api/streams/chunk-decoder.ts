@@ -1,9 +1,9 @@
 /** Turns the events of a native or hosted run into LangGraph's stream chunks, from which both protocols are derived. */
 
+import type { JoinedEvent } from "../../run/api/runs-api.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
 import { hashJson } from "../../run/request/metadata.ts";
-import type { JoinedEvent } from "../../run/api/runs-api.ts";
 import { type FlatMessage, isFlatMessage, toClientValues } from "../graphs/message-conversion.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 

@@ -1,6 +1,7 @@
 /** Searches the threads that a user may see, by ID, status, metadata and state values. */
-import { temporaryKey } from "../../run/store/thread-record.ts";
+
 import { type ThreadView, threadStatuses } from "../../run/api/thread-search-and-store-api.ts";
+import { temporaryKey } from "../../run/store/thread-record.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { equalityConditions, hasEntries, matchesFilter } from "../request/metadata-filters.ts";
 import { pageResponse, readPage, scanPages, sortAndSlice, take } from "../request/paging.ts";

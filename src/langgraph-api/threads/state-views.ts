@@ -1,8 +1,8 @@
 /** Converts a thread's state to LangGraph's wire format. */
 import { omitUndefined } from "../../http/request-body.ts";
-import type { Json, JsonObject } from "../../run/request/json-types.ts";
 import type { TaskView, ThreadState } from "../../run/api/runs-api.ts";
 import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
+import type { Json, JsonObject } from "../../run/request/json-types.ts";
 import { toClientValues } from "../graphs/message-conversion.ts";
 import { toTimestamp } from "../iso-timestamp.ts";
 import type { ApiCall } from "../request/api-call-context.ts";

@@ -1,7 +1,7 @@
 /** Finds, creates and deletes threads on behalf of a user. A thread's metadata decides who may use it and its runs. */
 import { AgentmaticError, invalid } from "../../errors.ts";
-import type { JsonObject } from "../../run/request/json-types.ts";
 import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
+import type { JsonObject } from "../../run/request/json-types.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound, notFound } from "../request/api-errors.ts";

@@ -1,7 +1,7 @@
 import { Hono } from "hono";
 import { AgentmaticError } from "../../errors.ts";
-import { temporaryKey } from "../../run/store/thread-record.ts";
 import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
+import { temporaryKey } from "../../run/store/thread-record.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
 import { ignoreNotFound, unsupported } from "../request/api-errors.ts";
 import { matchesFilter } from "../request/metadata-filters.ts";

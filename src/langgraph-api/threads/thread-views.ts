@@ -1,6 +1,7 @@
 /** Converts threads to LangGraph's wire format. */
-import type { JsonObject } from "../../run/request/json-types.ts";
+
 import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
+import type { JsonObject } from "../../run/request/json-types.ts";
 import { toClientValues } from "../graphs/message-conversion.ts";
 import { toTimestamp } from "../iso-timestamp.ts";
 import type { ApiCall } from "../request/api-call-context.ts";

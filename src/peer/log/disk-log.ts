@@ -7,7 +7,6 @@ import type { Logger } from "../../ports.ts";
 import { type Entry, type HardState, none, type Snapshot } from "../../raft/types.ts";
 import type { AppendFile, DataDirectory } from "./file-system-interface.ts";
 import { LogReplay } from "./log-replay.ts";
-import { frameRecord, readRecords } from "./record-framing.ts";
 import {
   decodeSnapshot,
   decodeWrite,
@@ -16,6 +15,7 @@ import {
   type LogPosition,
   type LogWrite,
 } from "./record-codec.ts";
+import { frameRecord, readRecords } from "./record-framing.ts";
 
 export interface LogSizes {
   /** A new segment starts once the current one reaches this size. */

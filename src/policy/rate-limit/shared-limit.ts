@@ -4,8 +4,8 @@
  */
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
-import { type DocumentStore, readDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { infrastructureCodes } from "../../run/errors/transient-store-errors.ts";
+import { type DocumentStore, readDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { type BackoffPolicy, backoffDelayMs, withJitter } from "../../util/backoff.ts";
 import { type LimitPolicy, limitKey } from "./limit-policy.ts";
 import { type StoredBucket, TokenBucketEstimate } from "./token-bucket-estimate.ts";

@@ -3,9 +3,9 @@
 import { AgentmaticError } from "../../errors.ts";
 import { dataApiOf, interceptDataCalls } from "../../run/api/intercept-data-api-calls.ts";
 import { moveRun } from "../../run/api/move-run-to-version.ts";
+import type { JoinFrame, RunsApi } from "../../run/api/runs-api.ts";
 import type { ResidencyRule } from "../../run/record.ts";
 import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
-import type { JoinFrame, RunsApi } from "../../run/api/runs-api.ts";
 import { checkEachEvent } from "../check-each-event.ts";
 import { allowsRegion } from "../rule.ts";
 import { redactSchedules } from "./redact-schedules.ts";

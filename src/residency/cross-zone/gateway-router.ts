@@ -3,10 +3,10 @@
  * application stores nothing and receives only redacted responses.
  */
 import { AgentmaticError } from "../../errors.ts";
-import { checkZoneName, zoneOf } from "../../run/ids.ts";
 import { dataApiOf, interceptDataCalls } from "../../run/api/intercept-data-api-calls.ts";
 import { moveRun } from "../../run/api/move-run-to-version.ts";
 import type { RunsApi } from "../../run/api/runs-api.ts";
+import { checkZoneName, zoneOf } from "../../run/ids.ts";
 
 export interface Gateway {
   /** Shown in error messages. */

@@ -5,11 +5,11 @@
  * Fields are allow-listed, so new ones are hidden by default.
  */
 import { AgentmaticError, type ErrorCode, type ErrorValue, invalid } from "../../errors.ts";
-import { copyRetryId } from "../../run/errors/idempotent-retry-advice.ts";
 import { dataApiOf, interceptDataCalls } from "../../run/api/intercept-data-api-calls.ts";
 import { moveRun } from "../../run/api/move-run-to-version.ts";
-import { normalizeScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
 import type { JoinFrame, NewRunOptions, RunResult, RunsApi, RunView, ScheduleView } from "../../run/api/runs-api.ts";
+import { copyRetryId } from "../../run/errors/idempotent-retry-advice.ts";
+import { normalizeScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
 
 /** The header in which an application declares its region. End-user requests do not have it. */
 export const regionHeader = "agentmatic-region";

@@ -4,11 +4,11 @@
  */
 import { AgentmaticError, type ErrorCode } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
-import { withRetryRunId, withRetryThreadId } from "../../run/errors/idempotent-retry-advice.ts";
-import { newRunId, newThreadIdInSameZone } from "../../run/ids.ts";
 import { dataApiOf, interceptDataCalls } from "../../run/api/intercept-data-api-calls.ts";
 import { moveRun } from "../../run/api/move-run-to-version.ts";
 import type { RunsApi } from "../../run/api/runs-api.ts";
+import { withRetryRunId, withRetryThreadId } from "../../run/errors/idempotent-retry-advice.ts";
+import { newRunId, newThreadIdInSameZone } from "../../run/ids.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
 import { abortError } from "../conversion/errors.ts";
 

@@ -1,11 +1,6 @@
 /** Converts `RunsApi` values to and from protobuf messages. On the wire, "" and 0 mean that a field is absent. */
 import { create } from "@bufbuild/protobuf";
 import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
-import { type DeliveryOptions, pickDelivery } from "../../run/events/delivery-options.ts";
-import type { HandoffReason, Priority } from "../../run/record.ts";
-import { type CallerContext, normalizeRunContext } from "../../run/request/normalize-run-context.ts";
-import { normalizeScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
-import type { Durability, RunSettings } from "../../run/request/run-settings.ts";
 import type {
   EncodedRun,
   FleetStatus,
@@ -23,6 +18,11 @@ import type {
   ThreadState,
   WaitReason,
 } from "../../run/api/runs-api.ts";
+import { type DeliveryOptions, pickDelivery } from "../../run/events/delivery-options.ts";
+import type { HandoffReason, Priority } from "../../run/record.ts";
+import { type CallerContext, normalizeRunContext } from "../../run/request/normalize-run-context.ts";
+import { normalizeScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
+import type { Durability, RunSettings } from "../../run/request/run-settings.ts";
 import {
   contextFromWire,
   contextToWire,

@@ -5,8 +5,8 @@ import { AgentmaticError } from "../../errors.ts";
 import { type Clock, systemPorts, type Timers } from "../../ports.ts";
 import { dataApiOf } from "../../run/api/intercept-data-api-calls.ts";
 import { moveRun } from "../../run/api/move-run-to-version.ts";
-import { rejectIdentityKeys } from "../../run/request/reject-identity-keys.ts";
 import type { ContextOf, JoinFrame, JoinOptions, NewRunOptions, RunsApi } from "../../run/api/runs-api.ts";
+import { rejectIdentityKeys } from "../../run/request/reject-identity-keys.ts";
 import { withHeartbeats } from "../../util/stream-keepalive.ts";
 import { kindsFromWire } from "../conversion/common-proto-messages.ts";
 import { statusFromWire } from "../conversion/enums.ts";
@@ -39,8 +39,8 @@ import {
   stateToWire,
   submissionFromWire,
 } from "./proto-conversion.ts";
-import { searchFromWire } from "./threads/proto-conversion.ts";
 import { threadHandlers } from "./threads/handlers.ts";
+import { searchFromWire } from "./threads/proto-conversion.ts";
 import { asMessageInit } from "./timeline-and-graph-conversion.ts";
 import { type CallContext, type Caller, createUnaryWrapper, resolveCaller } from "./unary-handler.ts";
 

@@ -1,9 +1,9 @@
 /** Adds request validation, caller lookup and error mapping to the unary handlers of `RunService`. */
 import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
+import type { ContextOf } from "../../run/api/runs-api.ts";
 import type { CallerContext } from "../../run/request/normalize-run-context.ts";
 import { traceOf } from "../../run/request/trace-context.ts";
-import type { ContextOf } from "../../run/api/runs-api.ts";
 import type { RunContext } from "../../run/worker-protocol-types.ts";
 import type { ErrorMapper } from "../handler-errors.ts";
 import { checkRequest } from "../limits/request-field-limits.ts";

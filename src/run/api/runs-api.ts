@@ -9,10 +9,10 @@ import type { Priority, ResidencyRule, RunKind, RunStatus } from "../record.ts";
 import type { Json, JsonObject } from "../request/json-types.ts";
 import type { CallerContext } from "../request/normalize-run-context.ts";
 import type { RunSettings } from "../request/run-settings.ts";
-import type { RunsPage, RunView } from "./run-response-types.ts";
 import type { WhenBusy } from "../runner-interface.ts";
-import type { DataApi } from "./thread-search-and-store-api.ts";
 import type { RunContext, RunEnd, WorkerInfo } from "../worker-protocol-types.ts";
+import type { RunsPage, RunView } from "./run-response-types.ts";
+import type { DataApi } from "./thread-search-and-store-api.ts";
 
 export type { RunsPage, RunView, RunWait, WaitReason } from "./run-response-types.ts";
 

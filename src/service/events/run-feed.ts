@@ -13,9 +13,9 @@ import type { RunRecord, RunSpec } from "../../run/record.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { type Cursor, PositionCounter, writeCursor } from "./cursor.ts";
-import { ReplayBuffer, retainedBytes } from "./replay-buffer.ts";
 import { type FeedEvent, FeedReader } from "./feed-reader.ts";
 import { rebuildEventsFromCheckpoints } from "./rebuild-events-from-checkpoints.ts";
+import { ReplayBuffer, retainedBytes } from "./replay-buffer.ts";
 
 /** Estimated size of a feed without its events and its run's input and result. */
 const feedOverheadBytes = 8 * 1024;

@@ -1,8 +1,8 @@
 /** Decodes a page of checkpoints within a memory limit: every one of them holds the thread's whole state. */
 import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { measureJson } from "../../run/request/measure-json.ts";
 import type { ThreadState } from "../../run/api/runs-api.ts";
+import { measureJson } from "../../run/request/measure-json.ts";
 
 /** About 250 MB of heap if all of them are objects. */
 const maxPageValues = 4_000_000;

@@ -1,6 +1,6 @@
 import type { Saver } from "../../checkpoint/saver.ts";
-import { type CatalogEntry, eachCatalogEntry } from "../../run/store/graph-version-catalog.ts";
 import type { GraphDescription } from "../../run/api/timeline-and-graph-api.ts";
+import { type CatalogEntry, eachCatalogEntry } from "../../run/store/graph-version-catalog.ts";
 
 /** Lists the graph versions in the catalog, by name and then in deployment order. */
 export async function listGraphs(saver: Saver): Promise<GraphDescription[]> {

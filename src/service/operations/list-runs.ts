@@ -1,9 +1,9 @@
 /** Lists runs, applying the graph and caller filters that stores do not support. */
 import type { Saver } from "../../checkpoint/saver.ts";
+import type { ListRunsRequest, RunsPage, RunView } from "../../run/api/runs-api.ts";
 import { isPlaceholderRun } from "../../run/lifecycle/claim-only-runs.ts";
 import { type RunRecord, runStatuses } from "../../run/record.ts";
 import { checkCount, checkOneOf } from "../../run/request/field-validators.ts";
-import type { ListRunsRequest, RunsPage, RunView } from "../../run/api/runs-api.ts";
 
 export const defaultPageSize = 100;
 export const maxPageSize = 1_000;

@@ -5,9 +5,9 @@ import { findForkSource } from "../../checkpoint/langgraph/companion-thread.ts";
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { StateUpdateRequest } from "../../engine/state/state-update-request.ts";
 import { AgentmaticError } from "../../errors.ts";
+import type { ForkRequest, NewRunOptions } from "../../run/api/runs-api.ts";
 import type { RunRecord } from "../../run/record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
-import type { ForkRequest, NewRunOptions } from "../../run/api/runs-api.ts";
 import type { CallerRule } from "../bind-caller-residency-rule.ts";
 
 interface Fork {

@@ -6,8 +6,8 @@ import { type StoredTimeline, type TimelineTail, timelineTailTaskId } from "../.
 import { verifyAuditRecord } from "../../residency/audit/audit-record.ts";
 import { loadAuditRecord } from "../../residency/audit/audit-record-store.ts";
 import { installedAuditKey } from "../../residency/audit/signing-key.ts";
-import { isTerminal, type RunRecord } from "../../run/record.ts";
 import type { ResidencyReport, Timeline, TimelineStep } from "../../run/api/timeline-and-graph-api.ts";
+import { isTerminal, type RunRecord } from "../../run/record.ts";
 
 /** A page ends once it has read this much. An entry is a commit or a span. */
 const maxEntriesPerPage = 25_000;

@@ -2,11 +2,11 @@
 
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
+import type { EncodedRun } from "../../run/api/runs-api.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { checkValueCount } from "../../run/request/input-limits.ts";
 import { checkNoIdentity } from "../../run/request/reject-identity-keys.ts";
 import { checkSettings, type RunSettings } from "../../run/request/run-settings.ts";
-import type { EncodedRun } from "../../run/api/runs-api.ts";
 
 /** Throws `InvalidArgument` at submission for input that would otherwise fail on a worker. */
 export function validateEncodedRun({ kind, input, settings }: EncodedRun): void {

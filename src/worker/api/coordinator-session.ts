@@ -7,9 +7,9 @@ import { concatTokens, unpackTokens } from "../../run/events/packed-model-tokens
 import { maxUnreadBytes, type RunEvent } from "../../run/events/run-event.ts";
 import { checkSameStore } from "../../run/store/check-same-store.ts";
 import type { RunEnd, StoreRef, ToCoordinator, ToWorker } from "../../run/worker-protocol-types.ts";
-import { ModelTokenBatcher } from "./model-token-batcher.ts";
 import type { RunSubscriber } from "../execution/run-event-publisher.ts";
 import type { ActiveRun, RunExecutionSlots } from "../run-execution-slots.ts";
+import { ModelTokenBatcher } from "./model-token-batcher.ts";
 
 /** With this many unread frames, the coordinator's runs pause at their next superstep. */
 const maxOutboundFrames = 1_024;

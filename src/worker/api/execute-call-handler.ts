@@ -1,16 +1,16 @@
 /** Handles the worker's `Execute` call, which executes one run outside a coordinator session and streams its events. */
 import { AgentmaticError, fromErrorValue } from "../../errors.ts";
 import { annotateAcceptedError } from "../../run/errors/idempotent-retry-advice.ts";
+import { rethrowAsServiceError } from "../../run/errors/transient-store-errors.ts";
 import { AsyncQueue } from "../../run/events/async-queue.ts";
 import { readEarlyUpdate } from "../../run/events/early-task-updates.ts";
 import { EventBacklog, eventBytes, waitForBoth } from "../../run/events/event-backpressure.ts";
 import { unpackTokens } from "../../run/events/packed-model-tokens.ts";
 import { maxUnreadBytes } from "../../run/events/run-event.ts";
-import { rethrowAsServiceError } from "../../run/errors/transient-store-errors.ts";
 import type { Dispatch, ExecuteFrame, NewRun, RunEnd } from "../../run/worker-protocol-types.ts";
-import { admitDirectRun } from "./direct-run-admission.ts";
 import type { RunSubscriber } from "../execution/run-event-publisher.ts";
 import type { RunExecutionSlots } from "../run-execution-slots.ts";
+import { admitDirectRun } from "./direct-run-admission.ts";
 
 /** An empty frame that shows the coordinator that an otherwise quiet run is alive. */
 const keepAliveFrame: ExecuteFrame = { type: "events", events: [] };

@@ -9,10 +9,10 @@ import type {
   WorkerEndpoint,
   WorkerInfo,
 } from "../../run/worker-protocol-types.ts";
+import type { RunExecutionSlots } from "../run-execution-slots.ts";
 import { allocatePermits, turnOf } from "./allocate-slots-to-coordinators.ts";
 import { CoordinatorSession } from "./coordinator-session.ts";
 import { handleExecuteCall } from "./execute-call-handler.ts";
-import type { RunExecutionSlots } from "../run-execution-slots.ts";
 
 export class WorkerApiEndpoint implements WorkerEndpoint {
   readonly #worker: RunExecutionSlots;

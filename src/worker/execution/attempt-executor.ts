@@ -17,11 +17,11 @@ import type { Dispatch, InlineRun, RunEnd, WorkerInfo } from "../../run/worker-p
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
 import { type Metrics, noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { noSpans } from "../../telemetry/tracing/tracing-interface.ts";
+import type { DrainPolicy } from "../drain-policy.ts";
+import type { WorkerOptions } from "../options.ts";
 import { CheckpointCache } from "./checkpoint-cache.ts";
 import type { CrashQuarantine } from "./crash-quarantine.ts";
-import type { DrainPolicy } from "../drain-policy.ts";
 import { logRunFailure } from "./log-run-failure.ts";
-import type { WorkerOptions } from "../options.ts";
 import type { RunEventPublisher } from "./run-event-publisher.ts";
 
 /** The parts of a worker that its attempts use. */

@@ -1,7 +1,7 @@
 /** Covers every RPC kind, protocol, runtime and store. */
 import { describe, expect, test } from "vitest";
-import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import type { DialProtocol } from "../../../adapters/cluster/transport/rpc-connection.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { valueToJson } from "../../../src/checkpoint/codec/to-lossy-json.ts";
 import type { RunEnd } from "../../../src/run/worker-protocol-types.ts";
 import { collectFrames, newRun } from "../../integration/rpc/worker-protocol-cases.ts";

@@ -1,7 +1,11 @@
 /** Thread records, search and the long-term store behave alike on every saver. */
 import { afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { Annotation, END, LongTermStore, type Saver, START, StateGraph } from "../../../src/mod.ts";
-import type { DataApi, SearchRunsRequest, SearchThreadsRequest } from "../../../src/run/api/thread-search-and-store-api.ts";
+import type {
+  DataApi,
+  SearchRunsRequest,
+  SearchThreadsRequest,
+} from "../../../src/run/api/thread-search-and-store-api.ts";
 import { compressed, deleteExpiredItems, encrypted, erase, KeyRing, ThreadExpiry } from "../../../src/savers/mod.ts";
 import { openDataApi, portsAt, seedRun } from "../../support/data-api.ts";
 import type { Harness, HarnessContext } from "../conformance/harness.ts";

@@ -1,7 +1,10 @@
 /** A worker and any number of API replicas on one in-memory store. Clients reach a replica without a socket. */
 import { Client } from "@langchain/langgraph-sdk";
-import { type LangGraphFetchOptions, langGraphFetch } from "../../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { ClusterConfig, type ClusterOptions } from "../../../adapters/cluster/mod.ts";
+import {
+  type LangGraphFetchOptions,
+  langGraphFetch,
+} from "../../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";

@@ -6,9 +6,9 @@ import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.
 import { decodeBody } from "../../../src/checkpoint/checkpoint-body.ts";
 import { decodeValue, encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
 import { decodeChannelValues } from "../../../src/checkpoint/decode-channel-values.ts";
+import type { OpenInterrupt } from "../../../src/checkpoint/decode-stored-interrupts.ts";
 import { loadRunResult } from "../../../src/checkpoint/load-run-result.ts";
 import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-saver.ts";
-import type { OpenInterrupt } from "../../../src/checkpoint/decode-stored-interrupts.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { isTerminal, type RunRecord } from "../../../src/run/record.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";

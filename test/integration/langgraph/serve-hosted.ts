@@ -6,8 +6,8 @@ import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { runClient } from "../../../src/rpc/runs/client.ts";
 import { runRoutes } from "../../../src/rpc/runs/routes.ts";
-import type { Json } from "../../../src/run/request/json-types.ts";
 import type { RunResult, RunsApi, SubmitRequest } from "../../../src/run/api/runs-api.ts";
+import type { Json } from "../../../src/run/request/json-types.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { InProcessCluster } from "../features/in-process-cluster.ts";
 

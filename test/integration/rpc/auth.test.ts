@@ -14,8 +14,8 @@ import {
   serveRuns,
   tokenAccess,
 } from "../../../adapters/cluster/mod.ts";
-import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import type { DialProtocol } from "../../../adapters/cluster/transport/rpc-connection.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { tokenFileAccess } from "../../../adapters/host/auth/port-authentication.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";

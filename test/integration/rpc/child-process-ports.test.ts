@@ -2,8 +2,8 @@
 import { once } from "node:events";
 import { connect } from "node:net";
 import { afterAll, expect, it } from "vitest";
-import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import type { DialOptions } from "../../../adapters/cluster/transport/rpc-connection.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { type Address, formatAddress } from "../../../adapters/host/network/address.ts";
 import { startConnectionRouter } from "../../../adapters/host/processes/connection-router.ts";
 import { createSecret, secretHeader } from "../../../adapters/host/processes/parent-authentication.ts";

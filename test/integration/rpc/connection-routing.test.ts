@@ -38,7 +38,7 @@ function parseIncrementally(bytes: Uint8Array): { route: Route | undefined; afte
 
 const encode = (value: string) => new TextEncoder().encode(value);
 
-describe("parseRoute", () => {
+describe("detectTargetProcess", () => {
   it("routes to the process named in the HTTP/2 settings, even if the bytes are fragmented", async () => {
     const { route, after } = parseIncrementally(await captureClientPreface(processSettings(3)));
     expect(route).toEqual({ to: "process", index: 3 });

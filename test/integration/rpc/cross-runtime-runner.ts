@@ -4,8 +4,8 @@
  * Add `tls` as the last argument to use mTLS.
  */
 import process from "node:process";
-import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import type { DialProtocol } from "../../../adapters/cluster/transport/rpc-connection.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { listen } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";

@@ -1,7 +1,7 @@
 import { createServer, type Server, type Socket } from "node:net";
 import { afterEach, describe, expect, it } from "vitest";
-import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { type DialOptions, workerUrl } from "../../../adapters/cluster/transport/rpc-connection.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { resolve } from "../../../adapters/host/network/dns-discovery.ts";
 import { listen } from "../../../adapters/host/server/rpc-server.ts";

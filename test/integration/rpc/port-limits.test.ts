@@ -2,8 +2,8 @@
 import { once } from "node:events";
 import { connect as connectHttp2, constants } from "node:http2";
 import { afterEach, describe, expect, it } from "vitest";
-import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import type { DialProtocol } from "../../../adapters/cluster/transport/rpc-connection.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { limitRpcBody } from "../../../adapters/host/server/body-quota-and-deadline.ts";
 import type { LimitedCall } from "../../../adapters/host/server/call-limiter.ts";

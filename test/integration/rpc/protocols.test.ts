@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import type { DialProtocol } from "../../../adapters/cluster/transport/rpc-connection.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { type Listener, listen } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";
 import type { WorkerClient } from "../../../src/rpc/worker/client.ts";

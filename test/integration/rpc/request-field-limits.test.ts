@@ -17,8 +17,8 @@ import {
   SubmitRequestSchema,
 } from "../../../src/rpc/gen/agentmatic/v1/service_pb.ts";
 import { WorkerService } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
-import { peerRoutes } from "../../../src/rpc/peer/routes.ts";
 import { checkRequest, fieldLimits, isSized } from "../../../src/rpc/limits/request-field-limits.ts";
+import { peerRoutes } from "../../../src/rpc/peer/routes.ts";
 import { runRoutes } from "../../../src/rpc/runs/routes.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";

@@ -15,8 +15,8 @@ import {
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { accessFrom, checkSecure } from "../../../bin/settings/auth-options.ts";
-import { peerOptionsFrom } from "../../../bin/worker-cli/peer-options.ts";
 import { tlsFrom } from "../../../bin/settings/tls-options.ts";
+import { peerOptionsFrom } from "../../../bin/worker-cli/peer-options.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger } from "../../../src/ports.ts";
 import { errorWith } from "../../support/error-matchers.ts";

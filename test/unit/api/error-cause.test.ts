@@ -1,8 +1,13 @@
 import { expect, test } from "vitest";
 import { AgentmaticError, Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { redactRun } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
-import { flattenCauses, originOf, runErrorValue, serializeCause } from "../../../src/run/errors/serialize-error-cause.ts";
 import type { RunView } from "../../../src/run/api/runs-api.ts";
+import {
+  flattenCauses,
+  originOf,
+  runErrorValue,
+  serializeCause,
+} from "../../../src/run/errors/serialize-error-cause.ts";
 
 test("with a checkpointer, the cause is the original error and a copy is stored", async () => {
   const thrown = Object.assign(new Error("no credit"), { statusCode: 402, headers: { authorization: "key" } });

@@ -17,8 +17,8 @@ import {
   type PendingWrite,
   RESUME,
 } from "@langchain/langgraph-checkpoint";
-import { encodeNamespace } from "../../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import type { OpenInterrupt } from "../../../../src/checkpoint/decode-stored-interrupts.ts";
+import { encodeNamespace } from "../../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";

@@ -6,8 +6,8 @@
 import { StateGraph } from "../../../../src/api/state-graph.ts";
 import { decodeBody, encodeBody } from "../../../../src/checkpoint/checkpoint-body.ts";
 import { encodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
-import { stringifySerialized } from "../../../../src/checkpoint/langgraph/plain-message-conversion.ts";
 import { readInterrupts, readResumeValues } from "../../../../src/checkpoint/decode-stored-interrupts.ts";
+import { stringifySerialized } from "../../../../src/checkpoint/langgraph/plain-message-conversion.ts";
 import type { Checkpoint, NewCheckpoint, StoredCheckpoint } from "../../../../src/checkpoint/saver.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import type { Snapshot } from "../../../../src/engine/state/in-memory-snapshot.ts";

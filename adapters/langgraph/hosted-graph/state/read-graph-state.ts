@@ -1,8 +1,8 @@
 /** Asks a graph what a checkpoint means: its values, and the tasks that come next. */
 import type { StateSnapshot } from "@langchain/langgraph";
 import { type BaseCheckpointSaver, type CheckpointTuple, copyCheckpoint } from "@langchain/langgraph-checkpoint";
-import type { HostedTask } from "../../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import type { OpenInterrupt } from "../../../../src/checkpoint/decode-stored-interrupts.ts";
+import type { HostedTask } from "../../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import { END } from "../../../../src/graph/execution-plan.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";

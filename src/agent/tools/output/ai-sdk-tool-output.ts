@@ -2,8 +2,8 @@
 import type { LanguageModelV4ToolResultOutput } from "@ai-sdk/provider";
 import type { ToolResultOutput } from "@ai-sdk/provider-utils";
 import { invalid } from "../../../errors.ts";
-import { PreparedOutput } from "./to-tool-output.ts";
 import { ToolOutput } from "./multimodal-tool-output.ts";
+import { PreparedOutput } from "./to-tool-output.ts";
 
 type SdkPart = Extract<ToolResultOutput, { type: "content" }>["value"][number];
 type Part = ToolOutput["parts"][number];

@@ -1,8 +1,8 @@
 /** Converts a tool's return value to the output that the model receives. */
 import type { LanguageModelV4ToolResultOutput } from "@ai-sdk/provider";
-import { toJson } from "./result-to-json.ts";
 import type { Tool } from "../tool.ts";
 import { ToolOutput } from "./multimodal-tool-output.ts";
+import { toJson } from "./result-to-json.ts";
 
 export function toToolOutput({ name }: Tool, result: unknown): LanguageModelV4ToolResultOutput {
   if (typeof result === "string") return { type: "text", value: result };

@@ -6,9 +6,9 @@ import type { FoundRun } from "../../runs/find-runs.ts";
 import { detailsOf } from "../../runs/run-views.ts";
 import type { EventBatches } from "../event-stream-response.ts";
 import { joinRun, readResumedMessageIds } from "../join-run.ts";
-import { ModelEndSynthesizer } from "./model-end-synthesizer.ts";
-import { V1EventEncoder } from "./event-encoder.ts";
 import { isMessagesMode, toEventKinds } from "../stream-modes.ts";
+import { V1EventEncoder } from "./event-encoder.ts";
+import { ModelEndSynthesizer } from "./model-end-synthesizer.ts";
 
 export interface RunStreamOptions {
   readonly onDisconnect: OnDisconnect;

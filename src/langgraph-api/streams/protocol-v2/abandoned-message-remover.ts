@@ -1,8 +1,8 @@
 /** Removes the messages of a hosted graph's lost attempt from clients of protocol v2. */
 import { AgentmaticError } from "../../../errors.ts";
+import type { JoinFrame } from "../../../run/api/runs-api.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
-import type { JoinFrame } from "../../../run/api/runs-api.ts";
 import { findMessages, isFlatMessage } from "../../graphs/message-conversion.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";
 import type { SequencedEvent } from "./event-encoder.ts";

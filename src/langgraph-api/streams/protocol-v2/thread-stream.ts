@@ -7,10 +7,10 @@ import { RequestFields } from "../../request/request-fields.ts";
 import { toPublicId } from "../../request/zone-prefixed-ids.ts";
 import type { FoundRun } from "../../runs/find-runs.ts";
 import { detailsOf } from "../../runs/run-views.ts";
-import { AbandonedMessageRemover } from "./abandoned-message-remover.ts";
 import type { EventBatches, ServerSentEvent } from "../event-stream-response.ts";
 import { joinRun, readResumedMessageIds } from "../join-run.ts";
 import { allEventKinds } from "../stream-modes.ts";
+import { AbandonedMessageRemover } from "./abandoned-message-remover.ts";
 import { type SequencedEvent, V2EventEncoder } from "./event-encoder.ts";
 
 export interface Subscription {

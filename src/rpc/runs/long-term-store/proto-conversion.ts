@@ -1,8 +1,8 @@
 /** Converts the items of the long-term store to and from protobuf messages. */
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
-import type { JsonObject } from "../../../run/request/json-types.ts";
 import type { ItemScope, StoreItem } from "../../../run/api/thread-search-and-store-api.ts";
+import type { JsonObject } from "../../../run/request/json-types.ts";
 import { requireField } from "../../conversion/common-proto-messages.ts";
 import * as wire from "../../gen/agentmatic/v1/service_pb.ts";
 

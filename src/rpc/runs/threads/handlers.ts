@@ -5,8 +5,8 @@ import type { CreateThreadRequest, DataApi, ThreadStatus } from "../../../run/ap
 import { contextFromWire } from "../../conversion/common-proto-messages.ts";
 import { jsonFromWire } from "../../conversion/json.ts";
 import type { RunService } from "../../gen/agentmatic/v1/service_pb.ts";
-import { searchFromWire, type ThreadMethod, threadToWire } from "./proto-conversion.ts";
 import type { WrapUnary } from "../unary-handler.ts";
+import { searchFromWire, type ThreadMethod, threadToWire } from "./proto-conversion.ts";
 
 export function threadHandlers(data: DataApi, unary: WrapUnary): Pick<ServiceImpl<typeof RunService>, ThreadMethod> {
   return {

@@ -5,13 +5,7 @@ import {
   checkUsageReported,
   effectiveBudget,
 } from "../../../../src/agent/usage/budget.ts";
-import {
-  addUsage,
-  checkPrice,
-  noUsage,
-  usageOfCall,
-  usageSince,
-} from "../../../../src/agent/usage/token-usage.ts";
+import { addUsage, checkPrice, noUsage, usageOfCall, usageSince } from "../../../../src/agent/usage/token-usage.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 
 const providerUsage = (input: number | undefined, output: number | undefined, cached?: number) => ({

@@ -62,7 +62,7 @@ describe.each([
       }
       expect(firstInvalidSeq((entries) => Object.assign(entries[at]!.store, { region: "us-east-1" }))).toBe(seq);
       expect(firstInvalidSeq((entries) => Object.assign(entries[at]!, { regions: ["us-east-1"] }))).toBe(seq);
-      // Removal of the last entry is detected by comparing with the run's status. See audit.test.ts.
+      // Removal of the last entry is detected by comparing with the run's status. See audit-runs.test.ts.
       if (seq < last) expect(firstInvalidSeq((entries) => entries.splice(at, 1))).toBe(seq);
       expect(firstInvalidSeq((entries) => entries.splice(at, 0, entries[at]!))).toBe(seq + 1);
       if (seq < last)

@@ -4,7 +4,12 @@ import { MemoryStore } from "../../../../src/checkpoint/memory/memory-store.ts";
 import { Annotation, START, StateGraph } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import type { AuditRecord } from "../../../../src/residency/audit/audit-record.ts";
-import { type AuditFinding, auditRun, auditRuns, pruneAuditRecords } from "../../../../src/residency/audit/audit-runs.ts";
+import {
+  type AuditFinding,
+  auditRun,
+  auditRuns,
+  pruneAuditRecords,
+} from "../../../../src/residency/audit/audit-runs.ts";
 import { AuditWriter } from "../../../../src/residency/audit/audit-writer.ts";
 import { installAuditKey } from "../../../../src/residency/audit/signing-key.ts";
 import { StoreLocator } from "../../../../src/residency/store-locator.ts";

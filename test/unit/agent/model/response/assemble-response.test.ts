@@ -1,7 +1,7 @@
 import type { LanguageModelV4StreamPart } from "@ai-sdk/provider";
 import { expect, test } from "vitest";
-import { toMessageChunk, toMessageChunks } from "../../../../../src/agent/model/response/assistant-message-stream.ts";
 import { assembleResponse } from "../../../../../src/agent/model/response/assemble-response.ts";
+import { toMessageChunk, toMessageChunks } from "../../../../../src/agent/model/response/assistant-message-stream.ts";
 import { mentioning } from "../../../../support/error-matchers.ts";
 import { generateResult, toolCallPart } from "../../model-helpers.ts";
 

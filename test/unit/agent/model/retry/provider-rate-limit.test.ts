@@ -1,7 +1,11 @@
 import { expect, test } from "vitest";
-import { AssistantMessageStream } from "../../../../../src/agent/model/response/assistant-message-stream.ts";
-import { checkRateLimit, parseRateLimitError, type RateLimitPolicy } from "../../../../../src/agent/model/retry/provider-rate-limit.ts";
 import { requestModel } from "../../../../../src/agent/model/request-model.ts";
+import { AssistantMessageStream } from "../../../../../src/agent/model/response/assistant-message-stream.ts";
+import {
+  checkRateLimit,
+  parseRateLimitError,
+  type RateLimitPolicy,
+} from "../../../../../src/agent/model/retry/provider-rate-limit.ts";
 import { type NodeContext, systemPorts } from "../../../../../src/mod.ts";
 import { noSpan } from "../../../../../src/telemetry/tracing/tracing-interface.ts";
 import { scriptedModel } from "../../../../../src/testing/model/scripted-model.ts";
