@@ -1,6 +1,6 @@
 /** Reads the run options and the caller's context that several routes accept. */
 import type { Context } from "hono";
-import type { NewRunOptions } from "../run/api/runs-api.ts";
+import type { NewRunOptions, SubmitRequest } from "../run/api/runs-api.ts";
 import { type DeliveryOptions, pickDelivery } from "../run/events/delivery-options.ts";
 import { checkOneOf } from "../run/request/field-validators.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
@@ -18,7 +18,7 @@ export interface RunsEnv {
 
 export type RunsContext = Context<RunsEnv>;
 
-export const optionFields = [
+export const optionFields: readonly (keyof NewRunOptions)[] = [
   "runId",
   "version",
   "context",
@@ -31,9 +31,15 @@ export const optionFields = [
   "settings",
   "webhook",
   "metadata",
-] as const satisfies readonly (keyof NewRunOptions)[];
+];
 
-export const submitFields = ["graph", "threadId", "input", "checkpointId", ...optionFields] as const;
+export const submitFields: readonly (keyof SubmitRequest)[] = [
+  "graph",
+  "threadId",
+  "input",
+  "checkpointId",
+  ...optionFields,
+];
 const contextFields = [
   "caller",
   "correlationId",
