@@ -176,7 +176,10 @@ export class CoordinatorCore implements Runner {
     this.#fleet.serve(graph);
   }
 
-  /** Adds a worker by address. The coordinator dials it at once if connected, and otherwise during `connect`. */
+  /**
+   * Adds a worker by address. The coordinator dials it at once if connected, and otherwise during `connect`.
+   * Does nothing after `close`.
+   */
   addWorker(address: string): void {
     this.#fleet.add(address);
   }
@@ -267,8 +270,12 @@ export class CoordinatorCore implements Runner {
     const accept = (run: RunSpec) => {
       if (!this.#dispatcher.find(run.runId)) this.#checkAdmission(run, recorded !== undefined);
     };
-    const graphRules = recorded?.residency ? [recorded.residency] : this.#fleet.graphResidencyRules(graph);
-    const within = [...(request.within ?? []), ...graphRules];
+    // The last known workers may have been replaced by ones that declare a new rule and have not connected yet.
+    const deployed = this.#fleet.hasAvailableWorker(graph)
+      ? recorded
+      : await this.#dispatcher.planner.catalogEntry(graph, threadId);
+    const within = [...(request.within ?? []), ...this.#fleet.graphResidencyRules(graph)];
+    if (deployed?.residency) within.push(deployed.residency);
     const spec = await this.enforcer.bind(requestedSpec, within, accept);
     const { whenBusy = "enqueue" } = request;
     if (whenBusy === "interrupt" || whenBusy === "rollback") this.#dispatcher.requireSharedStore(whenBusy);

@@ -65,6 +65,11 @@ export class FallbackVersionPlanner {
     return catalog;
   }
 
+  async catalogEntry({ name, version }: GraphRef, threadId: string): Promise<CatalogEntry | undefined> {
+    const catalog = await this.catalog(name, threadId);
+    return catalog[indexOfVersion(catalog, version)];
+  }
+
   /** The other versions that could take the run now. Empty while its own version is available. */
   alternatives(run: Placeable): readonly string[] {
     const versions = availableVersions(this.#options.workers(), run);

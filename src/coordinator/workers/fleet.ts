@@ -56,6 +56,7 @@ export class Fleet {
   /** Why each disconnected link's last attempt failed. */
   readonly #connectionProblems: Map<WorkerLink, ConnectionProblem> = new Map();
   #hasConnected = false;
+  #closed = false;
   #store: StoreRef | undefined;
 
   constructor(options: FleetOptions) {
@@ -104,6 +105,7 @@ export class Fleet {
   }
 
   async close(): Promise<void> {
+    this.#closed = true;
     this.#discoveryPoller?.close();
     await Promise.all([...this.#links.values()].map((link) => link.close()));
   }
@@ -113,20 +115,27 @@ export class Fleet {
     return [...this.#links.values()].flatMap(({ view }) => (view ? [view] : []));
   }
 
-  /** Returns the residency rule declared on the graph, as reported by the first worker that serves it. */
-  graphResidencyRules({ name, version }: GraphRef): readonly ResidencyRule[] {
-    for (const { info } of this.views()) {
-      const served = info.graphs.find((graph) => graph.name === name && servesVersion(graph.version, version));
-      if (served) return served.residency ? [served.residency] : [];
+  /**
+   * Returns the distinct residency rules that known workers declare on the graph. They all apply, because a rollout can
+   * change the rule without changing the version. Unreachable workers count too, so that a crash cannot lift a rule.
+   */
+  graphResidencyRules(graph: GraphRef): readonly ResidencyRule[] {
+    const rules = new Map<string, ResidencyRule>();
+    for (const view of this.views()) {
+      const rule = findServedGraph(view, graph)?.residency;
+      if (rule) rules.set(rule.regions.join(), rule);
     }
-    return [];
+    return [...rules.values()];
   }
 
   /** True if a known worker, reachable or not, serves this version. */
-  serves({ name, version }: GraphRef): boolean {
-    return this.views().some(({ info }) =>
-      info.graphs.some((graph) => graph.name === name && servesVersion(graph.version, version)),
-    );
+  serves(graph: GraphRef): boolean {
+    return this.views().some((view) => findServedGraph(view, graph));
+  }
+
+  /** True if a worker that is reachable and not draining serves this version. */
+  hasAvailableWorker(graph: GraphRef): boolean {
+    return this.views().some((view) => view.healthy && !view.draining && findServedGraph(view, graph));
   }
 
   /** True once every worker has been reached. Only then may a run be rejected as unplaceable (P13). */
@@ -261,7 +270,7 @@ export class Fleet {
   }
 
   #link(address: string): void {
-    if (this.#links.has(address) || this.#duplicateAddresses.has(address)) return;
+    if (this.#closed || this.#links.has(address) || this.#duplicateAddresses.has(address)) return;
     const { dialer, ports, coordinatorId, heartbeatTimeoutMs, packageVersion, waiting, listener } = this.#options;
     const link = new WorkerLink({
       address,
@@ -318,4 +327,8 @@ export class Fleet {
     }
     return undefined;
   }
+}
+
+function findServedGraph({ info }: WorkerView, { name, version }: GraphRef) {
+  return info.graphs.find((graph) => graph.name === name && servesVersion(graph.version, version));
 }

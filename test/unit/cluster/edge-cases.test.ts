@@ -380,3 +380,14 @@ test("dead-letters a directly executed run that keeps crashing its workers", asy
   expect(claims).toBeLessThanOrEqual(6);
   expect(cluster.runState().status).toBe("dead");
 });
+
+test("a closed coordinator does not connect to an added worker", async () => {
+  const cluster = new TestCluster(stepsGraph(() => {}));
+  await cluster.addWorker("w");
+  const { coordinator } = cluster.addCoordinator({ workers: [] });
+  await cluster.settle(coordinator.connect());
+  await cluster.settle(coordinator.close());
+  coordinator.addWorker("w");
+  await cluster.advance(1_000);
+  expect(coordinator.workers()).toEqual([]);
+});

@@ -14,7 +14,7 @@ import { until } from "../../support/wait.ts";
 async function setUp(stack: AsyncDisposableStack) {
   const saver = Object.assign(new MemorySaver({ region: "eu-west-1" }), { shared: true });
   const ran: string[] = [];
-  const start = async (region: string) => {
+  const start = async (region: string, addedRule?: string) => {
     const plan = (name: string, residency?: string) =>
       new StateGraph({ text: Annotation<string> })
         .addNode("answer", ({ text }) => {
@@ -23,7 +23,12 @@ async function setUp(stack: AsyncDisposableStack) {
         })
         .addEdge(START, "answer")
         .plan({ name, version: "1", ...(residency === undefined ? {} : { residency }) });
-    const worker = new Worker({ graphs: [plan("bound", "eu"), plan("free")], saver, ports: systemPorts, region });
+    const worker = new Worker({
+      graphs: [plan("bound", "eu"), plan("free", addedRule)],
+      saver,
+      ports: systemPorts,
+      region,
+    });
     await worker.start();
     stack.defer(() => worker.drain(0));
     return worker;
@@ -49,7 +54,7 @@ async function setUp(stack: AsyncDisposableStack) {
     stack.defer(() => coordinator.close());
     return Object.assign(new RunsService(coordinator), { coordinator });
   };
-  return { saver, ran, workers, serve };
+  return { saver, ran, workers, serve, start };
 }
 
 test("applies a graph's rule to runs submitted by graph name, and to their threads", async () => {
@@ -185,4 +190,22 @@ test("withholds a run's result from callers outside its thread's current rule", 
   await expect(outside.wait(runId)).rejects.toMatchObject(violation);
   await expect(outside.join(runId).next()).rejects.toMatchObject(violation);
   expect((await inside.wait(runId)).output).toEqual({ text: "a secret!" });
+});
+
+test.each(["connected", "stopped"])("applies a rule that a rollout adds while the old worker is %s", async (state) => {
+  await using stack = new AsyncDisposableStack();
+  const { saver, serve, start, workers } = await setUp(stack);
+  const outside = serve("us-east-1", ["a"]);
+  const { coordinator } = outside;
+  await coordinator.connect();
+  workers.new = await start("eu-west-1", "eu");
+  if (state === "connected") coordinator.addWorker("new");
+  else {
+    await workers.a!.drain(0);
+    delete workers.a;
+  }
+  const countHealthy = () => coordinator.workers().filter(({ healthy, draining }) => healthy && !draining).length;
+  await expect.poll(countHealthy).toBe(state === "connected" ? 2 : 0);
+  await expect(outside.submit({ graph: "free", version: "1" })).rejects.toMatchObject(violation);
+  expect(await saver.listRuns({ limit: 1 })).toEqual([]);
 });
