@@ -29,6 +29,7 @@ import { decodeItemRecord } from "../../store/item-record.ts";
 import { inboxPrefix } from "../../waits/signal-inbox.ts";
 import { isEncrypted } from "../encryption/cipher.ts";
 import { heldWebhookPrefix } from "./delete-orphaned-signals-and-webhooks.ts";
+import { listRunIds } from "./list-run-ids.ts";
 import { listUndecryptableDocuments } from "./list-undecryptable-documents.ts";
 
 /**
@@ -208,9 +209,9 @@ class Erasure {
     }
     for (let tries = 1; ; tries++) {
       if (cancel && !dryRun) await this.#cancelRuns(threadId);
-      for await (const { spec } of this.#allRuns({ threadId, ...this.#strictness })) {
-        this.#runs.add(spec.runId);
-        for (const prefix of runDocumentPrefixes) await this.#removeByKey(prefix + spec.runId);
+      for await (const runId of listRunIds(saver, threadId)) {
+        this.#runs.add(runId);
+        for (const prefix of runDocumentPrefixes) await this.#removeByKey(prefix + runId);
       }
       if (dryRun) break;
       try {

@@ -49,8 +49,9 @@ import {
 
 /** A listing fails after skipping this many unreadable records, because that indicates a systematic problem. */
 const maxSkippedRecords = 100;
-const maxSkippedDocuments = 10_000;
-const maxRememberedReports = 2 * maxSkippedDocuments;
+/** The limit for callers that ask to skip, such as erasure after a key was dropped. */
+const maxSkippedOnRequest = 10_000;
+const maxRememberedReports = 2 * maxSkippedOnRequest;
 const skippedRecordMessage = "Skipped an unreadable run record; the run cannot be recovered until it is readable";
 
 export class TransformedSaver implements Saver {
@@ -155,13 +156,14 @@ export class TransformedSaver implements Saver {
    */
   async listRuns(query: RunQuery): Promise<readonly RunRecord[]> {
     const found: RunRecord[] = [];
+    const maxSkipped = query.strict === false ? maxSkippedOnRequest : maxSkippedRecords;
     let after = query.after;
     for (let skipped = 0; ; ) {
       const limit = query.limit - found.length;
       const page = await this.#inner.listRuns({ ...query, limit, ...(after === undefined ? {} : { after }) });
       for (const [at, entry] of (await Promise.all(page.map((record) => this.#tryDecodeRecord(record)))).entries()) {
         if (!(entry instanceof AgentmaticError)) found.push(entry);
-        else if (!this.#canSkip(query, entry) || skipped++ >= maxSkippedRecords) throw entry;
+        else if (!this.#canSkip(query, entry) || skipped++ >= maxSkipped) throw entry;
         else if (this.#shouldReport(`run ${page[at]!.spec.runId}`))
           this.#logger.log("error", skippedRecordMessage, { runId: page[at]!.spec.runId, error: entry.message });
       }
@@ -188,8 +190,11 @@ export class TransformedSaver implements Saver {
     try {
       return await this.#decodeRecord(record);
     } catch (thrown) {
-      if (AgentmaticError.is(thrown, "DataLoss", "FailedPrecondition")) return thrown;
-      throw thrown;
+      if (!isUnreadable(thrown)) throw thrown;
+      // The ID lets erasure delete the documents of a run that it cannot read.
+      return new AgentmaticError(thrown.code, thrown.message, {
+        details: { ...thrown.details, run: record.spec.runId },
+      });
     }
   }
 
@@ -246,7 +251,7 @@ export class TransformedSaver implements Saver {
       const page = await this.#inner.listDocuments({ ...query, ...cursor });
       const results = await Promise.allSettled(page.map((document) => this.#decodeDocument(document)));
       for (const [index, result] of results.entries()) {
-        const canSkip = query.strict === false && skipped.length < maxSkippedDocuments;
+        const canSkip = query.strict === false && skipped.length < maxSkippedOnRequest;
         if (result.status === "fulfilled") found.push(result.value);
         else if (canSkip && isUnreadable(result.reason)) skipped.push(page[index]!.key);
         else throw result.reason;

@@ -101,3 +101,15 @@ test("a key rotation re-encrypts the catalog of each graph that workers serve", 
   expect(await readCatalog(saver, "g")).toMatchObject([{ version: "1" }, { version: "2" }]);
   expect(await listGraphs(saver)).toHaveLength(2);
 });
+
+test.each([1, 120])("erasing a caller deletes the documents of %i unreadable runs on its thread", async (count) => {
+  const { store, open, saver } = await setUp();
+  const runIds = ["a", ...Array.from({ length: count }, (_, index) => `old${index}`), "z"];
+  for (const runId of runIds) {
+    const checkpointer = runId.startsWith("old") ? open("old", "new") : open("new", "old");
+    await builder.compile({ checkpointer }).invoke({}, { threadId: "t", runId, caller: "mia" });
+    for (const prefix of ["webhook/", "evidence/"]) await saver.putDocument(documentAt(prefix + runId));
+  }
+  expect(await erase(saver, { caller: "mia" })).toMatchObject({ runs: runIds.length, documents: 2 * runIds.length });
+  expect(await store.listDocuments({ prefix: "webhook/", limit: 1 })).toEqual([]);
+});
