@@ -5,11 +5,11 @@ import { cors } from "hono/cors";
 import { requiredActions } from "../../src/auth/route-permissions.ts";
 import { valueToJson } from "../../src/checkpoint/codec/to-lossy-json.ts";
 import { AgentmaticError } from "../../src/errors.ts";
+import { exposedHeaders, normalizeOrigin } from "../../src/http/cors.ts";
 import { createRunsApp } from "../../src/http/create-runs-app.ts";
 import { toErrorResponse } from "../../src/http/error-response.ts";
 import { createOperationsApp, type Health } from "../../src/http/routes/health-and-metrics-routes.ts";
 import { regionHeader } from "../../src/residency/cross-zone/redacted-runs-api.ts";
-import { detailsHeader, retryAfterHeader } from "../../src/rpc/conversion/errors.ts";
 import { rpcFetch } from "../../src/rpc/fetch-handler.ts";
 import { runRoutes } from "../../src/rpc/runs/routes.ts";
 import { workerRoutes } from "../../src/rpc/worker/routes.ts";
@@ -31,17 +31,11 @@ interface Bindings {
 
 export function createHttpRoutes(metrics: PrometheusTextMetrics): Hono<{ Bindings: Bindings }> {
   const app = new Hono<{ Bindings: Bindings }>();
+  // `withCors` would let the origins of existing deployments send cookies, and fail every request on an invalid origin.
   app.use(
     cors({
       origin: (origin, { env }) => (isOriginAllowed(env.options.origins, origin) ? origin : null),
-      exposeHeaders: [
-        "location",
-        "grpc-status",
-        "grpc-message",
-        "grpc-status-details-bin",
-        retryAfterHeader,
-        detailsHeader,
-      ],
+      exposeHeaders: [exposedHeaders],
       maxAge: 3_600,
     }),
   );
@@ -148,5 +142,5 @@ function errorLogger({ ports = edgePorts }: EdgeWorkerOptions, component: string
 }
 
 function isOriginAllowed(origins: EdgeWorkerOptions["origins"], origin: string): boolean {
-  return origins === "*" || (origins?.includes(origin) ?? false);
+  return origins === "*" || [origins ?? []].flat().some((listed) => (normalizeOrigin(listed) ?? listed) === origin);
 }

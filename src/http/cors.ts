@@ -21,7 +21,7 @@ type RequestHeaders = Pick<Headers, "get">;
 
 export type CorsPolicy = (method: string, headers: RequestHeaders) => CorsDecision;
 
-const exposedHeaders = [
+export const exposedHeaders: string = [
   "location",
   "content-location",
   "retry-after",
@@ -72,10 +72,14 @@ function preflightHeaders(request: RequestHeaders): Record<string, string> {
   };
 }
 
-/** Normalizes an origin to the form that browsers send: no trailing slash and no default port. */
-function parseOrigin(text: string): string {
-  if (text === "*") return text;
+/** Returns an origin as browsers send it, without a trailing slash or default port. Undefined if it is not an origin. */
+export function normalizeOrigin(text: string): string | undefined {
   const url = URL.parse(text);
-  if (url?.host && !url.host.includes("*") && url.pathname.length <= 1) return `${url.protocol}//${url.host}`;
+  return url?.host && !url.host.includes("*") && url.pathname.length <= 1 ? `${url.protocol}//${url.host}` : undefined;
+}
+
+function parseOrigin(text: string): string {
+  const origin = text === "*" ? text : normalizeOrigin(text);
+  if (origin) return origin;
   throw invalid("origins", `${JSON.stringify(text)} is not an origin. Write it like "https://app.example:8443".`);
 }

@@ -71,6 +71,14 @@ describe("CORS", () => {
     expect(response.headers.get("access-control-expose-headers")).toContain("grpc-status");
   });
 
+  test("normalizes listed origins and exposes retry-after, without allowing cookies", async () => {
+    const { fetch } = createHandler({ origins: ["", "https://App.test:443/"] });
+    const { headers } = await fetch(requestFor("https://app.test", "GET"));
+    expect(headers.get("access-control-allow-origin")).toBe("https://app.test");
+    expect(headers.get("access-control-expose-headers")?.split(",")).toContain("retry-after");
+    expect(headers.get("access-control-allow-credentials")).toBeNull();
+  });
+
   test.each([[origins], [undefined]])("does not allow other origins when origins is %j", async (allowed) => {
     const { fetch } = createHandler(allowed ? { origins: allowed } : {});
     for (const method of ["OPTIONS", "GET"]) {
