@@ -11,6 +11,10 @@ const loadErrorCode = /^ERR_(MODULE_NOT_FOUND|UNSUPPORTED_|UNKNOWN_FILE_EXTENSIO
 const loadErrorMessage =
   /Module not found|not a dependency|not prefixed with|JSON module|\b(require|__dirname|__filename) is not defined/i;
 
+const stringOrComment = /"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'|`(?:\\.|[^`\\])*`|\/\/[^\n]*|\/\*.*?\*\//gs;
+const commonJsUse = /(?<![\w$.])(__dirname\b|__filename\b|require\(["'`])/;
+const commonJsDefinitionOrGuard = /\b(const|let|var|import|typeof)\s+(\{[^}]*)?\b(__dirname|__filename|require)\b/;
+
 /**
  * Imports the JavaScript or TypeScript file at an absolute path. Supports extensionless imports, `.js` for `.ts`,
  * tsconfig `paths`, JSON imports, enums, parameter properties, unmarked type imports and CommonJS projects.
@@ -69,9 +73,12 @@ function mayNeedTranspiling(file: string | undefined): boolean {
 
 /** TypeScript that tsc compiles to CommonJS can use these variables without defining them. */
 function usesCommonJsVariables(file: string): boolean {
-  const source = file.endsWith(".ts") ? readSource(file) : "";
-  const isUsed = /(?<![\w$.])(__dirname\b|__filename\b|require\(["'`])/.test(source);
-  return isUsed && !/\b(const|let|var|typeof)\s+(__dirname|__filename|require)\b/.test(source);
+  if (!file.endsWith(".ts")) return false;
+  // A prompt may mention these names. In a template literal, only the substitutions are code.
+  const code = readSource(file).replace(stringOrComment, (text) =>
+    text.startsWith("`") ? `"${text.match(/\$\{[^}]*/g)?.join() ?? ""}"` : '""',
+  );
+  return commonJsUse.test(code) && !commonJsDefinitionOrGuard.test(code);
 }
 
 /** Tells errors of resolving, parsing and linking from errors that the module's own code throws. */

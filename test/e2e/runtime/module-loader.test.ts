@@ -7,6 +7,8 @@ import { runtimes } from "../../support/runtimes.ts";
 
 const source = (path: string) => JSON.stringify(join(root, path));
 
+const sevenIfNative = 'export const value = "Bun" in globalThis || typeof exports === "undefined" ? 7 : "transpiled";';
+
 /** Each style is a project of its own, whose `value` is 7. */
 const styles: Record<string, string> = {
   native: 'export { value } from "./lib/index.ts";',
@@ -23,6 +25,10 @@ const styles: Record<string, string> = {
   lazyPaths: 'export const load = () => import("lib-alias/index");',
   lazyWithComment: 'export const load = () => import(/* webpackChunkName: "lib" */ "./lib/index");',
   lazyDirname: "export const load = () => ({ value: __dirname && 7 });",
+  lazyTemplate: `export const load = () => ({ value: \`it's in \${__dirname}\` && 7 });`,
+  variablesInText: `const prompts = ["Avoid __dirname", \`or require("fs")\`]; /* __filename */ ${sevenIfNative}`,
+  importedDirname: `import { value as __dirname } from "./lib/index.ts"; ${sevenIfNative}`,
+  destructuredDirname: `const { dirname: __dirname } = import.meta; ${sevenIfNative}`,
   lazyRequire: 'export const load = () => require("./data.json");',
   evaluatedOnce: "globalThis.count = (globalThis.count ?? 6) + 1; export const value = __filename && globalThis.count;",
   missingBaseConfig: 'export { value } from "./lib/index.js";',
