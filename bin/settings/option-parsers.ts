@@ -48,8 +48,9 @@ export function timeOption(flags: string, description: string): Option {
   return new Option(flags, description).argParser((text: string) => {
     const agoMs = parseDuration(text);
     const atMs = agoMs === undefined ? Date.parse(text) : Date.now() - agoMs;
-    // `Date.parse` reads "45" as the year 2045, so an age without its unit would select everything or nothing.
-    const lacksUnit = /^\d+$/.test(text) && atMs > Date.now();
+    // `Date.parse` reads "45" as 2045 and "90" as 1990, so an age without its unit would select everything or nothing.
+    const isPastYear = /^\d{4}$/.test(text) && atMs >= 0 && atMs <= Date.now();
+    const lacksUnit = Number(text) > 0 && !isPastYear;
     if (Number.isNaN(atMs) || lacksUnit)
       throw new InvalidArgumentError("It must be a date such as 2026-01-31, or an age such as 7d.");
     return atMs;

@@ -29,11 +29,12 @@ export function addWorkers(program: Command): void {
     .option("--once", "print one snapshot and exit")
     .action(async ({ once }: { once?: boolean }, command: Command) => {
       await withRunsClient(command, async (client, output) => {
+        const read = async () => ({
+          fleet: await client.workers(),
+          live: await client.list({ statuses: ["running", "queued"], limit: runsShown }),
+        });
         for (;;) {
-          const snapshot = await tolerateOutage(async () => ({
-            fleet: await client.workers(),
-            live: await client.list({ statuses: ["running", "queued"], limit: runsShown }),
-          }));
+          const snapshot = await (once ? read() : tolerateOutage(read));
           if (!once && process.stdout.isTTY && !command.optsWithGlobals().json) process.stdout.write(clearScreen);
           output.print(snapshot, () =>
             "problem" in snapshot ? snapshot.problem : formatTop(snapshot.fleet, snapshot.live),

@@ -1,6 +1,7 @@
 // Runs CLI commands against a cluster started by `agentmatic dev`.
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { request } from "node:http";
+import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -70,6 +71,15 @@ test("submits, resumes and lists a run that interrupts", async () => {
   const top = await agentmatic("top", "--once");
   expect(top).toMatchObject({ code: 0, output: expect.stringContaining("mail") });
   expect(top.output).not.toMatch(/\b(running|queued|succeeded|interrupted) +mail/);
+});
+
+test("top --once fails during an outage, like other commands", async () => {
+  await using broken = createServer((socket) => socket.destroy());
+  await new Promise<void>((resolve) => broken.listen(0, "127.0.0.1", resolve));
+  const flags = ["--server", `127.0.0.1:${(broken.address() as AddressInfo).port}`];
+  const { code } = await agentmatic(...flags, "workers");
+  expect(code).toBeGreaterThan(0);
+  expect(await agentmatic(...flags, "top", "--once")).toMatchObject({ code });
 });
 
 test("rejects a foreign Host header to prevent DNS rebinding", async () => {
