@@ -85,8 +85,15 @@ export function toSaverError(thrown: unknown, operation: string): AgentmaticErro
       "S3: this runtime lacks the globals DOMParser and Node, which the AWS SDK needs. Define them with @xmldom/xmldom (docs/guides/integration/edge.md)";
     return new AgentmaticError("FailedPrecondition", text, { cause: redactError(thrown) });
   }
+  // This can be temporary, because the SDK may get the region from the instance metadata service.
+  if (thrown instanceof Error && thrown.message === "Region is missing") {
+    const text =
+      "S3: no signing region was found. Set AWS_REGION, the bucketRegion option, or bucket_region in the URL.";
+    return new AgentmaticError("Unavailable", text, { cause: redactError(thrown) });
+  }
   if (isTransient(thrown)) {
-    const text = `S3 cannot be reached (${operation}: ${name}${status === undefined ? "" : `, ${status}`}). Check the endpoint or retry later.`;
+    const reason = status === undefined ? (systemErrorCode(thrown) ?? name) : `${name}, ${status}`;
+    const text = `S3 cannot be reached (${operation}: ${reason}). Check the endpoint or retry later.`;
     return new AgentmaticError("Unavailable", text, { cause: redactError(thrown), details });
   }
   if (/Quota/i.test(name)) {
@@ -98,6 +105,12 @@ export function toSaverError(thrown: unknown, operation: string): AgentmaticErro
     cause: redactError(thrown),
     details,
   });
+}
+
+/** Returns the code of a socket, DNS or TLS error, such as `ECONNREFUSED`. `fetch` reports it in `cause`. */
+function systemErrorCode(thrown: unknown): string | undefined {
+  const { code, cause }: { code?: unknown; cause?: { code?: unknown } } = Object(thrown);
+  return [code, cause?.code].find((value) => typeof value === "string");
 }
 
 /** In an edge bundle the SDK parses XML with the browser's DOM API, without which it cannot read listings or errors. */

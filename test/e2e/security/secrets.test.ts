@@ -188,7 +188,7 @@ const startupCases: Readonly<Record<string, StartupCase>> = {
         "--store",
         `s3://bucket?endpoint=${encodeURIComponent(`http://${refusingAddress}`)}&path_style=true`,
       ),
-    expected: /S3 .*\bPUT\b/,
+    expected: /ECONNREFUSED/,
   },
   "S3 with a key in its endpoint": {
     args: () =>
