@@ -51,6 +51,8 @@ export class StoreContext {
   readonly #options: StoreContextOptions;
   readonly #backgroundTasks: Set<Promise<void>> = new Set();
   #cachedIdentity: Promise<StoreIdentity> | undefined;
+  /** The ID of the store that was first verified. Only `setup()` accepts another one. */
+  #storeId: string | undefined;
 
   constructor(options: StoreContextOptions) {
     const { client, keys, ports } = options;
@@ -84,16 +86,18 @@ export class StoreContext {
             );
       }
     }
+    this.#storeId = undefined;
     await this.identity();
   }
 
   /**
    * Reads the identity without caching, as health probes need. Throws `FailedPrecondition` if it does not match the
-   * options.
+   * options, and `Unavailable` if the store was replaced.
    */
   async identity(): Promise<StoreIdentity> {
     const { name, zone, region } = this.#options;
     const found = await this.#read();
+    this.#checkStoreId(found?.id);
     if (!found) throw mismatch(name, "is not set up: call setup() once", { reason: "not-set-up" });
     if (found.format > format)
       throw mismatch(
@@ -108,6 +112,7 @@ export class StoreContext {
       });
     }
     checkStoredRegion(name, found.region, region);
+    this.#storeId = found.id;
     this.client.bareEtags = found.bareEtags;
     this.keys.splitsLongIds = found.format > 1;
     const identity = { id: found.id, zone: found.zone, region: found.region, format: found.format };
@@ -118,6 +123,7 @@ export class StoreContext {
   async setRegion(region: string): Promise<void> {
     const { client, keys, name } = this.#options;
     const found = await this.#read();
+    this.#checkStoreId(found?.id);
     if (found?.region === "") {
       const { etag, ...identity } = found;
       client.bareEtags = identity.bareEtags;
@@ -157,6 +163,16 @@ export class StoreContext {
   async close(): Promise<void> {
     await Promise.all(this.#backgroundTasks);
     await this.client.close();
+  }
+
+  /** `id` is undefined for a wiped store, which `identity()` reports as not set up. */
+  #checkStoreId(id: string | undefined): void {
+    if (this.#storeId === undefined || id === this.#storeId) return;
+    // Every operation now rechecks the identity, and fails until the original store is back.
+    this.#cachedIdentity = undefined;
+    if (id === undefined) return;
+    const text = `${this.#options.name} was replaced after this process connected. If that was intended, restart the process.`;
+    throw new AgentmaticError("Unavailable", text, { details: { reason: "store-replaced" } });
   }
 
   async #read(): Promise<(StoredIdentity & { readonly etag: string }) | undefined> {
