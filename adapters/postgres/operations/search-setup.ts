@@ -6,6 +6,8 @@ import { documentSearchSchema, runIndexes } from "../sql/search.ts";
 const limitMs = 60 * 60 * 1000;
 /** Up to this table size, indexes are built without CONCURRENTLY, which blocks admissions for under a second. */
 const maxBlockingBytes = 8 * 1024 * 1024;
+/** All statements on a table queue behind a DROP INDEX that waits for its lock, for example during a backup. */
+const dropLockTimeoutMs = 250;
 
 /** A role that does not own the tables skips this, so that it can still execute runs. */
 export async function setupSearch(client: RetryingClient, name: string, isBehindPooler: boolean): Promise<void> {
@@ -29,7 +31,14 @@ export async function setupSearch(client: RetryingClient, name: string, isBehind
     if (missing.length === 0) return;
     const [bytes] = (await client.run(`SELECT pg_table_size('${schema}.specs')`, [])).flat();
     if (isBehindPooler || Number(bytes) <= maxBlockingBytes) {
-      await transact(missing.map(([index, on]) => `CREATE INDEX IF NOT EXISTS ${index} ON ${on};`).join("\n"));
+      // An index is also invalid while another process builds it concurrently, and that process holds this lock.
+      const unlessBuilding = (statements: readonly string[]) =>
+        transact(
+          `DO $$ BEGIN IF pg_try_advisory_xact_lock(${lock("indexes")}) THEN ${statements.join("\n")} END IF; END $$`,
+        );
+      // Dropping blocks reads too, so it commits before the build starts.
+      await unlessBuilding(missing.map(([index]) => dropIfInvalid(`${schema}.${index}`)));
+      await unlessBuilding(missing.map(([index, on]) => `CREATE INDEX IF NOT EXISTS ${index} ON ${on};`));
       return;
     }
     await client.withSession(async (run) => {
@@ -46,4 +55,15 @@ export async function setupSearch(client: RetryingClient, name: string, isBehind
   } catch (thrown) {
     if (!AgentmaticError.is(thrown) || thrown.details.sqlstate !== "42501") throw thrown;
   }
+}
+
+/** Returns a PL/pgSQL block that drops the remains of an interrupted build. A busy table is left to the next setup. */
+function dropIfInvalid(index: string): string {
+  return `BEGIN
+    SET LOCAL lock_timeout = ${dropLockTimeoutMs};
+    IF EXISTS (SELECT FROM pg_catalog.pg_index WHERE indexrelid = to_regclass('${index}') AND NOT indisvalid) THEN
+      DROP INDEX ${index};
+    END IF;
+  EXCEPTION WHEN lock_not_available THEN NULL;
+  END;`;
 }

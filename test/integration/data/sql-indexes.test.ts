@@ -11,6 +11,7 @@ import { scanningIndex } from "../../../src/search/scanning-index.ts";
 import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
 import { openDataApi, seedRun } from "../../support/data-api.ts";
 import { createDatabase, startPostgres } from "../../support/postgres.ts";
+import { PostgresFixture } from "../conformance/postgres/fixture.ts";
 import { harness as postgresHarness } from "../conformance/postgres.ts";
 import { harness as sqliteHarness } from "../conformance/sqlite.ts";
 
@@ -116,6 +117,40 @@ test("Postgres builds the missing indexes of a large store once, when several pr
     5,
   );
 });
+
+test.for([{ pooler: false }, { pooler: true }])(
+  "Postgres rebuilds an index after an interrupted build: %o",
+  async (options) => {
+    await using fixture = await PostgresFixture.open();
+    const saver = await fixture.saver(options);
+    const invalidIndexes = () =>
+      fixture.query("SELECT FROM pg_index WHERE indrelid = '$.specs'::regclass AND NOT indisvalid");
+    await fixture.query("DROP INDEX $.specs_created");
+    await fixture.admin.begin(async (writer) => {
+      await writer.unsafe(`LOCK ${fixture.schema}.specs IN ROW EXCLUSIVE MODE`);
+      const build = fixture
+        .query("CREATE INDEX CONCURRENTLY specs_created ON $.specs (run_id)")
+        .catch(({ code }) => code);
+      const [pid] = await fixture.waitForBlocked(1);
+      await fixture.query(`SELECT pg_cancel_backend(${pid})`);
+      expect(await build).toBe("57014");
+    });
+
+    // Setup neither waits for a backup nor drops an index that another process is still building.
+    const builderLock = `SELECT pg_advisory_xact_lock(hashtextextended('agentmatic indexes ${fixture.schema}', 0))`;
+    for (const lock of [`LOCK ${fixture.schema}.specs IN ACCESS SHARE MODE`, builderLock]) {
+      await fixture.admin.begin(async (holder) => {
+        await holder.unsafe(lock);
+        await saver.setup();
+      });
+      expect(await invalidIndexes()).toHaveLength(1);
+    }
+
+    await saver.setup();
+    expect(await invalidIndexes()).toHaveLength(0);
+    expect(await fixture.query("SELECT FROM pg_index WHERE indexrelid = '$.specs_created'::regclass")).toHaveLength(1);
+  },
+);
 
 test("semantic search ranks with pgvector, and is unsupported without it", async () => {
   const server = await startPostgres("pgvector");
