@@ -1,5 +1,6 @@
 import { expect, onTestFinished, test, vi } from "vitest";
 import { UpstashSaver } from "../../../adapters/redis/upstash.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 
 const env = { UPSTASH_REDIS_REST_URL: ' "https://redis.test"\r\n', UPSTASH_REDIS_REST_TOKEN: "\ttoken \n" };
 
@@ -14,5 +15,5 @@ test("fromEnv trims the values of the given environment", async () => {
 });
 
 test.each(Object.keys(env))("fromEnv reports a blank %s by name", (name) => {
-  expect(() => UpstashSaver.fromEnv({ ...env, [name]: " \n" })).toThrow(name);
+  expect(() => UpstashSaver.fromEnv({ ...env, [name]: " \n" })).toThrow(invalidField(name));
 });

@@ -6,6 +6,7 @@ import { isConnectionError } from "../../../../adapters/postgres/connection/erro
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { admitRun, bytes, requireRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { displayTitle, saverCases } from "../../../../src/testing/mod.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { type PgBouncer, startPgBouncer } from "../../../support/pgbouncer.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { sampled } from "../../../support/seed.ts";
@@ -47,7 +48,7 @@ test("a pooler flag in the URL omits the startup settings that the pooler reject
     for (const startup of meter.startups) expect(startup).not.toMatch(/statement_timeout|plan_cache_mode/);
   }
   const plain = PostgresSaver.fromUrl(pooler.url);
-  await expect(plain.setup()).rejects.toThrow(/agentmatic_pooler=true/);
+  await expect(plain.setup()).rejects.toThrow(errorWith("FailedPrecondition", {}, "agentmatic_pooler=true"));
   await plain.close();
   // Confirms that the clients shared the pooler's few sessions.
   const [row] = await sql`SELECT count(*)::int AS n FROM pg_stat_activity

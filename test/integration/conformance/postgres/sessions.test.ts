@@ -112,14 +112,17 @@ test("uses read committed regardless of the database's default", async () => {
 
 test("reports a failure in the driver's retry of a deallocated statement as Unavailable", async () => {
   await using fixture = await PostgresFixture.open();
-  const sql = postgres(fixture.url, { max: 1, onnotice: () => {}, connection: { statement_timeout: 500 } });
+  const sql = postgres(fixture.url, { max: 1, onnotice: () => {} });
   const saver = await fixture.saver({ sql, shareConnections: true });
   const held = await admitAndClaim(saver);
   await saver.touch(held.threadId, 2_000_000_000_000);
   await sql`DEALLOCATE ALL`;
   await fixture.lockHead(held.threadId);
   const failure = { code: "Unavailable", details: { sqlstate: "26000" } };
-  await expect(saver.touch(held.threadId, 2_000_000_000_001)).rejects.toMatchObject(failure);
+  const touched = saver.touch(held.threadId, 2_000_000_000_001).catch((error: unknown) => error);
+  const [pid] = await fixture.waitForBlocked(1);
+  await fixture.query(`SELECT pg_cancel_backend(${pid})`);
+  expect(await touched).toMatchObject(failure);
   await sql.end();
 });
 

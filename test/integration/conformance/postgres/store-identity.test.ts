@@ -4,7 +4,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { format } from "../../../../adapters/postgres/sql/migrations.ts";
 import { admitAndClaim, admitRun, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
-import { errorWith } from "../../../support/error-matchers.ts";
+import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { refusingAddress } from "../../../support/unreachable.ts";
 import { PostgresFixture } from "./fixture.ts";
 
@@ -41,11 +41,9 @@ test("fromUrl reads the zone, region and schema, and passes other parameters to 
 
 test("fromEnv reads DATABASE_URL or the PG* variables, connects lazily and names invalid variables", async () => {
   await using fixture = await PostgresFixture.open();
-  expect(() => PostgresSaver.fromEnv()).toThrow(errorWith("InvalidArgument", { field: "DATABASE_URL" }));
-  for (const name of ["PGHOST", "PGDATABASE", "PGUSER"]) expect(() => PostgresSaver.fromEnv()).toThrow(name);
+  expect(() => PostgresSaver.fromEnv()).toThrow(invalidField("DATABASE_URL", "PGHOST", "PGDATABASE", "PGUSER"));
   vi.stubEnv("DATABASE_URL", "mysql://somewhere/else");
-  expect(() => PostgresSaver.fromEnv()).toThrow(errorWith("InvalidArgument", { field: "DATABASE_URL" }));
-  expect(() => PostgresSaver.fromEnv()).toThrow("postgres://");
+  expect(() => PostgresSaver.fromEnv()).toThrow(invalidField("DATABASE_URL", "postgres://"));
   vi.stubEnv("DATABASE_URL", `postgres://${refusingAddress}/unused`);
   await PostgresSaver.fromEnv().close();
   const { hostname, port, username, password, pathname } = new URL(fixture.url);

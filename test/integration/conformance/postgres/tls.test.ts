@@ -62,7 +62,9 @@ test("rejects an untrusted certificate and one for another host", async () => {
   const untrusted = { code: "FailedPrecondition", message: expect.stringMatching(/SELF_SIGNED_CERT/) };
   await expect(setUpAndAdmit(PostgresSaver.fromUrl(`${url}?sslmode=verify-full`))).rejects.toMatchObject(untrusted);
   const elsewhere = `${server.url}?sslmode=verify-full&sslrootcert=${caFile}`;
-  await expect(setUpAndAdmit(PostgresSaver.fromUrl(elsewhere))).rejects.toThrow(/ERR_TLS_CERT_ALTNAME_INVALID/);
+  await expect(setUpAndAdmit(PostgresSaver.fromUrl(elsewhere))).rejects.toThrow(
+    errorWith("FailedPrecondition", {}, "ERR_TLS_CERT_ALTNAME_INVALID"),
+  );
   await setUpAndAdmit(PostgresSaver.fromUrl(elsewhere.replace("verify-full", "verify-ca")));
 });
 
@@ -142,8 +144,7 @@ test("rejects invalid TLS settings by name", () => {
     );
   }
   const several = `${server.url.replace("127.0.0.1", "localhost:1,127.0.0.1")}?sslmode=verify-full`;
-  expect(() => PostgresSaver.fromUrl(several)).toThrow(errorWith("InvalidArgument", { field: "sslmode" }));
-  expect(() => PostgresSaver.fromUrl(several)).toThrow("127.0.0.1");
+  expect(() => PostgresSaver.fromUrl(several)).toThrow(errorWith("InvalidArgument", { field: "sslmode" }, "127.0.0.1"));
   expect(resolveTls({}, {})).toBeUndefined();
   expect(resolveTls({ sslmode: "disable" }, { PGSSLMODE: "require" })).toBe(false);
   expect(resolveTls({ sslrootcert: "system" })).toEqual({ rejectUnauthorized: true });

@@ -56,8 +56,7 @@ test.each(unsafeSettings)(
   "P21: setup() rejects %s %s unless the durability option allows it",
   async (name, value, level) => {
     await configure({ [name]: value });
-    await expect(fixture.saver()).rejects.toMatchObject({ code: "FailedPrecondition", details: { setting: name } });
-    await expect(fixture.saver()).rejects.toThrow(`"${level}"`);
+    await expect(fixture.saver()).rejects.toThrow(errorWith("FailedPrecondition", { setting: name }, `"${level}"`));
     if (level === "none") {
       await expect(fixture.saver({ durability: "everysec" })).rejects.toMatchObject({ code: "FailedPrecondition" });
     }
@@ -164,8 +163,7 @@ test("rejects an unknown database number without leaking the password", async ()
   await fixture.command("ACL", "SETUSER", "whole", "on", ">secret", "~*", "+@all");
   const url = server.url.replace("//", "//whole:secret@");
   const opening = fixture.saver({ url: `${url}/99` });
-  await expect(opening).rejects.toMatchObject({ code: "FailedPrecondition" });
-  await expect(opening).rejects.toThrow("database");
+  await expect(opening).rejects.toThrow(errorWith("FailedPrecondition", {}, "database"));
   await expect(opening).rejects.not.toThrow("secret");
   await fixture.saver({ url: `${url}/3` });
 });

@@ -19,6 +19,7 @@ import {
   taskWrites,
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { createBucket, type S3Server, startS3, type TestBucket } from "../../../support/s3.ts";
 import { type Fault, type ProxiedRequest, S3Proxy } from "../../../support/s3-proxy.ts";
 import { isLong } from "../../../support/seed.ts";
@@ -160,7 +161,7 @@ test("an admission fails with the server's error after a few attempts", async ()
   await using fixture = await behindProxy();
   const isRunWrite = ({ method, key }: ProxiedRequest) => method === "PUT" && key.includes("/runs/");
   injectFault(fixture.proxy, s3Error(503, "SlowDown"), isRunWrite, 100);
-  await expect(admitAndClaim(fixture.saver)).rejects.toThrow("SlowDown");
+  await expect(admitAndClaim(fixture.saver)).rejects.toThrow(errorWith("Unavailable", { status: 503 }, "SlowDown"));
   expect(fixture.proxy.requests.filter(isRunWrite)).toHaveLength(4);
 });
 

@@ -3,7 +3,7 @@ import { afterEach, beforeAll, beforeEach, expect, test, vi } from "vitest";
 import { openStore } from "../../../../adapters/host/config/open-store-from-url.ts";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { admitAndClaim, admitRun, commitFinalStep, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
-import { errorWith } from "../../../support/error-matchers.ts";
+import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { createBucket, sharedUrl, type TestBucket } from "../../../support/s3.ts";
 
 let testBucket: TestBucket;
@@ -55,7 +55,7 @@ test("reports invalid settings, a missing bucket and bad credentials", async () 
     details: { field: "--store" },
     message: expect.stringContaining("nope"),
   });
-  await expect(openStore("s3:")).rejects.toThrow("AGENTMATIC_S3_BUCKET");
+  await expect(openStore("s3:")).rejects.toThrow(invalidField("--store", "AGENTMATIC_S3_BUCKET"));
   const query = `endpoint=${testBucket.endpoint}&path_style=true`;
   const missing = await openStore(`s3://no-such-bucket-here?${query}`);
   await expect(missing.setup()).rejects.toThrow(errorWith("FailedPrecondition", { status: 404 }));

@@ -93,9 +93,7 @@ describe("configuration", () => {
       ["sqlite:a.db?zoen=eu", '"zoen"'],
       ["sqlite:a%zz.db", "%"],
     ] as const) {
-      expect(() => SqliteSaver.fromUrl(url), url).toThrow(
-        expect.objectContaining({ code: "InvalidArgument", message: expect.stringContaining(text) }),
-      );
+      expect(() => SqliteSaver.fromUrl(url), url).toThrow(invalidField("store", text));
     }
   });
 
@@ -134,7 +132,9 @@ describe("configuration", () => {
 
   test("rejects a missing file, a missing directory and a file that is not a database", async () => {
     await expect(createSaver().identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
-    await expect(createSaver({ path: join(folder, "no", "x.db") }).setup()).rejects.toThrow(join(folder, "no"));
+    await expect(createSaver({ path: join(folder, "no", "x.db") }).setup()).rejects.toThrow(
+      errorWith("FailedPrecondition", {}, join(folder, "no")),
+    );
     await writeFile(
       path,
       "this is a text and not a database, and long enough that SQLite looks at all of it".repeat(20),

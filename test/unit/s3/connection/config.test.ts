@@ -42,7 +42,9 @@ test("rejects invalid prefixes, buckets and endpoints without revealing credenti
   for (const bucket of ["", "a", "a b", "-a"]) expect(() => checkBucket(bucket)).toThrow(invalidField("bucket"));
   expect(() => checkBucket("runs--euw1-az1--x-s3")).toThrow(invalidField("bucket", "S3 Express"));
   expect(() => checkEndpoint("ftp://host")).toThrow(invalidField("endpoint"));
-  expect(() => checkEndpoint("https://key:secret@host")).toThrow(/^endpoint: (?!.*secret).*AWS_ACCESS_KEY_ID/);
+  const withCredentials = () => checkEndpoint("https://key:secret@host");
+  expect(withCredentials).toThrow(invalidField("endpoint", "AWS_ACCESS_KEY_ID"));
+  expect(withCredentials).not.toThrow("secret");
 });
 
 test("reads its options from the AGENTMATIC_S3_ and AWS_ variables", () => {
