@@ -4,8 +4,9 @@
  */
 import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex, utf8ToBytes } from "@noble/hashes/utils.js";
-import { encodeValue } from "../checkpoint/codec/state-codec.ts";
-import { currentGraph, type RunRecord } from "../run/record.ts";
+import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
+import { toolFingerprint } from "../run/graph-version.ts";
+import { currentGraph, type RunRecord, type RunSpec } from "../run/record.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
 import type { BoundRequest } from "../run/runner-interface.ts";
 
@@ -15,6 +16,8 @@ export interface WakeInput {
   readonly after: string;
   /** Ends the wait without continuing the graph. */
   readonly cancel: boolean;
+  /** The version of the first run in the chain, if it has a tool fingerprint. Its approval settings still apply. */
+  readonly submittedVersion?: string;
 }
 
 /** Longer IDs are shortened, to leave room for the suffix within the ID limit. */
@@ -30,6 +33,13 @@ export function wakeRunId(runId: string): string {
   return `${short}~wake${Number(count) + 1}`;
 }
 
+/** Returns the graph version that the caller submitted. A wake run itself may name a later one. */
+export function submittedGraph({ runId, kind, input, graph }: RunSpec): RunSpec["graph"] {
+  if (kind !== "resume" || !runId.includes("~wake")) return graph;
+  const version = (decodeValue(input) as { wake?: WakeInput } | null)?.wake?.submittedVersion;
+  return version === undefined ? graph : { name: graph.name, version };
+}
+
 /**
  * Builds the wake run of a waiting run, with the same caller, settings and limits. Residency is inherited from the thread.
  * A cancellation that arrived just as the run began to wait is carried over.
@@ -37,7 +47,8 @@ export function wakeRunId(runId: string): string {
 export function buildWakeRequest(waiting: RunRecord, cancel: boolean = waiting.state.cancelRequested): BoundRequest {
   const { runId, threadId, correlationId, caller, metadata, settings } = waiting.spec;
   const { maxSteps, maxAttempts, deadlineMs, key, priority } = waiting.spec;
-  const wake: WakeInput = { after: runId, cancel };
+  const { version } = submittedGraph(waiting.spec);
+  const wake: WakeInput = { after: runId, cancel, ...(toolFingerprint(version) && { submittedVersion: version }) };
   return {
     runId: wakeRunId(runId),
     threadId,

@@ -10,12 +10,13 @@ import type { Tool } from "./tool.ts";
  * @throws `NotFound` if the caller's agent does not have the tool.
  */
 export function effectiveApproval(tool: Tool, agent: string, caller: ToolManifest | undefined): Tool["approval"] {
-  const definitions = caller?.agents.filter(({ name }) => name === agent);
-  if (!definitions?.length) return tool.approval;
-  const modes = definitions
+  if (!caller) return tool.approval;
+  const definitions = caller.agents.filter(({ name }) => name === agent);
+  // An unknown agent may have been renamed, so the settings of all the caller's agents apply to it.
+  const modes = (definitions.length > 0 ? definitions : caller.agents)
     .flatMap(({ tools }) => tools.filter(([name]) => name === tool.name))
     .map(([, mode]) => mode);
-  if (modes.length === 0) {
+  if (definitions.length > 0 && modes.length === 0) {
     const message = `Tool "${tool.name}" is not available in this run: the release that started the run does not have it.`;
     throw new AgentmaticError("NotFound", message);
   }

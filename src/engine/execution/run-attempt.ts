@@ -15,11 +15,12 @@ import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
 import { isTerminal, type ResidencyRule, type TraceContext } from "../../run/record.ts";
 import { type RunSettings, readSettings } from "../../run/request/run-settings.ts";
-import type { RunEnd } from "../../run/worker-protocol-types.ts";
+import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
 import { type Metrics, noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-id-attributes.ts";
 import { noSpan, noSpans, type Span, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
+import { submittedGraph } from "../../waits/wake-run-request.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { runAttributes, runIdAttributes } from "../events/tracing-span-attributes.ts";
 import { openJournal } from "../persistence/buffered-journals.ts";
@@ -177,7 +178,8 @@ class RunAttempt {
       this.#cancellation.throwIfStopped();
       if (this.#span.recording) await this.#linkInterruptedRun();
       const { plan, claim } = this.#options;
-      if (toolsDiffer(plan, claim.record.spec.graph, this.#settings.tools)) await this.#loadCallerTools();
+      const submitted = submittedGraph(claim.record.spec);
+      if (toolsDiffer(plan, submitted, this.#settings.tools)) await this.#loadCallerTools(submitted);
       const result = await this.#runtime.run();
       this.#interrupts = result.interrupts;
       const end = this.#buildRunEnd(result.status);
@@ -211,9 +213,9 @@ class RunAttempt {
     if (trace) this.#span.link(trace);
   }
 
-  async #loadCallerTools(): Promise<void> {
-    const { saver, plan, claim, ports } = this.#options;
-    const read = () => readSubmittedToolManifest(saver, plan, claim.record.spec.graph);
+  async #loadCallerTools(submitted: GraphRef): Promise<void> {
+    const { saver, plan, ports } = this.#options;
+    const read = () => readSubmittedToolManifest(saver, plan, submitted);
     this.#callerTools = this.#settings.tools ?? (await asInfrastructureCall(retryStoreCall(ports, read)));
   }
 

@@ -5,10 +5,7 @@ import type { DocumentStore } from "../../run/store/document-store-interface.ts"
 import { readCatalog } from "../../run/store/graph-version-catalog.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 
-/**
- * Whether the plan has other tools than the run was submitted with. The run's own manifest takes precedence over its
- * version, because a wake run inherits the manifest but may name a later version.
- */
+/** Whether the plan has other tools than the run was submitted with. `carried` is the manifest stored with the run. */
 export function toolsDiffer({ tools }: Plan, submitted: GraphRef, carried: ToolManifest | undefined): boolean {
   const fingerprint = carried?.fingerprint ?? toolFingerprint(submitted.version);
   return tools !== undefined && fingerprint !== undefined && fingerprint !== tools.fingerprint;

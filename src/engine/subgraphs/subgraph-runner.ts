@@ -193,7 +193,7 @@ function checkResidency({ plan, scope: { residency, zones } }: SubgraphCall): vo
   const allowed = expandRule(plan.residency, zones ?? new Zones());
   const outside = residency ? residency.regions.find((region) => !allowsRegion(allowed, region)) : "any region";
   if (outside === undefined) return;
-  const text = `graph "${plan.name}": this subgraph is restricted to ${plan.residency.regions.join(", ")}, but the calling run may use ${outside}; compile the parent graph with the same \`residency\``;
+  const text = `graph "${plan.name}": this subgraph is restricted to ${plan.residency.regions.join(", ")}, but the calling run may use ${outside}; compile the parent graph with the same \`residency\`, and define custom zones on the workers too`;
   throw tagSubgraphError(new AgentmaticError("ResidencyViolation", text, { details: { graph: plan.name } }));
 }
 
