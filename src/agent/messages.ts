@@ -30,7 +30,13 @@ export type FinishReason = "stop" | "tool-calls" | "length" | "content-filter" |
 /** Records which parts of the stored conversation are no longer sent to the model. */
 export interface PromptEdits {
   /** The leading messages that did not fit the context window, and their summary if there is one. */
-  readonly skipped?: { readonly count: number; readonly lastId: string; readonly summary?: string };
+  readonly skipped?: {
+    readonly count: number;
+    readonly lastId: string;
+    readonly summary?: string;
+    /** The model that rejected the longer prompt. A cut without a summary applies only to that model. */
+    readonly modelId?: string;
+  };
   /** The IDs of messages whose files are replaced with a note, because the provider rejected them. */
   readonly withoutFiles?: readonly string[];
   /** The IDs of messages whose whole content is replaced with a note. */

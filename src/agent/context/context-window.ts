@@ -13,6 +13,7 @@ import { type GenerateText, summarizeMessages, summaryMessages } from "./summari
 import { charsPerToken, countMessagesToSkip, skipMessages } from "./trim-messages.ts";
 
 interface PromptSource {
+  readonly modelId: string;
   readonly system: string | undefined;
   readonly messages: readonly AgentMessage[];
   readonly tools: readonly object[] | undefined;
@@ -46,7 +47,7 @@ export class ContextWindow {
     this.#source = source;
     this.#context = context;
     this.#generateSummary = generateSummary;
-    this.#storedEdits = findPromptEdits(source.messages);
+    this.#storedEdits = findPromptEdits(source.messages, source.modelId);
     this.#edits = this.#storedEdits;
     this.#skipCount = this.#edits.skipped?.count ?? 0;
     this.#maxToolOutputChars = settings.maxToolOutputChars;
@@ -172,6 +173,9 @@ export class ContextWindow {
   #recordCut(summary: string | undefined): void {
     const count = this.#skipCount;
     const lastId = this.#source.messages[count - 1]?.id ?? "";
-    this.#edits = { ...this.#edits, skipped: { count, lastId, ...(summary ? { summary } : {}) } };
+    this.#edits = {
+      ...this.#edits,
+      skipped: { count, lastId, ...(summary ? { summary } : { modelId: this.#source.modelId }) },
+    };
   }
 }

@@ -4,13 +4,13 @@ import { hasFiles, omittedFileNote, replaceFiles } from "./message-files.ts";
 
 const omittedNote = "[Content omitted because the model provider rejected it]";
 
-/** Returns the edits in force. A cut and its summary lapse once a message before the cut is removed. */
-export function findPromptEdits(messages: readonly AgentMessage[]): PromptEdits {
+/** Returns the edits in force for a model. A cut and its summary lapse once a message before the cut is removed. */
+export function findPromptEdits(messages: readonly AgentMessage[], modelId: string): PromptEdits {
   const stored = messages.findLast(({ role, promptEdits }) => role === "assistant" && promptEdits)?.promptEdits ?? {};
   const { skipped, withoutFiles, withoutContent } = stored;
   const isCurrent = skipped?.lastId !== undefined && messages[skipped.count - 1]?.id === skipped.lastId;
   return {
-    ...(isCurrent && { skipped }),
+    ...(isCurrent && (skipped.modelId ?? modelId) === modelId && { skipped }),
     ...(Array.isArray(withoutFiles) && { withoutFiles }),
     ...(Array.isArray(withoutContent) && { withoutContent }),
   };

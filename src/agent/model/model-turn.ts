@@ -71,11 +71,11 @@ export async function runModelTurn(
   };
   const window = new ContextWindow(
     contextWindow,
-    { system, messages, tools: offered.tools },
+    { system, messages, tools: offered.tools, modelId: target.model.modelId },
     context,
     async (prompt) => {
       const model = contextWindow.summarize?.llm;
-      const summarizer = { ...(model ? switchModel(target, model) : target), quiet: true };
+      const summarizer = { ...(model ? switchModel(target, model) : target), quiet: true, omitSpanContent: true };
       const { message } = await send(
         summarizer,
         { prompt },

@@ -32,6 +32,8 @@ export interface ModelRequestOptions extends RequestRetryOptions {
   readonly alwaysStream?: boolean;
   /** Hides the response from stream subscribers. Used for internal requests such as query rewriting. */
   readonly quiet?: boolean;
+  /** Keeps the messages out of spans. A transcript quotes tool data as free text, which redaction paths cannot match. */
+  readonly omitSpanContent?: boolean;
 }
 
 export interface ModelResponse {
@@ -67,7 +69,7 @@ export async function requestModel(
     try {
       const permit = sharedLimit && (await acquirePermit(sharedLimit, context));
       const span = startModelSpan(model, streams, context);
-      const result = await (span === noSpan ? send() : traceRequest(span, prompt, send));
+      const result = await (span === noSpan ? send() : traceRequest(span, target, prompt, send));
       // Yield so that runs whose responses arrived together continue as a batch. With hundreds of concurrent runs, this
       // takes a third less time than continuing them one at a time.
       const others = context.ports.timers.turn?.();
@@ -103,10 +105,11 @@ function startModelSpan({ modelId, provider }: LanguageModel, streams: boolean, 
 /** Records one request in a span. Each retry gets its own span. */
 async function traceRequest(
   span: CallSpan,
+  { omitSpanContent }: ModelRequestOptions,
   prompt: LanguageModelV4Prompt,
   request: () => Promise<LanguageModelV4GenerateResult>,
 ): Promise<LanguageModelV4GenerateResult> {
-  span.tell(genAi.inputMessages, () => prompt, ["messages"], true, toGenAiMessages);
+  if (!omitSpanContent) span.tell(genAi.inputMessages, () => prompt, ["messages"], true, toGenAiMessages);
   try {
     const result = await span.around(request);
     const { usage, response, finishReason, content } = result;
@@ -118,7 +121,8 @@ async function traceRequest(
       ...(response?.modelId ? { [genAi.responseModel]: response.modelId } : {}),
     });
     const reshape = (messages: unknown) => toGenAiMessages(messages, finishReason.unified);
-    span.tell(genAi.outputMessages, () => [{ role: "assistant", content }], ["messages"], false, reshape);
+    if (!omitSpanContent)
+      span.tell(genAi.outputMessages, () => [{ role: "assistant", content }], ["messages"], false, reshape);
     return result;
   } catch (thrown) {
     span.fail(AgentmaticError.from(thrown));

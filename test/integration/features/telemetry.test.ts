@@ -416,3 +416,19 @@ describe("span content", () => {
     expect(() => createContentRecorder(options as ContentOptions)).toThrow(invalidField(field));
   });
 });
+
+it("keeps redacted tool arguments out of the spans of summary requests", async () => {
+  startRecording({ content: "full", redact: ["**.email"] });
+  const email = "ada@example.test";
+  const summarizer = scriptedModel(() => "A lookup.");
+  const contextWindow = { maxTokens: 3, countTokens: () => 1, summarize: { llm: summarizer } };
+  await createReactAgent({ name: "a", llm: scriptedModel(() => "ok"), contextWindow }).invoke({
+    messages: [
+      { role: "user", content: "Find me" },
+      { role: "assistant", content: [{ type: "tool-call", toolCallId: "c", toolName: "find", input: { email } }] },
+      { role: "user", content: "Thanks" },
+    ],
+  });
+  expect(JSON.stringify(summarizer.calls)).toContain(email);
+  expect(JSON.stringify(exporter.getFinishedSpans().map(({ attributes }) => attributes))).not.toContain(email);
+});

@@ -68,6 +68,7 @@ class ResponseAssembler {
   readonly #texts: Map<string, { readonly part: Text; readonly deltas: string[] }> = new Map();
   #chars = 0;
   #parts = 0;
+  #response: LanguageModelV4GenerateResult["response"];
   #end: { usage: LanguageModelV4Usage; finishReason: LanguageModelV4FinishReason } | undefined;
 
   add(part: LanguageModelV4StreamPart): void {
@@ -97,6 +98,11 @@ class ResponseAssembler {
       case "tool-approval-request":
         this.#content.push(part);
         return;
+      case "response-metadata": {
+        const { id, modelId } = part;
+        this.#response = { ...this.#response, ...(id && { id }), ...(modelId && { modelId }) };
+        return;
+      }
       case "finish":
         this.#end = part;
         return;
@@ -113,7 +119,7 @@ class ResponseAssembler {
     const { usage, finishReason } = this.#end;
     const result = { content: this.#content.filter(hasContent), usage, finishReason, warnings: [] };
     checkResponse(result);
-    return result;
+    return this.#response ? { ...result, response: this.#response } : result;
   }
 
   #text(

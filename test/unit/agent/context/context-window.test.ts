@@ -157,3 +157,15 @@ test("a failed summary falls back to trimming", async () => {
   expect((await say("Second")).text).toBe("ok");
   expect(prompts.at(-1)).not.toContain("First");
 });
+
+test("history that one model could not fit is sent to another", async () => {
+  const options: Partial<ReactAgentOptions> = {};
+  const { say, prompts } = chat(options, windowOf(2_000));
+  await say("I am Ada");
+  for (let turn = 0; turn < 5; turn++) await say("word ".repeat(80));
+  expect(prompts.at(-1)).not.toContain("Ada");
+  const larger = scriptedModel(() => "ok");
+  options.llm = { ...larger, modelId: "larger" };
+  await say("Who am I?");
+  expect(JSON.stringify(larger.calls[0]?.prompt)).toContain("Ada");
+});

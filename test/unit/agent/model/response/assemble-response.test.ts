@@ -132,3 +132,9 @@ test("emits the same chunks for streamed and non-streamed responses", () => {
     { type: "tool-input-delta", id: "m", toolCallId: "c", delta: "{}" },
   ]);
 });
+
+test("keeps the response's ID and model, which may arrive separately", async () => {
+  const type = "response-metadata";
+  const { response } = await assembleResponse(streamOf({ type, id: "r1" }, { type, modelId: "m" }, finish), { signal });
+  expect(response).toEqual({ id: "r1", modelId: "m" });
+});
