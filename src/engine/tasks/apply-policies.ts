@@ -59,6 +59,7 @@ export async function applyPolicies<T>(target: PolicyTarget<T>, policies: TaskPo
     return withRetry(retry, runTry, {
       ports,
       signal: cancellation.signal,
+      name: target.node,
       final: isNonRetryable,
       heartbeat,
       onRetry,
