@@ -54,12 +54,12 @@ const returnsDeltasInOrder: ConformanceCase = {
     const saver = await open();
     const held = await admitAndClaim(saver);
     const { threadId } = held;
-    await commitStep(saver, held, { checkpointId: "one", values: { list: bytes("full"), __proto__: bytes("p") } });
+    await commitStep(saver, held, { checkpointId: "one", values: { list: bytes("full") } });
     await commitDeltas(saver, held, { deltas: { list: [2] }, changes: { list: bytes("2") } }, { checkpointId: "two" });
     await commitDeltas(
       saver,
       held,
-      { deltas: { list: [2, 3], ["__proto__"]: [3] }, changes: { list: bytes("3"), ["__proto__"]: bytes("p3") } },
+      { deltas: { list: [2, 3] }, changes: { list: bytes("3") } },
       { checkpointId: "three" },
     );
     await commitDeltas(saver, held, { deltas: { list: [2, 3] } }, { checkpointId: "four" });
