@@ -1,5 +1,6 @@
 /** Encodes a caller's input for the run record. Values of untracked channels are passed separately, in memory. */
 import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
+import { encodeRunRequest, type StoredRequest } from "../engine/persistence/encode-run-request.ts";
 import { omitUntracked } from "../engine/persistence/omit-untracked-channels.ts";
 import { invalid } from "../errors.ts";
 import type { Plan } from "../graph/execution-plan.ts";
@@ -14,8 +15,7 @@ export type EncodedRunInput = Pick<RunRequest, "kind" | "input" | "whole">;
  * executes in this process.
  */
 export function encodeRunInput(plan: Plan, kind: RunKind, value: unknown, isInProcess: boolean): EncodedRunInput {
-  const root = kind === "update" ? "values" : kind;
-  if (!plan.untracked) return { kind, input: encodeValue(value, root) };
+  if (!plan.untracked) return { kind, input: encodeByKind(kind, value) };
   const originals = new Map<string, object>();
   const stored = mapChannelParts(kind, value, (part, field) => {
     const storable = omitUntracked(plan, part);
@@ -30,13 +30,18 @@ export function encodeRunInput(plan: Plan, kind: RunKind, value: unknown, isInPr
     originals.set(field, part as object);
     return storable;
   });
-  const input = encodeValue(stored, root);
+  const input = encodeByKind(kind, stored);
   if (originals.size === 0) return { kind, input };
   // Tracked values are decoded into copies, so that later mutations by the caller do not affect the run.
   const whole = mapChannelParts(kind, decodeValue(input), (part, field) =>
     originals.has(field) ? { ...originals.get(field), ...(part as object) } : part,
   );
   return { kind, input, whole };
+}
+
+function encodeByKind(kind: RunKind, value: unknown): Uint8Array {
+  if (kind === "input") return encodeValue(value, kind);
+  return encodeRunRequest(value as StoredRequest, kind === "update" ? "values" : kind);
 }
 
 /** Applies `change` to each part of the input whose keys may be channel names. */

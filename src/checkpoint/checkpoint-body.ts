@@ -73,6 +73,8 @@ export type StoredCall = readonly [
 
 export interface CheckpointBody {
   readonly source: CheckpointSource;
+  /** The node that a state update wrote as. Copies and forks keep the last writer of their source. */
+  readonly asNode?: string | undefined;
   /** Version of the graph that wrote it; absent in checkpoints of the first format. */
   readonly version?: string;
   /** The output channels, if only some channels are returned to callers. A functional graph has exactly one. */

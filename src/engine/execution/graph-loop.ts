@@ -216,7 +216,7 @@ export class GraphLoop implements Waiter {
     const { snapshot } = transition;
     this.#markDirty(transition.changed);
     const build = (seq: number): CommitParts => ({
-      checkpoint: this.#buildCheckpoint(snapshot, seq, source, 0, []),
+      checkpoint: this.#buildCheckpoint(snapshot, seq, source, 0, [], transition.asNode),
       writes,
       ...(end ? { finish: buildRunFinish(this.#scope.runId, end, snapshot) } : {}),
     });
@@ -387,6 +387,7 @@ export class GraphLoop implements Waiter {
     source: CheckpointSource,
     taken: number,
     outcomes: readonly TaskOutcome[],
+    asNode?: string,
   ): NonNullable<CommitParts["checkpoint"]> {
     const fields: CheckpointFields = {
       ns: this.#ns,
@@ -395,6 +396,7 @@ export class GraphLoop implements Waiter {
       changed: this.#dirtyChannels,
       written: this.#writtenObjects ?? noObjects,
       source,
+      asNode,
       taken,
       updates: toStoredUpdates(this.#plan, snapshot.values, outcomes),
       caller: this.#invocation,

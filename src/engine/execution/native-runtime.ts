@@ -16,7 +16,7 @@ import { toCommandFields } from "../persistence/pending-commands.ts";
 import { mergePendingWrites } from "../persistence/pending-writes.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
-import { applyStateUpdate } from "../state/apply-state-update.ts";
+import { applyStateUpdate, findLastWriter } from "../state/apply-state-update.ts";
 import { formatCheckpointId, type Snapshot } from "../state/in-memory-snapshot.ts";
 import { commandToInput, prepareCommandWrites } from "../state/prepare-input-command.ts";
 import { selectOutput } from "../state/select-graph-output.ts";
@@ -165,7 +165,8 @@ export class NativeRuntime implements GraphRuntime {
     const snapshot: Snapshot = { ...from, checkpointId: formatCheckpointId(runId, from.step) };
     const writes = buildForkWrites(stored, answers, runId, snapshot.checkpointId);
     this.#indexResumeValues(writes);
-    await this.#loop.commitSnapshot({ snapshot, changed: [] }, "fork", writes);
+    const asNode = findLastWriter(this.#context.plan, stored);
+    await this.#loop.commitSnapshot({ snapshot, changed: [], asNode }, "fork", writes);
     return undefined;
   }
 

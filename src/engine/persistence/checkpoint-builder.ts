@@ -56,6 +56,7 @@ export interface CheckpointFields {
   /** The objects that nodes have written since the last checkpoint. Lists contribute their items. */
   readonly written: ReadonlySet<unknown>;
   readonly source: CheckpointSource;
+  readonly asNode?: string | undefined;
   readonly taken: number;
   readonly updates: readonly StoredUpdate[];
   readonly caller: SubgraphInvocation | undefined;
@@ -112,6 +113,7 @@ export class CheckpointBuilder {
     const waiting = deferred.length > 0 ? deferred : undefined;
     const body = encodeBody({
       source,
+      asNode: fields.asNode,
       version,
       output,
       preserved,

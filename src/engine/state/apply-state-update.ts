@@ -82,14 +82,17 @@ async function computeUpdate(
   if ((values === null || values === undefined) && goto.length === 0) {
     const step = loop.snapshot.step + 1;
     const copy = { ...loop.snapshot, checkpointId: formatCheckpointId(scope.runId, step), step };
-    if (asNode === undefined) return { snapshot: copy, changed: [] };
+    if (asNode === undefined) return { snapshot: copy, changed: [], asNode: findLastWriter(plan, stored) };
     if (asNode === END) return { snapshot: { ...copy, next: [], sends: [], deferred: [], joins: {} }, changed: [] };
   }
-  const name: unknown = asNode ?? inferLastWriter(plan, stored);
+  const name: unknown = asNode ?? findLastWriter(plan, stored);
+  if (name === undefined)
+    throw invalid("asNode", "is required, because the node that last updated the state is ambiguous");
   if (typeof name !== "string") throw invalid("asNode", "must be the name of a node");
   const node = plan.nodes.get(name);
-  if (node) return await updateAsNode(request, node, loop, scope, plan);
-  if (name === START || name === "input") return await updateAsInput(request, loop.snapshot, scope, plan);
+  if (node) return { ...(await updateAsNode(request, node, loop, scope, plan)), asNode: name };
+  if (name === START || name === "input")
+    return { ...(await updateAsInput(request, loop.snapshot, scope, plan)), asNode: START };
   throw invalid("asNode", `graph "${plan.name}" has no node "${name}"`);
 }
 
@@ -143,16 +146,13 @@ function startRoutingAttempt(node: string, from: Snapshot, scope: RunScope, plan
   });
 }
 
-/**
- * Infers the default `asNode`: the only node that wrote in the last superstep. Throws `InvalidArgument` if that is
- * ambiguous.
- */
-function inferLastWriter(plan: Plan, stored: StoredCheckpoint | undefined): string {
+/** Returns the default `asNode`: the only node that wrote the checkpoint, or undefined if that is ambiguous. */
+export function findLastWriter(plan: Plan, stored: StoredCheckpoint | undefined): string | undefined {
   if (!stored) return START;
-  const { updates, source } = decodeBody(stored.checkpoint);
+  const { updates, source, asNode } = decodeBody(stored.checkpoint);
   if (plan.nodes.size === 1) return [...plan.nodes.keys()][0]!;
+  if (asNode !== undefined && (asNode === START || plan.nodes.has(asNode))) return asNode;
   const writers = [...new Set((updates ?? []).map(([node]) => node))].filter((node) => plan.nodes.has(node));
   if (writers.length === 1) return writers[0]!;
-  if (writers.length === 0 && source === "input") return START;
-  throw invalid("asNode", "is required, because the node that last updated the state is ambiguous");
+  return writers.length === 0 && source === "input" ? START : undefined;
 }

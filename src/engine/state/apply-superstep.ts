@@ -10,6 +10,8 @@ export interface StateTransition {
   readonly snapshot: Snapshot;
   /** The channels whose value changed. May contain duplicates. */
   readonly changed: readonly string[];
+  /** See `CheckpointBody.asNode`. */
+  readonly asNode?: string | undefined;
 }
 
 /**
