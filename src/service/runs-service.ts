@@ -9,6 +9,7 @@ import { loadRunResult } from "../checkpoint/load-run-result.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
 import { type ResumeValues, toResumeValues } from "../engine/interrupts/resume-values.ts";
+import { encodeRunRequest } from "../engine/persistence/encode-run-request.ts";
 import type { StateUpdateRequest } from "../engine/state/state-update-request.ts";
 import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../errors.ts";
 import { redactSchedules } from "../residency/cross-zone/redact-schedules.ts";
@@ -267,7 +268,7 @@ export class RunsService implements RunsApi {
   async resume(request: ResumeRequest, _signal?: AbortSignal, callerRule?: CallerRule): Promise<RunView> {
     const { threadId, answer } = request;
     const answers: ResumeValues = answer === undefined ? { kind: "none" } : toResumeValues(answer);
-    const runFields = { threadId, kind: "resume", input: encodeValue(answers, "answer") } as const;
+    const runFields = { threadId, kind: "resume", input: encodeRunRequest(answers, "answer") } as const;
     return await this.#start(request, await this.#lastRun(threadId), {
       ...runFields,
       ...(callerRule ? { within: [callerRule] } : {}),
@@ -307,7 +308,7 @@ export class RunsService implements RunsApi {
     const run = await this.#start({ whenBusy: "reject", ...request }, await this.#lastRun(threadId), {
       threadId,
       kind: "update",
-      input: encodeValue(edit, "values"),
+      input: encodeRunRequest(edit, "values"),
       ...(checkpointId === undefined ? {} : { fromCheckpointId: checkpointId }),
       ...(callerRule ? { within: [callerRule] } : {}),
     });
