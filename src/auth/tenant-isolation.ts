@@ -179,7 +179,7 @@ function scopeDataToTenant(data: DataApi, tenant: string, ids: Ids): DataApi {
 }
 
 /** Translates between the IDs that a tenant uses and the prefixed IDs in the store. */
-class TenantNamespace {
+export class TenantNamespace {
   readonly #prefix: string;
 
   constructor(tenant: string) {

@@ -1,5 +1,7 @@
 /** Serves a coordinator's runs through the API of LangGraph's Agent Server. */
 import type { Access, Action } from "../../../src/auth/grant.ts";
+import { TenantNamespace } from "../../../src/auth/tenant-isolation.ts";
+import { findCheckpointBeforeUpdate } from "../../../src/checkpoint/find-checkpoint-before-update.ts";
 import { checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
 import { type CorsOptions, withCors } from "../../../src/http/cors.ts";
 import { withBasePath } from "../../../src/http/strip-base-path.ts";
@@ -134,11 +136,25 @@ function createAuthenticator(
       context,
       zone,
       reauthorize,
+      findCheckpointBeforeUpdate: createCheckpointFinder(saver, tenant),
       checkRegion(modelRegion) {
         for (const regions of zone ? [...rules, [zone]] : rules)
           checkOutboundCall(enforcer?.read({ regions }) ?? { regions }, "The embedding model", modelRegion, noMetrics);
       },
     };
+  };
+}
+
+function createCheckpointFinder(
+  saver: ServedRuns["saver"],
+  tenant: string | undefined,
+): CallerScope["findCheckpointBeforeUpdate"] {
+  return async ({ threadId, runId, seq }) => {
+    if (!saver?.head || !saver.commits) return undefined;
+    const history = { head: saver.head.bind(saver), commits: saver.commits.bind(saver) };
+    const toStoredId = tenant === undefined ? (id: string) => id : new TenantNamespace(tenant).toStoredId;
+    const location = { threadId: toStoredId(threadId), runId: toStoredId(runId), seq };
+    return await findCheckpointBeforeUpdate(history, location).catch(rethrowAsServiceError);
   };
 }
 

@@ -9,9 +9,9 @@ export interface ServedRuns {
   readonly ports: Ports;
   /**
    * Provides the store's region for residency filtering. Without it, applications that declare a region see no run
-   * state.
+   * state. The LangGraph API uses `head` and `commits` to tell a run's new messages from earlier ones.
    */
-  readonly saver?: Pick<Saver, "identity" | "zones">;
+  readonly saver?: Pick<Saver, "identity" | "zones"> & Partial<Pick<Saver, "head" | "commits">>;
   /** Looks up the residency rules of threads and runs. */
   readonly enforcer?: RuleLookup;
   /** Starts polling for due timers, schedules and webhooks. */

@@ -30,6 +30,9 @@ const typesByRole: ReadonlyMap<unknown, string> = new Map([
   ["assistant", "ai"],
 ]);
 const rolesByType: ReadonlyMap<unknown, unknown> = new Map([...typesByRole].map(([role, type]) => [type, role]));
+/** LangChain's message types, their aliases, and class names such as `AIMessageChunk`. */
+const messageTypePattern =
+  /^(human|user|ai|assistant|system|developer|tool|function|generic|chat|remove)$|Message(Chunk)?$/;
 
 /** Converts the messages in a state or an update. */
 export function toClientValues(graph: ServedGraph | undefined, values: Json): Json {
@@ -59,7 +62,7 @@ export function findMessages(values: unknown): FlatMessage[] {
 
 export function isFlatMessage(value: unknown): value is FlatMessage {
   if (!isObject(value) || typeof value.id !== "string" || typeof value.type !== "string") return false;
-  return typeof value.content === "string" || Array.isArray(value.content);
+  return messageTypePattern.test(value.type) && (typeof value.content === "string" || Array.isArray(value.content));
 }
 
 export function toContentBlocks(content: unknown): Fields[] {

@@ -1,4 +1,5 @@
 /** What a route knows about the server and the caller. */
+import type { UpdateLocation } from "../../checkpoint/find-checkpoint-before-update.ts";
 import type { Ports } from "../../ports.ts";
 import type { RunsApi } from "../../run/api/runs-api.ts";
 import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";
@@ -20,6 +21,8 @@ export interface CallerScope {
   readonly zone: string;
   /** Throws if the caller's residency rule excludes the embedding model's region. */
   readonly checkRegion: (region: string | undefined) => void;
+  /** Returns a checkpoint's ID. Pass only updates from `runs.join`, which checks the run's residency rule. */
+  readonly findCheckpointBeforeUpdate: (update: UpdateLocation) => Promise<string | undefined>;
   /** Throws if the caller's token is no longer valid. */
   readonly reauthorize?: (() => Promise<void>) | undefined;
 }

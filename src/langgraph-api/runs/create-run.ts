@@ -142,7 +142,7 @@ async function addResumeDetails(
   const isHosted = call.graphs.get(request.graph)?.plan.hosted;
   const details = omitUndefined({
     ...detailsOf(request),
-    resumedFrom: request.encoded && !command.value("update") ? state.checkpointId : undefined,
+    resumedFrom: isHosted && request.encoded && !command.value("update") ? state.checkpointId : undefined,
     answered: findAnswered(state, command.value("resume")).slice(0, maxAnsweredIds),
   });
   // useStream names the current checkpoint in every run. A native graph would fork from it, and restart paused subgraphs.

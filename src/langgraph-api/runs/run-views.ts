@@ -22,7 +22,7 @@ export type RunDetails = {
   readonly subgraphs?: boolean;
   /** The run's position on its thread, from 1. */
   readonly ordinal?: number;
-  /** The checkpoint that a resuming run continues from without changing it. */
+  /** The checkpoint that a hosted graph continues from without changing it. */
   readonly resumedFrom?: string;
   /** The IDs of the interrupts that the run answers. */
   readonly answered?: readonly string[];

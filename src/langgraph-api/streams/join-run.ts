@@ -1,5 +1,4 @@
-import type { JoinFrame, JoinOptions, ThreadState } from "../../run/api/runs-api.ts";
-import { findMessages, toClientValues } from "../graphs/message-conversion.ts";
+import type { JoinFrame, JoinOptions } from "../../run/api/runs-api.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
 import { type FoundRun, waitUntilAdmitted } from "../runs/find-runs.ts";
@@ -32,22 +31,11 @@ export async function* joinRun(
   }
 }
 
-/** Returns the IDs of the messages that a native graph resumes with. `joinRun` does not repeat that state. */
-export async function readResumedMessageIds(call: ApiCall, run: FoundRun): Promise<string[]> {
-  const graph = call.graphs.get(run.graph.name);
-  const state = graph?.plan.hosted ? undefined : await readResumedState(call, run);
-  return state ? findMessages(toClientValues(graph, state.values)).map(({ id }) => id) : [];
-}
-
-async function readResumedState({ runs }: ApiCall, run: FoundRun): Promise<ThreadState | undefined> {
+async function readResumedCheckpoint({ runs }: ApiCall, run: FoundRun): Promise<JoinFrame[]> {
   const { resumedFrom: checkpointId } = detailsOf(run);
-  return checkpointId ? await runs.getState({ threadId: run.threadId, checkpointId }).catch(ignoreNotFound) : undefined;
-}
-
-async function readResumedCheckpoint(call: ApiCall, run: FoundRun): Promise<JoinFrame[]> {
-  const state = call.graphs.get(run.graph.name)?.plan.hosted && (await readResumedState(call, run));
+  const state = checkpointId && (await runs.getState({ threadId: run.threadId, checkpointId }).catch(ignoreNotFound));
   if (!state) return [];
-  const { checkpointId, parentId = null, step, source, next, values } = state;
+  const { parentId = null, step, source, next, values } = state;
   return [
     { ...earlierCommit, kind: "values", data: values },
     { ...earlierCommit, kind: "checkpoints", data: { checkpointId, parentId, step, source, next, values } },

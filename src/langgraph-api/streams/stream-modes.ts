@@ -27,10 +27,10 @@ export function readStreamModes(fields: RequestFields): string[] | undefined {
 
 /**
  * Returns the run events from which these stream modes are built. `updates` replace tokens that were missed, `values`
- * tell new messages from old ones, and `custom` carries the chunks of hosted graphs.
+ * supply `messages/complete`, and `custom` carries the chunks of hosted graphs.
  */
 export function toEventKinds(modes: readonly string[]): EventKind[] {
-  const wanted = ["updates", "custom", ...modes.map(toGraphMode), ...(modes.some(isMessagesMode) ? ["values"] : [])];
+  const wanted = ["updates", "custom", ...modes.map(toGraphMode), ...(modes.includes("messages") ? ["values"] : [])];
   return allEventKinds.filter((kind) => wanted.includes(kind));
 }
 

@@ -1,7 +1,17 @@
 /** What clients receive when a native graph retracts, repeats or overwrites messages. */
-import { afterAll, beforeAll, expect, it } from "vitest";
-import { interrupt, MessagesAnnotation, Overwrite, START, StateGraph } from "../../../src/mod.ts";
-import { type Api, collect, isRunEnd, startCluster, subscribe, type TestCluster, userInput } from "./test-cluster.ts";
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from "vitest";
+import { END, interrupt, MessagesAnnotation, Overwrite, START, StateGraph } from "../../../src/mod.ts";
+import { ReplayBuffer } from "../../../src/service/events/replay-buffer.ts";
+import {
+  type Api,
+  collect,
+  isRunEnd,
+  startCluster,
+  subscribe,
+  type TestCluster,
+  userInput,
+  type Wire,
+} from "./test-cluster.ts";
 
 const answer = (content: string, id: string = content) => ({ id, role: "assistant", content }) as const;
 
@@ -17,8 +27,10 @@ const retried = new StateGraph(MessagesAnnotation)
   .addEdge(START, "answer")
   .compile({ name: "retried" });
 
+let questionGate: PromiseWithResolvers<void> | undefined;
 const repeating = new StateGraph(MessagesAnnotation)
-  .addNode("answer", ({ messages }) => {
+  .addNode("answer", async ({ messages }) => {
+    await questionGate?.promise;
     if (messages.at(-1)?.content === "Ask") interrupt("Continue?");
     return { messages: [...messages, answer(`Answer ${messages.length}`)] };
   })
@@ -30,12 +42,35 @@ const overwriting = new StateGraph(MessagesAnnotation)
   .addEdge(START, "summarize")
   .compile({ name: "overwriting" });
 
+const looping = new StateGraph(MessagesAnnotation)
+  .addNode("answer", ({ messages }) => ({ messages: [answer(`Answer ${messages.length}`)] }))
+  .addEdge(START, "answer")
+  .addConditionalEdges("answer", ({ messages }) => (messages.length % 21 === 0 ? END : "answer"))
+  .compile({ name: "looping" });
+
+let gate = Promise.withResolvers<void>();
+const parallel = new StateGraph(MessagesAnnotation)
+  .addNode("slow", async (_state, { streamMessage }) => {
+    gate = Promise.withResolvers();
+    streamMessage({ type: "text-delta", id: "slow", delta: "Hello" });
+    await gate.promise;
+    streamMessage({ type: "text-delta", id: "slow", delta: " world" });
+    return { messages: [answer("Hello world", "slow")] };
+  })
+  .addNode("fast", ({ messages }) => ({ messages: [...messages, answer("Fast")] }))
+  .addEdge(START, "slow")
+  .addEdge(START, "fast")
+  .compile({ name: "parallel" });
+
+const tokensOf = (events: Wire[]) =>
+  events.filter(({ event }) => event === "messages").map(({ data }) => data[0].content);
+const inputWithAnswer = { messages: [answer("Old"), { role: "user", content: "Hi" }] };
 const input = userInput("Hi");
 let cluster: TestCluster;
 let api: Api;
 
 beforeAll(async () => {
-  cluster = await startCluster([retried, repeating, overwriting]);
+  cluster = await startCluster([retried, repeating, overwriting, looping, parallel]);
   api = cluster.replica();
 });
 afterAll(() => cluster.close());
@@ -63,7 +98,7 @@ it.each([
   const v1 = await collect(
     runs.stream(id, "repeating", { ...(command ? { command } : { input }), streamMode: "messages-tuple" }),
   );
-  expect(v1.filter(({ event }) => event === "messages").map(({ data }) => data[0].content)).toEqual(["Answer 3"]);
+  expect(tokensOf(v1)).toEqual(["Answer 3"]);
   const v2 = await collect(
     await subscribe(api, id),
     (event) => isRunEnd(event) && event.event_id.includes(v1[0].data.run_id),
@@ -78,4 +113,76 @@ it("converts the messages inside an overwrite", async () => {
   expect(events[1].data.summarize.messages).toMatchObject({ __overwrite__: [{ type: "ai", content: "Summary" }] });
   await threads.updateState(id, { values: { messages: { __overwrite__: input.messages } } });
   expect((await threads.getState(id)).values).toMatchObject(input);
+});
+
+it("does not send the conversation from the worker at every step of a token stream", async () => {
+  const { runs, threads } = api.client();
+  const { thread_id: id } = await threads.create();
+  const historyBytes = 200_000;
+  await runs.wait(id, "looping", { input: userInput("x".repeat(historyBytes)) });
+  const append = vi.spyOn(ReplayBuffer.prototype, "append");
+  onTestFinished(() => append.mockRestore());
+  const events = await collect(runs.stream(id, "looping", { input, streamMode: "messages-tuple" }));
+  expect(tokensOf(events)).toHaveLength(20);
+  const eventBytes = append.mock.calls.reduce((total, [{ data }]) => total + data.length, 0);
+  expect(eventBytes).toBeLessThan(historyBytes / 10);
+});
+
+it("does not stream the answers in a tenant's input", async () => {
+  const { runs } = cluster
+    .replica({ access: async () => ({ subject: "app", tenant: "acme", actions: ["run", "read"] }) })
+    .client();
+  const stream = runs.stream(null, "repeating", { input: inputWithAnswer, streamMode: "messages-tuple" });
+  expect(tokensOf(await collect(stream))).toEqual(["Answer 2"]);
+});
+
+it("does not stream earlier messages when a run starts from an earlier checkpoint", async () => {
+  const { runs, threads } = api.client();
+  const { thread_id: id } = await threads.create();
+  await runs.wait(id, "repeating", { input: inputWithAnswer });
+  const { checkpoint } = (await threads.getHistory(id))[1]!;
+  const stream = runs.stream(id, "repeating", { checkpoint, streamMode: "messages-tuple" });
+  expect(tokensOf(await collect(stream))).toEqual(["Answer 2"]);
+});
+
+it("does not stream earlier messages when a resume was queued on a busy thread", async () => {
+  const { runs, threads } = api.client();
+  const { thread_id: id } = await threads.create();
+  await runs.wait(id, "repeating", { input });
+  questionGate = Promise.withResolvers();
+  await runs.create(id, "repeating", { input: userInput("Ask") });
+  const stream = runs.stream(id, "repeating", { command: { resume: true }, streamMode: "messages-tuple" });
+  await stream.next();
+  questionGate.resolve();
+  expect(tokensOf(await collect(stream))).toEqual(["Answer 3"]);
+});
+
+it.each([
+  ["messages", ["Hello", "Fast", "Hello world"]],
+  ["messages-tuple", ["Hello", "Fast", " world"]],
+] as const)("continues a message after a parallel task has finished, in the mode %s", async (streamMode, expected) => {
+  const texts: string[] = [];
+  const stream: AsyncIterable<Wire> = api
+    .client()
+    .runs.stream(null, "parallel", { input: inputWithAnswer, streamMode });
+  for await (const { event, data } of stream) {
+    if (event === "messages" || event === "messages/partial") texts.push(data[0].content);
+    if (texts.includes("Fast")) gate.resolve();
+  }
+  expect(texts).toEqual(expected);
+});
+
+it("continues the v1 message beside a retracted one", async () => {
+  const events = await collect(api.client().runs.stream(null, "retried", { input, streamMode: "messages" }));
+  const texts = events.filter(({ event }) => event === "messages/partial").map(({ data }) => data[0].content);
+  expect(texts).toEqual(["Wrong", "Hello", "Right", "Hello world"]);
+});
+
+it.each(["chat", "repeating"])("replays only the answer of an earlier run of %s from the store", async (graph) => {
+  const { runs, threads } = api.client();
+  const { thread_id: id } = await threads.create();
+  const live = await collect(runs.stream(id, graph, { input: inputWithAnswer, streamMode: "messages-tuple" }));
+  await runs.wait(id, graph, { input });
+  const replayed = await collect(cluster.replica().client().runs.joinStream(id, live[0].data.run_id));
+  expect(tokensOf(replayed)).toEqual([tokensOf(live).join("")]);
 });

@@ -13,6 +13,7 @@ import { toCheckpoint } from "../../threads/state-views.ts";
 import { ChunkDecoder, type DecodedChunk, type MessageTuple } from "../chunk-decoder.ts";
 import type { ServerSentEvent } from "../event-stream-response.ts";
 import { mergeMessageChunks } from "../merge-message-chunks.ts";
+import { toEventKinds } from "../stream-modes.ts";
 
 export class V1EventEncoder {
   readonly #call: ApiCall;
@@ -20,6 +21,7 @@ export class V1EventEncoder {
   readonly #modes: readonly string[];
   readonly #decoder: ChunkDecoder;
   readonly #isResumed: boolean;
+  readonly #receivesValues: boolean;
   /** The messages streamed since the last commit. They are accumulated only for the mode `messages`. */
   readonly #uncommitted: Map<string, FlatMessage> = new Map();
   readonly #committedIds: Set<string> = new Set();
@@ -36,11 +38,12 @@ export class V1EventEncoder {
     this.#run = run;
     this.#modes = modes;
     this.#isResumed = after !== undefined;
+    this.#receivesValues = toEventKinds(modes).includes("values");
     this.#decoder = new ChunkDecoder(call.graphs.get(run.graph.name));
     this.#tokens = after && readCursor("Last-Event-ID", after).open ? "resumed" : "complete";
   }
 
-  /** Marks messages as older than the run, so that they are not streamed if a node returns them. */
+  /** Marks messages as already stored, so that they are not streamed if a node returns them. */
   skipMessages(ids: readonly string[]): void {
     for (const id of ids) this.#committedIds.add(id);
   }
@@ -57,8 +60,9 @@ export class V1EventEncoder {
     const { mode, path, data } = chunk;
     switch (mode) {
       case "retract":
+        return this.#discardTokens(event.attempt, "complete", (data as { messageId?: string }).messageId);
       case "gap":
-        return this.#discardTokens(event.attempt, mode === "gap" ? "missed" : "complete");
+        return this.#discardTokens(event.attempt, "missed");
       case "messages":
         return this.#tokens === "missed" ? [] : this.#encodeMessage(path, data as MessageTuple);
       case "updates":
@@ -119,22 +123,25 @@ export class V1EventEncoder {
   }
 
   /** A superstep ends after the last event of its commit. */
-  #trackSuperstep({ ns, seq }: JoinedEvent): void {
+  #trackSuperstep({ id, kind, ns, seq }: JoinedEvent): void {
     if (this.#commitSeq !== 0 && seq !== this.#commitSeq) {
       for (const id of this.#uncommitted.keys()) this.#committedIds.add(id);
       this.#uncommitted.clear();
       this.#tokens = "complete";
     }
-    this.#commitSeq = ns === "" ? seq : 0;
+    // A task can report while its siblings still stream. Without `values`, that may be the only sign of the commit.
+    const isEarly = this.#receivesValues && kind === "updates" && id !== "" && readCursor("id", id).early !== undefined;
+    this.#commitSeq = ns === "" && !isEarly ? seq : 0;
   }
 
   /**
-   * Discards uncommitted tokens on the client. Resending `metadata` resets the SDK's partial messages, and resending
-   * `values` removes the messages that the next attempt does not stream again.
+   * Discards the uncommitted tokens of one message, or of all. Resending `metadata` tells the client, and resending `values`
+   * removes the messages that the next attempt does not stream again.
    */
-  #discardTokens(attempt: number, tokens: "complete" | "missed"): ServerSentEvent[] {
+  #discardTokens(attempt: number, tokens: "complete" | "missed", messageId?: string): ServerSentEvent[] {
     const hasTokens = this.#uncommitted.size > 0 || this.#tokens === "resumed";
-    this.#uncommitted.clear();
+    if (messageId === undefined) this.#uncommitted.clear();
+    else this.#uncommitted.delete(messageId);
     this.#tokens = tokens;
     if (!hasTokens) return [];
     return [
@@ -146,10 +153,12 @@ export class V1EventEncoder {
   /** LangGraph streams every message that a node returns. A native graph streams only a model's tokens. */
   #unstreamedMessages({ id, node }: JoinedEvent, update: object): ServerSentEvent[] {
     const wasMissed = this.#tokens === "missed" || (id !== "" && !readCursor("id", id).buffered);
+    const added = this.#newMessages(Object.values(update)).filter((message) => !this.#committedIds.has(message.id));
+    this.skipMessages(added.map((message) => message.id));
     if (this.#decoder.isHosted && !wasMissed) return [];
-    return this.#newMessages(Object.values(update))
+    return added
       .filter(({ type }) => type === "tool" || (type === "ai" && this.#tokens !== "resumed"))
-      .filter((message) => !this.#committedIds.has(message.id) && !this.#uncommitted.has(message.id))
+      .filter((message) => !this.#uncommitted.has(message.id))
       .flatMap((message) => this.#encodeMessage([], [message, { langgraph_node: node, tags: [] }]));
   }
 

@@ -4,8 +4,9 @@ import type { OnDisconnect } from "../../../run/api/runs-api.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";
 import type { FoundRun } from "../../runs/find-runs.ts";
 import { detailsOf } from "../../runs/run-views.ts";
+import { EarlierMessageReader } from "../earlier-message-reader.ts";
 import type { EventBatches } from "../event-stream-response.ts";
-import { joinRun, readResumedMessageIds } from "../join-run.ts";
+import { joinRun } from "../join-run.ts";
 import { isMessagesMode, toEventKinds } from "../stream-modes.ts";
 import { V1EventEncoder } from "./event-encoder.ts";
 import { ModelEndSynthesizer } from "./model-end-synthesizer.ts";
@@ -34,15 +35,16 @@ export async function* streamRun(
   const modelEnds = modes.includes("events")
     ? new ModelEndSynthesizer({ isHosted, isResumed: after !== undefined })
     : undefined;
+  const earlierMessages = modes.some(isMessagesMode) ? new EarlierMessageReader(call, run) : undefined;
   const frames = joinRun(call, run, omitUndefined({ after, onDisconnect, events: toEventKinds(modes) }), signal);
   // Joining precedes the first event, so that a client that disconnects right after it still cancels the run.
   const first = frames.next();
   first.catch(() => undefined);
   try {
     if (after === undefined) yield [{ ...encoder.metadata(1), id: firstEventId }];
-    if (modes.some(isMessagesMode)) encoder.skipMessages(await readResumedMessageIds(call, run));
     for (let next = await first; !next.done; next = await frames.next()) {
       const frame = next.value;
+      if (earlierMessages) encoder.skipMessages(await earlierMessages.readIds(frame));
       const encoded = frame.type === "end" ? encoder.end(frame) : encoder.encode(frame);
       const events = modelEnds?.amend(encoded) ?? encoded;
       const last = events.pop();

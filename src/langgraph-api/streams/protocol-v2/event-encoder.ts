@@ -40,7 +40,7 @@ export class V2EventEncoder {
   #attempt = 1;
   /** A commit's values wait for its checkpoint, which the protocol sends first. */
   #heldValues: EventDraft | undefined;
-  #storedMessageIds: ReadonlySet<string> = new Set();
+  #storedMessageIds: Set<string> = new Set();
 
   constructor(run: RunSummary, graph: ServedGraph | undefined, ordinal: number) {
     this.#run = run;
@@ -51,7 +51,7 @@ export class V2EventEncoder {
 
   /** Marks messages as older than the run, so that they are not streamed if a node returns them. */
   skipMessages(ids: readonly string[]): void {
-    this.#storedMessageIds = new Set(ids);
+    for (const id of ids) this.#storedMessageIds.add(id);
   }
 
   start(): SequencedEvent[] {
@@ -98,6 +98,9 @@ export class V2EventEncoder {
         if (!this.#decoder.isHosted) return this.#messages.retract((data as { messageId?: string }).messageId);
         // A hosted graph's next attempt has new message IDs. Any event for an old ID would show that message again.
         this.#messages.discard();
+        return [];
+      case "gap":
+        this.#messages.pauseOpenMessages();
         return [];
       case "messages": {
         const [chunk, { langgraph_node: node, langgraph_checkpoint_ns: task }] = data as MessageTuple;

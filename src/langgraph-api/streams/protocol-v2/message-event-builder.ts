@@ -21,6 +21,7 @@ interface OpenMessage {
   /** The content blocks so far, by `text`, `reasoning` or the ID of a tool call. */
   readonly blocks: Map<string, Fields>;
   message?: FlatMessage;
+  isPaused?: boolean;
 }
 
 export class MessageEventBuilder {
@@ -44,6 +45,7 @@ export class MessageEventBuilder {
   append(source: EventSource, chunk: FlatMessage): EventDraft[] {
     const events: Fields[] = [];
     const open: OpenMessage = this.#open.get(chunk.id) ?? { source, blocks: new Map() };
+    if (open.isPaused) return [];
     if (!open.message)
       events.push({ event: "message-start", id: chunk.id, role: chunk.type, tool_call_id: chunk.tool_call_id });
     this.#open.set(chunk.id, open);
@@ -72,8 +74,14 @@ export class MessageEventBuilder {
   /** Finishes a stored message with its final content. It is sent whole if its tokens were missed. */
   commit(source: EventSource, message: FlatMessage): EventDraft[] {
     if (this.#finishedIds.has(message.id)) return [];
-    const start = this.#open.has(message.id) ? [] : this.append(source, message);
-    return [...start, ...this.#finish(message, textsOf(message))];
+    const open = this.#open.get(message.id);
+    const unsent = open ? this.#appendRemainder(open, message) : this.append(source, message);
+    return [...unsent, ...this.#finish(message, textsOf(message))];
+  }
+
+  /** Withholds the tokens that follow a gap, which would leave a hole in the text. `commit` sends the remainder. */
+  pauseOpenMessages(): void {
+    for (const open of this.#open.values()) open.isPaused = true;
   }
 
   /** Finishes the messages that were streamed but not stored. */
@@ -96,6 +104,19 @@ export class MessageEventBuilder {
   discard(): void {
     this.#open.clear();
     this.#forwarding.clear();
+  }
+
+  #appendRemainder(open: OpenMessage, stored: FlatMessage): EventDraft[] {
+    if (!open.isPaused) return [];
+    open.isPaused = false;
+    const remainder = (whole: string, sent: string) => (whole.startsWith(sent) ? whole.slice(sent.length) : "");
+    const chunk = {
+      type: stored.type,
+      id: stored.id,
+      content: remainder(textOfContent(stored.content), textOfContent(open.message?.content)),
+      additional_kwargs: { reasoning_content: remainder(reasoningOf(stored), reasoningOf(open.message)) },
+    };
+    return this.append({ ...open.source, key: `${open.source.key}.remainder` }, chunk);
   }
 
   #finish(

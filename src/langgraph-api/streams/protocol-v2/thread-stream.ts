@@ -7,8 +7,9 @@ import { RequestFields } from "../../request/request-fields.ts";
 import { toPublicId } from "../../request/zone-prefixed-ids.ts";
 import type { FoundRun } from "../../runs/find-runs.ts";
 import { detailsOf } from "../../runs/run-views.ts";
+import { EarlierMessageReader } from "../earlier-message-reader.ts";
 import type { EventBatches, ServerSentEvent } from "../event-stream-response.ts";
-import { joinRun, readResumedMessageIds } from "../join-run.ts";
+import { joinRun } from "../join-run.ts";
 import { allEventKinds } from "../stream-modes.ts";
 import { AbandonedMessageRemover } from "./abandoned-message-remover.ts";
 import { type SequencedEvent, V2EventEncoder } from "./event-encoder.ts";
@@ -78,10 +79,11 @@ async function* encodeRun(
   const encoder = new V2EventEncoder(run, graph, ordinal);
   const abandoned = showsMessages && graph?.plan.hosted ? new AbandonedMessageRemover(call, run.runId) : undefined;
   await abandoned?.load();
-  encoder.skipMessages(await readResumedMessageIds(call, run));
+  const earlierMessages = new EarlierMessageReader(call, run);
   // A queued run is not `running` until its first event.
   const start = encoder.start();
   for await (const frame of joinRun(call, run, { events: allEventKinds, output: false }, signal)) {
+    encoder.skipMessages(await earlierMessages.readIds(frame));
     const events = frame.type === "end" ? encoder.end(frame) : encoder.encode(frame);
     yield [...start.splice(0), ...(abandoned?.amend(frame, events) ?? events)];
   }

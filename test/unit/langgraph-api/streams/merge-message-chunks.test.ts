@@ -15,3 +15,15 @@ test("reasoning accumulates, and outlasts the chunks that have none", () => {
     content: "42",
   });
 });
+
+test("blocks other than text are kept, and joined by index", () => {
+  const thinking = (text: string) => ({ type: "thinking", index: 0, thinking: text });
+  const image = { type: "image", data: "AAAA" };
+  const contents = [[thinking("Let me ")], [thinking("draw.")], "Two ", "cats:", [image], [image]];
+  expect(merge(...contents.map((content) => ({ content }))).content).toEqual([
+    thinking("Let me draw."),
+    { type: "text", text: "Two cats:" },
+    image,
+    image,
+  ]);
+});
