@@ -111,7 +111,10 @@ export class ResidencyEnforcer {
   /** A schedule holds its runs' input. Throws `ResidencyViolation` if the store is outside their rule or their graph's. */
   async checkSchedule({ scheduleId, run }: ScheduleView): Promise<void> {
     const { region } = await this.#stores.locate(scheduleId);
-    for (const rule of [this.read(run.context?.residency), await this.graphRule(scheduleId, run.graph, run.version)])
+    for (const rule of [
+      this.read(run.context?.residency),
+      await this.#readGraphRule(scheduleId, run.graph, run.version),
+    ])
       this.#options.regionChecker.check("admission", rule, "the store", region);
   }
 
@@ -176,6 +179,10 @@ export class ResidencyEnforcer {
    */
   async graphRule(id: string, graph: string, version?: string): Promise<ResidencyRule | undefined> {
     if ((await this.#stores.locate(id)).region === "") return undefined;
+    return await this.#readGraphRule(id, graph, version);
+  }
+
+  async #readGraphRule(id: string, graph: string, version?: string): Promise<ResidencyRule | undefined> {
     const { store } = this.#options;
     const catalog = await readCatalog(store.zones?.get(zoneOf(id)) ?? store, graph);
     const requested = version === undefined ? undefined : catalog[indexOfVersion(catalog, version)];

@@ -41,7 +41,11 @@ export class Schedules {
   constructor(options: SchedulesOptions) {
     const { documents, ports } = options;
     this.#options = options;
-    this.#collection = new DocumentCollection(documents, ports.ids, "schedule");
+    this.#collection = new DocumentCollection<ScheduleView>(documents, ports.ids, "schedule", {
+      isValid: ({ scheduleId, nextMs, run }) =>
+        typeof scheduleId === "string" && typeof nextMs === "number" && typeof run?.graph === "string",
+      logger: ports.logger,
+    });
     this.#poller = new Poller({ ports, intervalMs: pollIntervalMs, subject: "schedules", poll: () => this.#poll() });
   }
 
@@ -76,7 +80,7 @@ export class Schedules {
     checkContext(view.run.context ?? {});
     await this.#options.beforePut?.(view);
     for (;;) {
-      if (await this.#collection.put(scheduleId, view, (await this.#collection.get(scheduleId)) ?? null)) break;
+      if (await this.#collection.put(scheduleId, view, (await this.#collection.getVersion(scheduleId)) ?? null)) break;
     }
     this.#poller.pollNow();
     return view;
@@ -85,7 +89,7 @@ export class Schedules {
   /** Deletes a schedule without affecting the runs it has started. Throws `NotFound`. */
   async remove(scheduleId: string): Promise<void> {
     for (;;) {
-      const entry = await this.#collection.get(scheduleId);
+      const entry = await this.#collection.getVersion(scheduleId);
       if (!entry) throw new AgentmaticError("NotFound", `Schedule ${scheduleId} was not found.`);
       if (await this.#collection.remove(entry)) return;
     }

@@ -3,7 +3,7 @@ import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { Annotation, MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import { filterRunsByRegion } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
 import type { Dialer } from "../../../src/run/worker-protocol-types.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { RunsService, type RunsServiceOptions } from "../../../src/service/runs-service.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 
 export const residency = { regions: ["eu"] };
@@ -14,8 +14,11 @@ function writeOnce(current: string, next: string): string {
 }
 
 /** `outsiders` are a coordinator and a caller in another region. */
-export async function startCluster(stack: AsyncDisposableStack) {
-  const saver = Object.assign(new MemorySaver({ region: "eu-west-1" }), { shared: true });
+export async function startCluster(
+  stack: AsyncDisposableStack,
+  { storeRegion = "eu-west-1", ...options }: RunsServiceOptions & { storeRegion?: string } = {},
+) {
+  const saver = Object.assign(new MemorySaver({ region: storeRegion }), { shared: true });
   const graph = new StateGraph({ text: Annotation<string>({ reducer: writeOnce, default: () => "" }) })
     .addNode("work", () => ({}))
     .addEdge(START, "work");
@@ -33,7 +36,7 @@ export async function startCluster(stack: AsyncDisposableStack) {
   };
   const serve = (region: string) => {
     const coordinator = stack.use(new CoordinatorCore({ saver, dialer, workers: ["a"], region, ports: systemPorts }));
-    const service = new RunsService(coordinator);
+    const service = new RunsService(coordinator, options);
     stack.defer(() => service.close());
     return { runs: service.api, binder: coordinator.enforcer };
   };

@@ -153,3 +153,32 @@ test("never stores a schedule's input outside its rule or its caller's", async (
   await expect(runs.under(residency).putSchedule(schedule)).rejects.toMatchObject(violation);
   expect(await runs.schedules()).toEqual([]);
 });
+
+test("a store without a region takes no schedule of a graph that has a rule", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { runs } = await startCluster(stack, { storeRegion: "" });
+  const put = (graph: string) => runs.putSchedule({ scheduleId: graph, cron: "0 0 1 1 *", run: { graph } });
+  await put("g");
+  await expect(put("eu-only")).rejects.toMatchObject({ code: "ResidencyViolation" });
+  expect(await runs.schedules()).toMatchObject([{ scheduleId: "g" }]);
+});
+
+test.each(["{", '{"format":1,"value":{}}'])(
+  "a corrupt schedule is skipped, and can be replaced or deleted: %s",
+  async (text) => {
+    const { cluster, schedulers } = await setUp(1);
+    const { schedules } = schedulers[0]!;
+    const saver = new MemorySaver({ store: cluster.world.store });
+    for (const key of ["schedule/a", "schedule/b"])
+      await saver.putDocument({ key, version: "1", expected: null, value: new TextEncoder().encode(text) });
+    const put = (scheduleId: string) =>
+      cluster.settle(schedules.put({ scheduleId, cron: "* * * * *", run: { graph: "steps" } }));
+    await put("clock");
+    await cluster.advance(1.5 * minuteMs);
+    expect(idsOf(cluster)).toEqual([minute(1)]);
+    await put("a");
+    expect(await cluster.settle(schedules.list())).toMatchObject([{ scheduleId: "a" }, { scheduleId: "clock" }]);
+    await cluster.settle(schedules.remove("b"));
+    expect(await saver.getDocument("schedule/b")).toBeUndefined();
+  },
+);
