@@ -2,9 +2,8 @@
  * A wake run continues a thread that an earlier run left waiting. Its ID is derived from that run's, so the store admits
  * only one however many timers, signals and cancellations race to start it.
  */
-import { sha256 } from "@noble/hashes/sha2.js";
-import { bytesToHex, utf8ToBytes } from "@noble/hashes/utils.js";
 import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
+import { deriveRunId } from "../run/derive-run-id.ts";
 import { toolFingerprint } from "../run/graph-version.ts";
 import { currentGraph, type RunRecord, type RunSpec } from "../run/record.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
@@ -22,15 +21,11 @@ export interface WakeInput {
 
 /** Longer IDs are shortened, to leave room for the suffix within the ID limit. */
 const maxBaseBytes = 200;
-/** Matches the zone and tenant prefixes, which a shortened ID must keep. */
-const prefixPattern = /^[ -~]{0,100}/;
 
 /** Returns `order~wake1` for `order`, `order~wake2` for `order~wake1`, and so on. */
 export function wakeRunId(runId: string): string {
   const [, base = runId, count = "0"] = /^(.*)~wake([1-9]\d{0,11})$/s.exec(runId) ?? [];
-  const bytes = utf8ToBytes(base);
-  const short = bytes.length > maxBaseBytes ? prefixPattern.exec(base)![0] + bytesToHex(sha256(bytes)) : base;
-  return `${short}~wake${Number(count) + 1}`;
+  return deriveRunId(base, `~wake${Number(count) + 1}`, maxBaseBytes);
 }
 
 /** Returns the graph version that the caller submitted. A wake run itself may name a later one. */

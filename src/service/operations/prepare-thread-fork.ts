@@ -6,6 +6,7 @@ import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { StateUpdateRequest } from "../../engine/state/state-update-request.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { ForkRequest, NewRunOptions } from "../../run/api/runs-api.ts";
+import { deriveRunId } from "../../run/derive-run-id.ts";
 import type { RunRecord } from "../../run/record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { CallerRule } from "../bind-caller-residency-rule.ts";
@@ -26,7 +27,7 @@ export async function prepareFork(
 ): Promise<Fork> {
   const residency = await enforcer.checkThread(threadId);
   // The run ID is derived from the thread ID so that it keeps the tenant prefix.
-  const runId = `${newThreadId}~fork`;
+  const runId = deriveRunId(newThreadId, "~fork");
   // A repeated request copies the same checkpoint, even if the source thread has advanced.
   const wanted = checkpointId ?? copiedCheckpointId(await saver.getRun(runId), threadId);
   const { runId: sourceRunId, checkpointId: from } = await findForkSource(saver, threadId, wanted);

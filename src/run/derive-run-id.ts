@@ -1,0 +1,14 @@
+/** Derives the ID of a retry, fork or wake run from another ID, so that repeating the request finds the same run. */
+import { sha256 } from "@noble/hashes/sha2.js";
+import { bytesToHex, utf8ToBytes } from "@noble/hashes/utils.js";
+import { maxIdBytes } from "./ids.ts";
+
+/** Matches the zone and tenant prefixes, which a shortened ID must keep. */
+const prefixPattern = /^[ -~]{0,100}/;
+
+/** Appends an ASCII suffix. A base longer than `maxBaseBytes` is shortened with a hash, to stay within the ID limit. */
+export function deriveRunId(base: string, suffix: string, maxBaseBytes: number = maxIdBytes - suffix.length): string {
+  const bytes = utf8ToBytes(base);
+  const short = bytes.length > maxBaseBytes ? prefixPattern.exec(base)![0] + bytesToHex(sha256(bytes)) : base;
+  return short + suffix;
+}
