@@ -40,6 +40,7 @@ import type {
   WaitOptions,
 } from "../run/api/runs-api.ts";
 import type { DataApi } from "../run/api/thread-search-and-store-api.ts";
+import { deriveRunId } from "../run/derive-run-id.ts";
 import {
   annotateAcceptedError,
   annotateForkError,
@@ -254,7 +255,7 @@ export class RunsService implements RunsApi {
         `Cannot retry: run ${runId} is ${status}. Only failed, cancelled or dead runs can be retried.`,
       );
     }
-    const retryRunId = `${runId}~retry`;
+    const retryRunId = deriveRunId(runId, "~retry");
     // The derived ID makes the call idempotent: repeating it returns the same retry.
     const existing = await this.#saver.getRun(retryRunId);
     if (existing) return this.#view(existing);
@@ -437,9 +438,8 @@ export class RunsService implements RunsApi {
         : { name, version };
     const { context, whenBusy, maxSteps, maxAttempts, deadlineMs, key, priority, webhook, events = [] } = options;
     checkKinds("events", events);
-    const runId =
-      webhook === undefined ? options.runId : await this.#registerWebhook(webhook, options.runId, runFields.threadId);
-    return await this.#accept({
+    const { runId } = options;
+    const request: BoundRequest = {
       ...runFields,
       graph,
       events,
@@ -455,30 +455,35 @@ export class RunsService implements RunsApi {
       ...(priority === undefined ? {} : { priority }),
       ...(options.metadata === undefined ? {} : { metadata: options.metadata }),
       ...(settings && Object.keys(settings).length > 0 ? { settings: encodeValue(settings, "settings") } : {}),
-    });
+    };
+    return await (webhook === undefined ? this.#accept(request) : this.#acceptWithWebhook(request, webhook));
   }
 
-  /** Stores the webhook before the run is accepted, so that a crash cannot lose it. Returns the run ID. */
-  async #registerWebhook(webhook: string, given: string | undefined, threadId: string): Promise<string> {
-    if (!this.#webhooks) {
+  /** Stores the webhook before the run is accepted, so that a crash cannot lose it. */
+  async #acceptWithWebhook(request: BoundRequest, url: string): Promise<RunView> {
+    const webhooks = this.#webhooks;
+    if (!webhooks) {
       throw new AgentmaticError(
         "FailedPrecondition",
         "webhook: webhooks are disabled. Set webhooks.secret on the coordinator.",
       );
     }
-    const runId = given ?? newRunId(this.#coordinator.ports.ids, threadId);
+    const runId = request.runId ?? newRunId(this.#coordinator.ports.ids, request.threadId);
     checkId("runId", runId);
-    await this.#webhooks.add(runId, webhook);
-    return runId;
+    const created = await webhooks.add(runId, url);
+    const onEnd = () => webhooks.onRunEnded(runId);
+    try {
+      return await this.#accept({ ...request, runId }, onEnd);
+    } catch (thrown) {
+      if (created) await webhooks.withdraw(created, thrown);
+      onEnd();
+      throw thrown;
+    }
   }
 
-  async #accept(request: BoundRequest): Promise<RunView> {
-    const onEnd = () => {
-      if (request.runId !== undefined) this.#webhooks?.onRunEnded(request.runId);
-    };
-    const starting = this.#coordinator.start(request);
-    starting.then(({ end }) => end).then(onEnd, onEnd);
-    const handle = await starting;
+  async #accept(request: BoundRequest, onEnd: () => void = () => {}): Promise<RunView> {
+    const handle = await this.#coordinator.start(request);
+    handle.end.then(onEnd, onEnd);
     const { record } = handle;
     if (request.events.length > 0) {
       if (handle.created) this.#feeds.record(record, request.events, handle);

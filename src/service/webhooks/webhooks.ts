@@ -6,7 +6,7 @@
  * lets receivers deduplicate.
  */
 import { toBase64 } from "../../checkpoint/codec/base64.ts";
-import { AgentmaticError, invalid } from "../../errors.ts";
+import { AgentmaticError, type ErrorCode, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { allowsRegion } from "../../residency/rule.ts";
@@ -68,6 +68,15 @@ const responseTimeoutMs = 15_000;
 /** A webhook whose run was never accepted is deleted after this long. */
 const orphanMs = 60 * 60 * 1_000;
 const maxBodyBytes = 1_048_576;
+/** After any other error, the store may still admit the run. */
+const rejectionCodes: readonly ErrorCode[] = [
+  "InvalidArgument",
+  "AlreadyExists",
+  "ThreadBusy",
+  "ResourceExhausted",
+  "ResidencyViolation",
+  "FailedPrecondition",
+];
 const encoder = new TextEncoder();
 
 export class Webhooks {
@@ -85,7 +94,10 @@ export class Webhooks {
     this.#secret = decodeWebhookSecret(options.secret);
     checkRegions(options.regions);
     this.#options = options;
-    this.#collection = new DocumentCollection(options.documents, options.ports.ids, "webhook");
+    this.#collection = new DocumentCollection<Webhook>(options.documents, options.ports.ids, "webhook", {
+      isValid: ({ runId, url }) => typeof runId === "string" && typeof url === "string",
+      logger: options.ports.logger,
+    });
     this.#deliveries = new DeliveryQueue((runId) => this.#deliverIfDue(runId));
     this.#poller = new Poller({
       ports: options.ports,
@@ -108,13 +120,26 @@ export class Webhooks {
 
   /**
    * Registers a webhook. Call it before accepting the run, so that a crash cannot lose it. Throws `InvalidArgument`.
+   * Returns the entry if this call created it.
    */
-  async add(runId: string, url: string): Promise<void> {
+  async add(runId: string, url: string): Promise<DocumentEntry<Webhook> | undefined> {
     this.checkUrl(url);
     const nextMs = this.#options.ports.clock.wallMs() + orphanMs;
-    await this.#collection.put(runId, { runId, url, tries: 0, nextMs }, null);
+    const created = await this.#store({ runId, url, tries: 0, nextMs });
     this.#localRuns.set(runId, hostOf(url));
     this.#poller.start();
+    return created;
+  }
+
+  /** Deletes the webhook of a rejected submission, so that no other run with its ID reports to that URL. Never rejects. */
+  async withdraw(created: DocumentEntry<Webhook>, rejection: unknown): Promise<void> {
+    if (!AgentmaticError.is(rejection, ...rejectionCodes)) return;
+    const { runId } = created.value;
+    try {
+      if (rejection.code === "AlreadyExists" || !(await this.#findRun(runId))) await this.#collection.remove(created);
+    } catch (thrown) {
+      this.#logFailure(runId, thrown);
+    }
   }
 
   /** Handles the webhook of a run that has ended or was rejected, without waiting for the next poll. */
@@ -142,6 +167,18 @@ export class Webhooks {
         "webhook",
         `${parsed.host} is a link-local or metadata address; list it in webhooks.hosts to allow it`,
       );
+    }
+  }
+
+  async #store(webhook: Webhook): Promise<DocumentEntry<Webhook> | undefined> {
+    const { runId } = webhook;
+    for (;;) {
+      const created = await this.#collection.put(runId, webhook, null);
+      // An accepted run keeps the URL that it has.
+      if (created || (await this.#findRun(runId))) return created;
+      // Even the same URL is rewritten: the new version stops a concurrent submission from withdrawing it.
+      const existing = await this.#collection.getVersion(runId);
+      if (existing && (await this.#collection.put(runId, webhook, existing))) return undefined;
     }
   }
 
@@ -235,7 +272,9 @@ export class Webhooks {
 
   /** Returns a description of the failure, or undefined after a 2xx response. */
   async #send(url: string, result: RunResult, isInside: boolean): Promise<string | undefined> {
-    const { ports } = this.#options;
+    const { ports, hosts } = this.#options;
+    // The list may have changed since the URL was stored.
+    if (hosts && !hosts.includes(hostOf(url))) return "its host is not in webhooks.hosts";
     const id = toWebhookId(result.run.runId);
     const timestamp = Math.floor(ports.clock.wallMs() / 1_000);
     const body = buildPayload(result, timestamp, isInside);

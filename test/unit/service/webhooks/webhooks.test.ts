@@ -14,6 +14,7 @@ import { VirtualClock } from "../../../../src/testing/virtual-clock.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { until } from "../../../support/wait.ts";
 import { listChannel, TestCluster } from "../../cluster/test-cluster.ts";
+import { startCluster } from "../eu-cluster.ts";
 
 const secret = `whsec_${Buffer.from("0123456789abcdef0123456789abcdef").toString("base64")}`;
 
@@ -52,7 +53,7 @@ function createWebhooks(
   const runs = {
     get: async () => {
       if (ended.run) return ended.run;
-      throw Object.assign(new Error("no such run"), { code: "NotFound", name: "AgentmaticError" });
+      throw new AgentmaticError("NotFound", "no such run");
     },
     wait: async (): Promise<RunResult> => {
       return { run: ended.run!, output: { text: "hello" }, interrupts: [] };
@@ -272,4 +273,65 @@ test("an unreadable run does not block the webhooks of other runs", async () => 
   await advanceUntil(clock, () => received.length > 0);
   await webhooks.close();
   expect(received[0]?.headers["webhook-id"]).toBe("r1");
+});
+
+test.each(["{", '{"format":1,"value":{}}'])("a corrupt webhook does not block the others: %s", async (json) => {
+  const [saver, clock] = [new MemorySaver(), new VirtualClock()];
+  await saver.putDocument({ key: "webhook/a", version: "1", expected: null, value: new TextEncoder().encode(json) });
+  const stopped = createWebhooks(saver, { run: run("running") }, clock);
+  await stopped.add("r1", url);
+  await stopped.close();
+  const webhooks = createWebhooks(saver, { run: run("succeeded") }, clock);
+  expect(await webhooks.list()).toHaveLength(1);
+  webhooks.start();
+  await advanceUntil(clock, () => received.length > 0);
+  await webhooks.close();
+});
+
+test("does not call a host that was removed from `hosts` after the webhook was stored", async () => {
+  const [saver, clock] = [new MemorySaver(), new VirtualClock()];
+  const stopped = createWebhooks(saver, { run: run("running") }, clock);
+  await stopped.add("r1", url);
+  await stopped.close();
+  const webhooks = createWebhooks(saver, { run: run("succeeded") }, clock, { hosts: [] });
+  webhooks.start();
+  await advanceUntil(clock, async () => (await webhooks.list()).every(({ problem }) => problem));
+  await webhooks.close();
+  expect(received).toEqual([]);
+});
+
+test.each([
+  { code: "InvalidArgument", maxSteps: -1 },
+  { code: "ResidencyViolation", context: { residency: "us" } },
+  { code: "AlreadyExists", runId: "taken", input: { text: "other" } },
+])("a submission that is rejected with $code leaves no webhook", async ({ code, ...fields }) => {
+  await using stack = new AsyncDisposableStack();
+  const { runs, saver } = await startCluster(stack, { webhooks: { secret } });
+  await runs.submit({ graph: "g", runId: "taken" });
+  await expect(runs.submit({ graph: "g", webhook: url, ...fields })).rejects.toMatchObject({ code });
+  expect(await saver.listDocuments({ prefix: "webhook/", limit: 1 })).toEqual([]);
+});
+
+test("a rejection keeps a webhook that an accepted run may need", async () => {
+  const ended: FakeRun = {};
+  const webhooks = createWebhooks(new MemorySaver(), ended, new VirtualClock());
+  const busy = new AgentmaticError("ThreadBusy", "busy");
+  const concurrent = [await webhooks.add("concurrent", url), await webhooks.add("concurrent", url)];
+  for (const entry of concurrent) if (entry) await webhooks.withdraw(entry, busy);
+  await webhooks.withdraw((await webhooks.add("unknown", url))!, new AgentmaticError("Unavailable", "timeout"));
+  ended.run = run("queued");
+  await webhooks.withdraw((await webhooks.add("stored", url))!, busy);
+  expect(await webhooks.list()).toHaveLength(3);
+  await webhooks.close();
+});
+
+test("a repeated submission replaces the URL only until the run is accepted", async () => {
+  const ended: FakeRun = {};
+  const webhooks = createWebhooks(new MemorySaver(), ended, new VirtualClock());
+  await webhooks.add("r1", `${url}?abandoned`);
+  await webhooks.add("r1", url);
+  ended.run = run("running");
+  await webhooks.add("r1", `${url}?late`);
+  expect(await webhooks.list()).toMatchObject([{ url }]);
+  await webhooks.close();
 });
