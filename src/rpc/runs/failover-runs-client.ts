@@ -61,7 +61,10 @@ export function createFailoverRuns(
   /** Finds a reachable coordinator, then sends a non-idempotent call to it once. */
   const once = <T>(signal: AbortSignal | undefined, call: (runs: RunsApi) => Promise<T>): Promise<T> =>
     withFailover(signal, async (runs) => {
-      await runs.workers(signal);
+      await runs.workers(signal).catch((thrown: unknown) => {
+        // Tenants and callers without `read` may not list workers, but the denial shows that the coordinator is up.
+        if (!AgentmaticError.is(thrown, "PermissionDenied")) throw thrown;
+      });
       return runs;
     }).then(call);
   /** Creates a run or thread. If an attempt may have succeeded, `addId` puts its ID in the error for a safe retry. */
