@@ -1,6 +1,6 @@
 /** RPC routes as a fetch handler, for web backends that have a server of their own: Connect and gRPC-web. */
 
-import { type ConnectRouter, createConnectRouter, type Interceptor } from "@connectrpc/connect";
+import { type ConnectRouter, createConnectRouter } from "@connectrpc/connect";
 import { createFetchHandler } from "@connectrpc/connect/protocol";
 import { toConnectError } from "./conversion/errors.ts";
 import { maxMessageBytes } from "./limits/request-field-limits.ts";
@@ -8,20 +8,18 @@ import { limitRequestValues } from "./limits/request-value-count-limit.ts";
 
 /**
  * The handler returns undefined for other paths. Native gRPC is unavailable because fetch lacks HTTP trailers. If
- * `rejection` is given, every call fails with it.
+ * `rejection` is given, every call fails with it before its body is read.
  */
 export function rpcFetch(
   routes: (router: ConnectRouter) => void,
   rejection?: unknown,
 ): (request: Request) => Promise<Response> | undefined {
-  const rejectAll: Interceptor = () => () => Promise.reject(toConnectError(rejection));
-  const interceptors = rejection === undefined ? [] : [rejectAll];
   const router = createConnectRouter({
     grpc: false,
     // Without this limit, a five-byte length prefix could make the server allocate up to 4 GB.
     readMaxBytes: maxMessageBytes,
     jsonOptions: { ignoreUnknownFields: false },
-    interceptors,
+    ...(rejection === undefined ? {} : { requestGate: () => Promise.reject(toConnectError(rejection)) }),
   });
   routes(router);
   // Many backends buffer the whole request first, so a bidirectional stream would hang.

@@ -7,7 +7,7 @@ import {
   createConnectRouter,
   createContextKey,
   createContextValues,
-  type Interceptor,
+  type HandlerContext,
 } from "@connectrpc/connect";
 import type { Compression } from "@connectrpc/connect/protocol";
 import { universalRequestFromNodeRequest, universalResponseToNodeResponse } from "@connectrpc/connect-node";
@@ -92,12 +92,12 @@ const maxCachedCallers = 250;
 /** Time for a revoked call to send its error before its stream is reset. */
 const revokedGraceMs = 1_000;
 const accessErrorKey = createContextKey<unknown>(undefined);
-/** Raises a pending access error inside the router, so that it is encoded in the request's protocol. */
-const accessErrorInterceptor: Interceptor = (next) => async (request) => {
-  const accessError = request.contextValues.get(accessErrorKey);
+
+/** Raises a pending access error before the body is read, but inside the router, which encodes it in the call's protocol. */
+function throwAccessError({ values }: HandlerContext): void {
+  const accessError = values.get(accessErrorKey);
   if (accessError) throw toConnectError(accessError);
-  return await next(request);
-};
+}
 
 export function createRequestListener(options: HandlerOptions): RequestListener {
   const listener = createCorsListener(options);
@@ -198,7 +198,7 @@ function createResponder(portHandlers: Handlers, options: HandlerOptions, gzip: 
     // Misspelt JSON fields are reported. Binary messages from newer peers may still contain unknown fields.
     jsonOptions: { ignoreUnknownFields: false },
     shutdownSignal: options.shutdown,
-    ...(options.access || options.resolveRegion ? { interceptors: [accessErrorInterceptor] } : {}),
+    ...(options.access || options.resolveRegion ? { requestGate: throwAccessError } : {}),
   });
   portHandlers.routes(router);
   healthRoutes(router, options.readiness ?? alwaysReady);

@@ -205,3 +205,17 @@ it("an empty flag does not override security settings from the environment", () 
   expect(tlsFrom(env, flags)).toEqual({ ca: "/tls/ca.crt" });
   expect(() => checkSecure(flags, {})).toThrow(errorWith("FailedPrecondition", {}, "--secure"));
 });
+
+it("an unauthenticated RPC is rejected unparsed, and a caller that is still uploading gets that error", async () => {
+  const { service, runs } = await start();
+  const text = "x".repeat(8_000_000);
+  const stranger = runs("stranger");
+  for (let attempt = 0; attempt < 3; attempt++) {
+    await expect(stranger.submit({ graph: "blocking", input: { text } })).rejects.toMatchObject({
+      code: "Unauthenticated",
+    });
+    const init = { method: "POST", headers: { "content-type": "application/json" }, body: text };
+    const response = await fetch(`http://${service}/agentmatic.v1.RunService/Submit`, init);
+    expect(await response.json()).toMatchObject({ code: "unauthenticated" });
+  }
+});
