@@ -40,7 +40,9 @@ export async function* serveMultiplexedCalls(
   { answer, mapError, turn, clock, timers }: MultiplexServerOptions,
 ): AsyncGenerator<MessageInitShape<typeof ConverseResponseSchema>, void, undefined> {
   const answers = new AsyncQueue<Answer>(maxQueuedResponses);
-  const pending = new Map<number, AbortController>();
+  // A client may repeat a number, so `byNumber` alone would not count or abort every call.
+  const pending = new Set<AbortController>();
+  const byNumber = new Map<number, AbortController>();
   const nowMs = () => clock?.monotonicMs() ?? 0;
   const untilMs = nowMs() + maxStreamAgeMs;
   let requestsEnded = false;
@@ -49,19 +51,23 @@ export async function* serveMultiplexedCalls(
     nowMs() > untilMs ? streamExpiredError() : pending.size > maxPendingCalls ? tooManyCallsError() : undefined;
   const reply = async ({ number, call }: Question) => {
     const controller = new AbortController();
-    pending.set(number, controller);
+    pending.add(controller);
+    byNumber.set(number, controller);
     const fail = (thrown: unknown) => ({ case: "error", value: toCallError(mapError(thrown)) }) as const;
     const limitError = checkLimits();
     const ready = limitError ? fail(limitError) : await answer(call, controller.signal).catch(fail);
     // The response is dropped if the stream has closed.
     await answers.send({ number, answer: ready }).catch(() => undefined);
-    pending.delete(number);
+    pending.delete(controller);
+    byNumber.delete(number);
     if (requestsEnded && pending.size === 0) answers.close();
   };
   const read = async () => {
     for await (const { questions } of requests) {
       for (const question of questions) {
-        if (question.call.case === "leaving") pending.get(question.number)?.abort();
+        // Backpressure: a client that reads no responses gets no more calls started.
+        if (answers.size >= maxQueuedResponses && !(await answers.ready())) return;
+        if (question.call.case === "leaving") byNumber.get(question.number)?.abort();
         else void reply(question);
       }
     }
@@ -70,7 +76,7 @@ export async function* serveMultiplexedCalls(
   };
   const abortAll = () => {
     // The reason is passed on so that handlers can distinguish a server shutdown from a client disconnect.
-    for (const controller of pending.values()) controller.abort(signal.reason);
+    for (const controller of pending) controller.abort(signal.reason);
     answers.close();
   };
 

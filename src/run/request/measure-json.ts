@@ -37,12 +37,13 @@ function endOfString(json: string, from: number): number {
   return json.length;
 }
 
-/** Counts the values in `json`, itself included, and the containers around the most deeply nested one. */
-export function measureJson(json: Json): { readonly values: number; readonly depth: number } {
-  const size = { values: 0, depth: 0 };
+/** Counts the values in `json`, itself included, the containers around the deepest one, and its strings' characters. */
+export function measureJson(json: Json): { readonly values: number; readonly depth: number; readonly chars: number } {
+  const size = { values: 0, depth: 0, chars: 0 };
   const visit = (value: Json, depth: number): void => {
     size.values++;
     if (depth > size.depth) size.depth = depth;
+    if (typeof value === "string") size.chars += value.length;
     if (typeof value !== "object" || value === null) return;
     for (const item of Array.isArray(value) ? value : Object.values(value)) visit(item, depth + 1);
   };

@@ -6,6 +6,8 @@ import { measureJson } from "../../run/request/measure-json.ts";
 
 /** About 250 MB of heap if all of them are objects. */
 const maxPageValues = 4_000_000;
+/** About half of the longest string that V8 can build, which a JSON response must fit in. */
+const maxPageChars = 250_000_000;
 
 /**
  * Throws `InvalidArgument` with `details.maxLimit`, the page size that fits. It does not return a shorter page, because
@@ -16,13 +18,16 @@ export function decodeHistoryPage(
   decode: (stored: StoredCheckpoint) => ThreadState,
 ): ThreadState[] {
   let values = 0;
+  let chars = 0;
   return page.map((stored, index) => {
-    if (values >= maxPageValues) {
-      const message = `limit: ${page.length} checkpoints of this thread hold more than ${maxPageValues} values. Request at most ${index} at a time.`;
+    if (values >= maxPageValues || chars >= maxPageChars) {
+      const message = `limit: ${page.length} checkpoints of this thread hold more than ${maxPageValues} values or ${maxPageChars} characters. Request at most ${index} at a time.`;
       throw new AgentmaticError("InvalidArgument", message, { details: { field: "limit", maxLimit: index } });
     }
     const state = decode(stored);
-    values += measureJson(state.values).values;
+    const size = measureJson(state.values);
+    values += size.values;
+    chars += size.chars;
     return state;
   });
 }
