@@ -1,4 +1,4 @@
-/** Converts string unions to and from protobuf enums. Unknown numbers are rejected. */
+/** Converts string unions to and from protobuf enums. Unknown names and numbers are rejected. */
 import { invalid } from "../../errors.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
 import type { RunKind, RunStatus } from "../../run/record.ts";
@@ -47,7 +47,7 @@ const statuses = byNumber(statusNumbers);
 const kinds = byNumber(kindNumbers);
 
 export function statusToWire(status: RunStatus): WireStatus {
-  return statusNumbers[status];
+  return lookUpNumber(statusNumbers, "statuses", status);
 }
 
 export function statusFromWire(field: string, status: WireStatus): RunStatus {
@@ -55,7 +55,7 @@ export function statusFromWire(field: string, status: WireStatus): RunStatus {
 }
 
 export function kindToWire(kind: EventKind): WireKind {
-  return kindNumbers[kind];
+  return lookUpNumber(kindNumbers, "events", kind);
 }
 
 export function kindFromWire(field: string, kind: WireKind): EventKind {
@@ -68,7 +68,7 @@ export function isKnownKind(kind: WireKind): boolean {
 }
 
 export function runKindToWire(kind: RunKind): WireRunKind {
-  return runKindNumbers[kind];
+  return lookUpNumber(runKindNumbers, "kind", kind);
 }
 
 export function runKindFromWire(field: string, kind: WireRunKind): RunKind {
@@ -76,7 +76,7 @@ export function runKindFromWire(field: string, kind: WireRunKind): RunKind {
 }
 
 export function whenBusyToWire(whenBusy: WhenBusy): WireWhenBusy {
-  return whenBusyNumbers[whenBusy];
+  return lookUpNumber(whenBusyNumbers, "whenBusy", whenBusy);
 }
 
 export function whenBusyFromWire(field: string, whenBusy: WireWhenBusy): WhenBusy {
@@ -91,4 +91,14 @@ function lookUpName<Name>(names: ReadonlyMap<number, Name>, field: string, numbe
   const name = names.get(number);
   if (name === undefined) throw invalid(field, number === 0 ? "is not set" : `has the unknown value ${number}`);
   return name;
+}
+
+function lookUpNumber<Name extends string, Wire>(
+  numbers: Readonly<Record<Name, Wire>>,
+  field: string,
+  name: Name,
+): Wire {
+  const number = numbers[name];
+  if (typeof number === "number") return number;
+  throw invalid(field, `must be one of ${Object.keys(numbers).join(", ")}, got "${name}"`);
 }

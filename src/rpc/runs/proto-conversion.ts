@@ -1,5 +1,5 @@
 /** Converts `RunsApi` values to and from protobuf messages. On the wire, "" and 0 mean that a field is absent. */
-import { create } from "@bufbuild/protobuf";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import type {
   EncodedRun,
@@ -20,6 +20,7 @@ import type {
 } from "../../run/api/runs-api.ts";
 import { type DeliveryOptions, pickDelivery } from "../../run/events/delivery-options.ts";
 import type { HandoffReason, Priority } from "../../run/record.ts";
+import { checkOneOf } from "../../run/request/field-validators.ts";
 import { type CallerContext, normalizeRunContext } from "../../run/request/normalize-run-context.ts";
 import { normalizeScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
 import type { Durability, RunSettings } from "../../run/request/run-settings.ts";
@@ -310,6 +311,26 @@ export function scheduleToWire(schedule: ScheduleRequest & Partial<Omit<Schedule
   });
 }
 
+/**
+ * Omits the input and options of a schedule that would make the whole list unreadable. HTTP accepts deeper input than
+ * protobuf can carry, and version 0.1.0 stored options without checking them.
+ */
+export function listedScheduleToWire(schedule: ScheduleView): wire.Schedule {
+  const schema = wire.ListSchedulesResponseSchema;
+  try {
+    const message = scheduleToWire(schedule);
+    const received = fromBinary(schema, toBinary(schema, create(schema, { schedules: [message] })));
+    scheduleFromWire("schedule", received.schedules[0]);
+    return message;
+  } catch {
+    const { graph, threadId = "" } = schedule.run;
+    const note =
+      "The run's input and options are omitted, because RPC cannot carry them. Read them with GET /schedules.";
+    const problem = schedule.problem ? `${note} ${schedule.problem}` : note;
+    return scheduleToWire({ ...schedule, run: { graph, threadId }, problem });
+  }
+}
+
 export function scheduleFromWire(path: string, message: wire.Schedule | undefined): ScheduleView {
   const { scheduleId, cron, timeZone, at, run, next, lastRunId, problem } = requireField(path, message);
   const { runId: _made, ...started } = submissionFromWire(requireField(`${path}.run`, run));
@@ -357,6 +378,7 @@ function budgetFromWire({ tokens, cost }: wire.Budget): NonNullable<RunSettings[
 }
 
 export function onDisconnectToWire(onDisconnect: OnDisconnect | undefined): wire.OnDisconnect {
+  checkOneOf("onDisconnect", onDisconnect, ["continue", "cancel"]);
   return onDisconnect === "cancel" ? wire.OnDisconnect.CANCEL : wire.OnDisconnect.CONTINUE;
 }
 

@@ -28,6 +28,7 @@ import {
   deliveryFromWire,
   fleetToWire,
   frameToWire,
+  listedScheduleToWire,
   onDisconnectFromWire,
   optionalNumber,
   optionalString,
@@ -197,7 +198,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       await runs.deleteSchedule(scheduleId);
       return {};
     }),
-    listSchedules: unary(async () => ({ schedules: (await runs.schedules()).map(scheduleToWire) })),
+    listSchedules: unary(async () => ({ schedules: (await runs.schedules()).map(listedScheduleToWire) })),
     workers: unary(async () => fleetToWire(await runs.workers())),
   };
   return (router) => {
