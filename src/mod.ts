@@ -135,7 +135,7 @@ export * from "./ports.ts";
 export type { StoreItem } from "./run/api/thread-search-and-store-api.ts";
 export type { MessageChunk } from "./run/events/message-chunk-type.ts";
 export { RunControl } from "./run/lifecycle/graceful-stop-control.ts";
-export type * from "./run/record.ts";
+export type * from "./run/run-record.ts";
 export type { Durability } from "./run/request/run-settings.ts";
 export type { SignalOptions, SignalReceipt } from "./run/request/signal-request.ts";
 export {
@@ -144,4 +144,4 @@ export {
   type LongTermStoreOptions,
   type StorePutOptions,
   type StoreSearchOptions,
-} from "./store/long-term-store.ts";
+} from "./long-term-store/long-term-store.ts";

@@ -11,7 +11,7 @@ import { type LoadBalancing, resolveStrategy, type Strategy } from "../../src/pl
 import { type Ports, sleep } from "../../src/ports.ts";
 import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
 import { rethrowAsServiceError } from "../../src/run/errors/transient-store-errors.ts";
-import { anyone } from "../../src/run/record.ts";
+import { anyone } from "../../src/run/run-record.ts";
 import type { BoundRequest } from "../../src/run/runner-interface.ts";
 import type { Dialer, WorkerEndpoint } from "../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../src/service/runs-service.ts";

@@ -9,9 +9,9 @@ import {
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { invalid } from "../../src/errors.ts";
 import type { StoreItem } from "../../src/run/api/thread-search-and-store-api.ts";
-import { type LangChainIndex, toEmbeddingIndex } from "../../src/store/langchain-embeddings.ts";
-import type { LongTermStore } from "../../src/store/long-term-store.ts";
-import { longTermStore } from "../../src/store/store-for-saver.ts";
+import { type LangChainIndex, toEmbeddingIndex } from "../../src/long-term-store/langchain-embeddings.ts";
+import type { LongTermStore } from "../../src/long-term-store/long-term-store.ts";
+import { longTermStore } from "../../src/long-term-store/store-for-saver.ts";
 
 /** Options for `AgentmaticStore`. */
 export interface AgentmaticStoreOptions {

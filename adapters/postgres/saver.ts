@@ -27,7 +27,7 @@ import { checkLimit } from "../../src/checkpoint/store-errors.ts";
 import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
 import { AgentmaticError, checkNames } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
-import type { RunRecord, RunState } from "../../src/run/record.ts";
+import type { RunRecord, RunState } from "../../src/run/run-record.ts";
 import {
   type DocumentPut,
   type DocumentsQuery,

@@ -24,7 +24,7 @@ import type {
 import { checkLimit } from "../../src/checkpoint/store-errors.ts";
 import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
-import type { RunRecord, RunState } from "../../src/run/record.ts";
+import type { RunRecord, RunState } from "../../src/run/run-record.ts";
 import {
   type DocumentPut,
   type DocumentsQuery,

@@ -1,6 +1,6 @@
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { environment } from "../host/config/environment.ts";
-import { unquote } from "../host/config/unquote.ts";
+import { unquote } from "../host/config/unquote-setting.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
 import { ClusterTransport } from "./connection/cluster-transport.ts";
 import { fromEnvironment, parseUrl, type RedisConfig } from "./connection/config.ts";

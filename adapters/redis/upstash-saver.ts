@@ -1,6 +1,6 @@
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { environment } from "../host/config/environment.ts";
-import { unquote } from "../host/config/unquote.ts";
+import { unquote } from "../host/config/unquote-setting.ts";
 import { RestTransport } from "./connection/rest-transport.ts";
 import { LuaSaverBase } from "./lua-saver-base.ts";
 import { type CommonSaverOptions, commonOptionNames } from "./options.ts";

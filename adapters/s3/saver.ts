@@ -26,7 +26,7 @@ import { checkLimit } from "../../src/checkpoint/store-errors.ts";
 import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
-import type { RunRecord, RunState } from "../../src/run/record.ts";
+import type { RunRecord, RunState } from "../../src/run/run-record.ts";
 import {
   type DocumentPut,
   type DocumentsQuery,
@@ -53,7 +53,7 @@ import { listRuns } from "./operations/list-runs.ts";
 import { threads } from "./operations/list-threads.ts";
 import { MemberHeartbeats } from "./operations/member-heartbeats.ts";
 import { deleteRun, prune } from "./operations/prune.ts";
-import { type Repaired, type RepairRequest, repair } from "./operations/repair.ts";
+import { type Repaired, type RepairRequest, repair } from "./operations/repair-after-crash.ts";
 import { admit } from "./operations/run-admission.ts";
 import { claim, getRun, updateRun } from "./operations/runs.ts";
 import { checkOptions, type S3SaverOptions } from "./options.ts";

@@ -33,7 +33,7 @@ import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import { checkStoreRegion } from "../../src/residency/enforcement-points.ts";
-import type { RunRecord, RunState } from "../../src/run/record.ts";
+import type { RunRecord, RunState } from "../../src/run/run-record.ts";
 import {
   type DocumentPut,
   type DocumentsQuery,

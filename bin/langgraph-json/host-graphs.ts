@@ -1,7 +1,7 @@
 /** Turns the exports that langgraph.json refers to into graphs that a worker can run. */
 
 import { type ExportedGraph, graphOf } from "../../adapters/host/config/exported-graphs.ts";
-import type { Embeddings, LangChainIndex } from "../../src/store/langchain-embeddings.ts";
+import type { Embeddings, LangChainIndex } from "../../src/long-term-store/langchain-embeddings.ts";
 import { describeLoadError } from "../loader/describe-load-error.ts";
 import type { ModuleExports } from "../loader/import-module.ts";
 import { configError, type ExportRef, type IndexConfig, type ProjectConfig } from "./project-config.ts";

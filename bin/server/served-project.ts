@@ -6,7 +6,7 @@ import { collectGraphs } from "../../adapters/host/config/exported-graphs.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { invalid } from "../../src/errors.ts";
-import { toEmbeddingIndex } from "../../src/store/langchain-embeddings.ts";
+import { toEmbeddingIndex } from "../../src/long-term-store/langchain-embeddings.ts";
 import { hostGraphs, loadExport, loadIndex, type ModuleLoader } from "../langgraph-json/host-graphs.ts";
 import {
   configError,

@@ -8,7 +8,7 @@ import { Command } from "../graph/command.ts";
 import { isRemoval, messagesReducer, type RemoveMessage } from "../graph/state/messages-channel.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { graphRefOf } from "../run/graph-version.ts";
-import type { RunRecord } from "../run/record.ts";
+import type { RunRecord } from "../run/run-record.ts";
 import type { RunHandle, Runner } from "../run/runner-interface.ts";
 import { liveRuns } from "../run/store/run-store-interface.ts";
 import { readActiveWaits } from "../waits/read-wait-status.ts";

@@ -4,7 +4,7 @@ import type { Plan } from "../graph/execution-plan.ts";
 import { currentContextOrNone } from "../graph/nodes/node-context.ts";
 import { allowsRegion, expandRule, intersectRules, narrowRule } from "../residency/rule.ts";
 import { Zones, type ZoneTable } from "../residency/zones.ts";
-import type { ResidencyRule } from "../run/record.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
 import type { BoundRequest } from "../run/runner-interface.ts";
 import type { RunContext } from "../run/worker-protocol-types.ts";
 import type { InvokeConfig } from "./invoke-config.ts";

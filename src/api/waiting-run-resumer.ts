@@ -6,7 +6,7 @@ import { AgentmaticError } from "../errors.ts";
 import { type Ports, sleep } from "../ports.ts";
 import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
 import type { EventKind } from "../run/events/run-event.ts";
-import { currentGraph, isTerminal, type RunRecord } from "../run/record.ts";
+import { currentGraph, isTerminal, type RunRecord } from "../run/run-record.ts";
 import type { SignalReceipt } from "../run/request/signal-request.ts";
 import type { BoundRequest, RunHandle, Runner } from "../run/runner-interface.ts";
 import type { Timer } from "../run/store/timer-documents.ts";

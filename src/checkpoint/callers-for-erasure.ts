@@ -1,5 +1,5 @@
 import { importGraph } from "../run/lifecycle/claim-only-runs.ts";
-import type { RunSpec } from "../run/record.ts";
+import type { RunSpec } from "../run/run-record.ts";
 import { decodeValue } from "./codec/state-codec.ts";
 
 /**

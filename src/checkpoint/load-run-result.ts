@@ -1,6 +1,6 @@
 /** Loads a finished run's result from the store, for callers that did not receive its end event. */
 
-import type { RunState } from "../run/record.ts";
+import type { RunState } from "../run/run-record.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { decodeBody, selectOutputValues } from "./checkpoint-body.ts";
 import { encodeOutcome } from "./codec/event-payload.ts";

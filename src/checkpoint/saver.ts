@@ -15,7 +15,7 @@
  * 5. Bytes are returned unchanged. A saver never decodes a value.
  */
 import type { AgentmaticError } from "../errors.ts";
-import type { RunOutcome, RunRecord, RunStatus } from "../run/record.ts";
+import type { RunOutcome, RunRecord, RunStatus } from "../run/run-record.ts";
 import type { DocumentStore } from "../run/store/document-store-interface.ts";
 import type { Admission, Admitted, RunStore } from "../run/store/run-store-interface.ts";
 import type { Claimer, Fence, Taken, ThreadHead } from "../run/store/thread-claim-types.ts";

@@ -1,7 +1,7 @@
 /** The optional part of the `Saver` interface that answers searches from indexes. A saver without it is scanned. */
 
 import type { ThreadStatus } from "../run/api/thread-search-and-store-api.ts";
-import type { RunStatus } from "../run/record.ts";
+import type { RunStatus } from "../run/run-record.ts";
 import { compareCodePoints } from "./code-point-order.ts";
 
 /** A run or thread, and its position in the newest-first order. */

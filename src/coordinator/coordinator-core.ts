@@ -19,7 +19,7 @@ import type { SubscriptionOptions } from "../run/events/delivery-options.ts";
 import { cancelOnAbort } from "../run/lifecycle/cancel-on-abort.ts";
 import { admitRun } from "../run/lifecycle/multitask-strategies.ts";
 import { end as endState, requestCancel } from "../run/lifecycle/state-transitions.ts";
-import { anyone, isTerminal, keyOf, logNames, type RunRecord, type RunSpec } from "../run/record.ts";
+import { anyone, isTerminal, keyOf, logNames, type RunRecord, type RunSpec } from "../run/run-record.ts";
 import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import { checkContext, checkMs } from "../run/request/field-validators.ts";
 import { checkValueCount } from "../run/request/input-limits.ts";

@@ -1,6 +1,6 @@
 import type { Clock } from "../ports.ts";
 import type { ActivitySample } from "../run/api/runs-api.ts";
-import type { RunStatus } from "../run/record.ts";
+import type { RunStatus } from "../run/run-record.ts";
 import type { Mutable } from "../util/mutable-type.ts";
 
 const intervalMs = 5_000;

@@ -2,7 +2,7 @@
 import { Hono } from "hono";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { ItemsApi, StoreItem } from "../run/api/thread-search-and-store-api.ts";
-import { LongTermStore } from "../store/long-term-store.ts";
+import { LongTermStore } from "../long-term-store/long-term-store.ts";
 import { overrideMethods } from "../util/override-methods.ts";
 import { toTimestamp } from "./iso-timestamp.ts";
 import type { ApiCall, ApiEnv } from "./request/api-call-context.ts";

@@ -22,7 +22,7 @@ import type { RunControl } from "../run/lifecycle/graceful-stop-control.ts";
 import { StallDetector } from "../run/lifecycle/heartbeat-stall-detector.ts";
 import { admitRun, listRunsToCancel } from "../run/lifecycle/multitask-strategies.ts";
 import { deadState, end as endState, handOff, isPoison, requestCancel } from "../run/lifecycle/state-transitions.ts";
-import { currentGraph, isTerminal, type ResidencyRule, type RunRecord, type RunState } from "../run/record.ts";
+import { currentGraph, isTerminal, type ResidencyRule, type RunRecord, type RunState } from "../run/run-record.ts";
 import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-interface.ts";
 import type { Admitted } from "../run/store/run-store-interface.ts";

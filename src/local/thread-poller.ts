@@ -4,7 +4,7 @@
  */
 import type { Saver } from "../checkpoint/saver.ts";
 import type { Timers } from "../ports.ts";
-import type { RunRecord } from "../run/record.ts";
+import type { RunRecord } from "../run/run-record.ts";
 import { activeRun } from "../run/store/run-store-interface.ts";
 
 const pollMs = 50;

@@ -1,7 +1,7 @@
 /** Converts a compiled graph into the shapes and lines that the Mermaid and SVG renderers draw. */
 import { AgentmaticError, invalid } from "../errors.ts";
 import { END, type Plan, type PlanNode, START } from "../graph/execution-plan.ts";
-import type { Mark, Marks } from "./status-marks.ts";
+import type { Mark, Marks } from "./node-status-marks.ts";
 
 export type ShapeKind = "start" | "end" | "node" | "join" | "anywhere";
 

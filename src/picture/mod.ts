@@ -4,4 +4,4 @@ export { type DrawableEdge, DrawableGraph, type DrawableNode } from "./drawable-
 export type { Direction } from "./layout/flowchart-pixel-layout.ts";
 export type { MermaidOptions } from "./mermaid.ts";
 export type { PictureOptions } from "./options.ts";
-export type { PictureState, PictureTask } from "./status-marks.ts";
+export type { PictureState, PictureTask } from "./node-status-marks.ts";

@@ -3,7 +3,7 @@ import { invalid } from "../errors.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import { buildChart, type Chart, parseXrayDepth } from "./graph-to-chart.ts";
 import type { Direction } from "./layout/flowchart-pixel-layout.ts";
-import { collectMarks, type PictureState } from "./status-marks.ts";
+import { collectMarks, type PictureState } from "./node-status-marks.ts";
 
 /** Options for drawing a graph. */
 export interface PictureOptions {

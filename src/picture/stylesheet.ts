@@ -1,5 +1,5 @@
 /** The SVG stylesheet. Class names start with `agm-` to avoid collisions with the embedding page. */
-import type { Mark } from "./status-marks.ts";
+import type { Mark } from "./node-status-marks.ts";
 
 interface Colours {
   readonly background: string;

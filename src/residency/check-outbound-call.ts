@@ -1,6 +1,6 @@
 /** Checks a run's outbound calls, such as model and tool calls, against its residency rule before any data is sent. */
 import { AgentmaticError } from "../errors.ts";
-import type { ResidencyRule } from "../run/record.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
 import { metricNames } from "../telemetry/metrics/metric-definitions.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
 import { allowsRegion, formatRegions } from "./rule.ts";

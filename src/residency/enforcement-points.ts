@@ -9,7 +9,7 @@
  * - `claim`: the claiming process, against the run's and the thread's rules, before it reads state.
  */
 import { AgentmaticError } from "../errors.ts";
-import type { ResidencyRule } from "../run/record.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
 import { metricNames } from "../telemetry/metrics/metric-definitions.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
 import { allowsRegion, formatRegions } from "./rule.ts";

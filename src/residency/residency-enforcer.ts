@@ -3,7 +3,7 @@ import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import type { ScheduleView } from "../run/api/runs-api.ts";
 import { zoneOf } from "../run/ids.ts";
-import type { ResidencyRule, RunSpec } from "../run/record.ts";
+import type { ResidencyRule, RunSpec } from "../run/run-record.ts";
 import type { DocumentStore } from "../run/store/document-store-interface.ts";
 import { indexOfVersion, readCatalog } from "../run/store/graph-version-catalog.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";

@@ -4,7 +4,7 @@
  */
 import type { ErrorValue } from "../errors.ts";
 import type { EventKind, RunEvent } from "./events/run-event.ts";
-import type { ResidencyRule, RunKind, RunStatus, TraceContext } from "./record.ts";
+import type { ResidencyRule, RunKind, RunStatus, TraceContext } from "./run-record.ts";
 
 export interface GraphRef {
   readonly name: string;

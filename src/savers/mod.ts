@@ -1,8 +1,8 @@
 /** `agentmatic/savers`: encryption, compression, size limits, zone routing, retention and erasure for any saver. */
 
 export type { SizeLimits } from "../checkpoint/size-limits.ts";
-export { deleteExpiredItems } from "../store/delete-expired-items.ts";
-export { longTermStore, type SaverStoreOptions } from "../store/store-for-saver.ts";
+export { deleteExpiredItems } from "../long-term-store/delete-expired-items.ts";
+export { longTermStore, type SaverStoreOptions } from "../long-term-store/store-for-saver.ts";
 export { type CompressedOptions, compressed } from "./compression/compressed-saver.ts";
 export { type EncryptedOptions, encrypted } from "./encryption/encrypted-saver.ts";
 export { type EncryptionKey, KeyRing } from "./encryption/key-ring.ts";

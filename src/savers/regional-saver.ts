@@ -26,7 +26,7 @@ import type {
 } from "../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { checkZoneName, zoneOf, zoneSeparator } from "../run/ids.ts";
-import type { RunRecord, RunState } from "../run/record.ts";
+import type { RunRecord, RunState } from "../run/run-record.ts";
 import { joinStoreIds } from "../run/store/check-same-store.ts";
 import type { DocumentPut, DocumentsQuery, StoredDocument } from "../run/store/document-store-interface.ts";
 import type { Admission, Admitted, Member, RunQuery } from "../run/store/run-store-interface.ts";

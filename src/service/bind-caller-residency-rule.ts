@@ -8,7 +8,7 @@ import { moveRun } from "../run/api/move-run-to-version.ts";
 import type { RuledRuns, RunsApi } from "../run/api/runs-api.ts";
 import type { DataApi } from "../run/api/thread-search-and-store-api.ts";
 import { rethrowAsServiceError } from "../run/errors/transient-store-errors.ts";
-import type { ResidencyRule } from "../run/record.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
 
 /** The caller's residency rule, if it has one. */
 export type CallerRule = ResidencyRule | undefined;

@@ -5,7 +5,7 @@ import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../errors.ts";
 import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
 import { cancelRetryMs } from "../run/lifecycle/cancel-on-abort.ts";
-import { logNames, type RunSpec } from "../run/record.ts";
+import { logNames, type RunSpec } from "../run/run-record.ts";
 
 export class DisconnectCanceller {
   readonly #coordinator: Pick<CoordinatorCore, "cancel" | "ports">;

@@ -50,14 +50,14 @@ import {
 import { pickDelivery } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.ts";
-import { currentGraph, isTerminal, type RunRecord } from "../run/record.ts";
+import { currentGraph, isTerminal, type RunRecord } from "../run/run-record.ts";
 import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/request/field-validators.ts";
 import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
 import { type BoundRequest, whenBusyNames } from "../run/runner-interface.ts";
 import { forkThreadRecord } from "../run/store/thread-record.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
-import { deleteExpiredItems } from "../store/delete-expired-items.ts";
+import { deleteExpiredItems } from "../long-term-store/delete-expired-items.ts";
 import { Poller } from "../util/poller.ts";
 import { type CallerRule, createCallerApi } from "./bind-caller-residency-rule.ts";
 import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";

@@ -31,7 +31,7 @@ import {
 import type { GraphDescription, Timeline, TimelineRequest } from "../run/api/timeline-and-graph-api.ts";
 import { checkId, checkZone, zoned, zoneOf } from "../run/ids.ts";
 import { isPlaceholderRun } from "../run/lifecycle/claim-only-runs.ts";
-import { type ResidencyRule, type RunRecord, runStatuses } from "../run/record.ts";
+import { type ResidencyRule, type RunRecord, runStatuses } from "../run/run-record.ts";
 import { checkContext, checkOneOf } from "../run/request/field-validators.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
 import { checkMetadata, definedEntries, metadataTerms } from "../run/request/metadata.ts";
@@ -49,7 +49,7 @@ import {
   threadRecordPrefix,
 } from "../run/store/thread-record.ts";
 import { executeSearch, searchIndexOf } from "../search/execute-search.ts";
-import { DocumentBackedStore, type ItemAccess } from "../store/document-backed-store.ts";
+import { DocumentBackedStore, type ItemAccess } from "../long-term-store/document-backed-store.ts";
 import { deleteInbox } from "../waits/signal-inbox.ts";
 import { listGraphs } from "./operations/list-graphs.ts";
 import { readTimeline } from "./operations/read-timeline.ts";

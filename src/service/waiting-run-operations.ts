@@ -4,7 +4,7 @@ import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { RunView, RunWait } from "../run/api/runs-api.ts";
 import { checkId } from "../run/ids.ts";
-import type { RunRecord } from "../run/record.ts";
+import type { RunRecord } from "../run/run-record.ts";
 import { checkContext } from "../run/request/field-validators.ts";
 import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";

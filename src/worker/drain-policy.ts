@@ -1,7 +1,7 @@
 /** Decides whether a draining worker hands a run off at the next superstep, or keeps executing it. */
 import type { Clock } from "../ports.ts";
 import { allowsRegion } from "../residency/rule.ts";
-import type { ResidencyRule } from "../run/record.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
 import type { Replacement } from "../run/worker-protocol-types.ts";
 
 /** The share of the drain time in which new supersteps start. The rest lets the last one commit. */

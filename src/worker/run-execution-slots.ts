@@ -9,7 +9,7 @@ import { createRegionChecker, type RegionChecker } from "../residency/enforcemen
 import { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
 import { Zones } from "../residency/zones.ts";
 import { graphRefOf, servesVersion } from "../run/graph-version.ts";
-import { isTerminal } from "../run/record.ts";
+import { isTerminal } from "../run/run-record.ts";
 import type { Dispatch, RunEnd, StoreRef, WorkerInfo } from "../run/worker-protocol-types.ts";
 import { metricNames } from "../telemetry/metrics/metric-definitions.ts";
 import { type Metrics, noMetrics } from "../telemetry/metrics/metrics-interface.ts";

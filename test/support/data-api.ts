@@ -4,7 +4,7 @@ import { createRegionChecker } from "../../src/residency/enforcement-points.ts";
 import { ResidencyEnforcer } from "../../src/residency/residency-enforcer.ts";
 import { Zones } from "../../src/residency/zones.ts";
 import type { DataApi } from "../../src/run/api/thread-search-and-store-api.ts";
-import type { RunRecord, RunStatus } from "../../src/run/record.ts";
+import type { RunRecord, RunStatus } from "../../src/run/run-record.ts";
 import { buildRunSpec } from "../../src/run/request/build-run-spec.ts";
 import type { JsonObject } from "../../src/run/request/json-types.ts";
 import { runView } from "../../src/service/response-views.ts";

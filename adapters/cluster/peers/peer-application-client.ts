@@ -7,7 +7,7 @@ import { createRegionChecker, type RegionChecker } from "../../../src/residency/
 import { expandRule, intersectAllRules } from "../../../src/residency/rule.ts";
 import { ThreadRuleStore } from "../../../src/residency/thread-rule-store.ts";
 import type { Zones } from "../../../src/residency/zones.ts";
-import type { ResidencyRule } from "../../../src/run/record.ts";
+import type { ResidencyRule } from "../../../src/run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner } from "../../../src/run/runner-interface.ts";
 import { RemoteRunner } from "../../../src/service/remote-runner.ts";
 import { installedMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";

@@ -23,7 +23,7 @@ import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
 import type { ContextOf } from "../../../src/run/api/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
 import { normalizeRunContext } from "../../../src/run/request/normalize-run-context.ts";
-import type { EmbeddingIndex } from "../../../src/store/long-term-store.ts";
+import type { EmbeddingIndex } from "../../../src/long-term-store/long-term-store.ts";
 import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { authenticateCaller, type Caller, RegionBoundary } from "../../host/auth/caller-authorization.ts";
 import { endCallsOnRevocation } from "../../host/auth/end-calls-on-revocation.ts";

@@ -12,7 +12,7 @@ import { filterRunsByRegion, type RuleLookup } from "../../../src/residency/cros
 import { redactedRuns, storeAccessSuffix } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import type { RuledRuns, RunsApi } from "../../../src/run/api/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
-import type { ResidencyRule } from "../../../src/run/record.ts";
+import type { ResidencyRule } from "../../../src/run/run-record.ts";
 import { isSameRegion } from "../../../src/util/region-names.ts";
 
 const maxRegionChars = 64;

@@ -3,7 +3,7 @@ import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { type Logger, silentLogger, systemPorts } from "../../../src/ports.ts";
-import { unquote } from "./unquote.ts";
+import { unquote } from "./unquote-setting.ts";
 
 export interface OpenStoreOptions {
   /** Receives the saver's log messages. Default: no logging. */

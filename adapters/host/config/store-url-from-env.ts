@@ -1,5 +1,5 @@
 /** Finds the store in the environment, the same way for workers and applications. */
-import { unquote } from "./unquote.ts";
+import { unquote } from "./unquote-setting.ts";
 
 /** Returns the store URL from AGENTMATIC_STORE, DATABASE_URL, the PG* variables or AGENTMATIC_SQLITE_PATH. */
 export function storeUrlFromEnv(env: Readonly<Record<string, string | undefined>>): string | undefined {

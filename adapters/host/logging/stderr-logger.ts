@@ -3,7 +3,7 @@ import process from "node:process";
 import { trace } from "@opentelemetry/api";
 import { currentContextOrNone } from "../../../src/graph/nodes/node-context.ts";
 import type { Logger } from "../../../src/ports.ts";
-import { logNames } from "../../../src/run/record.ts";
+import { logNames } from "../../../src/run/run-record.ts";
 import { formatLogLine, type LogFormat } from "./format-log-line.ts";
 import { type Level, levels } from "./log-settings.ts";
 

@@ -15,7 +15,7 @@ import {
 import type { ThreadStatus } from "../../../src/run/api/thread-search-and-store-api.ts";
 import { zoned } from "../../../src/run/ids.ts";
 import { importGraph, invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
-import type { RunStatus } from "../../../src/run/record.ts";
+import type { RunStatus } from "../../../src/run/run-record.ts";
 import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
 import type { SearchDialect, SearchParameters } from "./sql-dialect-interface.ts";
 

@@ -17,7 +17,7 @@ import { encodeNamespace } from "../../../src/checkpoint/langgraph/namespace-enc
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { type Ports, sleep, systemPorts, type Timers } from "../../../src/ports.ts";
-import type { ResidencyRule } from "../../../src/run/record.ts";
+import type { ResidencyRule } from "../../../src/run/run-record.ts";
 import { environment } from "../../host/config/environment.ts";
 import { buildCheckpoint, type CheckpointChannels, readChannels, serializeCheckpoint } from "../codec/checkpoint.ts";
 import { migratePendingSends, storedIdOf, toCheckpointTuple } from "../codec/checkpoint-tuple.ts";

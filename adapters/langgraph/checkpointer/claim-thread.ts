@@ -14,7 +14,7 @@ import { ThreadRuleStore } from "../../../src/residency/thread-rule-store.ts";
 import { invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
 import { StallDetector } from "../../../src/run/lifecycle/heartbeat-stall-detector.ts";
 import { end } from "../../../src/run/lifecycle/state-transitions.ts";
-import { isTerminal, type ResidencyRule, type RunRecord } from "../../../src/run/record.ts";
+import { isTerminal, type ResidencyRule, type RunRecord } from "../../../src/run/run-record.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { activeRun, liveRuns } from "../../../src/run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../../src/run/store/update-run-record.ts";

@@ -5,7 +5,7 @@
 import type { SerializerProtocol } from "@langchain/langgraph-checkpoint";
 import { isLangGraphTaskNamespace } from "../../../src/checkpoint/prune-plan.ts";
 import type { Checkpoint, Saver } from "../../../src/checkpoint/saver.ts";
-import type { RunRecord } from "../../../src/run/record.ts";
+import type { RunRecord } from "../../../src/run/run-record.ts";
 import { readMetadata, readVersions } from "../codec/checkpoint.ts";
 import { listNamespaces } from "./list-checkpoints.ts";
 

@@ -6,7 +6,7 @@ import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { zoned } from "../../../src/run/ids.ts";
-import type { RunRecord } from "../../../src/run/record.ts";
+import type { RunRecord } from "../../../src/run/run-record.ts";
 import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { maxRunsPerQuery } from "../../../src/run/store/run-store-interface.ts";
 import { noHead } from "../../../src/run/store/thread-claim-types.ts";

@@ -7,7 +7,7 @@ import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import { zoned, zoneOf } from "../../../src/run/ids.ts";
-import { isTerminal } from "../../../src/run/record.ts";
+import { isTerminal } from "../../../src/run/run-record.ts";
 import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
 import type { ExportRecord } from "../../../src/transfer/export/export-record-types.ts";
 import { writeThread } from "../../../src/transfer/import/write-thread.ts";

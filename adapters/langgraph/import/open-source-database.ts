@@ -1,5 +1,5 @@
 import { invalid } from "../../../src/errors.ts";
-import { unquote } from "../../host/config/unquote.ts";
+import { unquote } from "../../host/config/unquote-setting.ts";
 import type { Source } from "./source-database-interface.ts";
 
 /** Options for opening a LangGraph.js database to import from. */

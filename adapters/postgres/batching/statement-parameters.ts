@@ -20,7 +20,7 @@ import type {
 import { checkSizes } from "../../../src/checkpoint/size-limits.ts";
 import { invalid } from "../../../src/errors.ts";
 import { initialState } from "../../../src/run/lifecycle/state-transitions.ts";
-import type { RunState } from "../../../src/run/record.ts";
+import type { RunState } from "../../../src/run/run-record.ts";
 import type { Admission } from "../../../src/run/store/run-store-interface.ts";
 import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
 import type { Parameter } from "../connection/retrying-client.ts";

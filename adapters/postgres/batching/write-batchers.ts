@@ -9,7 +9,7 @@ import {
 } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { claimedState } from "../../../src/run/lifecycle/state-transitions.ts";
-import type { RunRecord } from "../../../src/run/record.ts";
+import type { RunRecord } from "../../../src/run/run-record.ts";
 import type { Admission, Admitted } from "../../../src/run/store/run-store-interface.ts";
 import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
 import { acceptedSummaryFields, type CommitShape, claimFields, commitVerdictFields } from "../sql/fenced-writes.ts";

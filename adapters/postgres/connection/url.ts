@@ -2,7 +2,7 @@
 import { isIP } from "node:net";
 import { invalid } from "../../../src/errors.ts";
 import { rejectUnescapedCredentials } from "../../host/config/reject-unescaped-credentials.ts";
-import { unquote } from "../../host/config/unquote.ts";
+import { unquote } from "../../host/config/unquote-setting.ts";
 import { parseUrlParameters, percentDecode, type UrlParameters } from "./url-parameters.ts";
 
 export interface PostgresUrl {

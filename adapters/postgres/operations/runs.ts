@@ -3,7 +3,7 @@
 import { checkLimit, revisionConflict, runIdReused, runNotFound } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { checkStoreRegion } from "../../../src/residency/enforcement-points.ts";
-import { type RunRecord, type RunState, runStatuses } from "../../../src/run/record.ts";
+import { type RunRecord, type RunState, runStatuses } from "../../../src/run/run-record.ts";
 import {
   type Admission,
   type Admitted,

@@ -1,7 +1,7 @@
 /** Reads Redis connection settings from a URL or from environment variables. */
 import { invalid } from "../../../src/errors.ts";
 import { rejectUnescapedCredentials } from "../../host/config/reject-unescaped-credentials.ts";
-import { unquote } from "../../host/config/unquote.ts";
+import { unquote } from "../../host/config/unquote-setting.ts";
 import { sentinelAdvice } from "./errors.ts";
 
 export interface RedisConfig {

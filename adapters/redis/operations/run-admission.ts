@@ -8,7 +8,7 @@ import { runIdReused, threadBusy } from "../../../src/checkpoint/store-errors.ts
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { checkStoreRegion } from "../../../src/residency/enforcement-points.ts";
 import { claimedState, initialState } from "../../../src/run/lifecycle/state-transitions.ts";
-import { isTerminal, type RunRecord, type RunSpec } from "../../../src/run/record.ts";
+import { isTerminal, type RunRecord, type RunSpec } from "../../../src/run/run-record.ts";
 import type { Admission, Admitted } from "../../../src/run/store/run-store-interface.ts";
 import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
 import { decodeClaim } from "../codec/commits.ts";

@@ -2,7 +2,7 @@
 
 import { pageOf } from "../../../src/checkpoint/code-point-order.ts";
 import { checkLimit, revisionConflict, runNotFound } from "../../../src/checkpoint/store-errors.ts";
-import { isTerminal, type RunRecord, type RunState, type RunStatus } from "../../../src/run/record.ts";
+import { isTerminal, type RunRecord, type RunState, type RunStatus } from "../../../src/run/run-record.ts";
 import { maxRunsPerQuery, type RunQuery } from "../../../src/run/store/run-store-interface.ts";
 import { encodeState, sameState, tokenOf, toRecord } from "../codec/run-records.ts";
 import type { Reply } from "../connection/transport-interface.ts";

@@ -1,6 +1,6 @@
 /** Reads S3 connection settings from a URL or from environment variables. */
 import { invalid } from "../../../src/errors.ts";
-import { unquote } from "../../host/config/unquote.ts";
+import { unquote } from "../../host/config/unquote-setting.ts";
 
 export interface S3Config {
   readonly bucket: string;

@@ -11,7 +11,7 @@ import {
 } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { initialState } from "../../../src/run/lifecycle/state-transitions.ts";
-import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../../src/run/record.ts";
+import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../../src/run/run-record.ts";
 import { type CommitEntry, checkpointKey, type HeadRun, type WriteEntry } from "../history/log-entries.ts";
 import { append } from "../history/paged-log.ts";
 import type { HeadChange, HeadChangeResult } from "./head-store.ts";

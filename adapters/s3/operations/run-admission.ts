@@ -7,7 +7,7 @@
 import { runIdReused, threadBusy } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { checkStoreRegion } from "../../../src/residency/enforcement-points.ts";
-import type { RunRecord } from "../../../src/run/record.ts";
+import type { RunRecord } from "../../../src/run/run-record.ts";
 import type { Admission, Admitted } from "../../../src/run/store/run-store-interface.ts";
 import {
   type AdmitRunOptions,

@@ -2,7 +2,7 @@
 
 import type { Claim, ClaimRequest } from "../../../src/checkpoint/saver.ts";
 import { revisionConflict, runNotFound, staleAttempt } from "../../../src/checkpoint/store-errors.ts";
-import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../../src/run/record.ts";
+import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../../src/run/run-record.ts";
 import { claimRun, findRunView, type HeadRunView, isDeleted, updateRunState } from "../head/head-changes.ts";
 import { copySpec, type LoadedRunObject } from "../run-object-store.ts";
 import type { StoreContext } from "../store-context.ts";

@@ -1,6 +1,6 @@
 /** Parses the `sqlite:` URL and the related environment variables. */
 import { invalid } from "../../../src/errors.ts";
-import { unquote } from "../../host/config/unquote.ts";
+import { unquote } from "../../host/config/unquote-setting.ts";
 
 export interface SqliteUrl {
   path: string;

@@ -2,7 +2,7 @@
 
 import type { JoinFrame, RunResult, RunView } from "../../../src/run/api/runs-api.ts";
 import { flattenCauses } from "../../../src/run/errors/serialize-error-cause.ts";
-import { terminalStatuses } from "../../../src/run/record.ts";
+import { terminalStatuses } from "../../../src/run/run-record.ts";
 import { isObject } from "../../../src/run/request/field-validators.ts";
 import { formatAge, previewJson } from "../output.ts";
 

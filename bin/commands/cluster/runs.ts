@@ -6,7 +6,7 @@ import { type Command, Option } from "commander";
 import type { RunsClient } from "../../../adapters/cluster/runs-client.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
-import { type RunStatus, runStatuses } from "../../../src/run/record.ts";
+import { type RunStatus, runStatuses } from "../../../src/run/run-record.ts";
 import type { SignalOptions } from "../../../src/run/request/signal-request.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
 import { formatTable, type Output } from "../output.ts";

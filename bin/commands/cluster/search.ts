@@ -9,7 +9,7 @@ import {
   type ThreadView,
   threadStatuses,
 } from "../../../src/run/api/thread-search-and-store-api.ts";
-import { type RunStatus, runStatuses } from "../../../src/run/record.ts";
+import { type RunStatus, runStatuses } from "../../../src/run/run-record.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
 import { formatAge, formatTable, previewJson } from "../output.ts";
 import { parseMetadata } from "./json-arguments.ts";

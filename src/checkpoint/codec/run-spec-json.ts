@@ -1,5 +1,5 @@
 /** Converts a run spec to and from JSON. Stores keep the binary input separately. */
-import type { RunSpec } from "../../run/record.ts";
+import type { RunSpec } from "../../run/run-record.ts";
 import { fromBase64, toBase64 } from "./base64.ts";
 
 type Stored = Omit<RunSpec, "input" | "settings"> & { readonly settings?: string };

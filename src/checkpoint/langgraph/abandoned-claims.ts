@@ -5,7 +5,7 @@
 import { AgentmaticError, errorValue } from "../../errors.ts";
 import { invokeGraph } from "../../run/lifecycle/claim-only-runs.ts";
 import { end } from "../../run/lifecycle/state-transitions.ts";
-import type { RunRecord } from "../../run/record.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import { eachRun, maxRunsPerQuery, type RunStore } from "../../run/store/run-store-interface.ts";
 import type { HistoryStore } from "../history-maintenance-interface.ts";
 

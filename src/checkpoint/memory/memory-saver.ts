@@ -1,7 +1,7 @@
 /** The reference implementation of `Saver`. Its operations are atomic because they complete without awaiting. */
 import { checkStoreRegion } from "../../residency/enforcement-points.ts";
 import { checkId, checkZone } from "../../run/ids.ts";
-import { isTerminal, type RunRecord, type RunState } from "../../run/record.ts";
+import { isTerminal, type RunRecord, type RunState } from "../../run/run-record.ts";
 import {
   checkDocument,
   checkDocumentKey,

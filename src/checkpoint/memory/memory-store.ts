@@ -9,7 +9,7 @@ import {
   type RunSpec,
   type RunState,
   type RunStatus,
-} from "../../run/record.ts";
+} from "../../run/run-record.ts";
 import type { StoredDocument } from "../../run/store/document-store-interface.ts";
 import type { Admission, RunQuery } from "../../run/store/run-store-interface.ts";
 import type { Taken } from "../../run/store/thread-claim-types.ts";

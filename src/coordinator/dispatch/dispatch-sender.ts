@@ -4,7 +4,7 @@ import type { WorkerView } from "../../placement/placement-input-types.ts";
 import type { Ports } from "../../ports.ts";
 import type { AuditWriter } from "../../residency/audit/audit-writer.ts";
 import type { RegionChecker } from "../../residency/enforcement-points.ts";
-import { currentGraph, logNames } from "../../run/record.ts";
+import { currentGraph, logNames } from "../../run/run-record.ts";
 import type { Dispatch } from "../../run/worker-protocol-types.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
 import type { Metrics } from "../../telemetry/metrics/metrics-interface.ts";

@@ -10,7 +10,7 @@ import { transientCodes } from "../../run/errors/transient-store-errors.ts";
 import type { SubscriptionOptions } from "../../run/events/delivery-options.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
 import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
-import { type HandoffReason, isTerminal, type RunRecord } from "../../run/record.ts";
+import { type HandoffReason, isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
 import type { RunEnd, ToCoordinator } from "../../run/worker-protocol-types.ts";
 import { FallbackVersionPlanner } from "../graph-versions/fallback-version-planner.ts";

@@ -6,7 +6,7 @@ import type { Saver, StoreIdentity } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { WorkerView } from "../../placement/placement-input-types.ts";
 import type { Ports } from "../../ports.ts";
-import { logNames, type RunRecord, type RunSpec } from "../../run/record.ts";
+import { logNames, type RunRecord, type RunSpec } from "../../run/run-record.ts";
 import { isSameStore } from "../../run/store/check-same-store.ts";
 import type { InlineRun, RunEnd } from "../../run/worker-protocol-types.ts";
 

@@ -8,7 +8,7 @@ import { findCandidates } from "../../placement/worker-filters.ts";
 import type { RunWait } from "../../run/api/runs-api.ts";
 import { zoneOf } from "../../run/ids.ts";
 import { listRunsToCancel } from "../../run/lifecycle/multitask-strategies.ts";
-import { currentGraph, type HandoffReason, keyOf, logNames, type RunRecord } from "../../run/record.ts";
+import { currentGraph, type HandoffReason, keyOf, logNames, type RunRecord } from "../../run/run-record.ts";
 import { checkWireLimits } from "../../run/request/build-run-spec.ts";
 import { exponentialDelayMs, withJitter } from "../../util/backoff.ts";
 import { consensusWait, explainPlacement, threadWait } from "../queue/explain-wait.ts";

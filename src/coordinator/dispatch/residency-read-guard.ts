@@ -9,7 +9,7 @@ import type { AuditWriter } from "../../residency/audit/audit-writer.ts";
 import { checkEachEvent } from "../../residency/check-each-event.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { transientCodes } from "../../run/errors/transient-store-errors.ts";
-import { currentGraph, logNames, type RunRecord, type RunSpec } from "../../run/record.ts";
+import { currentGraph, logNames, type RunRecord, type RunSpec } from "../../run/run-record.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 import type { Fleet } from "../workers/fleet.ts";

@@ -9,7 +9,7 @@
 import { loadRunResult } from "../../checkpoint/load-run-result.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
 import { adopt, deadState, end as endState, handOff, isPoison } from "../../run/lifecycle/state-transitions.ts";
-import { anyone, type HandoffReason, isTerminal, logNames, type RunRecord } from "../../run/record.ts";
+import { anyone, type HandoffReason, isTerminal, logNames, type RunRecord } from "../../run/run-record.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";

@@ -6,7 +6,7 @@ import type { Clock } from "../../ports.ts";
 import type { SubscriptionOptions } from "../../run/events/delivery-options.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
 import type { Assignment } from "../../run/peer-ownership-interface.ts";
-import { isTerminal, keyOf, type RunRecord } from "../../run/record.ts";
+import { isTerminal, keyOf, type RunRecord } from "../../run/run-record.ts";
 import { type RunSettings, readSettings } from "../../run/request/run-settings.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";

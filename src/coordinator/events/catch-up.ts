@@ -5,7 +5,7 @@
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import { logNames } from "../../run/record.ts";
+import { logNames } from "../../run/run-record.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
 import type { RetrySleeper } from "../dispatch/retry-sleeper.ts";
 import type { TrackedRun } from "../dispatch/tracked-run.ts";

@@ -13,7 +13,7 @@ import type { Clock } from "../../ports.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { servesVersion } from "../../run/graph-version.ts";
 import { zoneOf } from "../../run/ids.ts";
-import type { RunRecord } from "../../run/record.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import {
   type CatalogEntry,
   type GraphCatalog,

@@ -11,7 +11,7 @@ import { availableVersions } from "../../placement/served-versions.ts";
 import type { Ports } from "../../ports.ts";
 import { baseVersion, servesVersion } from "../../run/graph-version.ts";
 import { moveToVersion } from "../../run/lifecycle/state-transitions.ts";
-import { currentGraph, logNames, type RunRecord } from "../../run/record.ts";
+import { currentGraph, logNames, type RunRecord } from "../../run/run-record.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import type { WorkerInfo } from "../../run/worker-protocol-types.ts";
 import { placementClass } from "../dispatch/placer.ts";

@@ -4,7 +4,7 @@ import type { Placeable, WorkerView } from "../../placement/placement-input-type
 import { acceptsRuns } from "../../placement/served-versions.ts";
 import { findCandidates } from "../../placement/worker-filters.ts";
 import type { RunWait } from "../../run/api/runs-api.ts";
-import type { RunRecord } from "../../run/record.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import type { FallbackVersionPlanner } from "../graph-versions/fallback-version-planner.ts";
 import { type ConnectionProblem, describeProblems } from "../workers/explain-connection-errors.ts";
 

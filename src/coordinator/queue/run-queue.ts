@@ -9,7 +9,7 @@
  * Runs that fit the same workers form a placement class. A blocked class is tried once per pass and a key at its limit
  * is parked, so the cost of a pass depends on the runs placed, not the runs waiting.
  */
-import { type Priority, priorities } from "../../run/record.ts";
+import { type Priority, priorities } from "../../run/run-record.ts";
 import { IndexedHeap } from "./indexed-heap.ts";
 import { limitsForKey, type QueueOptions } from "./limits.ts";
 import { type FairShare, TenantState } from "./tenant-state.ts";

@@ -1,6 +1,6 @@
 /** The limits, usage and fair-share state of one queue key (a tenant or user). */
 
-import type { Priority } from "../../run/record.ts";
+import type { Priority } from "../../run/run-record.ts";
 import { TokenBucket } from "../../run/token-bucket.ts";
 import type { HeapEntry, IndexedHeap } from "./indexed-heap.ts";
 import type { KeyLimits } from "./limits.ts";

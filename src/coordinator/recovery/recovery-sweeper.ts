@@ -13,7 +13,7 @@ import type { Ports } from "../../ports.ts";
 import { invokeGraph, isPlaceholderRun } from "../../run/lifecycle/claim-only-runs.ts";
 import { StallDetector } from "../../run/lifecycle/heartbeat-stall-detector.ts";
 import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
-import { anyone, type RunRecord } from "../../run/record.ts";
+import { anyone, type RunRecord } from "../../run/run-record.ts";
 import type { RunQuery } from "../../run/store/run-store-interface.ts";
 import type { TrackedRun } from "../dispatch/tracked-run.ts";
 import { ProcessLivenessTracker } from "./process-liveness-tracker.ts";

@@ -1,7 +1,7 @@
 /** Explains why a coordinator cannot connect to its workers, and whether waiting can help. */
 import { AgentmaticError, type ErrorCode } from "../../errors.ts";
 import { flattenCauses, serializeCause } from "../../run/errors/serialize-error-cause.ts";
-import type { RunSpec } from "../../run/record.ts";
+import type { RunSpec } from "../../run/run-record.ts";
 
 export interface ConnectionProblem {
   /** The worker's address, or `discovery`. */

@@ -7,7 +7,7 @@ import { replacementsFor } from "../../placement/served-versions.ts";
 import type { Discovery } from "../../placement/worker-discovery-interface.ts";
 import type { Ports } from "../../ports.ts";
 import { servesVersion } from "../../run/graph-version.ts";
-import type { ResidencyRule } from "../../run/record.ts";
+import type { ResidencyRule } from "../../run/run-record.ts";
 import type { Dialer, GraphRef, StoreRef, ToCoordinator } from "../../run/worker-protocol-types.ts";
 import { DiscoveryPoller } from "./discovery-poller.ts";
 import { type ConnectionProblem, classifyConnectionError } from "./explain-connection-errors.ts";

@@ -4,7 +4,7 @@ import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
 import type { CallOptions } from "../../graph/nodes/durable-task-options.ts";
 import { asyncContext, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
-import type { TraceContext } from "../../run/record.ts";
+import type { TraceContext } from "../../run/run-record.ts";
 import { hash } from "../../util/string-hash.ts";
 import { createEvent, isStreamed } from "../events/stream-events.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";

@@ -4,7 +4,7 @@ import type { Checkpoint, RunFinish, StoredCheckpoint, TaskWrites } from "../../
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
-import type { TraceContext } from "../../run/record.ts";
+import type { TraceContext } from "../../run/run-record.ts";
 import { noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { emitCommitEvents, formatTaskResult } from "../events/stream-events.ts";
 import { hitsBreakpoint } from "../interrupts/breakpoints.ts";

@@ -9,7 +9,7 @@ import type { Ports } from "../../ports.ts";
 import type { Zones } from "../../residency/zones.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
-import type { ResidencyRule, TraceContext } from "../../run/record.ts";
+import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
 import type { Metrics } from "../../telemetry/metrics/metrics-interface.ts";
 import type { ContentRecorder } from "../../telemetry/tracing/content-recorder.ts";

@@ -7,7 +7,7 @@ import type { Claim, Commit, Fence, RunFinish, Saver, StoredCheckpoint, TaskWrit
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
-import type { TraceContext } from "../../run/record.ts";
+import type { TraceContext } from "../../run/run-record.ts";
 import { type Attributes, noSpan, type Span, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { asInfrastructureCall, InfrastructureError } from "../execution/infrastructure-error.ts";

@@ -8,7 +8,7 @@ import { type Cache, type CachePolicy, type CacheScope, getOrCompute, InMemoryCa
 import type { Ports } from "../../ports.ts";
 import { allowsRegion } from "../../residency/rule.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import { findTenant } from "../../store/store-for-run.ts";
+import { findTenant } from "../../long-term-store/store-for-run.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import { resultSerializationError } from "../persistence/serialization-errors.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";

@@ -3,7 +3,7 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import type { CallOptions } from "../../graph/nodes/durable-task-options.ts";
 import type { InterruptOptions, Nestable, NodeContext } from "../../graph/nodes/node-context.ts";
 import type { TimeoutScope } from "../../policy/timeout.ts";
-import type { TraceContext } from "../../run/record.ts";
+import type { TraceContext } from "../../run/run-record.ts";
 import { FailureLog, FailureReplay } from "../durable-calls/failure-replay.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";

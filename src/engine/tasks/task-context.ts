@@ -7,7 +7,7 @@ import { type Budget, type Nestable, type NodeContext, originalContext } from ".
 import type { TimeoutScope } from "../../policy/timeout.ts";
 import { checkOutboundCall } from "../../residency/check-outbound-call.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
-import type { TraceContext } from "../../run/record.ts";
+import type { TraceContext } from "../../run/run-record.ts";
 import { noSpan, noSpans } from "../../telemetry/tracing/tracing-interface.ts";
 import { createEvent } from "../events/stream-events.ts";
 import { TokenEventPacker } from "../events/token-event-packer.ts";

@@ -13,7 +13,7 @@ import {
 import type { Saver, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import type { RunSpec } from "../../run/record.ts";
+import type { RunSpec } from "../../run/run-record.ts";
 import { encodeTimer } from "../../run/store/timer-documents.ts";
 import {
   awaitsSignal,

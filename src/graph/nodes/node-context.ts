@@ -3,7 +3,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { LimitPolicy } from "../../policy/rate-limit/limit-policy.ts";
 import type { LimitPass } from "../../policy/rate-limit/limit-registry.ts";
 import type { AsyncContext, Ports } from "../../ports.ts";
-import type { LongTermStore } from "../../store/long-term-store.ts";
+import type { LongTermStore } from "../../long-term-store/long-term-store.ts";
 import type { StandardSchema } from "../standard-schema.ts";
 import type { TaskOptions } from "./durable-task-options.ts";
 

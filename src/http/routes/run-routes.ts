@@ -5,7 +5,7 @@ import type { Timers } from "../../ports.ts";
 import { moveRun } from "../../run/api/move-run-to-version.ts";
 import type { JoinOptions, MoveOptions, OnDisconnect, RunsApi, SubmitRequest } from "../../run/api/runs-api.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
-import type { RunStatus } from "../../run/record.ts";
+import type { RunStatus } from "../../run/run-record.ts";
 import { keepAliveJsonResponse } from "../keep-alive-json-response.ts";
 import {
   isCompact,

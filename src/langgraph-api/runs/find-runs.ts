@@ -3,7 +3,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import { sleep } from "../../ports.ts";
 import type { ScheduleView } from "../../run/api/runs-api.ts";
-import type { RunStatus } from "../../run/record.ts";
+import type { RunStatus } from "../../run/run-record.ts";
 import { scheduledRunId } from "../../run/request/normalize-scheduled-run.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound, notFound } from "../request/api-errors.ts";

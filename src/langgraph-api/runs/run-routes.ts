@@ -3,7 +3,7 @@ import { errorValue, invalid } from "../../errors.ts";
 import { keepAliveJsonResponse } from "../../http/keep-alive-json-response.ts";
 import { readJson } from "../../http/request-body.ts";
 import type { OnDisconnect } from "../../run/api/runs-api.ts";
-import { runStatuses } from "../../run/record.ts";
+import { runStatuses } from "../../run/run-record.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
 import { ignoreDenied, ignoreNotFound, unsupported } from "../request/api-errors.ts";
 import { toPublicError, toRunError } from "../request/error-responses.ts";

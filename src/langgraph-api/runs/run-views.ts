@@ -1,7 +1,7 @@
 /** Runs in LangGraph's wire format. What only this API knows about a run is kept under a reserved metadata key. */
 
 import type { RunResult, RunView } from "../../run/api/runs-api.ts";
-import type { RunStatus } from "../../run/record.ts";
+import type { RunStatus } from "../../run/run-record.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { Json, JsonObject } from "../../run/request/json-types.ts";
 import { defaultAssistantId } from "../assistants/assistant-records.ts";

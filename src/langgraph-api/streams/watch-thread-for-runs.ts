@@ -1,5 +1,5 @@
 /** Finds a thread's runs in order, whichever replica accepts them. */
-import { isTerminal } from "../../run/record.ts";
+import { isTerminal } from "../../run/run-record.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { toStoredId } from "../request/zone-prefixed-ids.ts";

@@ -3,7 +3,7 @@
  */
 import { AgentmaticError } from "../../errors.ts";
 import { isPlaceholderRun } from "../../run/lifecycle/claim-only-runs.ts";
-import { isTerminal, type RunRecord, type RunStatus } from "../../run/record.ts";
+import { isTerminal, type RunRecord, type RunStatus } from "../../run/run-record.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import type { RunStore } from "../../run/store/run-store-interface.ts";
 import { allowsRegion, formatRegions } from "../rule.ts";

@@ -7,7 +7,7 @@
  */
 import { AgentmaticError, type ErrorCode } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
-import { isTerminal, type RunRecord, type RunSpec, type RunState, type RunStatus } from "../../run/record.ts";
+import { isTerminal, type RunRecord, type RunSpec, type RunState, type RunStatus } from "../../run/run-record.ts";
 import type { Admitted } from "../../run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";

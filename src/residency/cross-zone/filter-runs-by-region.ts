@@ -4,7 +4,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { dataApiOf, interceptDataCalls } from "../../run/api/intercept-data-api-calls.ts";
 import { moveRun } from "../../run/api/move-run-to-version.ts";
 import type { JoinFrame, RunsApi } from "../../run/api/runs-api.ts";
-import type { ResidencyRule } from "../../run/record.ts";
+import type { ResidencyRule } from "../../run/run-record.ts";
 import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
 import { checkEachEvent } from "../check-each-event.ts";
 import { allowsRegion } from "../rule.ts";

@@ -4,7 +4,7 @@ import { type ErrorCause, type ErrorValue, invalid, isErrorCode } from "../../er
 import { chainCauses, flattenCauses, maxCauses } from "../../run/errors/serialize-error-cause.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import { baseVersion } from "../../run/graph-version.ts";
-import type { ResidencyRule, TraceContext } from "../../run/record.ts";
+import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
 import type { GraphRef, RunContext, RunEnd, StoreRef, WorkerInfo } from "../../run/worker-protocol-types.ts";
 import * as run from "../gen/agentmatic/v1/run_pb.ts";
 import * as worker from "../gen/agentmatic/v1/worker_pb.ts";

@@ -1,7 +1,7 @@
 /** Converts string unions to and from protobuf enums. Unknown names and numbers are rejected. */
 import { invalid } from "../../errors.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
-import type { RunKind, RunStatus } from "../../run/record.ts";
+import type { RunKind, RunStatus } from "../../run/run-record.ts";
 import type { WhenBusy } from "../../run/runner-interface.ts";
 import { EventKind as WireKind, RunStatus as WireStatus } from "../gen/agentmatic/v1/run_pb.ts";
 import { WhenBusy as WireWhenBusy } from "../gen/agentmatic/v1/service_pb.ts";

@@ -1,6 +1,6 @@
 /** A run as the API reports it. */
 import type { ErrorValue } from "../../errors.ts";
-import type { AttemptRecord, RunStatus } from "../record.ts";
+import type { AttemptRecord, RunStatus } from "../run-record.ts";
 import type { JsonObject } from "../request/json-types.ts";
 import type { GraphRef } from "../worker-protocol-types.ts";
 

@@ -1,6 +1,6 @@
 /** The part of the runs API that manages stored data: thread records, search and the long-term store. */
 
-import type { RunStatus } from "../record.ts";
+import type { RunStatus } from "../run-record.ts";
 import type { JsonObject } from "../request/json-types.ts";
 import type { CallerContext } from "../request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../request/signal-request.ts";

@@ -3,7 +3,7 @@
  * and they are never handed off.
  */
 
-import type { RunSpec } from "../record.ts";
+import type { RunSpec } from "../run-record.ts";
 import type { GraphRef } from "../worker-protocol-types.ts";
 
 export const importGraph: GraphRef = { name: "agentmatic.import", version: "1" };

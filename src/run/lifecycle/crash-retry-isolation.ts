@@ -1,5 +1,5 @@
 /** Decides from a run's record how cautiously to retry it after its workers crashed. */
-import type { RunRecord } from "../record.ts";
+import type { RunRecord } from "../run-record.ts";
 
 /**
  * - `normal`: start at once, alongside other runs.

@@ -6,7 +6,7 @@
  * a crash. All displaced runs end before it claims the thread, so every attempt sees the same set.
  */
 import { AgentmaticError } from "../../errors.ts";
-import type { RunRecord, RunSpec, RunStatus } from "../record.ts";
+import type { RunRecord, RunSpec, RunStatus } from "../run-record.ts";
 import type { WhenBusy } from "../runner-interface.ts";
 import {
   type Admission,

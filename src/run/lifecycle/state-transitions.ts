@@ -13,7 +13,7 @@ import {
   type RunOutcome,
   type RunRecord,
   type RunState,
-} from "../record.ts";
+} from "../run-record.ts";
 import type { ThreadHead } from "../store/thread-claim-types.ts";
 
 /** A change that ends the run without a worker: the store also releases the thread and fences out any owner (P9). */

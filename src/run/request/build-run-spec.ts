@@ -3,7 +3,7 @@ import { invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
 import { checkId, newRunId, zoneOf } from "../ids.ts";
-import { type Priority, priorities, type RunKind, type RunSpec } from "../record.ts";
+import { type Priority, priorities, type RunKind, type RunSpec } from "../run-record.ts";
 import type { GraphRef, RunContext } from "../worker-protocol-types.ts";
 import { checkContext, checkCount, checkLength, checkOneOf } from "./field-validators.ts";
 import { hashRunInput } from "./hash-run-input.ts";

@@ -1,6 +1,6 @@
 /** A run's context as callers of the runs service write it, and its canonical form. */
 
-import type { ResidencyRule } from "../record.ts";
+import type { ResidencyRule } from "../run-record.ts";
 import type { RunContext } from "../worker-protocol-types.ts";
 import { checkContext, checkObject } from "./field-validators.ts";
 

@@ -1,5 +1,5 @@
 /** The W3C trace context of a request (https://www.w3.org/TR/trace-context/). */
-import type { TraceContext } from "../record.ts";
+import type { TraceContext } from "../run-record.ts";
 
 export function traceOf(headers: Pick<Headers, "get">): TraceContext | undefined {
   const traceparent = headers.get("traceparent");

@@ -8,7 +8,7 @@ import { bytesToHex } from "@noble/hashes/utils.js";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ids } from "../../ports.ts";
 import { servesVersion } from "../graph-version.ts";
-import type { ResidencyRule } from "../record.ts";
+import type { ResidencyRule } from "../run-record.ts";
 import { eachDocument, readVersionedDocument } from "./document-store-helpers.ts";
 import {
   type DocumentStore,

@@ -1,7 +1,7 @@
 /** A label marks everything that one run's attempts write to the companion thread. */
 import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex, utf8ToBytes } from "@noble/hashes/utils.js";
-import type { RunSpec } from "../record.ts";
+import type { RunSpec } from "../run-record.ts";
 import { hostedLabelPrefix } from "./langgraph-thread-ids.ts";
 
 /** Includes the creation time, because a run ID can be used again once its run is deleted. */

@@ -3,7 +3,7 @@
  * the last superstep's commit can end the run in one atomic step (P1, P9).
  */
 
-import type { RunRecord, RunSpec, RunState, RunStatus } from "../record.ts";
+import type { RunRecord, RunSpec, RunState, RunStatus } from "../run-record.ts";
 import type { Claimer, Taken } from "./thread-claim-types.ts";
 
 export interface Admission {

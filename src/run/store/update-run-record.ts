@@ -1,5 +1,5 @@
 import { AgentmaticError } from "../../errors.ts";
-import { isTerminal, type RunRecord, type RunState } from "../record.ts";
+import { isTerminal, type RunRecord, type RunState } from "../run-record.ts";
 import type { RunStore } from "./run-store-interface.ts";
 
 const maxAttempts = 20;

@@ -7,7 +7,7 @@
  */
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
-import type { RunOutcome, RunRecord, RunSpec, RunStatus } from "../../run/record.ts";
+import type { RunOutcome, RunRecord, RunSpec, RunStatus } from "../../run/run-record.ts";
 import { concatBytes } from "../transform/byte-utils.ts";
 import { type ContentTransform, transformsOf } from "../transform/content-transform-interface.ts";
 import { TransformedSaver } from "../transform/transformed-saver.ts";

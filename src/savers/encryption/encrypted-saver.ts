@@ -12,7 +12,7 @@ import {
   type RunSpec,
   type RunState,
   type RunStatus,
-} from "../../run/record.ts";
+} from "../../run/run-record.ts";
 import { termLength } from "../../run/request/metadata.ts";
 import type { BlindTerms } from "../transform/blinded-search-index.ts";
 import { toHex } from "../transform/byte-utils.ts";

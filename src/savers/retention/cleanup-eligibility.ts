@@ -3,7 +3,7 @@
 import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
-import type { RunRecord } from "../../run/record.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import { pendingWaits } from "../../waits/pending-waits.ts";
 import { readActiveWaits } from "../../waits/read-wait-status.ts";

@@ -11,7 +11,7 @@ import { AgentmaticError, invalid } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
 import { auditRecordPrefix, readLinkedThread } from "../../residency/audit/audit-record-store.ts";
 import { end } from "../../run/lifecycle/state-transitions.ts";
-import type { RunRecord, RunStatus } from "../../run/record.ts";
+import type { RunRecord, RunStatus } from "../../run/run-record.ts";
 import {
   deleteByKey,
   deleteIfUnchanged,
@@ -25,7 +25,7 @@ import { eachRun, type RunQuery } from "../../run/store/run-store-interface.ts";
 import { decodeThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
 import { decodeTimer, timerPrefix } from "../../run/store/timer-documents.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
-import { decodeItemRecord } from "../../store/item-record.ts";
+import { decodeItemRecord } from "../../long-term-store/item-record.ts";
 import { inboxPrefix } from "../../waits/signal-inbox.ts";
 import { isEncrypted } from "../encryption/cipher.ts";
 import { heldWebhookPrefix } from "./delete-orphaned-signals-and-webhooks.ts";

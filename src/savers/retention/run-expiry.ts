@@ -2,7 +2,7 @@ import { callersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { AuditRecordStore } from "../../residency/audit/audit-record-store.ts";
-import { isTerminal, type RunRecord, type RunSpec, type RunStatus } from "../../run/record.ts";
+import { isTerminal, type RunRecord, type RunSpec, type RunStatus } from "../../run/run-record.ts";
 import { deleteByKey } from "../../run/store/document-store-helpers.ts";
 import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";

@@ -1,5 +1,5 @@
 import type { Saver } from "../../checkpoint/saver.ts";
-import type { RunOutcome, RunRecord, RunSpec, RunStatus } from "../../run/record.ts";
+import type { RunOutcome, RunRecord, RunSpec, RunStatus } from "../../run/run-record.ts";
 import type { BlindTerms } from "./blinded-search-index.ts";
 import type { ValueLocation } from "./value-location.ts";
 

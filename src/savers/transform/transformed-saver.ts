@@ -28,7 +28,7 @@ import type {
 } from "../../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { type Logger, silentLogger } from "../../ports.ts";
-import type { RunRecord, RunSpec, RunState } from "../../run/record.ts";
+import type { RunRecord, RunSpec, RunState } from "../../run/run-record.ts";
 import { isUnreadable } from "../../run/store/document-store-helpers.ts";
 import {
   checkDocument,

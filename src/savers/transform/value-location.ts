@@ -1,6 +1,6 @@
 /** Identifies where a value is stored. Encryption binds the value to its location, and errors name the location. */
 import type { NewCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
-import type { RunOutcome, RunSpec, RunStatus } from "../../run/record.ts";
+import type { RunOutcome, RunSpec, RunStatus } from "../../run/run-record.ts";
 import type { StoredDocument } from "../../run/store/document-store-interface.ts";
 
 /** A location uses only facts that are available both when the value is written and when it is read. */

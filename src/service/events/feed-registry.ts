@@ -5,7 +5,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { JoinedEvent } from "../../run/api/runs-api.ts";
 import type { DeliveryOptions } from "../../run/events/delivery-options.ts";
 import { type EventKind, hasProvisionalKind } from "../../run/events/run-event.ts";
-import type { RunRecord } from "../../run/record.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import { readSettings } from "../../run/request/run-settings.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";

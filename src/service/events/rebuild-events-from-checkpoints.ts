@@ -2,7 +2,7 @@
 import type { Saver } from "../../checkpoint/saver.ts";
 import { checkpointEvents } from "../../coordinator/events/rebuild-missed-events.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
-import type { RunRecord } from "../../run/record.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import { isAfter, type Position, PositionCounter } from "./cursor.ts";
 
 /** The number of commits per store read. */

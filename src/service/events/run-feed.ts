@@ -9,7 +9,7 @@ import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { DeliveryOptions } from "../../run/events/delivery-options.ts";
 import type { EventKind, NoticeKind, RunEvent } from "../../run/events/run-event.ts";
-import type { RunRecord, RunSpec } from "../../run/record.ts";
+import type { RunRecord, RunSpec } from "../../run/run-record.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { type Cursor, PositionCounter, writeCursor } from "./cursor.ts";

@@ -7,7 +7,7 @@ import type { StateUpdateRequest } from "../../engine/state/state-update-request
 import { AgentmaticError } from "../../errors.ts";
 import type { ForkRequest, NewRunOptions } from "../../run/api/runs-api.ts";
 import { deriveRunId } from "../../run/derive-run-id.ts";
-import type { RunRecord } from "../../run/record.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { CallerRule } from "../bind-caller-residency-rule.ts";
 

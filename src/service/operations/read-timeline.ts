@@ -7,7 +7,7 @@ import { verifyAuditRecord } from "../../residency/audit/audit-record.ts";
 import { loadAuditRecord } from "../../residency/audit/audit-record-store.ts";
 import { installedAuditKey } from "../../residency/audit/signing-key.ts";
 import type { ResidencyReport, Timeline, TimelineStep } from "../../run/api/timeline-and-graph-api.ts";
-import { isTerminal, type RunRecord } from "../../run/record.ts";
+import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 
 /** A page ends once it has read this much. An entry is a commit or a span. */
 const maxEntriesPerPage = 25_000;

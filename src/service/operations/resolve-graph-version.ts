@@ -6,7 +6,7 @@ import type { WorkerView } from "../../placement/placement-input-types.ts";
 import { acceptsRuns, servedVersions } from "../../placement/served-versions.ts";
 import { servesVersion } from "../../run/graph-version.ts";
 import { zoneOf } from "../../run/ids.ts";
-import { currentGraph } from "../../run/record.ts";
+import { currentGraph } from "../../run/run-record.ts";
 import { indexOfVersion } from "../../run/store/graph-version-catalog.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 

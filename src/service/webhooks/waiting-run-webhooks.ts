@@ -3,7 +3,7 @@
  * runs cost no queries.
  */
 import type { Ids } from "../../ports.ts";
-import type { RunSpec } from "../../run/record.ts";
+import type { RunSpec } from "../../run/run-record.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { wakeRunId } from "../../waits/wake-run-request.ts";
 import { DocumentCollection } from "../document-collection.ts";

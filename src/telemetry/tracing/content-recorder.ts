@@ -1,7 +1,7 @@
 /** Controls how state, tool arguments and messages are recorded in spans: detail level, redaction and residency. */
 
 import { invalid } from "../../errors.ts";
-import type { ResidencyRule } from "../../run/record.ts";
+import type { ResidencyRule } from "../../run/run-record.ts";
 import { isSameRegion } from "../../util/region-names.ts";
 import { StateDiffTracker } from "./state-diff-tracker.ts";
 

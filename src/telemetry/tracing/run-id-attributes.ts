@@ -1,5 +1,5 @@
 /** Builds the span attributes that identify a run, omitting caller-supplied text if a residency rule requires it. */
-import type { ResidencyRule, TraceContext } from "../../run/record.ts";
+import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
 import type { ContentRecorder } from "./content-recorder.ts";
 import type { Attributes } from "./tracing-interface.ts";
 

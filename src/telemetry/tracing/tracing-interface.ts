@@ -1,6 +1,6 @@
 /** The tracing interface that the core uses, with a no-op default. `otelSpans` implements it with OpenTelemetry. */
 import type { AgentmaticError } from "../../errors.ts";
-import type { TraceContext } from "../../run/record.ts";
+import type { TraceContext } from "../../run/run-record.ts";
 import type { Admitted } from "../../run/store/run-store-interface.ts";
 import type { ContentRecorder } from "./content-recorder.ts";
 

@@ -11,7 +11,7 @@ import {
   type SpanContext,
   trace,
 } from "@opentelemetry/api";
-import type { TraceContext } from "../../run/record.ts";
+import type { TraceContext } from "../../run/run-record.ts";
 
 const traceparentPattern = /^(?!ff)[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-.*)?$/;
 

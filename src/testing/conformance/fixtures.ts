@@ -14,7 +14,7 @@ import type {
 } from "../../checkpoint/saver.ts";
 import { systemPorts } from "../../ports.ts";
 import { handOff } from "../../run/lifecycle/state-transitions.ts";
-import type { RunRecord, RunSpec, RunState } from "../../run/record.ts";
+import type { RunRecord, RunSpec, RunState } from "../../run/run-record.ts";
 import type { Admission } from "../../run/store/run-store-interface.ts";
 import { assertOk, check } from "../assert.ts";
 

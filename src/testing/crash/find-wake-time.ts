@@ -1,6 +1,6 @@
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { Ports } from "../../ports.ts";
-import type { RunRecord } from "../../run/record.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import { maxDocumentsPerQuery } from "../../run/store/document-store-interface.ts";
 import { decodeTimer, dueTimeOf, timerPrefix } from "../../run/store/timer-documents.ts";
 import { readWaitStatus } from "../../waits/read-wait-status.ts";

@@ -17,7 +17,7 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import type { Ports } from "../../ports.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
 import { handOff } from "../../run/lifecycle/state-transitions.ts";
-import { isTerminal, type RunRecord } from "../../run/record.ts";
+import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { buildRunSpec } from "../../run/request/build-run-spec.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
 import { SignalInbox } from "../../waits/signal-inbox.ts";

@@ -1,6 +1,6 @@
 /** The records of a thread export: a header, the commits from oldest to newest, and a footer. */
 import type { EncodedValues, StoredCommit } from "../../checkpoint/saver.ts";
-import type { ResidencyRule } from "../../run/record.ts";
+import type { ResidencyRule } from "../../run/run-record.ts";
 
 /** The version number of the export format. */
 export const transferFormat = 1;

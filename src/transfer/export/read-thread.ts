@@ -4,7 +4,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { systemPorts } from "../../ports.ts";
 import { ThreadRuleStore } from "../../residency/thread-rule-store.ts";
 import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
-import { isTerminal, type RunRecord } from "../../run/record.ts";
+import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { maxRunsPerQuery, type RunQuery } from "../../run/store/run-store-interface.ts";
 import { readThreadDocuments } from "../thread-metadata-and-signals.ts";
 import type { ExportRecord } from "./export-record-types.ts";

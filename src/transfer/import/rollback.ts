@@ -5,7 +5,7 @@ import { AgentmaticError, errorValue } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { ThreadRuleStore } from "../../residency/thread-rule-store.ts";
 import { end, requestCancel } from "../../run/lifecycle/state-transitions.ts";
-import { isTerminal, type RunRecord } from "../../run/record.ts";
+import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { liveRuns } from "../../run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import { rollBackThreadDocuments } from "../thread-metadata-and-signals.ts";

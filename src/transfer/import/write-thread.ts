@@ -9,7 +9,7 @@ import { allowsRegion, formatRegions } from "../../residency/rule.ts";
 import { ThreadRuleStore } from "../../residency/thread-rule-store.ts";
 import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
 import { handOff } from "../../run/lifecycle/state-transitions.ts";
-import { isTerminal, type RunRecord } from "../../run/record.ts";
+import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { buildRunSpec } from "../../run/request/build-run-spec.ts";
 import { isUnreadable } from "../../run/store/document-store-helpers.ts";
 import { raisedWaits } from "../../waits/pending-waits.ts";

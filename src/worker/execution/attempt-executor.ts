@@ -11,7 +11,7 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import type { Ports } from "../../ports.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { handOff } from "../../run/lifecycle/state-transitions.ts";
-import { isTerminal, logNames, type ResidencyRule, type RunState } from "../../run/record.ts";
+import { isTerminal, logNames, type ResidencyRule, type RunState } from "../../run/run-record.ts";
 import { buildRunSpec } from "../../run/request/build-run-spec.ts";
 import type { Dispatch, InlineRun, RunEnd, WorkerInfo } from "../../run/worker-protocol-types.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";

@@ -10,7 +10,7 @@ import type { CancellationScope } from "../../engine/execution/cancellation-scop
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { compareSuspects, retryModeOf } from "../../run/lifecycle/crash-retry-isolation.ts";
-import { isTerminal, logNames, type RunRecord } from "../../run/record.ts";
+import { isTerminal, logNames, type RunRecord } from "../../run/run-record.ts";
 import type { Dispatch } from "../../run/worker-protocol-types.ts";
 
 /** The first tick also lets the suspects of one crash arrive, so that they can be sorted. */

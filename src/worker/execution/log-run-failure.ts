@@ -2,7 +2,7 @@ import type { ErrorValue } from "../../errors.ts";
 import type { Logger } from "../../ports.ts";
 import { originOf } from "../../run/errors/serialize-error-cause.ts";
 import { zoneOf } from "../../run/ids.ts";
-import { logNames, type ResidencyRule, type RunSpec } from "../../run/record.ts";
+import { logNames, type ResidencyRule, type RunSpec } from "../../run/run-record.ts";
 
 /**
  * Logs where a run failed. The error's message may contain state, so it is only stored with the run. Under a residency

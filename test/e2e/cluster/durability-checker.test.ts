@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
-import type { RunRecord } from "../../../src/run/record.ts";
+import type { RunRecord } from "../../../src/run/run-record.ts";
 import { checkDurability, cleanVerdict, type Evidence, type StoredTrail } from "./support/durability-checker.ts";
 import type { ExecutionLogEntry, NodeStart } from "./support/execution-log.ts";
 import { expectRetractions } from "./support/stream-assertions.ts";

@@ -11,7 +11,7 @@ import { systemPorts } from "../../../src/ports.ts";
 import { filterRunsByRegion } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
 import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
 import type { RunsApi, SubmitRequest } from "../../../src/run/api/runs-api.ts";
-import { storeForRun } from "../../../src/store/store-for-run.ts";
+import { storeForRun } from "../../../src/long-term-store/store-for-run.ts";
 import { errorWith, nodeFailedWith } from "../../support/error-matchers.ts";
 
 const builder = new StateGraph({ key: Annotation<string>(), visits: Annotation<number>() })

@@ -5,7 +5,7 @@ import { executeRun, type RunAttemptOptions } from "../../../src/engine/executio
 import { LeaseKeeper } from "../../../src/engine/persistence/lease-keeper.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import { handOff } from "../../../src/run/lifecycle/state-transitions.ts";
-import { isTerminal, type RunRecord } from "../../../src/run/record.ts";
+import { isTerminal, type RunRecord } from "../../../src/run/run-record.ts";
 
 /** Skips the backoff between store retries. */
 const ports: Ports = { ...systemPorts, timers: { after: (_delayMs, run) => systemPorts.timers.after(0, run) } };

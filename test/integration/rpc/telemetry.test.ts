@@ -8,7 +8,7 @@ import { prometheusMetrics } from "../../../adapters/host/telemetry/prometheus-m
 import { createTelemetry, startTelemetry } from "../../../adapters/host/telemetry/telemetry.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
-import type { TraceContext } from "../../../src/run/record.ts";
+import type { TraceContext } from "../../../src/run/run-record.ts";
 import { buildRunSpec, type SpecFields } from "../../../src/run/request/build-run-spec.ts";
 import { sanitizeTraceContext } from "../../../src/run/request/trace-context.ts";
 import { metricDefinitions, metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";

@@ -90,7 +90,7 @@ export const rules: readonly Rule[] = [
     invariant: "a new owner resumes from the run's last commit",
     changes: [
       {
-        file: "src/engine/execution/native-runtime.ts",
+        file: "src/engine/execution/native-graph-runtime.ts",
         from: "const continuing = claim.head.runId === spec.runId;",
         to: "const continuing = false;",
       },

@@ -8,7 +8,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { MemorySaver, MemoryStore } from "../../../src/mod.ts";
 import { type Ports, silentLogger } from "../../../src/ports.ts";
 import { CallPerRunLink } from "../../../src/rpc/worker/call-per-run-link.ts";
-import { isTerminal, type RunState, type RunStatus } from "../../../src/run/record.ts";
+import { isTerminal, type RunState, type RunStatus } from "../../../src/run/run-record.ts";
 import type { Dialer, Dispatch, NewRun, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { EventHeap, type TimedEvent } from "../../support/event-heap.ts";
 

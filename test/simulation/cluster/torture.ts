@@ -10,7 +10,7 @@ import type { Plan } from "../../../src/graph/execution-plan.ts";
 import type { NodeContext } from "../../../src/graph/nodes/node-context.ts";
 import { Annotation, decodeValue, END, encodeValue, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
-import { isTerminal, type RunStatus } from "../../../src/run/record.ts";
+import { isTerminal, type RunStatus } from "../../../src/run/run-record.ts";
 import type { RunRequest } from "../../../src/run/runner-interface.ts";
 import type { RunEnd } from "../../../src/run/worker-protocol-types.ts";
 import { Worker } from "../../../src/worker/worker.ts";

@@ -7,7 +7,7 @@ import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { end } from "../../../src/run/lifecycle/state-transitions.ts";
-import { isTerminal } from "../../../src/run/record.ts";
+import { isTerminal } from "../../../src/run/run-record.ts";
 import { canonical, canonicalResult } from "./canonical-result.ts";
 import { type Call, generateCall, type Operation } from "./generate-operations.ts";
 import { ModelState } from "./model-state.ts";

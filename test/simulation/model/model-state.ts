@@ -2,7 +2,7 @@
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import type { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
 import type { Claim, Commit } from "../../../src/checkpoint/saver.ts";
-import { isTerminal, type RunRecord, type RunSpec } from "../../../src/run/record.ts";
+import { isTerminal, type RunRecord, type RunSpec } from "../../../src/run/run-record.ts";
 import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
 import type { Dice } from "./dice.ts";
 

@@ -17,7 +17,7 @@ import { getRun, listRuns, readRecord, updateRun } from "../../../adapters/redis
 import { StoreContext } from "../../../adapters/redis/store-context.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { systemPorts as ports } from "../../../src/ports.ts";
-import { isTerminal } from "../../../src/run/record.ts";
+import { isTerminal } from "../../../src/run/run-record.ts";
 import { admitRun, endState, newSpec } from "../../../src/testing/conformance/fixtures.ts";
 import { RedisFixture } from "../../integration/conformance/redis/fixture.ts";
 import { isLong, replayable } from "../../support/seed.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { sleep } from "../../../src/ports.ts";
-import type { RunState } from "../../../src/run/record.ts";
+import type { RunState } from "../../../src/run/run-record.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 

@@ -6,7 +6,7 @@ import type { CompileOptions } from "../../../src/graph/compiler/graph-draft.ts"
 import { START, StateGraph } from "../../../src/mod.ts";
 import type { SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { handOff } from "../../../src/run/lifecycle/state-transitions.ts";
-import { currentGraph, historyMax } from "../../../src/run/record.ts";
+import { currentGraph, historyMax } from "../../../src/run/run-record.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { DrainPolicy } from "../../../src/worker/drain-policy.ts";
 import type { WorkerOptions } from "../../../src/worker/worker.ts";

@@ -5,7 +5,7 @@ import { Command } from "../../../src/graph/command.ts";
 import { END, START } from "../../../src/graph/execution-plan.ts";
 import { Annotation } from "../../../src/graph/state/channels.ts";
 import { drawMermaid, drawSvg } from "../../../src/picture/mod.ts";
-import { collectMarks, type PictureState } from "../../../src/picture/status-marks.ts";
+import { collectMarks, type PictureState } from "../../../src/picture/node-status-marks.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 import { graphOf, nestedGraph } from "./chart-fixtures.ts";
 

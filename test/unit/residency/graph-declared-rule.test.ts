@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { Annotation, encodeValue, START, StateGraph, systemPorts } from "../../../src/mod.ts";
-import { anyone } from "../../../src/run/record.ts";
+import { anyone } from "../../../src/run/run-record.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import type { Dialer, NewRun } from "../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";

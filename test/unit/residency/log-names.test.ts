@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { logNames } from "../../../src/run/record.ts";
+import { logNames } from "../../../src/run/run-record.ts";
 
 test("omits a caller-supplied correlation ID from the logs of a run with a residency rule", () => {
   const trace = { traceparent: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01" };

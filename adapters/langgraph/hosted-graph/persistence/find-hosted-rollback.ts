@@ -1,6 +1,6 @@
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { findRollback } from "../../../../src/run/lifecycle/multitask-strategies.ts";
-import type { RunRecord } from "../../../../src/run/record.ts";
+import type { RunRecord } from "../../../../src/run/run-record.ts";
 import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";

@@ -1,5 +1,5 @@
 /** Stream protocol v1: a subscription to a thread, which stays open across runs. */
-import { isTerminal } from "../../../run/record.ts";
+import { isTerminal } from "../../../run/run-record.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";
 import type { FoundRun } from "../../runs/find-runs.ts";
 import type { EventBatches } from "../event-stream-response.ts";

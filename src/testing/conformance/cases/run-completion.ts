@@ -1,7 +1,7 @@
 /** Conformance cases for finishing a run atomically and exactly once (P9). */
 import { fromErrorValue } from "../../../errors.ts";
 import { adopt, requestCancel } from "../../../run/lifecycle/state-transitions.ts";
-import { isTerminal } from "../../../run/record.ts";
+import { isTerminal } from "../../../run/run-record.ts";
 import { assertFailed, assertOk, assertOutcomes, check, equal, rejects } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";
 import {

@@ -1,7 +1,7 @@
 /** Conformance cases for run records: compare-and-set, terminal states and queries (P11). */
 
 import { adopt, handOff } from "../../../run/lifecycle/state-transitions.ts";
-import type { RunState } from "../../../run/record.ts";
+import type { RunState } from "../../../run/run-record.ts";
 import type { RunQuery } from "../../../run/store/run-store-interface.ts";
 import { assertFailed, assertOk, assertOutcomes, check, equal, rejects } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";

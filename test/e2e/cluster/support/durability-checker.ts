@@ -5,7 +5,7 @@
 import { decodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
 import { decodeChannel } from "../../../../src/checkpoint/decode-channel-values.ts";
 import type { Saver, StoredCheckpoint } from "../../../../src/checkpoint/saver.ts";
-import { isTerminal, type RunRecord } from "../../../../src/run/record.ts";
+import { isTerminal, type RunRecord } from "../../../../src/run/run-record.ts";
 import type { Effect, ExecutionLogEntry, ExecutionMark, NodeStart } from "./execution-log.ts";
 
 /** A stored run and its checkpoints, in commit order. */

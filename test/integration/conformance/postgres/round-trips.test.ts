@@ -2,7 +2,7 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 import type { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { adopt } from "../../../../src/run/lifecycle/state-transitions.ts";
-import type { RunState } from "../../../../src/run/record.ts";
+import type { RunState } from "../../../../src/run/run-record.ts";
 import {
   admitAndClaim,
   advanceHead,

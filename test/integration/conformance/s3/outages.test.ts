@@ -3,7 +3,7 @@ import { inspect } from "node:util";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { adopt } from "../../../../src/run/lifecycle/state-transitions.ts";
-import type { RunRecord } from "../../../../src/run/record.ts";
+import type { RunRecord } from "../../../../src/run/run-record.ts";
 import {
   admitAndClaim,
   bytes,

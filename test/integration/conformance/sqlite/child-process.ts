@@ -12,7 +12,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { SqliteSaver, type SqliteSaverOptions } from "../../../../adapters/sqlite/mod.ts";
 import type { Claim, Commit, Fence } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
-import type { RunSpec } from "../../../../src/run/record.ts";
+import type { RunSpec } from "../../../../src/run/run-record.ts";
 
 const [, , mode = "", path = "", name = "", ...rest] = process.argv;
 

@@ -7,7 +7,7 @@ import { openDatabase } from "../../../../adapters/sqlite/connection/driver.ts";
 import { SqliteSaver, type SqliteSaverOptions, writeLockHeld } from "../../../../adapters/sqlite/mod.ts";
 import { format } from "../../../../adapters/sqlite/sql/migrations.ts";
 import type { Commit, Fence } from "../../../../src/checkpoint/saver.ts";
-import type { RunSpec } from "../../../../src/run/record.ts";
+import type { RunSpec } from "../../../../src/run/run-record.ts";
 import { admitAndClaim, admitRun, nextCommit } from "../../../../src/testing/conformance/fixtures.ts";
 import { createDataDirectory } from "../../../support/data-directory.ts";
 import { restoreEnvironment } from "../../../support/environment.ts";

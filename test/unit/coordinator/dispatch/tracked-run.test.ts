@@ -3,7 +3,7 @@ import { TrackedRun } from "../../../../src/coordinator/dispatch/tracked-run.ts"
 import { BacklogStats } from "../../../../src/coordinator/queue/backlog-stats.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { initialState } from "../../../../src/run/lifecycle/state-transitions.ts";
-import type { RunRecord } from "../../../../src/run/record.ts";
+import type { RunRecord } from "../../../../src/run/run-record.ts";
 
 const record: RunRecord = {
   spec: {

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import type { QueueOptions } from "../../../../src/coordinator/queue/limits.ts";
 import { type OfferResult, type QueueEntryOptions, RunQueue } from "../../../../src/coordinator/queue/run-queue.ts";
-import type { Priority } from "../../../../src/run/record.ts";
+import type { Priority } from "../../../../src/run/run-record.ts";
 import { replayable } from "../../../support/seed.ts";
 
 const defaults: QueueEntryOptions = {

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { MemorySaver } from "../../../../src/checkpoint/memory/memory-saver.ts";
 import { RecoverySweeper } from "../../../../src/coordinator/recovery/recovery-sweeper.ts";
-import type { RunRecord } from "../../../../src/run/record.ts";
+import type { RunRecord } from "../../../../src/run/run-record.ts";
 import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
 

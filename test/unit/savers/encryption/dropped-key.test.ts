@@ -4,7 +4,7 @@ import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.
 import { readCatalog } from "../../../../src/run/store/graph-version-catalog.ts";
 import { encrypted, erase, KeyRing, ThreadExpiry } from "../../../../src/savers/mod.ts";
 import { listGraphs } from "../../../../src/service/operations/list-graphs.ts";
-import { deleteExpiredItems } from "../../../../src/store/delete-expired-items.ts";
+import { deleteExpiredItems } from "../../../../src/long-term-store/delete-expired-items.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { registerGraphsInCatalog } from "../../../../src/worker/register-graphs-in-catalog.ts";
 

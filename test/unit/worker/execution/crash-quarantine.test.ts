@@ -1,7 +1,7 @@
 /** Runs that crash their worker, among healthy runs in one long step. Time is virtual. */
 import { expect, test } from "vitest";
 import type { CoordinatorCore } from "../../../../src/coordinator/coordinator-core.ts";
-import { isTerminal } from "../../../../src/run/record.ts";
+import { isTerminal } from "../../../../src/run/run-record.ts";
 import type { RunRequest } from "../../../../src/run/runner-interface.ts";
 import { Worker } from "../../../../src/worker/worker.ts";
 import { SimProcess } from "../../../simulation/cluster/simulated-cluster.ts";

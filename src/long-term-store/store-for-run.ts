@@ -6,7 +6,7 @@ import type { Ports } from "../ports.ts";
 import { checkOutboundCall } from "../residency/check-outbound-call.ts";
 import { type DataMethod, interceptDataCalls } from "../run/api/intercept-data-api-calls.ts";
 import { zoneOf } from "../run/ids.ts";
-import type { ResidencyRule } from "../run/record.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
 import { eachRun } from "../run/store/run-store-interface.ts";
 import { loadThreadRecord } from "../run/store/thread-record.ts";
 import { type Metrics, noMetrics } from "../telemetry/metrics/metrics-interface.ts";

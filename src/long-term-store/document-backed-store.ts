@@ -16,7 +16,7 @@ import type {
   SearchItemsRequest,
   StoreItem,
 } from "../run/api/thread-search-and-store-api.ts";
-import type { ResidencyRule } from "../run/record.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
 import { checkCount } from "../run/request/field-validators.ts";
 import { checkJsonObject } from "../run/request/metadata.ts";
 import { eachDocument, retryOnConflict } from "../run/store/document-store-helpers.ts";
