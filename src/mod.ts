@@ -118,6 +118,13 @@ export {
   untracked,
 } from "./graph/state/specialized-channels.ts";
 export { MessagesValue, ReducedValue, StateSchema, UntrackedValue } from "./graph/state/state-schema.ts";
+export {
+  type EmbeddingIndex,
+  LongTermStore,
+  type LongTermStoreOptions,
+  type StorePutOptions,
+  type StoreSearchOptions,
+} from "./long-term-store/long-term-store.ts";
 export { type Cache, type CachePolicy, InMemoryCache, type InMemoryCacheOptions } from "./policy/cache.ts";
 export {
   type BreakerPolicy,
@@ -135,13 +142,6 @@ export * from "./ports.ts";
 export type { StoreItem } from "./run/api/thread-search-and-store-api.ts";
 export type { MessageChunk } from "./run/events/message-chunk-type.ts";
 export { RunControl } from "./run/lifecycle/graceful-stop-control.ts";
-export type * from "./run/run-record.ts";
 export type { Durability } from "./run/request/run-settings.ts";
 export type { SignalOptions, SignalReceipt } from "./run/request/signal-request.ts";
-export {
-  type EmbeddingIndex,
-  LongTermStore,
-  type LongTermStoreOptions,
-  type StorePutOptions,
-  type StoreSearchOptions,
-} from "./long-term-store/long-term-store.ts";
+export type * from "./run/run-record.ts";

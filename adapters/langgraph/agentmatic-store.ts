@@ -8,10 +8,10 @@ import {
 } from "@langchain/langgraph-checkpoint";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { invalid } from "../../src/errors.ts";
-import type { StoreItem } from "../../src/run/api/thread-search-and-store-api.ts";
 import { type LangChainIndex, toEmbeddingIndex } from "../../src/long-term-store/langchain-embeddings.ts";
 import type { LongTermStore } from "../../src/long-term-store/long-term-store.ts";
 import { longTermStore } from "../../src/long-term-store/store-for-saver.ts";
+import type { StoreItem } from "../../src/run/api/thread-search-and-store-api.ts";
 
 /** Options for `AgentmaticStore`. */
 export interface AgentmaticStoreOptions {

@@ -8,16 +8,16 @@ import { defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "../../src/coordina
 import { defaultMaxQueued } from "../../src/coordinator/queue/limits.ts";
 import { writeRetryMs } from "../../src/engine/persistence/store-retry.ts";
 import { defaultMaxFanOut, defaultMaxSteps } from "../../src/graph/execution-plan.ts";
+import { maxNamespaceDepth } from "../../src/long-term-store/item-record.ts";
 import { maxMessageBytes } from "../../src/rpc/limits/request-field-limits.ts";
 import { maxCauses } from "../../src/run/errors/serialize-error-cause.ts";
 import { maxUnreadBytes } from "../../src/run/events/run-event.ts";
 import { maxIdBytes } from "../../src/run/ids.ts";
-import { historyMax } from "../../src/run/run-record.ts";
 import { defaultMaxAttempts, maxSettingsBytes } from "../../src/run/request/build-run-spec.ts";
 import { maxInputValues } from "../../src/run/request/input-limits.ts";
+import { historyMax } from "../../src/run/run-record.ts";
 import { maxKeys } from "../../src/savers/encryption/key-ring.ts";
 import { defaultPageSize, maxPageSize } from "../../src/service/operations/list-runs.ts";
-import { maxNamespaceDepth } from "../../src/long-term-store/item-record.ts";
 import { maxContentChars } from "../../src/telemetry/tracing/content-recorder.ts";
 import { heartbeatIntervalMs } from "../../src/util/stream-keepalive.ts";
 import { maxPendingBytes, maxPendingSignals } from "../../src/waits/signal-inbox.ts";

@@ -4,8 +4,8 @@ import { encodeRunRequest, type StoredRequest } from "../engine/persistence/enco
 import { omitUntracked } from "../engine/persistence/omit-untracked-channels.ts";
 import { invalid } from "../errors.ts";
 import type { Plan } from "../graph/execution-plan.ts";
-import type { RunKind } from "../run/run-record.ts";
 import { isObject } from "../run/request/field-validators.ts";
+import type { RunKind } from "../run/run-record.ts";
 import type { RunRequest } from "../run/runner-interface.ts";
 
 export type EncodedRunInput = Pick<RunRequest, "kind" | "input" | "whole">;

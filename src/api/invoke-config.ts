@@ -2,9 +2,9 @@
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../errors.ts";
 import type { Residency } from "../residency/rule.ts";
 import type { RunControl } from "../run/lifecycle/graceful-stop-control.ts";
-import type { Priority } from "../run/run-record.ts";
 import { checkObject, isObject } from "../run/request/field-validators.ts";
 import type { Durability } from "../run/request/run-settings.ts";
+import type { Priority } from "../run/run-record.ts";
 import type { WhenBusy } from "../run/runner-interface.ts";
 import type { RunContext } from "../run/worker-protocol-types.ts";
 

@@ -1,8 +1,8 @@
 /** The long-term store. Items have no metadata, so authorization handlers check or rewrite `value.namespace`. */
 import { Hono } from "hono";
 import { AgentmaticError, invalid } from "../errors.ts";
-import type { ItemsApi, StoreItem } from "../run/api/thread-search-and-store-api.ts";
 import { LongTermStore } from "../long-term-store/long-term-store.ts";
+import type { ItemsApi, StoreItem } from "../run/api/thread-search-and-store-api.ts";
 import { overrideMethods } from "../util/override-methods.ts";
 import { toTimestamp } from "./iso-timestamp.ts";
 import type { ApiCall, ApiEnv } from "./request/api-call-context.ts";

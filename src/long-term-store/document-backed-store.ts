@@ -16,9 +16,9 @@ import type {
   SearchItemsRequest,
   StoreItem,
 } from "../run/api/thread-search-and-store-api.ts";
-import type { ResidencyRule } from "../run/run-record.ts";
 import { checkCount } from "../run/request/field-validators.ts";
 import { checkJsonObject } from "../run/request/metadata.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
 import { eachDocument, retryOnConflict } from "../run/store/document-store-helpers.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";

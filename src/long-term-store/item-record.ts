@@ -5,9 +5,9 @@
 import { invalid } from "../errors.ts";
 import type { StoreItem } from "../run/api/thread-search-and-store-api.ts";
 import { checkName, zoned } from "../run/ids.ts";
-import type { ResidencyRule } from "../run/run-record.ts";
 import { checkLength, isObject } from "../run/request/field-validators.ts";
 import { hashJson } from "../run/request/metadata.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
 import { readVersionedDocument } from "../run/store/document-store-helpers.ts";
 import { damagedDocument, itemPrefix, type StoredDocument } from "../run/store/document-store-interface.ts";
 

@@ -3,8 +3,8 @@ import type { Plan } from "../graph/execution-plan.ts";
 import { describeChart, shapesOf } from "./accessible-description.ts";
 import type { Chart, Shape } from "./graph-to-chart.ts";
 import { sanitize, shorten } from "./label-text.ts";
-import { type PictureOptions, readOptions } from "./options.ts";
 import type { Mark } from "./node-status-marks.ts";
+import { type PictureOptions, readOptions } from "./options.ts";
 import { markPalettes, type Palette } from "./stylesheet.ts";
 
 const maxNameColumns = 60;

@@ -1,7 +1,7 @@
 /** Residency rules: the regions that may compute a run and hold its data. */
 import { AgentmaticError, invalid } from "../errors.ts";
-import type { ResidencyRule } from "../run/run-record.ts";
 import { isObject } from "../run/request/field-validators.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
 import { isSameRegion, normalizeRegion } from "../util/region-names.ts";
 import { newerEuRegions, Zones } from "./zones.ts";
 

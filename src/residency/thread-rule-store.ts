@@ -5,8 +5,8 @@
  */
 import { AgentmaticError } from "../errors.ts";
 import type { Ids } from "../ports.ts";
-import type { ResidencyRule } from "../run/run-record.ts";
 import { isObject } from "../run/request/field-validators.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
 import { type DocumentStore, damagedDocument, readDocument } from "../run/store/document-store-interface.ts";
 import { installedMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { createRegionChecker } from "./enforcement-points.ts";

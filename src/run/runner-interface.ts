@@ -3,8 +3,8 @@
 import type { SubscriptionOptions } from "./events/delivery-options.ts";
 import type { EventKind, RunEvent } from "./events/run-event.ts";
 import type { RunControl } from "./lifecycle/graceful-stop-control.ts";
-import type { Priority, ResidencyRule, RunKind } from "./run-record.ts";
 import type { JsonObject } from "./request/json-types.ts";
+import type { Priority, ResidencyRule, RunKind } from "./run-record.ts";
 import type { GraphRef, RunContext, RunEnd } from "./worker-protocol-types.ts";
 
 /**

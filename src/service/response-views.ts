@@ -12,10 +12,10 @@ import type { StoredCheckpoint } from "../checkpoint/saver.ts";
 import { sendTaskPath } from "../engine/tasks/plan-superstep-tasks.ts";
 import { END, nodePath } from "../graph/execution-plan.ts";
 import type { InterruptView, JoinedEvent, RunResult, RunView, ThreadState } from "../run/api/runs-api.ts";
-import type { RunRecord } from "../run/run-record.ts";
-import { currentGraph } from "../run/run-record.ts";
 import { isObject } from "../run/request/field-validators.ts";
 import type { Json, JsonObject } from "../run/request/json-types.ts";
+import type { RunRecord } from "../run/run-record.ts";
+import { currentGraph } from "../run/run-record.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import type { FeedEvent } from "./events/feed-reader.ts";
 

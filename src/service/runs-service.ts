@@ -12,6 +12,7 @@ import { type ResumeValues, toResumeValues } from "../engine/interrupts/resume-v
 import { encodeRunRequest } from "../engine/persistence/encode-run-request.ts";
 import type { StateUpdateRequest } from "../engine/state/state-update-request.ts";
 import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../errors.ts";
+import { deleteExpiredItems } from "../long-term-store/delete-expired-items.ts";
 import { redactSchedules } from "../residency/cross-zone/redact-schedules.ts";
 import { redactRun } from "../residency/cross-zone/redacted-runs-api.ts";
 import type {
@@ -50,14 +51,13 @@ import {
 import { pickDelivery } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.ts";
-import { currentGraph, isTerminal, type RunRecord } from "../run/run-record.ts";
 import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/request/field-validators.ts";
 import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
+import { currentGraph, isTerminal, type RunRecord } from "../run/run-record.ts";
 import { type BoundRequest, whenBusyNames } from "../run/runner-interface.ts";
 import { forkThreadRecord } from "../run/store/thread-record.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
-import { deleteExpiredItems } from "../long-term-store/delete-expired-items.ts";
 import { Poller } from "../util/poller.ts";
 import { type CallerRule, createCallerApi } from "./bind-caller-residency-rule.ts";
 import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";

@@ -6,6 +6,7 @@ import type { Saver } from "../checkpoint/saver.ts";
 import type { ThreadHit } from "../checkpoint/search-index-interface.ts";
 import { runNotFound, threadBusy } from "../checkpoint/store-errors.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
+import { DocumentBackedStore, type ItemAccess } from "../long-term-store/document-backed-store.ts";
 import type { Ports } from "../ports.ts";
 import type { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
 import { allowsRegion, intersectRules } from "../residency/rule.ts";
@@ -31,12 +32,12 @@ import {
 import type { GraphDescription, Timeline, TimelineRequest } from "../run/api/timeline-and-graph-api.ts";
 import { checkId, checkZone, zoned, zoneOf } from "../run/ids.ts";
 import { isPlaceholderRun } from "../run/lifecycle/claim-only-runs.ts";
-import { type ResidencyRule, type RunRecord, runStatuses } from "../run/run-record.ts";
 import { checkContext, checkOneOf } from "../run/request/field-validators.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
 import { checkMetadata, definedEntries, metadataTerms } from "../run/request/metadata.ts";
 import { type CallerContext, normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
+import { type ResidencyRule, type RunRecord, runStatuses } from "../run/run-record.ts";
 import { retryOnConflict } from "../run/store/document-store-helpers.ts";
 import { langgraphPrefix, stateThreadOf, threadOf } from "../run/store/langgraph-thread-ids.ts";
 import { activeRun } from "../run/store/run-store-interface.ts";
@@ -49,7 +50,6 @@ import {
   threadRecordPrefix,
 } from "../run/store/thread-record.ts";
 import { executeSearch, searchIndexOf } from "../search/execute-search.ts";
-import { DocumentBackedStore, type ItemAccess } from "../long-term-store/document-backed-store.ts";
 import { deleteInbox } from "../waits/signal-inbox.ts";
 import { listGraphs } from "./operations/list-graphs.ts";
 import { readTimeline } from "./operations/read-timeline.ts";

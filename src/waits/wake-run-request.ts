@@ -5,8 +5,8 @@
 import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
 import { deriveRunId } from "../run/derive-run-id.ts";
 import { toolFingerprint } from "../run/graph-version.ts";
-import { currentGraph, type RunRecord, type RunSpec } from "../run/run-record.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
+import { currentGraph, type RunRecord, type RunSpec } from "../run/run-record.ts";
 import type { BoundRequest } from "../run/runner-interface.ts";
 
 /** The part of a resume run's input that makes it a wake run. */

@@ -17,13 +17,13 @@ import {
   readAuthHandlers,
 } from "../../../src/langgraph-api/request/authorizer.ts";
 import type { LangGraphCors } from "../../../src/langgraph-api/request/cors.ts";
+import type { EmbeddingIndex } from "../../../src/long-term-store/long-term-store.ts";
 import { checkOutboundCall } from "../../../src/residency/check-outbound-call.ts";
 import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
 import type { ContextOf } from "../../../src/run/api/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
 import { normalizeRunContext } from "../../../src/run/request/normalize-run-context.ts";
-import type { EmbeddingIndex } from "../../../src/long-term-store/long-term-store.ts";
 import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { authenticateCaller, type Caller, RegionBoundary } from "../../host/auth/caller-authorization.ts";
 import { endCallsOnRevocation } from "../../host/auth/end-calls-on-revocation.ts";

@@ -11,7 +11,13 @@ import {
   threadBusy,
 } from "../../../src/checkpoint/store-errors.ts";
 import { claimedState, initialState } from "../../../src/run/lifecycle/state-transitions.ts";
-import { isTerminal, type RunRecord, type RunSpec, type RunState, type RunStatus } from "../../../src/run/run-record.ts";
+import {
+  isTerminal,
+  type RunRecord,
+  type RunSpec,
+  type RunState,
+  type RunStatus,
+} from "../../../src/run/run-record.ts";
 import type { Admission, Admitted, RunQuery } from "../../../src/run/store/run-store-interface.ts";
 import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
 import type { SqliteSession } from "../connection/connection.ts";

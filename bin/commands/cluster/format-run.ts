@@ -2,8 +2,8 @@
 
 import type { JoinFrame, RunResult, RunView } from "../../../src/run/api/runs-api.ts";
 import { flattenCauses } from "../../../src/run/errors/serialize-error-cause.ts";
-import { terminalStatuses } from "../../../src/run/run-record.ts";
 import { isObject } from "../../../src/run/request/field-validators.ts";
+import { terminalStatuses } from "../../../src/run/run-record.ts";
 import { formatAge, previewJson } from "../output.ts";
 
 export function formatRun(run: RunView): string {

@@ -6,8 +6,8 @@ import { isDone } from "../../checkpoint/commit-types.ts";
 import { isPublished } from "../../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import type { Checkpoint, Saver, TaskWrites } from "../../checkpoint/saver.ts";
 import { type RunPosition, startPosition } from "../../placement/run-version-compatibility.ts";
-import type { RunRecord } from "../../run/run-record.ts";
 import { isPlainObject } from "../../run/request/field-validators.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import type { CatalogEntry } from "../../run/store/graph-version-catalog.ts";
 
 const maxSubgraphsRead = 200;

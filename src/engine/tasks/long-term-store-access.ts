@@ -1,7 +1,7 @@
-import { dataMethods } from "../../run/api/intercept-data-api-calls.ts";
-import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import type { LongTermStore } from "../../long-term-store/long-term-store.ts";
 import { storeForRun } from "../../long-term-store/store-for-run.ts";
+import { dataMethods } from "../../run/api/intercept-data-api-calls.ts";
+import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 

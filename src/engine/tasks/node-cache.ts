@@ -4,11 +4,11 @@ import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts"
 import type { Saver, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
+import { findTenant } from "../../long-term-store/store-for-run.ts";
 import { type Cache, type CachePolicy, type CacheScope, getOrCompute, InMemoryCache } from "../../policy/cache.ts";
 import type { Ports } from "../../ports.ts";
 import { allowsRegion } from "../../residency/rule.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import { findTenant } from "../../long-term-store/store-for-run.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import { resultSerializationError } from "../persistence/serialization-errors.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";

@@ -1,9 +1,9 @@
 /** The context passed to nodes, and helper functions that look it up through the async context. */
 import { AgentmaticError } from "../../errors.ts";
+import type { LongTermStore } from "../../long-term-store/long-term-store.ts";
 import type { LimitPolicy } from "../../policy/rate-limit/limit-policy.ts";
 import type { LimitPass } from "../../policy/rate-limit/limit-registry.ts";
 import type { AsyncContext, Ports } from "../../ports.ts";
-import type { LongTermStore } from "../../long-term-store/long-term-store.ts";
 import type { StandardSchema } from "../standard-schema.ts";
 import type { TaskOptions } from "./durable-task-options.ts";
 

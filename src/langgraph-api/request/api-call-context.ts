@@ -1,10 +1,10 @@
 /** What a route knows about the server and the caller. */
 import type { UpdateLocation } from "../../checkpoint/find-checkpoint-before-update.ts";
+import type { EmbeddingIndex } from "../../long-term-store/long-term-store.ts";
 import type { Ports } from "../../ports.ts";
 import type { RunsApi } from "../../run/api/runs-api.ts";
 import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";
 import type { CallerContext } from "../../run/request/normalize-run-context.ts";
-import type { EmbeddingIndex } from "../../long-term-store/long-term-store.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import type { RecordStore } from "../record-store.ts";
 import type { NewRunNotifier } from "../streams/new-run-notifier.ts";

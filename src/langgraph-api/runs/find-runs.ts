@@ -3,8 +3,8 @@
 import { AgentmaticError } from "../../errors.ts";
 import { sleep } from "../../ports.ts";
 import type { ScheduleView } from "../../run/api/runs-api.ts";
-import type { RunStatus } from "../../run/run-record.ts";
 import { scheduledRunId } from "../../run/request/normalize-scheduled-run.ts";
+import type { RunStatus } from "../../run/run-record.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound, notFound } from "../request/api-errors.ts";
 import { scanPages } from "../request/paging.ts";

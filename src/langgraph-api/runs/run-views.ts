@@ -1,9 +1,9 @@
 /** Runs in LangGraph's wire format. What only this API knows about a run is kept under a reserved metadata key. */
 
 import type { RunResult, RunView } from "../../run/api/runs-api.ts";
-import type { RunStatus } from "../../run/run-record.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { Json, JsonObject } from "../../run/request/json-types.ts";
+import type { RunStatus } from "../../run/run-record.ts";
 import { defaultAssistantId } from "../assistants/assistant-records.ts";
 import { toClientValues } from "../graphs/message-conversion.ts";
 import { toTimestamp } from "../iso-timestamp.ts";

@@ -1,7 +1,7 @@
 import type { ScheduleView } from "../../run/api/runs-api.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
-import type { ResidencyRule } from "../../run/run-record.ts";
 import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
+import type { ResidencyRule } from "../../run/run-record.ts";
 import type { ResidencyEnforcer } from "../residency-enforcer.ts";
 import { redactSchedule } from "./redacted-runs-api.ts";
 

@@ -19,11 +19,11 @@ import type {
   WaitReason,
 } from "../../run/api/runs-api.ts";
 import { type DeliveryOptions, pickDelivery } from "../../run/events/delivery-options.ts";
-import type { HandoffReason, Priority } from "../../run/run-record.ts";
 import { checkOneOf } from "../../run/request/field-validators.ts";
 import { type CallerContext, normalizeRunContext } from "../../run/request/normalize-run-context.ts";
 import { normalizeScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
 import type { Durability, RunSettings } from "../../run/request/run-settings.ts";
+import type { HandoffReason, Priority } from "../../run/run-record.ts";
 import {
   contextFromWire,
   contextToWire,

@@ -1,7 +1,7 @@
 /** A run as the API reports it. */
 import type { ErrorValue } from "../../errors.ts";
-import type { AttemptRecord, RunStatus } from "../run-record.ts";
 import type { JsonObject } from "../request/json-types.ts";
+import type { AttemptRecord, RunStatus } from "../run-record.ts";
 import type { GraphRef } from "../worker-protocol-types.ts";
 
 export interface RunView {

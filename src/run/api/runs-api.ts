@@ -5,10 +5,10 @@
 import type { ErrorValue } from "../../errors.ts";
 import type { DeliveryOptions } from "../events/delivery-options.ts";
 import type { EventKind } from "../events/run-event.ts";
-import type { Priority, ResidencyRule, RunKind, RunStatus } from "../run-record.ts";
 import type { Json, JsonObject } from "../request/json-types.ts";
 import type { CallerContext } from "../request/normalize-run-context.ts";
 import type { RunSettings } from "../request/run-settings.ts";
+import type { Priority, ResidencyRule, RunKind, RunStatus } from "../run-record.ts";
 import type { WhenBusy } from "../runner-interface.ts";
 import type { RunContext, RunEnd, WorkerInfo } from "../worker-protocol-types.ts";
 import type { RunsPage, RunView } from "./run-response-types.ts";

@@ -1,9 +1,9 @@
 /** The part of the runs API that manages stored data: thread records, search and the long-term store. */
 
-import type { RunStatus } from "../run-record.ts";
 import type { JsonObject } from "../request/json-types.ts";
 import type { CallerContext } from "../request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../request/signal-request.ts";
+import type { RunStatus } from "../run-record.ts";
 import type { RunsPage } from "./run-response-types.ts";
 import type { InspectionApi } from "./timeline-and-graph-api.ts";
 

@@ -5,6 +5,7 @@ import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts"
 import type { EncodedValues, Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError, type ErrorValue, invalid } from "../../errors.ts";
 import type { Logger } from "../../ports.ts";
+import { termLength } from "../../run/request/metadata.ts";
 import {
   isTerminal,
   type RunOutcome,
@@ -13,7 +14,6 @@ import {
   type RunState,
   type RunStatus,
 } from "../../run/run-record.ts";
-import { termLength } from "../../run/request/metadata.ts";
 import type { BlindTerms } from "../transform/blinded-search-index.ts";
 import { toHex } from "../transform/byte-utils.ts";
 import { type ContentTransform, transformsOf } from "../transform/content-transform-interface.ts";

@@ -4,8 +4,8 @@ import { findCompanionThread } from "../../checkpoint/langgraph/companion-thread
 import { isEnvelope, unpackEnvelope } from "../../checkpoint/langgraph/multi-value-envelope.ts";
 import { parseSerialized } from "../../checkpoint/langgraph/plain-message-conversion.ts";
 import type { Saver, StoredCommit } from "../../checkpoint/saver.ts";
-import type { RunRecord, RunSpec } from "../../run/run-record.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import type { RunRecord, RunSpec } from "../../run/run-record.ts";
 import { forkLabel, runLabel } from "../../run/store/langgraph-write-labels.ts";
 import { loadThreadRuns } from "./cleanup-eligibility.ts";
 

@@ -2,8 +2,8 @@
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { ListRunsRequest, RunsPage, RunView } from "../../run/api/runs-api.ts";
 import { isPlaceholderRun } from "../../run/lifecycle/claim-only-runs.ts";
-import { type RunRecord, runStatuses } from "../../run/run-record.ts";
 import { checkCount, checkOneOf } from "../../run/request/field-validators.ts";
+import { type RunRecord, runStatuses } from "../../run/run-record.ts";
 
 export const defaultPageSize = 100;
 export const maxPageSize = 1_000;

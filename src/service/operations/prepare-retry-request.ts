@@ -5,8 +5,8 @@ import { readPublishedDetails } from "../../checkpoint/langgraph/hosted-graph-ch
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { ResumeValues } from "../../engine/interrupts/resume-values.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { currentGraph, type RunRecord } from "../../run/run-record.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
+import { currentGraph, type RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { CallerRule } from "../bind-caller-residency-rule.ts";
 import { resolveGraphVersion } from "./resolve-graph-version.ts";

@@ -9,8 +9,8 @@ import { annotateAdmissionError } from "../../run/errors/idempotent-retry-advice
 import { graphRefOf } from "../../run/graph-version.ts";
 import { StallDetector } from "../../run/lifecycle/heartbeat-stall-detector.ts";
 import { deadState, end as endState, handOff, isPoison } from "../../run/lifecycle/state-transitions.ts";
-import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { buildRunSpec } from "../../run/request/build-run-spec.ts";
+import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { Admitted } from "../../run/store/run-store-interface.ts";
 import type { Dispatch, NewRun, RunEnd } from "../../run/worker-protocol-types.ts";
 import type { RunSubscriber } from "../execution/run-event-publisher.ts";

@@ -10,8 +10,8 @@ import type { OpenInterrupt } from "../../../src/checkpoint/decode-stored-interr
 import { loadRunResult } from "../../../src/checkpoint/load-run-result.ts";
 import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { isTerminal, type RunRecord } from "../../../src/run/run-record.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
+import { isTerminal, type RunRecord } from "../../../src/run/run-record.ts";
 import { sampled } from "../../support/seed.ts";
 import { executeAttempt } from "./execute-attempt.ts";
 import { type Fault, failingSaver } from "./failing-saver.ts";

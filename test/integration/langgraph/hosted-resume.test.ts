@@ -6,8 +6,8 @@ import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { toResumeValues } from "../../../src/engine/interrupts/resume-values.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { isTerminal } from "../../../src/run/run-record.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
+import { isTerminal } from "../../../src/run/run-record.ts";
 import { executeAttempt } from "./execute-attempt.ts";
 import { failingSaver } from "./failing-saver.ts";
 

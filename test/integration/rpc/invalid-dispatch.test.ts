@@ -14,8 +14,8 @@ import {
   encodeLinkRequests,
   estimateFrameBytes,
 } from "../../../src/rpc/worker/proto-conversion.ts";
-import { anyone, type RunSpec } from "../../../src/run/run-record.ts";
 import { buildRunSpec, maxSettingsBytes, type SpecFields } from "../../../src/run/request/build-run-spec.ts";
+import { anyone, type RunSpec } from "../../../src/run/run-record.ts";
 import type { Dispatch, RunContext } from "../../../src/run/worker-protocol-types.ts";
 import { until } from "../../support/wait.ts";
 

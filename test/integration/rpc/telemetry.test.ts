@@ -8,9 +8,9 @@ import { prometheusMetrics } from "../../../adapters/host/telemetry/prometheus-m
 import { createTelemetry, startTelemetry } from "../../../adapters/host/telemetry/telemetry.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
-import type { TraceContext } from "../../../src/run/run-record.ts";
 import { buildRunSpec, type SpecFields } from "../../../src/run/request/build-run-spec.ts";
 import { sanitizeTraceContext } from "../../../src/run/request/trace-context.ts";
+import type { TraceContext } from "../../../src/run/run-record.ts";
 import { metricDefinitions, metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
 import { installMetrics, noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";

@@ -21,8 +21,8 @@ import {
   runToWire,
 } from "../../../src/rpc/worker/proto-conversion.ts";
 import { eventKinds } from "../../../src/run/events/run-event.ts";
-import { terminalStatuses } from "../../../src/run/run-record.ts";
 import { maxJsonDepth } from "../../../src/run/request/measure-json.ts";
+import { terminalStatuses } from "../../../src/run/run-record.ts";
 import type {
   Dispatch,
   ExecuteFrame,

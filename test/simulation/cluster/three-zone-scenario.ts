@@ -11,8 +11,8 @@ import type { WorkerView } from "../../../src/placement/placement-input-types.ts
 import { leastLoaded, type Strategy } from "../../../src/placement/strategies.ts";
 import { auditRuns } from "../../../src/residency/audit/audit-runs.ts";
 import type { EnforcementPoint } from "../../../src/residency/enforcement-points.ts";
-import { isTerminal, type RunSpec } from "../../../src/run/run-record.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
+import { isTerminal, type RunSpec } from "../../../src/run/run-record.ts";
 import type { Dispatch } from "../../../src/run/worker-protocol-types.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 import { generator } from "../../support/seed.ts";

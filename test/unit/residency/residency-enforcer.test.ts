@@ -5,8 +5,8 @@ import { systemPorts } from "../../../src/ports.ts";
 import { createRegionChecker, type EnforcementPoint } from "../../../src/residency/enforcement-points.ts";
 import { ResidencyEnforcer } from "../../../src/residency/residency-enforcer.ts";
 import { Zones } from "../../../src/residency/zones.ts";
-import type { ResidencyRule, RunSpec } from "../../../src/run/run-record.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
+import type { ResidencyRule, RunSpec } from "../../../src/run/run-record.ts";
 import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 

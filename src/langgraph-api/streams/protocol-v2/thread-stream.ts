@@ -1,7 +1,7 @@
 /** Stream protocol v2: a subscription to a thread, which replays recent events and stays open across runs. */
 import { invalid } from "../../../errors.ts";
-import { isTerminal } from "../../../run/run-record.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
+import { isTerminal } from "../../../run/run-record.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";
 import { RequestFields } from "../../request/request-fields.ts";
 import { toPublicId } from "../../request/zone-prefixed-ids.ts";

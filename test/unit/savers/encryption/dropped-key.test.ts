@@ -1,10 +1,10 @@
 /** Documents that were encrypted with a key which is no longer in the ring. */
 import { expect, test, vi } from "vitest";
+import { deleteExpiredItems } from "../../../../src/long-term-store/delete-expired-items.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { readCatalog } from "../../../../src/run/store/graph-version-catalog.ts";
 import { encrypted, erase, KeyRing, ThreadExpiry } from "../../../../src/savers/mod.ts";
 import { listGraphs } from "../../../../src/service/operations/list-graphs.ts";
-import { deleteExpiredItems } from "../../../../src/long-term-store/delete-expired-items.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { registerGraphsInCatalog } from "../../../../src/worker/register-graphs-in-catalog.ts";
 
