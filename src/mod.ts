@@ -51,7 +51,7 @@ export type { StreamConfig, StreamMode } from "./api/stream-chunks.ts";
 export { decodeValue, encodeValue } from "./checkpoint/codec/state-codec.ts";
 export type { OpenInterrupt } from "./checkpoint/decode-stored-interrupts.ts";
 export { MemorySaver, type MemorySaverOptions } from "./checkpoint/memory/memory-saver.ts";
-export { MemoryStore } from "./checkpoint/memory/memory-store.ts";
+export { MemoryStore } from "./checkpoint/memory/shared-memory-store-state.ts";
 export type * from "./checkpoint/saver.ts";
 export { AgentmaticError, type ErrorCause, type ErrorCode, errorCodes } from "./errors.ts";
 export {

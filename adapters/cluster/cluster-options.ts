@@ -11,7 +11,7 @@ import {
   decodeWebhookSecret,
   type WebhookSettings,
 } from "../../src/service/webhooks/webhook-settings.ts";
-import type { Token } from "../host/auth/bearer-interceptor.ts";
+import type { Token } from "../host/auth/client-bearer-interceptor.ts";
 import type { JwtIssuer } from "../host/auth/jwt.ts";
 import { type ClientTls, checkTls } from "../host/auth/tls.ts";
 import { type Consensus, consensusBackends } from "../host/config/peer-options.ts";

@@ -32,7 +32,7 @@ export type {
   TimelineSpan,
   TimelineStep,
 } from "../../src/run/api/timeline-and-graph-api.ts";
-export type { Token } from "../host/auth/bearer-interceptor.ts";
+export type { Token } from "../host/auth/client-bearer-interceptor.ts";
 export { type JwtOptions, jwtAccess } from "../host/auth/jwt.ts";
 export type { ClientTls, TlsOptions } from "../host/auth/tls.ts";
 export type { ApplicationLogger } from "../host/logging/application-logger.ts";

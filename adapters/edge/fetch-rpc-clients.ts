@@ -10,7 +10,7 @@ import { CallPerRunLink } from "../../src/rpc/worker/call-per-run-link.ts";
 import { workerClient } from "../../src/rpc/worker/client.ts";
 import type { RunsApi } from "../../src/run/api/runs-api.ts";
 import type { Dialer } from "../../src/run/worker-protocol-types.ts";
-import { bearerTokenInterceptor, type Token } from "../host/auth/bearer-interceptor.ts";
+import { bearerTokenInterceptor, type Token } from "../host/auth/client-bearer-interceptor.ts";
 
 /** Options for clients that connect through `fetch`. */
 export interface FetchOptions {

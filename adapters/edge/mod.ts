@@ -2,7 +2,7 @@
 
 export { parseTokens, type Token as AccessToken, tokenAccess } from "../../src/auth/bearer-tokens.ts";
 export type { Access, Action, Grant } from "../../src/auth/grant.ts";
-export type { Token } from "../host/auth/bearer-interceptor.ts";
+export type { Token } from "../host/auth/client-bearer-interceptor.ts";
 export { type JwtOptions, jwtAccess } from "../host/auth/jwt.ts";
 export { type EdgeContext, type EdgeWorker, edgeWorker } from "./edge-worker.ts";
 export { connectRuns, type FetchOptions, overFetch } from "./fetch-rpc-clients.ts";

@@ -24,7 +24,7 @@ import type {
 } from "../../src/checkpoint/saver.ts";
 import type { SearchIndex } from "../../src/checkpoint/search-index-interface.ts";
 import { checkLimit } from "../../src/checkpoint/store-errors.ts";
-import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
+import { parseRegion } from "../../src/checkpoint/store-identity-region.ts";
 import { AgentmaticError, checkNames } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
 import type { RunRecord, RunState } from "../../src/run/run-record.ts";

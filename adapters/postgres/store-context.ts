@@ -1,7 +1,7 @@
 /** Holds the state shared by all operations, and creates and verifies the store's identity. */
 
 import type { StoreIdentity } from "../../src/checkpoint/saver.ts";
-import { checkStoredRegion } from "../../src/checkpoint/validate-store-region.ts";
+import { checkStoredRegion } from "../../src/checkpoint/store-identity-region.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ids, Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";

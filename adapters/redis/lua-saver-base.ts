@@ -22,7 +22,7 @@ import type {
   WriteResult,
 } from "../../src/checkpoint/saver.ts";
 import { checkLimit } from "../../src/checkpoint/store-errors.ts";
-import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
+import { parseRegion } from "../../src/checkpoint/store-identity-region.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import type { RunRecord, RunState } from "../../src/run/run-record.ts";
 import {
@@ -36,7 +36,7 @@ import { KeyedMutex } from "../../src/util/keyed-mutex.ts";
 import { ScriptClient } from "./connection/script-client.ts";
 import type { Transport } from "./connection/transport-interface.ts";
 import { commits, get, head, list, namespaces, threads } from "./operations/checkpoint-reads.ts";
-import { commit, encodeCommit, putWrites } from "./operations/checkpoint-writes.ts";
+import { commit, encodeCommit, putWrites } from "./operations/fenced-writes.ts";
 import { deleteThread, expire, touch } from "./operations/delete-thread.ts";
 import { deleteDocument, getDocument, listDocuments, putDocument } from "./operations/documents.ts";
 import { toFailedWrite } from "./operations/fast-path-committer.ts";

@@ -1,6 +1,6 @@
 /** The options that `RedisSaver` and `UpstashSaver` share, and their validation. */
 
-import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
+import { parseRegion } from "../../src/checkpoint/store-identity-region.ts";
 import { invalid, type OptionNames } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
 import { checkZoneName } from "../../src/run/ids.ts";

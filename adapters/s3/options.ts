@@ -1,6 +1,6 @@
 /** Options of `S3Saver` and their validation. */
 import type { S3Client } from "@aws-sdk/client-s3";
-import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
+import { parseRegion } from "../../src/checkpoint/store-identity-region.ts";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
 import { checkZoneName } from "../../src/run/ids.ts";

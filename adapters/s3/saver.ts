@@ -23,7 +23,7 @@ import {
   type WriteResult,
 } from "../../src/checkpoint/saver.ts";
 import { checkLimit } from "../../src/checkpoint/store-errors.ts";
-import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
+import { parseRegion } from "../../src/checkpoint/store-identity-region.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
 import type { RunRecord, RunState } from "../../src/run/run-record.ts";
@@ -46,7 +46,7 @@ import { endpointOf, fromEnvironment, parseUrl } from "./connection/config.ts";
 import { renewLease, touchThread } from "./head/head-changes.ts";
 import { S3Keys } from "./keys.ts";
 import { commits, get, list, namespaces } from "./operations/checkpoint-reads.ts";
-import { commit, putWrites } from "./operations/checkpoint-writes.ts";
+import { commit, putWrites } from "./operations/fenced-writes.ts";
 import { deleteThread, expire } from "./operations/delete-thread.ts";
 import { S3Documents } from "./operations/documents.ts";
 import { listRuns } from "./operations/list-runs.ts";

@@ -29,7 +29,7 @@ import {
 } from "../../src/checkpoint/saver.ts";
 import type { SearchIndex } from "../../src/checkpoint/search-index-interface.ts";
 import { checkLimit } from "../../src/checkpoint/store-errors.ts";
-import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
+import { parseRegion } from "../../src/checkpoint/store-identity-region.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
 import { checkStoreRegion } from "../../src/residency/enforcement-points.ts";
@@ -68,7 +68,7 @@ import {
   listNamespaces,
   listThreads,
 } from "./operations/checkpoint-reads.ts";
-import { checkWrites, prepareCommit, putWrites, writeCommit } from "./operations/checkpoint-writes.ts";
+import { checkWrites, prepareCommit, putWrites, writeCommit } from "./operations/fenced-writes.ts";
 import { deleteThread, expireThread, findExpired, touch } from "./operations/delete-thread.ts";
 import * as documents from "./operations/documents.ts";
 import * as members from "./operations/member-heartbeats.ts";

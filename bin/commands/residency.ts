@@ -7,7 +7,7 @@ import { environment } from "../../adapters/host/config/environment.ts";
 import { openStore } from "../../adapters/host/config/open-store-from-url.ts";
 import { zonesFrom } from "../../adapters/host/config/residency-zones.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
-import { parseRegion } from "../../src/checkpoint/validate-store-region.ts";
+import { parseRegion } from "../../src/checkpoint/store-identity-region.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import type { AuditEntry } from "../../src/residency/audit/audit-record.ts";
 import { type AuditFinding, auditRun, auditRuns, pruneAuditRecords } from "../../src/residency/audit/audit-runs.ts";

@@ -6,7 +6,7 @@
 import type { ItemScope, ItemsApi, PutItemRequest } from "../run/api/thread-search-and-store-api.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
-import { retryOnConflict } from "../run/store/document-store-helpers.ts";
+import { retryOnConflict } from "../run/store/document-scans-and-updates.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
 import { scanPages, take } from "./request/paging.ts";
 

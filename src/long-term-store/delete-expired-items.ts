@@ -1,5 +1,5 @@
 /** Garbage collection for the long-term store. */
-import { deleteIfUnchanged, sweepDocuments } from "../run/store/document-store-helpers.ts";
+import { deleteIfUnchanged, sweepDocuments } from "../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, itemPrefix } from "../run/store/document-store-interface.ts";
 import { decodeItemRecord, isExpired } from "./item-record.ts";
 

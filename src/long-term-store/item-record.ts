@@ -8,7 +8,7 @@ import { checkName, zoned } from "../run/ids.ts";
 import { checkLength, isObject } from "../run/request/field-validators.ts";
 import { hashJson } from "../run/request/metadata.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
-import { readVersionedDocument } from "../run/store/document-store-helpers.ts";
+import { readVersionedDocument } from "../run/store/document-scans-and-updates.ts";
 import { damagedDocument, itemPrefix, type StoredDocument } from "../run/store/document-store-interface.ts";
 
 const format = 1;

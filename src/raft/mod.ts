@@ -1,7 +1,7 @@
 /** `agentmatic/raft`: Raft as a pure state machine, for use with your own storage and transport. */
 
 export { MemoryLog } from "./log/memory-log.ts";
-export type { RaftMachine } from "./raft-machine-interface.ts";
+export type { RaftMachine } from "./raft-node-interface.ts";
 export { RaftNode } from "./raft-node.ts";
 export type {
   ConfChange,

@@ -7,7 +7,7 @@ import { RaftLog } from "./log/raft-log.ts";
 import { applyChange } from "./membership-change.ts";
 import { step } from "./message-dispatch.ts";
 import { acceptProposals, forwardProposal, maybeLeaveJoint } from "./proposal-handlers.ts";
-import type { RaftMachine } from "./raft-machine-interface.ts";
+import type { RaftMachine } from "./raft-node-interface.ts";
 import { RaftState } from "./raft-state.ts";
 import { requestRead } from "./reads/read-index.ts";
 import { ReadyBuilder } from "./ready-builder.ts";

@@ -12,7 +12,7 @@ import type { ThreadStatus } from "../run/api/thread-search-and-store-api.ts";
 import { isPlaceholderRun } from "../run/lifecycle/claim-only-runs.ts";
 import { metadataTerms } from "../run/request/metadata.ts";
 import { isTerminal, type RunRecord, type RunStatus } from "../run/run-record.ts";
-import { eachDocument } from "../run/store/document-store-helpers.ts";
+import { eachDocument } from "../run/store/document-scans-and-updates.ts";
 import { threadOf } from "../run/store/langgraph-thread-ids.ts";
 import { eachRun } from "../run/store/run-store-interface.ts";
 import {

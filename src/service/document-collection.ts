@@ -2,7 +2,7 @@
 import { AgentmaticError } from "../errors.ts";
 import type { Ids, Logger } from "../ports.ts";
 import { isObject } from "../run/request/field-validators.ts";
-import { readDocumentVersion } from "../run/store/document-store-helpers.ts";
+import { readDocumentVersion } from "../run/store/document-scans-and-updates.ts";
 import {
   type DocumentStore,
   damagedDocument,

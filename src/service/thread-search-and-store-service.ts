@@ -38,7 +38,7 @@ import { checkMetadata, definedEntries, metadataTerms } from "../run/request/met
 import { type CallerContext, normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
 import { type ResidencyRule, type RunRecord, runStatuses } from "../run/run-record.ts";
-import { retryOnConflict } from "../run/store/document-store-helpers.ts";
+import { retryOnConflict } from "../run/store/document-scans-and-updates.ts";
 import { langgraphPrefix, stateThreadOf, threadOf } from "../run/store/langgraph-thread-ids.ts";
 import { activeRun } from "../run/store/run-store-interface.ts";
 import {

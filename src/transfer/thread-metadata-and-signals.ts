@@ -2,7 +2,7 @@
 import type { EncodedValues, Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
-import { deleteIfUnchanged, putIfAbsent } from "../run/store/document-store-helpers.ts";
+import { deleteIfUnchanged, putIfAbsent } from "../run/store/document-scans-and-updates.ts";
 import { decodeThreadRecord, inheritThreadRecord, threadRecordPrefix } from "../run/store/thread-record.ts";
 import { decodeInbox, inboxPrefix, SignalInbox } from "../waits/signal-inbox.ts";
 

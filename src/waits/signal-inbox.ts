@@ -6,7 +6,7 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { checkName } from "../run/ids.ts";
 import { checkSignalName } from "../run/request/signal-request.ts";
-import { deleteByKey } from "../run/store/document-store-helpers.ts";
+import { deleteByKey } from "../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, damagedDocument, type StoredDocument } from "../run/store/document-store-interface.ts";
 
 export const inboxPrefix = "signal/";

@@ -11,7 +11,7 @@ import type { ResidencyRule } from "../../../src/run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner } from "../../../src/run/runner-interface.ts";
 import { RemoteRunner } from "../../../src/service/remote-runner.ts";
 import { installedMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
-import type { Token } from "../../host/auth/bearer-interceptor.ts";
+import type { Token } from "../../host/auth/client-bearer-interceptor.ts";
 import type { ClientTls } from "../../host/auth/tls.ts";
 import { connectRuns, type RunsClient } from "../runs-client.ts";
 import type { DialProtocol } from "../transport/rpc-connection.ts";

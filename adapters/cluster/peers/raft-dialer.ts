@@ -2,7 +2,7 @@
 
 import type { PeerDialer } from "../../../src/peer/transport/peer-protocol-types.ts";
 import { peerClient } from "../../../src/rpc/peer/client.ts";
-import type { Token } from "../../host/auth/bearer-interceptor.ts";
+import type { Token } from "../../host/auth/client-bearer-interceptor.ts";
 import type { ClientTls } from "../../host/auth/tls.ts";
 import { createConnectionFactory, type DialProtocol } from "../transport/rpc-connection.ts";
 

@@ -4,7 +4,7 @@ import { createConnectTransport, createGrpcTransport, createGrpcWebTransport } f
 import { invalid } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { regionHeader, unknownRegion } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
-import { bearerTokenInterceptor, headerInterceptor, type Token } from "../../host/auth/bearer-interceptor.ts";
+import { bearerTokenInterceptor, headerInterceptor, type Token } from "../../host/auth/client-bearer-interceptor.ts";
 import { type ClientTls, checkTls } from "../../host/auth/tls.ts";
 import { defaultMaxMessageBytes } from "../../host/server/rpc-server.ts";
 import { SessionManager } from "./http2-session-manager.ts";

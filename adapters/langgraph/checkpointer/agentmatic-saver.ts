@@ -12,7 +12,7 @@ import {
   type PendingWrite,
   type SerializerProtocol,
 } from "@langchain/langgraph-checkpoint";
-import { defaultReleaseAfterMs } from "../../../src/checkpoint/langgraph/abandoned-claims.ts";
+import { defaultReleaseAfterMs } from "../../../src/checkpoint/langgraph/abandoned-thread-claims.ts";
 import { encodeNamespace } from "../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";

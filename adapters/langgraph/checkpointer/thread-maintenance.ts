@@ -1,7 +1,7 @@
 /** Deletes, prunes and copies LangGraph threads. */
 
 import type { SerializerProtocol } from "@langchain/langgraph-checkpoint";
-import { releaseIdleClaims } from "../../../src/checkpoint/langgraph/abandoned-claims.ts";
+import { releaseIdleClaims } from "../../../src/checkpoint/langgraph/abandoned-thread-claims.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";

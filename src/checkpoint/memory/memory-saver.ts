@@ -56,7 +56,7 @@ import {
   revisionConflict,
   runNotFound,
 } from "../store-errors.ts";
-import { MemoryStore, matchesRunQuery, recordOf } from "./memory-store.ts";
+import { MemoryStore, matchesRunQuery, recordOf } from "./shared-memory-store-state.ts";
 import {
   applyPrunePlan,
   copyCheckpoint,

@@ -6,7 +6,7 @@
  *
  * While no run is unfinished, the sweeper is idle: it sends no heartbeats and makes one small query per `takeoverMs`.
  */
-import { releaseAbandonedClaim } from "../../checkpoint/langgraph/abandoned-claims.ts";
+import { releaseAbandonedClaim } from "../../checkpoint/langgraph/abandoned-thread-claims.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";

@@ -5,7 +5,7 @@ import { type Plan, PREVIOUS, START } from "../../graph/execution-plan.ts";
 import { earlyUpdateId } from "../../run/events/early-task-updates.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
-import { hasRepeatedChannel } from "../persistence/stored-update-events.ts";
+import { hasRepeatedChannel } from "../persistence/to-stored-updates.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import { selectOutput } from "../state/select-graph-output.ts";
 import type { TaskOutcome, TaskResult } from "../tasks/task-result.ts";

@@ -13,7 +13,7 @@ import type { CommitParts, JournalEntry } from "../persistence/checkpoint-journa
 import { readPendingCommands } from "../persistence/pending-commands.ts";
 import { completedWritesByTask, mergePendingWrites, restoreOutcomes } from "../persistence/pending-writes.ts";
 import { stateSerializationError } from "../persistence/serialization-errors.ts";
-import { toStoredUpdates } from "../persistence/stored-update-events.ts";
+import { toStoredUpdates } from "../persistence/to-stored-updates.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
 import { applyCommands, applyInput, applySuperstep, type StateTransition } from "../state/apply-superstep.ts";
 import { assignMessageIds } from "../state/assign-message-ids.ts";

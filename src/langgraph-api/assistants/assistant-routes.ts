@@ -1,7 +1,7 @@
 import { type Handler, Hono } from "hono";
 import { AgentmaticError } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
-import { retryOnConflict } from "../../run/store/document-store-helpers.ts";
+import { retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
 import { type GraphInspector, inspectPlan } from "../graphs/served-graph-inspector.ts";
 import { toTimestamp } from "../iso-timestamp.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";

@@ -9,7 +9,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Ids } from "../../ports.ts";
 import { servesVersion } from "../graph-version.ts";
 import type { ResidencyRule } from "../run-record.ts";
-import { eachDocument, readVersionedDocument } from "./document-store-helpers.ts";
+import { eachDocument, readVersionedDocument } from "./document-scans-and-updates.ts";
 import {
   type DocumentStore,
   damagedDocument,

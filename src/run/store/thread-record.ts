@@ -3,7 +3,7 @@ import type { Ports } from "../../ports.ts";
 import { isObject } from "../request/field-validators.ts";
 import type { JsonObject } from "../request/json-types.ts";
 import { metadataTerms } from "../request/metadata.ts";
-import { deleteByKey, putIfAbsent, readVersionedDocument } from "./document-store-helpers.ts";
+import { deleteByKey, putIfAbsent, readVersionedDocument } from "./document-scans-and-updates.ts";
 import {
   type DocumentPut,
   type DocumentStore,

@@ -1,5 +1,5 @@
 import type { Saver } from "../../checkpoint/saver.ts";
-import { deleteIfUnchanged, sweepDocuments } from "../../run/store/document-store-helpers.ts";
+import { deleteIfUnchanged, sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
 import { decodeInbox, inboxPrefix } from "../../waits/signal-inbox.ts";
 
 export const heldWebhookPrefix = "heldwebhook/";

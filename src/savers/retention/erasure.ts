@@ -19,7 +19,7 @@ import {
   eachDocument,
   isUnreadable,
   readDocumentVersion,
-} from "../../run/store/document-store-helpers.ts";
+} from "../../run/store/document-scans-and-updates.ts";
 import { itemPrefix, readDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { stateThreadOf, threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, type RunQuery } from "../../run/store/run-store-interface.ts";

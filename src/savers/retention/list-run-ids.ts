@@ -1,4 +1,4 @@
-import { isUnreadable } from "../../run/store/document-store-helpers.ts";
+import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
 import type { RunQuery, RunStore } from "../../run/store/run-store-interface.ts";
 
 const maxPageSize = 100;

@@ -1,4 +1,4 @@
-import { isUnreadable } from "../../run/store/document-store-helpers.ts";
+import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 
 const maxPageSize = 100;

@@ -3,7 +3,7 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { AuditRecordStore } from "../../residency/audit/audit-record-store.ts";
 import { isTerminal, type RunRecord, type RunSpec, type RunStatus } from "../../run/run-record.ts";
-import { deleteByKey } from "../../run/store/document-store-helpers.ts";
+import { deleteByKey } from "../../run/store/document-scans-and-updates.ts";
 import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import { wakeRunId } from "../../waits/wake-run-request.ts";

@@ -1,7 +1,7 @@
-import { defaultReleaseAfterMs, releaseIdleClaims } from "../../checkpoint/langgraph/abandoned-claims.ts";
+import { defaultReleaseAfterMs, releaseIdleClaims } from "../../checkpoint/langgraph/abandoned-thread-claims.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { deleteIfUnchanged, sweepDocuments } from "../../run/store/document-store-helpers.ts";
+import { deleteIfUnchanged, sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
 import { stateThreadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import { decodeThreadRecord, deleteThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";

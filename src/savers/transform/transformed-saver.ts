@@ -29,7 +29,7 @@ import type {
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { type Logger, silentLogger } from "../../ports.ts";
 import type { RunRecord, RunSpec, RunState } from "../../run/run-record.ts";
-import { isUnreadable } from "../../run/store/document-store-helpers.ts";
+import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
 import {
   checkDocument,
   type DocumentPut,

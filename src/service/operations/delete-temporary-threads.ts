@@ -4,7 +4,7 @@ import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { ScheduleView } from "../../run/api/runs-api.ts";
 import type { DataApi, ThreadView } from "../../run/api/thread-search-and-store-api.ts";
-import { isUnreadable, sweepDocuments } from "../../run/store/document-store-helpers.ts";
+import { isUnreadable, sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
 import { decodeThreadRecord, temporaryKey, threadRecordPrefix } from "../../run/store/thread-record.ts";
 import { readActiveWaits } from "../../waits/read-wait-status.ts";
 

@@ -12,7 +12,7 @@ import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { allowsRegion } from "../../residency/rule.ts";
 import type { RunResult, RunsApi, RunView } from "../../run/api/runs-api.ts";
 import { logNames, terminalStatuses } from "../../run/run-record.ts";
-import { isUnreadable } from "../../run/store/document-store-helpers.ts";
+import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 import { Poller } from "../../util/poller.ts";

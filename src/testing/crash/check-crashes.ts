@@ -3,7 +3,7 @@
 import { parseRunSettings } from "../../api/parse-run-settings.ts";
 import { encodeInput } from "../../api/validate-input.ts";
 import { MemorySaver } from "../../checkpoint/memory/memory-saver.ts";
-import { MemoryStore } from "../../checkpoint/memory/memory-store.ts";
+import { MemoryStore } from "../../checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError, type ErrorValue, invalid } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";

@@ -11,7 +11,7 @@ import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
 import { handOff } from "../../run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../../run/request/build-run-spec.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
-import { isUnreadable } from "../../run/store/document-store-helpers.ts";
+import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
 import { raisedWaits } from "../../waits/pending-waits.ts";
 import type { ExportHeader, ExportRecord } from "../export/export-record-types.ts";
 import { writeThreadDocuments } from "../thread-metadata-and-signals.ts";

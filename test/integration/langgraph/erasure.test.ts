@@ -2,7 +2,7 @@
 import { Annotation, DeltaChannel, END, START, StateGraph } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
+import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import { MemorySaver, systemPorts } from "../../../src/mod.ts";
 import { erase, RunExpiry, type Whose } from "../../../src/savers/mod.ts";
 

@@ -3,7 +3,7 @@ import { Annotation, Command, DeltaChannel, END, interrupt, Send, START, StateGr
 import { emptyCheckpoint } from "@langchain/langgraph-checkpoint";
 import { afterEach, describe, expect, it } from "vitest";
 import { AgentmaticSaver } from "../../../adapters/langgraph/mod.ts";
-import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
+import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import { checkpointQueryMax, type PruneRequest, type Saver } from "../../../src/checkpoint/saver.ts";
 import { MemorySaver } from "../../../src/mod.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";

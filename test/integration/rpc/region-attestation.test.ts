@@ -15,7 +15,7 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { listen } from "../../../adapters/host/server/rpc-server.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { valueToJson } from "../../../src/checkpoint/codec/to-lossy-json.ts";
-import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
+import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger } from "../../../src/ports.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";

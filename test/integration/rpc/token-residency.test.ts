@@ -4,7 +4,7 @@ import { ClusterConfig, connectRuns, parseTokens, serveRuns, tokenAccess } from 
 import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
+import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 
 const token = (name: string) => `${name}-0123456789abcdef`;

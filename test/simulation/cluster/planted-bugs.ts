@@ -17,7 +17,7 @@ export interface Rule {
 }
 
 const memory = "src/checkpoint/memory/memory-saver.ts";
-const memoryStore = "src/checkpoint/memory/memory-store.ts";
+const memoryStore = "src/checkpoint/memory/shared-memory-store-state.ts";
 
 export const rules: readonly Rule[] = [
   {

@@ -4,7 +4,7 @@
  */
 
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
+import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { end } from "../../../src/run/lifecycle/state-transitions.ts";
 import { isTerminal } from "../../../src/run/run-record.ts";

@@ -1,7 +1,7 @@
 /** Tests a coordinator outside a run's allowed regions that shares the store and workers with one inside. */
 import { expect, test } from "vitest";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
+import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { Annotation, encodeValue, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import type { Logger } from "../../../src/ports.ts";

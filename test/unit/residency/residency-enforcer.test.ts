@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
+import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { createRegionChecker, type EnforcementPoint } from "../../../src/residency/enforcement-points.ts";
 import { ResidencyEnforcer } from "../../../src/residency/residency-enforcer.ts";

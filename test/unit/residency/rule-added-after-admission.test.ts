@@ -1,7 +1,7 @@
 /** Tests a thread that gets a residency rule while one of its runs is being admitted. */
 import { expect, test } from "vitest";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import { MemoryStore } from "../../../src/checkpoint/memory/memory-store.ts";
+import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 

@@ -12,7 +12,7 @@ import {
   RESUME,
   uuid6,
 } from "@langchain/langgraph-checkpoint";
-import { defaultReleaseAfterMs } from "../../../../src/checkpoint/langgraph/abandoned-claims.ts";
+import { defaultReleaseAfterMs } from "../../../../src/checkpoint/langgraph/abandoned-thread-claims.ts";
 import type { TaskWrites } from "../../../../src/checkpoint/saver.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { systemPorts } from "../../../../src/ports.ts";

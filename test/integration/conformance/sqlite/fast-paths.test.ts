@@ -7,7 +7,7 @@ import { DatabaseSync } from "node:sqlite";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { openExisting } from "../../../../adapters/sqlite/connection/connection.ts";
 import { SqliteSaver, type SqliteSaverOptions } from "../../../../adapters/sqlite/mod.ts";
-import { maxFastPathBytes } from "../../../../adapters/sqlite/operations/checkpoint-writes.ts";
+import { maxFastPathBytes } from "../../../../adapters/sqlite/operations/fenced-writes.ts";
 import { cacheRowId, maxCachedRowIds } from "../../../../adapters/sqlite/operations/thread-row.ts";
 import * as statements from "../../../../adapters/sqlite/sql/statements.ts";
 import { systemPorts } from "../../../../src/ports.ts";

@@ -1,6 +1,6 @@
 import { afterEach, expect, test } from "vitest";
 import { MemorySaver } from "../../../../src/checkpoint/memory/memory-saver.ts";
-import { MemoryStore } from "../../../../src/checkpoint/memory/memory-store.ts";
+import { MemoryStore } from "../../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import { Annotation, START, StateGraph } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import type { AuditRecord } from "../../../../src/residency/audit/audit-record.ts";

@@ -5,7 +5,7 @@ import postgres from "postgres";
 import { afterEach, describe, expect, it, vi } from "vitest";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import type { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
-import { MemoryStore } from "../../../../src/checkpoint/memory/memory-store.ts";
+import { MemoryStore } from "../../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
