@@ -68,9 +68,9 @@ import {
   listNamespaces,
   listThreads,
 } from "./operations/checkpoint-reads.ts";
-import { checkWrites, prepareCommit, putWrites, writeCommit } from "./operations/fenced-writes.ts";
 import { deleteThread, expireThread, findExpired, touch } from "./operations/delete-thread.ts";
 import * as documents from "./operations/documents.ts";
+import { checkWrites, prepareCommit, putWrites, writeCommit } from "./operations/fenced-writes.ts";
 import * as members from "./operations/member-heartbeats.ts";
 import { prune, removeRun } from "./operations/prune.ts";
 import * as runs from "./operations/runs.ts";

@@ -130,7 +130,10 @@ async function requestWholeMessage(
     if (result.finishReason.raw !== "pause_turn" || getToolCalls(message).length > 0) return partial;
   }
   stream.retract();
-  throw new AgentmaticError("StepLimit", `The model provider paused one turn more than ${maxPauses} times`);
+  throw new AgentmaticError(
+    "StepLimit",
+    `The model provider paused one turn more than ${maxPauses} times. Limit the use of provider tools, or split the task.`,
+  );
 }
 
 /** Asks the model to fix its output. The schema is repeated because not every provider shows it to the model. */

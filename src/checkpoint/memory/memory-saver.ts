@@ -56,7 +56,6 @@ import {
   revisionConflict,
   runNotFound,
 } from "../store-errors.ts";
-import { MemoryStore, matchesRunQuery, recordOf } from "./shared-memory-store-state.ts";
 import {
   applyPrunePlan,
   copyCheckpoint,
@@ -71,6 +70,7 @@ import {
   sortedWrites,
   tombstoneThread,
 } from "./memory-thread.ts";
+import { MemoryStore, matchesRunQuery, recordOf } from "./shared-memory-store-state.ts";
 
 /** Options for `MemorySaver`. */
 export interface MemorySaverOptions {
