@@ -60,7 +60,7 @@ export class DocumentCollection<T> {
   }
 
   /** Like `get`, but also finds a corrupt entry, so that it can be replaced or deleted. */
-  async getVersion(name: string): Promise<DocumentVersion | undefined> {
+  async getVersion(name: string): Promise<(DocumentVersion & { readonly value?: T }) | undefined> {
     try {
       return await this.get(name);
     } catch (thrown) {

@@ -7,7 +7,7 @@
 import { encodeValue } from "../checkpoint/codec/state-codec.ts";
 import { loadRunResult } from "../checkpoint/load-run-result.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
+import type { AcceptedRun, CoordinatorCore } from "../coordinator/coordinator-core.ts";
 import { type ResumeValues, toResumeValues } from "../engine/interrupts/resume-values.ts";
 import { encodeRunRequest } from "../engine/persistence/encode-run-request.ts";
 import type { StateUpdateRequest } from "../engine/state/state-update-request.ts";
@@ -473,7 +473,10 @@ export class RunsService implements RunsApi {
     const created = await webhooks.add(runId, url);
     const onEnd = () => webhooks.onRunEnded(runId);
     try {
-      return await this.#accept({ ...request, runId }, onEnd);
+      return await this.#accept({ ...request, runId }, async (run) => {
+        if (run.created && !created) await webhooks.replaceUrl(runId, url);
+        run.end.then(onEnd, onEnd);
+      });
     } catch (thrown) {
       if (created) await webhooks.withdraw(created, thrown);
       onEnd();
@@ -481,15 +484,16 @@ export class RunsService implements RunsApi {
     }
   }
 
-  async #accept(request: BoundRequest, onEnd: () => void = () => {}): Promise<RunView> {
+  async #accept(request: BoundRequest, onAccepted?: (run: AcceptedRun) => Promise<void>): Promise<RunView> {
     const handle = await this.#coordinator.start(request);
-    handle.end.then(onEnd, onEnd);
+    handle.end.catch(() => undefined);
     const { record } = handle;
     if (request.events.length > 0) {
       if (handle.created) this.#feeds.record(record, request.events, handle);
       // This is a duplicate submission. Its unread subscription would block the run through backpressure.
       else await handle.events[Symbol.asyncIterator]().return?.();
     }
+    await onAccepted?.(handle);
     return runView(record);
   }
 

@@ -120,7 +120,7 @@ export class Webhooks {
 
   /**
    * Registers a webhook. Call it before accepting the run, so that a crash cannot lose it. Throws `InvalidArgument`.
-   * Returns the entry if this call created it.
+   * Returns the entry if this call created it. An existing entry keeps its URL, because its submission may still win.
    */
   async add(runId: string, url: string): Promise<DocumentEntry<Webhook> | undefined> {
     this.checkUrl(url);
@@ -129,6 +129,20 @@ export class Webhooks {
     this.#localRuns.set(runId, hostOf(url));
     this.#poller.start();
     return created;
+  }
+
+  /** Replaces a URL that another submission left. Only the submission that created the run may call it. Never rejects. */
+  async replaceUrl(runId: string, url: string): Promise<void> {
+    try {
+      for (;;) {
+        const entry = await this.#collection.get(runId);
+        if (!entry || entry.value.url === url) return;
+        if (await this.#collection.put(runId, { ...entry.value, url }, entry)) return;
+      }
+    } catch (thrown) {
+      const { code } = AgentmaticError.from(thrown);
+      this.#options.ports.logger.log("warn", "Failed to replace an earlier submission's webhook URL", { runId, code });
+    }
   }
 
   /** Deletes the webhook of a rejected submission, so that no other run with its ID reports to that URL. Never rejects. */
@@ -174,11 +188,11 @@ export class Webhooks {
     const { runId } = webhook;
     for (;;) {
       const created = await this.#collection.put(runId, webhook, null);
-      // An accepted run keeps the URL that it has.
       if (created || (await this.#findRun(runId))) return created;
-      // Even the same URL is rewritten: the new version stops a concurrent submission from withdrawing it.
+      // The new version stops a concurrent submission from withdrawing the entry.
       const existing = await this.#collection.getVersion(runId);
-      if (existing && (await this.#collection.put(runId, webhook, existing))) return undefined;
+      const url = existing?.value?.url ?? webhook.url;
+      if (existing && (await this.#collection.put(runId, { ...webhook, url }, existing))) return undefined;
     }
   }
 

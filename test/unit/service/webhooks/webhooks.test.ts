@@ -325,13 +325,35 @@ test("a rejection keeps a webhook that an accepted run may need", async () => {
   await webhooks.close();
 });
 
-test("a repeated submission replaces the URL only until the run is accepted", async () => {
-  const ended: FakeRun = {};
-  const webhooks = createWebhooks(new MemorySaver(), ended, new VirtualClock());
-  await webhooks.add("r1", `${url}?abandoned`);
-  await webhooks.add("r1", url);
-  ended.run = run("running");
-  await webhooks.add("r1", `${url}?late`);
-  expect(await webhooks.list()).toMatchObject([{ url }]);
-  await webhooks.close();
+test.each(["first", "second"])("of two racing submissions, the accepted one gets the result: %s", async (winner) => {
+  await using stack = new AsyncDisposableStack();
+  const called = Promise.withResolvers<unknown>();
+  const fetch = async (target: unknown) => {
+    called.resolve(target);
+    return new Response();
+  };
+  const { runs, saver } = await startCluster(stack, { webhooks: { secret, fetch } });
+  const admit = saver.admit.bind(saver);
+  const pauseBeforeAdmission = async (name: string) => {
+    const paused = Promise.withResolvers<() => void>();
+    saver.admit = (admission) => new Promise<void>(paused.resolve).then(() => admit(admission));
+    const submitting = runs.submit({ graph: "g", runId: "r1", input: { text: name }, webhook: `${url}?${name}` });
+    return { submitting, resume: await paused.promise };
+  };
+  const first = await pauseBeforeAdmission("first");
+  const second = await pauseBeforeAdmission("second");
+  const [accepted, rejected] = winner === "first" ? [first, second] : [second, first];
+  accepted.resume();
+  await accepted.submitting;
+  expect(await called.promise).toBe(`${url}?${winner}`);
+  rejected.resume();
+  await expect(rejected.submitting).rejects.toMatchObject({ code: "AlreadyExists" });
+});
+
+test("a repeated submission does not replace the URL of an accepted run", async () => {
+  await using stack = new AsyncDisposableStack();
+  status = 503;
+  const { runs, saver } = await startCluster(stack, { webhooks: { secret } });
+  for (const webhook of [url, `${url}?late`]) await runs.submit({ graph: "g", runId: "r1", threadId: "t1", webhook });
+  expect(await createWebhooks(saver, {}, new VirtualClock()).list()).toMatchObject([{ url }]);
 });
