@@ -87,7 +87,11 @@ function findOwner(saver: Saver, scope: RunScope): Promise<Owner | undefined> {
     owners.get(root) ??
     findTenant(saver, scope).then(
       (tenant) => ({ tenant }),
-      () => undefined,
+      (thrown) => {
+        const { code } = AgentmaticError.from(thrown);
+        scope.ports.logger.log("warn", "Failed to read a run's tenant; continuing without the cache", { code });
+        return undefined;
+      },
     );
   owners.set(root, owner);
   return owner;

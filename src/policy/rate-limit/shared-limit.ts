@@ -154,7 +154,7 @@ export class SharedLimit {
         const error = AgentmaticError.from(thrown);
         if (!error.retryable && (!infrastructureCodes.includes(error.code) || tries >= maxStoreRejections)) throw error;
         this.#version = undefined;
-        // `#pause` returns at once if nobody waits, so leave the token debt to the next reservation.
+        // Without waiters `#pause` returns at once, so retrying would spin. The next reservation pays the token debt.
         if (this.#waiters.size === 0 && error.code !== "Conflict") return;
         await this.#pause(backoffDelayMs(storeBackoff, tries++, this.#ports.random));
       }

@@ -12,8 +12,8 @@ import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { allowsRegion } from "../../residency/rule.ts";
 import type { RunResult, RunsApi, RunView } from "../../run/api/runs-api.ts";
 import { logNames, terminalStatuses } from "../../run/run-record.ts";
-import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
-import type { DocumentStore } from "../../run/store/document-store-interface.ts";
+import { isUnreadable, retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
+import { type DocumentStore, documentConflict } from "../../run/store/document-store-interface.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 import { Poller } from "../../util/poller.ts";
 import { raceAbort } from "../../util/race-abort.ts";
@@ -134,11 +134,11 @@ export class Webhooks {
   /** Replaces a URL that another submission left. Only the submission that created the run may call it. Never rejects. */
   async replaceUrl(runId: string, url: string): Promise<void> {
     try {
-      for (;;) {
+      await retryOnConflict(async () => {
         const entry = await this.#collection.get(runId);
         if (!entry || entry.value.url === url) return;
-        if (await this.#collection.put(runId, { ...entry.value, url }, entry)) return;
-      }
+        if (!(await this.#collection.put(runId, { ...entry.value, url }, entry))) throw documentConflict(entry.key);
+      });
     } catch (thrown) {
       const { code } = AgentmaticError.from(thrown);
       this.#options.ports.logger.log("warn", "Failed to replace an earlier submission's webhook URL", { runId, code });
@@ -186,14 +186,15 @@ export class Webhooks {
 
   async #store(webhook: Webhook): Promise<DocumentEntry<Webhook> | undefined> {
     const { runId } = webhook;
-    for (;;) {
+    return await retryOnConflict(async () => {
       const created = await this.#collection.put(runId, webhook, null);
       if (created || (await this.#findRun(runId))) return created;
       // The new version stops a concurrent submission from withdrawing the entry.
       const existing = await this.#collection.getVersion(runId);
       const url = existing?.value?.url ?? webhook.url;
       if (existing && (await this.#collection.put(runId, { ...webhook, url }, existing))) return undefined;
-    }
+      throw documentConflict(`webhook/${runId}`);
+    });
   }
 
   async #poll(): Promise<number | undefined> {

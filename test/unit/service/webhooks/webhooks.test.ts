@@ -357,3 +357,15 @@ test("a repeated submission does not replace the URL of an accepted run", async 
   for (const webhook of [url, `${url}?late`]) await runs.submit({ graph: "g", runId: "r1", threadId: "t1", webhook });
   expect(await createWebhooks(saver, {}, new VirtualClock()).list()).toMatchObject([{ url }]);
 });
+
+test("stops retrying when every write of a webhook conflicts", async () => {
+  const saver = new MemorySaver();
+  const webhooks = createWebhooks(saver, {}, new VirtualClock());
+  await webhooks.add("r1", url);
+  let writes = 0;
+  // The second code ends an unbounded loop, so that the test fails instead of hanging.
+  saver.putDocument = () => Promise.reject(new AgentmaticError(++writes < 1_000 ? "Conflict" : "Internal", "injected"));
+  await webhooks.replaceUrl("r1", `${url}?other`);
+  await expect(webhooks.add("r1", url)).rejects.toMatchObject({ code: "Conflict" });
+  await webhooks.close();
+});
