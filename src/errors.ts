@@ -199,9 +199,11 @@ export function fromErrorValue(value: ErrorValue): AgentmaticError {
   return new AgentmaticError(value.code, value.message, value.details ? { details: value.details } : {});
 }
 
-/** Creates an `InvalidArgument` error with the message "field: problem". */
-export function invalid(field: string, problem: string): AgentmaticError {
-  return new AgentmaticError("InvalidArgument", `${field}: ${problem}`, { details: { field } });
+/** Creates an `InvalidArgument` error with the message "field: problem". A constant `reason` tells failures apart. */
+export function invalid(field: string, problem: string, reason?: string): AgentmaticError {
+  return new AgentmaticError("InvalidArgument", `${field}: ${problem}`, {
+    details: reason ? { field, reason } : { field },
+  });
 }
 
 /** Lists every key of an options type, so that omitting one is a compile error. */

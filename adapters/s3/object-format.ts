@@ -52,20 +52,20 @@ export function pack(kind: ObjectKind, json: unknown, blobs: readonly Uint8Array
  */
 export function unpack(kind: ObjectKind, packed: Uint8Array, key: string): Content {
   if (packed.length < headerBytes || packed[0] !== 0x41 || packed[1] !== 0x4d)
-    throw corruptObjectError(key, "has no header");
-  if (packed[2] !== letters[kind].charCodeAt(0)) throw corruptObjectError(key, `is not a ${kind} object`);
+    throw corruptObjectError(key, "no-header", "has no header");
+  if (packed[2] !== letters[kind].charCodeAt(0)) throw corruptObjectError(key, "wrong-kind", `is not a ${kind} object`);
   if (packed[3] !== format) {
     const text = `S3: object ${key} has format ${packed[3]}, but this version supports ${format}. Upgrade agentmatic.`;
     throw new AgentmaticError("FailedPrecondition", text);
   }
   const view = new DataView(packed.buffer, packed.byteOffset, packed.byteLength);
   const jsonEnd = headerBytes + view.getUint32(4, true);
-  if (jsonEnd > packed.length) throw corruptObjectError(key, "is truncated in its JSON section");
+  if (jsonEnd > packed.length) throw corruptObjectError(key, "truncated", "is truncated in its JSON section");
   const blobs: Uint8Array[] = [];
   for (let at = jsonEnd; at < packed.length; ) {
     const start = at + lengthBytes;
     const end = start > packed.length ? start : start + view.getUint32(at, true);
-    if (end > packed.length) throw corruptObjectError(key, "is truncated in a blob");
+    if (end > packed.length) throw corruptObjectError(key, "truncated", "is truncated in a blob");
     blobs.push(packed.subarray(start, end));
     at = end;
   }
@@ -76,10 +76,13 @@ function parse(text: Uint8Array, key: string): unknown {
   try {
     return JSON.parse(decoder.decode(text));
   } catch (cause) {
-    throw corruptObjectError(key, "contains invalid JSON", cause);
+    throw corruptObjectError(key, "invalid-json", "contains invalid JSON", cause);
   }
 }
 
-export function corruptObjectError(key: string, problem: string, cause?: unknown): AgentmaticError {
-  return new AgentmaticError("DataLoss", `S3: object ${key} is corrupt: it ${problem}.`, { cause });
+export function corruptObjectError(key: string, reason: string, problem: string, cause?: unknown): AgentmaticError {
+  return new AgentmaticError("DataLoss", `S3: object ${key} is corrupt: it ${problem}.`, {
+    cause,
+    details: { reason },
+  });
 }

@@ -49,7 +49,7 @@ export class RunObjectStore {
   async read(runId: string): Promise<LoadedRunObject | undefined> {
     const key = this.#keys.run(runId);
     const found = await this.readAt(key);
-    if (found && found.spec.runId !== runId) throw corruptObjectError(key, "belongs to a different run");
+    if (found && found.spec.runId !== runId) throw corruptObjectError(key, "wrong-run", "belongs to a different run");
     return found;
   }
 

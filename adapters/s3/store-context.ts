@@ -182,7 +182,7 @@ export class StoreContext {
     try {
       return { ...(JSON.parse(decoder.decode(fetched.body)) as StoredIdentity), etag: fetched.etag };
     } catch (cause) {
-      throw corruptObjectError(key, "is not a valid store identity", cause);
+      throw corruptObjectError(key, "invalid-identity", "is not a valid store identity", cause);
     }
   }
 }

@@ -22,11 +22,11 @@ export async function loadGraphs(name: string, folder: string): Promise<Readonly
   }
   const isFile = existsSync(path);
   if (!isFile && /^[./]|^file:|\.[cm]?[jt]s$/.test(name))
-    throw flagError("--graphs", `${name} was not found (looked for ${path})`);
+    throw flagError("--graphs", `${name} was not found (looked for ${path})`, "not-found");
   try {
     return await (isFile ? importModule(path) : import(name));
   } catch (thrown) {
-    throw flagError("--graphs", `${name} cannot be loaded: ${describeLoadError(thrown)}`);
+    throw flagError("--graphs", `${name} cannot be loaded: ${describeLoadError(thrown)}`, "load-failed");
   }
 }
 
@@ -56,6 +56,8 @@ function findFile(folder: string, names: readonly string[]): string | undefined 
   return names.map((name) => resolve(folder, name)).find((path) => existsSync(path));
 }
 
-export function flagError(flag: string, problem: string): AgentmaticError {
-  return new AgentmaticError("InvalidArgument", `${flag} ${problem}`, { details: { field: flag } });
+export function flagError(flag: string, problem: string, reason?: string): AgentmaticError {
+  return new AgentmaticError("InvalidArgument", `${flag} ${problem}`, {
+    details: { field: flag, ...(reason ? { reason } : {}) },
+  });
 }

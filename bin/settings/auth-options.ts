@@ -79,8 +79,11 @@ export function describeExposure(flags: Flags, env: Env): string | undefined {
   if (tls?.ca) return undefined;
   const hasAuth = credentialSource(flags, env) !== undefined;
   if (tls && hasAuth) return undefined;
-  const missing = hasAuth ? "without TLS" : tls ? "without authentication" : "without TLS or authentication";
-  return `${listen} is reachable from other machines ${missing}`;
+  const missing = [
+    ...(tls ? [] : ["TLS (--tls-cert)"]),
+    ...(hasAuth ? [] : ["authentication (--tls-ca, --tokens or --jwt-keys)"]),
+  ];
+  return `${listen} is reachable from other machines without ${missing.join(" or ")}`;
 }
 
 /** Throws `FailedPrecondition` if `--secure` is set and the port is exposed without authentication. */

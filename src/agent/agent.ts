@@ -338,7 +338,7 @@ function requireObject<T extends object>(value: T, field: string): T {
 
 function readInput(input: AgentInput): { messages: readonly (MessageInput | RemoveMessage)[] } | Command | null {
   if (typeof input === "string") {
-    if (input === "") throw invalid("input", "is empty");
+    if (input === "") throw invalid("input", "is empty", "empty");
     return { messages: readMessages({ role: "user", content: input }) };
   }
   if (typeof input !== "object") throw invalid("input", "must be a string, { messages } or a Command");

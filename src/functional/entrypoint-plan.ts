@@ -102,8 +102,9 @@ export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointF
  * values.
  */
 export function checkFunction(kind: string, name: string, run: unknown): void {
-  if (typeof run !== "function") throw invalid(`${kind} "${name}"`, "needs a function as its second argument");
+  if (typeof run !== "function")
+    throw invalid(`${kind} "${name}"`, "needs a function as its second argument", "not-a-function");
   if (/^(Async)?GeneratorFunction$/.test(run.constructor?.name ?? "")) {
-    throw invalid(`${kind} "${name}"`, "cannot be a generator; use ctx.stream() to emit partial results");
+    throw invalid(`${kind} "${name}"`, "cannot be a generator; use ctx.stream() to emit partial results", "generator");
   }
 }

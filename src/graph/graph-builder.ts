@@ -7,8 +7,8 @@ import {
   type BranchDraft,
   type CompileOptions,
   type EdgeDraft,
-  graphError,
   type NodeDraft,
+  nodeDefinitionError,
   type PolicyDraft,
 } from "./compiler/graph-draft.ts";
 import { END, type PathFunction, type Plan, START } from "./execution-plan.ts";
@@ -149,9 +149,10 @@ export class GraphBuilder<S extends ChannelSpec, Context = Settings> {
         : { source: first, path: given, pathMap: map };
     const { source: from, path, pathMap: targets } = edge;
     if (typeof from !== "string") throw invalid("source", "must be a node's name");
-    if (typeof path !== "function") throw graphError(from, "a conditional edge needs a function");
+    if (typeof path !== "function")
+      throw nodeDefinitionError(from, "a conditional edge needs a function", { field: "path" });
     if (targets !== undefined && !isTargets(targets))
-      throw graphError(from, "targets must be a list or a map of node names");
+      throw nodeDefinitionError(from, "targets must be a list or a map of node names", { field: "targets" });
     const names = Array.isArray(targets) ? Object.fromEntries(targets.map((name) => [name, name])) : targets;
     this.#branches.push({ from, path: path as PathFunction, ...(names ? { targets: { ...names } } : {}) });
     return this;
@@ -202,17 +203,19 @@ export class GraphBuilder<S extends ChannelSpec, Context = Settings> {
 
   #add(name: unknown, run: unknown, options: unknown): void {
     const draft = draftNode(name, run, (options ?? {}) as NodeOptions);
-    if (this.#nodes.has(draft.name)) throw graphError(draft.name, "a node with this name already exists");
+    if (this.#nodes.has(draft.name))
+      throw nodeDefinitionError(draft.name, "a node with this name already exists", { reason: "duplicate" });
     this.#nodes.set(draft.name, draft);
   }
 }
 
 function entriesOf(method: string, nodes: unknown): readonly (readonly [string, unknown, unknown?])[] {
-  if (typeof nodes !== "object" || nodes === null) throw invalid(method, "takes a list of nodes or an object of them");
+  if (typeof nodes !== "object" || nodes === null)
+    throw invalid(method, "takes a list of nodes or an object of them", "not-a-collection");
   const list: readonly unknown[] = Array.isArray(nodes) ? nodes : Object.entries(nodes);
-  if (list.length === 0) throw invalid(method, "requires at least one node");
+  if (list.length === 0) throw invalid(method, "requires at least one node", "empty");
   for (const entry of list)
-    if (!Array.isArray(entry)) throw invalid(method, "takes nodes as [name, function, options]");
+    if (!Array.isArray(entry)) throw invalid(method, "takes nodes as [name, function, options]", "malformed-entry");
   return list as readonly (readonly [string, unknown, unknown?])[];
 }
 

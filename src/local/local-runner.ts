@@ -350,7 +350,7 @@ export class LocalRunner implements Runner {
     const { runId, deadlineMs, createdAtMs } = spec;
     if (deadlineMs === undefined || this.#options.ports.clock.wallMs() < createdAtMs + deadlineMs) return;
     const text = `the run did not end within ${deadlineMs} ms because it was queued behind another run on its thread`;
-    const error = errorValue(new AgentmaticError("DeadlineExceeded", text));
+    const error = errorValue(new AgentmaticError("DeadlineExceeded", text, { details: { reason: "queued" } }));
     await this.#updateRun(runId, (current) =>
       current.state.status === "queued" ? endState(current, "failed", { checkpointId: null, error }) : undefined,
     );

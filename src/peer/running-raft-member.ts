@@ -15,6 +15,9 @@ import type { OwnershipStateMachine } from "./state/ownership-state-machine.ts";
 import { PeerNetwork } from "./transport/peer-network.ts";
 import type { Hello, PeerDialer } from "./transport/peer-protocol-types.ts";
 
+export const noLeaderProblem: string = "the cluster has no leader, or this peer cannot reach it";
+export const unreachableLeaderProblem: string = "this peer receives messages from the leader but cannot connect to it";
+
 export interface RunningRaftMemberOptions {
   readonly hello: Hello;
   readonly log: DiskLog;
@@ -135,7 +138,7 @@ export class RunningRaftMember {
         this.#ledTerm = none;
         this.network.reconnectAll();
       }
-      health.setAfterGrace("the cluster has no leader, or this peer cannot reach it");
+      health.setAfterGrace(noLeaderProblem);
       // A split vote is evident after one round trip, so retry before the election timeout.
       if (role !== "follower") {
         this.#scheduleElection(backoffDelayMs(electionBackoff, this.#failedElections++, ports.random));
@@ -155,7 +158,7 @@ export class RunningRaftMember {
   #updateHealth(leader: MemberId): void {
     const { health, hello } = this.#options;
     if (leader === hello.id || this.network.isConnectedTo(leader)) health.set(undefined);
-    else health.setAfterGrace("this peer receives messages from the leader but cannot connect to it");
+    else health.setAfterGrace(unreachableLeaderProblem);
   }
 
   #scheduleElection(delayMs: number): void {

@@ -37,7 +37,7 @@ function leaveJointConf(conf: ConfState): ConfState {
 function withSteps(conf: ConfState, steps: readonly ConfChangeStep[]): ConfState {
   const next = steps.reduce(withStep, conf);
   if (next.voters.length === 0)
-    throw invalid("change.steps", "the change would leave no voters; keep or add at least one");
+    throw invalid("change.steps", "the change would leave no voters; keep or add at least one", "no-voters");
   return next;
 }
 

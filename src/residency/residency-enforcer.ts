@@ -67,7 +67,8 @@ export class ResidencyEnforcer {
     const { region: storeRegion } = await this.#stores.locate(spec.threadId);
     if (!this.mayHaveRule(spec) && within.length === 0) return spec;
     const limit = intersectAllRules(within.map((rule) => expandRule(rule, zones)));
-    const requested = spec.residency && narrowRule(limit, expandRule(spec.residency, zones), "the caller");
+    const requested =
+      spec.residency && narrowRule(limit, expandRule(spec.residency, zones), "the caller", "caller-rule");
     const check = (rule: ResidencyRule | undefined) => {
       regionChecker.check("admission", rule, processLabel, region);
       regionChecker.check("admission", rule, "the store", storeRegion);
@@ -200,7 +201,7 @@ export class ResidencyEnforcer {
   resolveRule(requested: ResidencyRule | undefined, within: ResidencyRule): ResidencyRule {
     const { zones } = this.#options;
     const limit = expandRule(within, zones);
-    return requested ? narrowRule(limit, expandRule(requested, zones), "the caller")! : limit;
+    return requested ? narrowRule(limit, expandRule(requested, zones), "the caller", "caller-rule")! : limit;
   }
 
   async #narrowThreadRule(

@@ -43,6 +43,7 @@ export function narrowRule(
   current: ResidencyRule | undefined,
   requested: ResidencyRule | undefined,
   subject: string,
+  reason?: string,
 ): ResidencyRule | undefined {
   if (!current || !requested) return requested ?? current;
   const wider = requested.regions.filter((region) => !allowsRegion(current, region));
@@ -50,7 +51,9 @@ export function narrowRule(
   const shared = intersectRules(requested, current)!;
   if (wider.every((region) => isZoneGrowth(shared, region))) return shared;
   const text = `residency.regions: ${subject} is bound to ${formatRegions(current.regions)}. A rule can only be narrowed, so remove ${formatRegions(wider)}.`;
-  throw new AgentmaticError("ResidencyViolation", text, { details: { filter: "residency" } });
+  throw new AgentmaticError("ResidencyViolation", text, {
+    details: { filter: "residency", ...(reason ? { reason } : {}) },
+  });
 }
 
 /**

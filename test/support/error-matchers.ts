@@ -29,6 +29,11 @@ export function invalidField(field: string, ...mentions: readonly Mention[]): Er
   return errorWith("InvalidArgument", { field }, ...mentions);
 }
 
+/** Like `invalidField`, for a field that can be invalid for several reasons. */
+export function invalidBecause(field: string, reason: string, ...mentions: readonly Mention[]): Error {
+  return errorWith("InvalidArgument", { field, reason }, ...mentions);
+}
+
 /** Matches the error of a run whose node threw an error that matches `cause`. */
 export function nodeFailedWith(cause: Error): Error {
   return expect.objectContaining({ code: "NodeFailed", cause });

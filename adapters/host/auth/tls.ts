@@ -40,8 +40,10 @@ const reloadIntervalMs = 5_000;
 /** Throws `InvalidArgument` if a file is unreadable or the key does not match the certificate. */
 export function checkTls(tls: TlsOptions, side: "server" | "client", field = "tls"): void {
   checkNames(`${field}.`, tls, names);
-  if ((tls.cert === undefined) !== (tls.key === undefined)) throw invalid(field, "needs cert and key together");
-  if (side === "server" && tls.cert === undefined) throw invalid(field, "a server needs cert and key");
+  if ((tls.cert === undefined) !== (tls.key === undefined))
+    throw invalid(field, "needs cert and key together", "incomplete-key-pair");
+  if (side === "server" && tls.cert === undefined)
+    throw invalid(field, "a server needs cert and key", "no-certificate");
   try {
     checkPem(readPem(tls, field));
   } catch (thrown) {
@@ -73,7 +75,7 @@ function checkPem(pem: Pem): void {
   if (pem.ca !== undefined) new X509Certificate(pem.ca);
   if (pem.cert === undefined || pem.key === undefined) return;
   if (!new X509Certificate(pem.cert).checkPrivateKey(createPrivateKey(pem.key)))
-    throw new Error("the private key does not match the certificate");
+    throw new Error("the private key does not match the certificate (KEY_VALUES_MISMATCH)");
 }
 
 function loadPem(value: string, field: string): string {

@@ -109,7 +109,7 @@ export function resolvePeerOptions(options: PeerOptions, listen: string): Resolv
     throw invalid("consensus", `"${String(consensus)}" is not one of ${consensusBackends.join(", ")}`);
   }
   if (consensus === "raft" && peers.length === 2) {
-    throw invalid("peers", "two Raft peers lose quorum if either fails; use one, three or five");
+    throw invalid("peers", "two Raft peers lose quorum if either fails; use one, three or five", "two-raft-peers");
   }
   if (consensus === "raft" && !options.dataDir) {
     throw invalid("dataDir", "is required for consensus raft, which must persist votes and its log across restarts");
@@ -127,7 +127,11 @@ function findPeerById(id: string, peers: readonly string[]): string {
   });
   if (found.length === 1) return found[0]!;
   const problem = found.length === 0 ? "matches no peer" : `matches several peers (${found.join(" and ")})`;
-  throw invalid("id", `"${id}" ${problem}; use one of ${peers.join(", ")}`);
+  throw invalid(
+    "id",
+    `"${id}" ${problem}; use one of ${peers.join(", ")}`,
+    found.length === 0 ? "no-match" : "ambiguous",
+  );
 }
 
 function findPeerByAddress(listen: string, peers: readonly string[]): string {

@@ -21,7 +21,8 @@ export async function loadSaverWrapper(
   if (keys === undefined && minBytes === undefined) return (saver) => saver;
   const { compressed, encrypted, KeyRing } = await import("../../../src/savers/mod.ts");
   const { transformsOf } = await import("../../../src/savers/transform/content-transform-interface.ts");
-  if (keys?.trim() === "") throw invalid(keysName, "is empty; set it to ID:KEY, or unset it to store data unencrypted");
+  if (keys?.trim() === "")
+    throw invalid(keysName, "is empty; set it to ID:KEY, or unset it to store data unencrypted", "empty");
   const ring = keys === undefined ? undefined : KeyRing.parse(keys, keysName);
   if (minBytes !== undefined && !/^\d{1,9}$/.test(minBytes)) {
     throw invalid(minBytesName, "must be a whole number of bytes");

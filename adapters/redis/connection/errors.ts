@@ -18,7 +18,9 @@ const transientCodes: ReadonlySet<string> = new Set([
   "UNKILLABLE",
 ]);
 
-const errorsByCode: Readonly<Record<string, readonly [ErrorCode, string]>> = {
+type KnownError = readonly [code: ErrorCode, meaning: string, reason?: string];
+
+const errorsByCode: Readonly<Record<string, KnownError>> = {
   OOM: ["ResourceExhausted", "the server is out of memory; raise maxmemory or delete threads"],
   NOAUTH: ["Unauthenticated", "the server requires a password; add it to the URL"],
   WRONGPASS: ["Unauthenticated", "the username, password or token is invalid"],
@@ -38,7 +40,7 @@ const serviceLimit =
 export const sentinelAdvice =
   "Redis Sentinel is not supported. Use an address that always leads to the current primary";
 
-const errorsByMessage: readonly [RegExp, ErrorCode, string][] = [
+const errorsByMessage: readonly (readonly [RegExp, ...KnownError])[] = [
   [
     /unknown command ['"`]?(eval|select|cluster)/i,
     "FailedPrecondition",
@@ -53,6 +55,7 @@ const errorsByMessage: readonly [RegExp, ErrorCode, string][] = [
     /DB index is out|SELECT is not allowed/i,
     "FailedPrecondition",
     "the database number in the URL does not exist on this server",
+    "unknown-database",
   ],
   [connectionLimit, "Unavailable", "the server has reached its connection limit; raise maxclients or retry later"],
   [serviceLimit, "ResourceExhausted", "a quota, rate or size limit of the service was exceeded"],
@@ -101,9 +104,9 @@ export function toSaverError(server: string, thrown: unknown): AgentmaticError {
     });
   }
   const known = errorsByCode[prefix] ?? errorsByMessage.find(([pattern]) => pattern.test(message))?.slice(1);
-  const [code, meaning] = (known as readonly [ErrorCode, string] | undefined) ?? ["Internal", "a command failed"];
+  const [code, meaning, reason] = (known as KnownError | undefined) ?? ["Internal", "a command failed"];
   return new AgentmaticError(code, `${server}: ${meaning} (${prefix})`, {
-    details,
+    details: reason ? { ...details, reason } : details,
     cause: new Error(redactArguments(message)),
   });
 }

@@ -96,7 +96,7 @@ export function unpackThread(body: Uint8Array, key: string, threadId?: string): 
     tree: readonly (readonly unknown[])[];
   };
   if (threadId !== undefined && rest.threadId !== threadId)
-    throw corruptObjectError(key, "belongs to a different thread");
+    throw corruptObjectError(key, "wrong-thread", "belongs to a different thread");
   return {
     ...rest,
     tail: tail.map((entry) => decodeEntry(entry, blobs)),

@@ -15,7 +15,8 @@ export function parseUrl(url: string): SqliteUrl {
   const match = /^sqlite:(\/\/)?([^?#]+)(?:\?([^#]*))?$/.exec(unquote(url));
   if (!match) throw invalid("store", expectedFormat);
   const [, authority, rawPath = "", query = ""] = match;
-  if (authority && !rawPath.startsWith("/")) throw invalid("store", `must not include a host; it ${expectedFormat}`);
+  if (authority && !rawPath.startsWith("/"))
+    throw invalid("store", `must not include a host; it ${expectedFormat}`, "has-host");
   const location: SqliteUrl = { path: decodePath(rawPath) };
   for (const [name, value] of new URLSearchParams(query)) {
     if (name !== "zone" && name !== "region")

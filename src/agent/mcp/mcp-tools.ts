@@ -177,14 +177,16 @@ async function listAllTools(client: McpClient, signal: AbortSignal | undefined):
     if (tools.length > maxListedTools) break;
     cursor = answer.nextCursor ?? undefined;
     if (cursor === undefined) return tools;
-    if (seen.has(cursor)) throw listingLimitError(`page ${page + 1} repeats an earlier cursor`);
+    if (seen.has(cursor)) throw listingLimitError(`page ${page + 1} repeats an earlier cursor`, "repeated-cursor");
     seen.add(cursor);
   }
-  throw listingLimitError(`over ${maxListedTools} tools or ${maxPages} pages`);
+  throw listingLimitError(`over ${maxListedTools} tools or ${maxPages} pages`, "listing-too-long");
 }
 
-function listingLimitError(why: string): AgentmaticError {
-  return new AgentmaticError("ResourceExhausted", `Stopped listing the MCP server's tools: ${why}`);
+function listingLimitError(why: string, reason: string): AgentmaticError {
+  return new AgentmaticError("ResourceExhausted", `Stopped listing the MCP server's tools: ${why}`, {
+    details: { reason },
+  });
 }
 
 function validateTool(mcpTool: McpTool): McpTool {
@@ -210,7 +212,8 @@ function filterTools(tools: readonly McpTool[], filter: McpToolsOptions["filter"
     answer.then(undefined, () => undefined);
     throw invalid("filter", "must be synchronous, but returned a promise");
   });
-  if (all.length > maxTools) throw listingLimitError(`over ${maxTools} tools; select fewer with filter`);
+  if (all.length > maxTools)
+    throw listingLimitError(`over ${maxTools} tools; select fewer with filter`, "listing-too-long");
   const task = all.find(({ execution }) => execution?.taskSupport === "required");
   if (!task) return all;
   const text = `tool "${task.name}" requires MCP task execution, which is not supported; exclude it with filter`;

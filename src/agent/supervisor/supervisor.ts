@@ -153,7 +153,9 @@ function routeAssignments(
     throw new AgentmaticError("StepLimit", text, { details: { maxRounds } });
   }
   const roundLimitMessage =
-    rounds > maxRounds ? `The limit of ${maxRounds} rounds of tool calls is reached. Answer with what you have.` : "";
+    rounds > maxRounds
+      ? `The limit of ${maxRounds} rounds of tool calls (maxRounds) is reached. Answer with what you have.`
+      : "";
   const busy = new Set<TeamMember>();
   return calls.map((call) => {
     const member = team.find(({ tool }) => tool.name === call.toolName);

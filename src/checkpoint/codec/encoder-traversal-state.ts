@@ -23,9 +23,16 @@ export interface TraversalState {
   readonly visit: (value: unknown, segment: Segment | undefined, walk: TraversalState) => unknown;
 }
 
-export function notSerializable(walk: TraversalState, segment: Segment | undefined, problem: string): AgentmaticError {
+export function notSerializable(
+  walk: TraversalState,
+  segment: Segment | undefined,
+  problem: string,
+  reason?: string,
+): AgentmaticError {
   const path = formatPath(walk, segment);
-  return new AgentmaticError("StateNotSerializable", `${path || "value"}: ${problem}`, { details: { path } });
+  return new AgentmaticError("StateNotSerializable", `${path || "value"}: ${problem}`, {
+    details: reason ? { path, reason } : { path },
+  });
 }
 
 function formatPath(walk: TraversalState, last: Segment | undefined): string {

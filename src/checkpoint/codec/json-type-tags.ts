@@ -146,6 +146,11 @@ function isBrand(value: object, brand: string): boolean {
 
 function rejectExtraProperties(value: object, walk: TraversalState, allowed = 0): void {
   if (Reflect.ownKeys(value).length > allowed) {
-    throw notSerializable(walk, undefined, "a built-in object with extra properties cannot be stored");
+    throw notSerializable(
+      walk,
+      undefined,
+      "a built-in object with extra properties cannot be stored",
+      "extra-properties",
+    );
   }
 }

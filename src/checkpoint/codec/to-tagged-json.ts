@@ -41,7 +41,7 @@ function visitObject(value: object, segment: Segment | undefined, walk: Traversa
   if (walk.parents.length >= maxValueDepth)
     throw notSerializable(walk, segment, `is nested deeper than ${maxValueDepth} levels`);
   if (walk.parents.includes(value))
-    throw notSerializable(walk, segment, "a circular reference (cycle) cannot be stored");
+    throw notSerializable(walk, segment, "a circular reference (cycle) cannot be stored", "cycle");
   if (segment !== undefined) walk.path.push(segment);
   walk.parents.push(value);
   const result = convertObject(value, walk);
@@ -71,14 +71,14 @@ function visitArray(array: readonly unknown[], walk: TraversalState): unknown {
   walk.size += array.length;
   if (walk.size > walk.maxBytes) throw tooLarge(walk, undefined);
   if (Object.keys(array).length !== array.length) {
-    throw notSerializable(walk, undefined, irregularArrayMessage);
+    throw notSerializable(walk, undefined, irregularArrayMessage, "irregular-array");
   }
   rejectSymbolKeys(array, walk);
   let copy: unknown[] | undefined;
   for (let index = 0; index < array.length; index++) {
     const original = array[index];
     if (original === undefined && !Object.hasOwn(array, index))
-      throw notSerializable(walk, undefined, irregularArrayMessage);
+      throw notSerializable(walk, undefined, irregularArrayMessage, "irregular-array");
     const item = visit(original, index, walk);
     if (item === original) continue;
     copy ??= array.slice();
@@ -114,7 +114,12 @@ function entries(object: object, walk: TraversalState): unknown[] {
 function ownKeys(object: object, walk: TraversalState): string[] {
   const keys = Object.keys(object);
   if (Object.getOwnPropertyNames(object).length !== keys.length) {
-    throw notSerializable(walk, undefined, "an object with hidden (non-enumerable) properties cannot be stored");
+    throw notSerializable(
+      walk,
+      undefined,
+      "an object with hidden (non-enumerable) properties cannot be stored",
+      "non-enumerable",
+    );
   }
   rejectSymbolKeys(object, walk);
   return keys;

@@ -262,7 +262,8 @@ export class RunReconciler implements UnplacedRunHandler {
   async failLostMemoryStore(tracked: TrackedRun): Promise<void> {
     tracked.startFailing();
     const text = `Run ${tracked.runId} lost its worker and the checkpoints in that worker's memory. To enable hand-offs, give the workers a shared store (Postgres, Redis, S3, or SQLite on one host).`;
-    const outcome = { checkpointId: null, error: errorValue(new AgentmaticError("DataLoss", text)) };
+    const error = new AgentmaticError("DataLoss", text, { details: { reason: "store-not-shared" } });
+    const outcome = { checkpointId: null, error: errorValue(error) };
     const record = await this.#options.auditWriter.change(tracked.runId, (current) =>
       endState(current, "failed", outcome),
     );

@@ -87,3 +87,12 @@ export function graphError(node: string, problem: string, graph?: string): Agent
   if (graph === undefined) return new AgentmaticError("InvalidGraph", text, { details: { node } });
   return new AgentmaticError("InvalidGraph", `graph "${graph}", ${text}`, { details: { graph, node } });
 }
+
+/** An error in the definition of a node or its edges, with `details` that identify the mistake. */
+export function nodeDefinitionError(
+  node: string,
+  problem: string,
+  details: AgentmaticError["details"],
+): AgentmaticError {
+  return new AgentmaticError("InvalidGraph", `node "${node}": ${problem}`, { details: { ...details, node } });
+}

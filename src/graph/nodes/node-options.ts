@@ -7,7 +7,7 @@ import type { LimitPolicy } from "../../policy/rate-limit/limit-policy.ts";
 import { checkLimit } from "../../policy/rate-limit/limit-policy.ts";
 import { checkRetry, type RetryPolicy } from "../../policy/retry.ts";
 import { readTimeout, type TimeoutPolicy } from "../../policy/timeout.ts";
-import { graphError, type NodeDraft, type PolicyDraft } from "../compiler/graph-draft.ts";
+import { graphError, type NodeDraft, nodeDefinitionError, type PolicyDraft } from "../compiler/graph-draft.ts";
 import { END, type ErrorHandler, type NodeFunction, type Plan, START } from "../execution-plan.ts";
 import type { ChannelSpec, StateOf, UpdateFor } from "../state/channels.ts";
 import { type PartInit, parseStateSubset } from "../state/parse-state-definition.ts";
@@ -85,12 +85,13 @@ export function draftNode(name: unknown, run: unknown, options: NodeOptions): No
   if (typeof name !== "string" || name === "") throw graphError(String(name), "a node needs a name");
   if (name === START || name === END) throw graphError(name, "this name is reserved");
   if (/[\n|#:]/.test(name)) throw graphError(name, "a name may not contain a line break or any of | # :");
-  if (typeof options !== "object" || options === null) throw graphError(name, "its options must be an object");
+  if (typeof options !== "object" || options === null)
+    throw nodeDefinitionError(name, "its options must be an object", { field: "options" });
   const subgraph = isNestable(run) ? { plan: run.plan as Plan, state: run.subgraphState } : undefined;
   if (!subgraph && typeof run !== "function") {
     const hint =
       typeof (run as { compile?: unknown } | null)?.compile === "function" ? "; compile() this one first" : "";
-    throw graphError(name, `a node must be a function or a compiled graph${hint}`);
+    throw nodeDefinitionError(name, `a node must be a function or a compiled graph${hint}`, { reason: "not-runnable" });
   }
   const { ends = [], writes = [], input, defer = false, metadata } = options;
   for (const [field, list] of Object.entries({ ends, writes })) {
@@ -141,7 +142,8 @@ function withNodeErrors<T>(name: string, read: () => T): T {
   try {
     return read();
   } catch (thrown) {
-    throw graphError(name, AgentmaticError.from(thrown).message);
+    const { message, details } = AgentmaticError.from(thrown);
+    throw nodeDefinitionError(name, message, details);
   }
 }
 

@@ -132,7 +132,7 @@ export function parseStateSubset(location: string, init: unknown): StateSubset {
     return { names: Object.keys(spec), spec, ...(isStandardSchema(init) ? { schema: init } : {}) };
   }
   const wrong = init.find((name) => typeof name !== "string");
-  if (wrong !== undefined) throw invalid(location, "must be a list of channel names");
+  if (wrong !== undefined) throw invalid(location, "must be a list of channel names", "not-channel-names");
   return { names: [...new Set(init as string[])] };
 }
 

@@ -71,8 +71,10 @@ export class DiskLog {
       return { log, stored: await log.#load(logger) };
     } catch (thrown) {
       if (!AgentmaticError.is(thrown, "DataLoss")) throw thrown;
-      const advice = "remove this peer from the cluster, empty its data directory, and add it again";
-      throw new AgentmaticError("DataLoss", `${folder.path}: ${AgentmaticError.from(thrown).message}; ${advice}`);
+      const advice = "run `agentmatic peers remove` for this peer, empty its data directory, and add it again";
+      throw new AgentmaticError("DataLoss", `${folder.path}: ${AgentmaticError.from(thrown).message}; ${advice}`, {
+        details: thrown.details,
+      });
     }
   }
 
@@ -145,7 +147,9 @@ export class DiskLog {
     );
     const logHasSnapshot = snapshot ? replay.applySnapshot(snapshot) : true;
     if (!snapshot && replay.last.index > replay.entries.length) {
-      throw new AgentmaticError("DataLoss", "The Raft log was compacted, but its snapshot is missing");
+      throw new AgentmaticError("DataLoss", "The Raft log was compacted, but its snapshot is missing", {
+        details: { reason: "snapshot-missing" },
+      });
     }
     this.#hardState = replay.hardState;
     this.#last = { index: replay.last.index, term: replay.last.term };

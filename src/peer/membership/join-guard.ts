@@ -76,8 +76,10 @@ export class JoinGuard {
     const { members, lastMemberId } = this.#state();
     // Accept IDs above the highest known one: this member may be lagging, and the caller may be its new leader.
     if (id > lastMemberId || members.has(id)) return;
-    throw preconditionError(
+    throw new AgentmaticError(
+      "FailedPrecondition",
       `${address} was removed from the cluster. To rejoin, empty its data directory and run \`agentmatic peers add ${address}\`.`,
+      { details: { reason: "removed" } },
     );
   }
 

@@ -15,6 +15,22 @@ export interface AuditedStore
   extends Pick<RunStore, "getRun" | "listRuns">,
     Pick<DocumentStore, "getDocument" | "listDocuments"> {}
 
+export type AuditReason =
+  | "record-missing"
+  | "record-corrupt"
+  | "verification-failed"
+  | "admission-missing"
+  | "end-missing"
+  | "status-missing"
+  | "handoff-missing"
+  | "rule-changed"
+  | "outside-regions";
+
+interface AuditProblem {
+  readonly reason: AuditReason;
+  readonly message: string;
+}
+
 export interface AuditFinding {
   readonly runId: string;
   /** `gone` means that the thread was deleted and only the audit record remains. */
@@ -26,6 +42,8 @@ export interface AuditFinding {
   readonly entries: readonly AuditEntry[];
   /** Violations and inconsistencies. Empty if the run passed the audit. */
   readonly problems: readonly string[];
+  /** A stable code for each of `problems`, in the same order. */
+  readonly reasons: readonly AuditReason[];
 }
 
 /** The number of audit records that are read concurrently. */
@@ -114,12 +132,13 @@ async function auditBatch(
 async function tryLoadRecord(
   store: AuditedStore,
   runId: string,
-): Promise<{ auditRecord?: AuditRecord; problem?: string }> {
+): Promise<{ auditRecord?: AuditRecord; problem?: AuditProblem }> {
   try {
     const auditRecord = await loadAuditRecord(store, runId);
     return auditRecord ? { auditRecord } : {};
   } catch (thrown) {
-    if (AgentmaticError.is(thrown, "DataLoss")) return { problem: thrown.message };
+    if (AgentmaticError.is(thrown, "DataLoss"))
+      return { problem: { reason: "record-corrupt", message: thrown.message } };
     throw thrown;
   }
 }
@@ -128,59 +147,74 @@ function buildFinding(
   runId: string,
   record: RunRecord | undefined,
   auditRecord: AuditRecord | undefined,
-  problems: readonly string[],
+  found: readonly AuditProblem[],
 ): AuditFinding {
   const entries = auditRecord?.entries ?? [];
   const all = (wanted: AuditEntry["event"]) => entries.filter(({ event }) => event === wanted);
   const regions = [...new Set(all("claimed").map(({ region }) => region))];
   const [handoffs, refusals] = [all("handed-off").length, all("refused").length];
-  return { runId, status: record?.state.status ?? "gone", regions, handoffs, refusals, entries, problems };
+  const problems = found.map(({ message }) => message);
+  const reasons = found.map(({ reason }) => reason);
+  return { runId, status: record?.state.status ?? "gone", regions, handoffs, refusals, entries, problems, reasons };
 }
 
 function findProblems(
   record: RunRecord | undefined,
   auditRecord: AuditRecord | undefined,
   key?: Uint8Array,
-): readonly string[] {
-  if (!auditRecord) return ["has no residency record"];
+): readonly AuditProblem[] {
+  if (!auditRecord) return [{ reason: "record-missing", message: "has no residency record" }];
   const { entries } = auditRecord;
   const fault = verifyAuditRecord(auditRecord, key);
   return [
-    ...(fault ? [`entry ${fault.seq} ${fault.problem}`] : []),
+    ...(fault ? [{ reason: "verification-failed", message: `entry ${fault.seq} ${fault.problem}` } as const] : []),
     ...findMissingEntries(record, entries),
     ...findRegionViolations(record, entries),
   ];
 }
 
-function findMissingEntries(record: RunRecord | undefined, entries: readonly AuditEntry[]): readonly string[] {
-  const problems: string[] = [];
-  if (entries[0]?.event !== "admitted") problems.push("its residency record does not begin with its admission");
+function findMissingEntries(record: RunRecord | undefined, entries: readonly AuditEntry[]): readonly AuditProblem[] {
+  const problems: AuditProblem[] = [];
+  if (entries[0]?.event !== "admitted")
+    problems.push({ reason: "admission-missing", message: "its residency record does not begin with its admission" });
   // A lone admission entry is valid: the process may have crashed before it stored the run.
   const hasEnded = record ? isTerminal(record.state.status) : entries.length > 1;
   if (!hasEnded) return problems;
   if (entries.at(-1)?.event !== "ended")
-    problems.push("has ended, but its residency record is truncated: the end entry is missing");
+    problems.push({
+      reason: "end-missing",
+      message: "has ended, but its residency record is truncated: the end entry is missing",
+    });
   if (!record) return problems;
   const { status, history } = record.state;
   const ended = entries.some(({ event, reason }) => event === "ended" && reason === status);
   if (!ended && problems.length === 0)
-    problems.push(`is ${status}, but its residency record has no entry for that status`);
+    problems.push({
+      reason: "status-missing",
+      message: `is ${status}, but its residency record has no entry for that status`,
+    });
   if (entries.some(({ event }) => event === "full")) return problems;
   // A run can end after a hand-off but before the next claim, so the last attempt needs no hand-off entry.
   const last = entries.findLast(({ event }) => event === "ended")?.attempt ?? 0;
   for (const { attempt } of history) {
     if (attempt >= last || entries.some((entry) => entry.event === "handed-off" && entry.attempt === attempt)) continue;
-    problems.push(`was handed off after attempt ${attempt}, but its residency record has no entry for that`);
+    problems.push({
+      reason: "handoff-missing",
+      message: `was handed off after attempt ${attempt}, but its residency record has no entry for that`,
+    });
   }
   return problems;
 }
 
-function findRegionViolations(record: RunRecord | undefined, entries: readonly AuditEntry[]): readonly string[] {
+function findRegionViolations(record: RunRecord | undefined, entries: readonly AuditEntry[]): readonly AuditProblem[] {
   const regions = entries.findLast(({ event }) => event === "admitted")?.regions;
   if (!regions) return [];
-  const problems: string[] = [];
+  const problems: AuditProblem[] = [];
   if (record && record.spec.residency?.regions.join() !== regions.join()) {
-    problems.push(`was admitted under ${formatRegions(regions)}, but its residency rule has since changed`);
+    problems.push({
+      reason: "rule-changed",
+      message: `was admitted under ${formatRegions(regions)}, but its residency rule has since changed`,
+    });
   }
   for (const { seq, event, region, store } of entries) {
     if (event !== "admitted" && event !== "dispatched" && event !== "claimed") continue;
@@ -189,7 +223,10 @@ function findRegionViolations(record: RunRecord | undefined, entries: readonly A
       ["was kept", store.region],
     ] as const) {
       if (allowsRegion({ regions }, where)) continue;
-      problems.push(`entry ${seq}: it ${what} in ${where || "no known region"}, outside of ${formatRegions(regions)}`);
+      problems.push({
+        reason: "outside-regions",
+        message: `entry ${seq}: it ${what} in ${where || "no known region"}, outside of ${formatRegions(regions)}`,
+      });
     }
   }
   return problems;

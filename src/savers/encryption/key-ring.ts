@@ -32,7 +32,7 @@ export class KeyRing {
     const byId = new Map<string, Promise<CryptoKey>>();
     for (const { id, key } of keys) {
       if (!idPattern.test(id)) throw invalid("keys", "each key ID must be 1 to 32 characters from A-Z a-z 0-9 . _ -");
-      if (byId.has(id)) throw invalid("keys", `duplicate key ID ${id}`);
+      if (byId.has(id)) throw invalid("keys", `duplicate key ID ${id}`, "duplicate");
       const imported = importKey(id, key);
       // An import failure is reported when the key is first used.
       imported.catch(() => {});
@@ -58,7 +58,7 @@ export class KeyRing {
       return new KeyRing(keys);
     } catch (thrown) {
       if (!AgentmaticError.is(thrown, "InvalidArgument")) throw thrown;
-      throw invalid(field, thrown.message.replace(/^keys: /, ""));
+      throw invalid(field, thrown.message.replace(/^keys: /, ""), thrown.details.reason?.toString());
     }
   }
 

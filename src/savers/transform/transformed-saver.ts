@@ -165,7 +165,11 @@ export class TransformedSaver implements Saver {
         if (!(entry instanceof AgentmaticError)) found.push(entry);
         else if (!this.#canSkip(query, entry) || skipped++ >= maxSkipped) throw entry;
         else if (this.#shouldReport(`run ${page[at]!.spec.runId}`))
-          this.#logger.log("error", skippedRecordMessage, { runId: page[at]!.spec.runId, error: entry.message });
+          this.#logger.log("error", skippedRecordMessage, {
+            runId: page[at]!.spec.runId,
+            error: entry.message,
+            reason: entry.details.reason,
+          });
       }
       // Refill the page after skipping records, because callers treat a short page as the last one.
       if (found.length === query.limit || page.length < limit) return found;

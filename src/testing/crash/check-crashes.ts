@@ -104,7 +104,9 @@ export async function checkCrashes(options: CrashOptions): Promise<CrashReport> 
   if (nondeterminism) {
     const hint =
       "Take time, randomness and IDs from ctx.ports and pass virtualPorts, or compare less of the state with select.";
-    throw checkFailedError(plan, `two runs without a crash differ: ${nondeterminism} the first time. ${hint}`);
+    throw checkFailedError(plan, `two runs without a crash differ: ${nondeterminism} the first time. ${hint}`, {
+      reason: "nondeterministic",
+    });
   }
   let cuts = 0;
   let begunAgain = 0;
@@ -117,9 +119,18 @@ export async function checkCrashes(options: CrashOptions): Promise<CrashReport> 
       const location = `killed ${when} write ${at} (${killed.crashedAt})`;
       // With `exit` durability a run restarts from the beginning, so even stored subgraph tasks run again.
       if (killed.repeatedTask && options.durability !== "exit")
-        throw checkFailedError(plan, `${location}, ${killed.repeatedTask} ran again although its result was stored`);
+        throw checkFailedError(plan, `${location}, ${killed.repeatedTask} ran again although its result was stored`, {
+          reason: "task-repeated",
+          when,
+          write: at,
+        });
       const change = describeDifference(killed.outcome, baseline.outcome);
-      if (change) throw checkFailedError(plan, `${location}, ${change} without a crash`);
+      if (change)
+        throw checkFailedError(plan, `${location}, ${change} without a crash`, {
+          reason: "outcome-changed",
+          when,
+          write: at,
+        });
     }
   }
   const { status, error, values, checkpoints } = baseline.outcome;
@@ -200,8 +211,8 @@ function inMemory(): () => Saver {
   return () => new MemorySaver({ store });
 }
 
-function checkFailedError(plan: Plan, problem: string): AgentmaticError {
+function checkFailedError(plan: Plan, problem: string, details: AgentmaticError["details"]): AgentmaticError {
   return new AgentmaticError("FailedPrecondition", `graph "${plan.name}": ${problem}`, {
-    details: { graph: plan.name },
+    details: { graph: plan.name, ...details },
   });
 }

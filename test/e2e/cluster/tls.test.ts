@@ -5,6 +5,7 @@ import { expect, test } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { describeExposure } from "../../../bin/settings/auth-options.ts";
 import { parseFlags } from "../../../bin/worker-cli/flags.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { isLong } from "../../support/seed.ts";
 import { certificate } from "../../support/tls.ts";
@@ -23,8 +24,10 @@ const tls = { ...client, ca: authority };
 test("mTLS removes the warning about a public port, and TLS alone does not", () => {
   const warningFor = (args: readonly string[]) =>
     describeExposure(parseFlags(["--listen", "0.0.0.0:9090", ...args], "1", () => {})!, {});
-  expect(warningFor([])).toMatch(/\bTLS\b/);
-  expect(warningFor(["--tls-cert", worker.cert, "--tls-key", worker.key])).toMatch(/authentication/);
+  expect(warningFor([])).toEqual(mentioning("--tls-cert", "--tokens"));
+  const withTlsOnly = warningFor(["--tls-cert", worker.cert, "--tls-key", worker.key]);
+  expect(withTlsOnly).toContain("--tokens");
+  expect(withTlsOnly).not.toContain("--tls-cert");
   expect(warningFor(flags)).toBeUndefined();
 });
 

@@ -104,7 +104,7 @@ test(
 
     await agentmatic("peers", "remove", fourth);
     expect((await child.exited).code).toBe(1);
-    expect(child.output).toMatch(/removed/);
+    expect(child.output).toContain(`agentmatic peers add ${fourth}`);
     expect((await members()).map(({ address }) => address).sort()).toEqual(addresses.slice(0, 3).sort());
 
     const third = addresses[2]!;

@@ -16,7 +16,7 @@ test.each(runtimes())(
       ...["--tls-cert", worker.cert, "--tls-key", client.key],
     ]);
     const { code, output } = await run(cmd, args, { timeoutMs: 30_000 });
-    expect(output).toMatch(/tls: .*(key.values.mismatch|key does not match)/i);
+    expect(output).toMatch(/tls: .*key.values.mismatch/i);
     expect(code).toBe(2);
   },
 );

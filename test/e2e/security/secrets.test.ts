@@ -167,7 +167,7 @@ const startupCases: Readonly<Record<string, StartupCase>> = {
   "a wrong Postgres password": {
     args: () =>
       worker("--migrate", "--store", `postgres://postgres:${encodedPassword}@${postgres.host}${postgres.pathname}`),
-    expected: /password/,
+    expected: /28P01/,
   },
   "an unreachable Redis": {
     args: () => worker("--migrate", "--store", `redis://me:${encodedPassword}@${refusingAddress}`),
@@ -175,7 +175,7 @@ const startupCases: Readonly<Record<string, StartupCase>> = {
   },
   "a wrong Redis password": {
     args: () => worker("--migrate", "--store", `redis://alice:${encodedPassword}@${redis.host}`),
-    expected: /password/,
+    expected: /WRONGPASS/,
   },
   "an unreachable Upstash": {
     args: () => worker("--migrate", "--store", `upstash+http://:${encodedPassword}@${refusingAddress}`),

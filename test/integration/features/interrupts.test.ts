@@ -158,11 +158,9 @@ describe("resume schemas", () => {
 
   it("rejects an invalid value with the interrupt ID and leaves the interrupt pending", async () => {
     const { __interrupt__: pending } = await graph.invoke({}, thread);
+    const field = `resume.${pending?.[0]?.id}`;
     for (const bad of [{ amount: 500 }, "much", null]) {
-      await expect(graph.invoke(resume(bad), thread)).rejects.toMatchObject({
-        code: "InvalidArgument",
-        message: expect.stringContaining(`resume.${pending?.[0]?.id}`),
-      });
+      await expect(graph.invoke(resume(bad), thread)).rejects.toThrow(invalidField(field, field));
       expect(await graph.getState(thread)).toMatchObject({ next: ["ask"], interrupts: pending });
     }
     // The node receives the parsed value.
@@ -281,7 +279,9 @@ describe("parallel interrupts", () => {
   it("reject a resume value with no ID or an unknown ID", async () => {
     const ids = await begin("wrong");
     await expect(graph.invoke(resume("yes"), { threadId: "wrong" })).rejects.toThrow(ids.a);
-    await expect(graph.invoke(resume({ [`${ids.a}9`]: 1 }), { threadId: "wrong" })).rejects.toThrow(`resume.${ids.a}9`);
+    await expect(graph.invoke(resume({ [`${ids.a}9`]: 1 }), { threadId: "wrong" })).rejects.toThrow(
+      invalidField(`resume.${ids.a}9`),
+    );
     expect((await graph.getState({ threadId: "wrong" }))?.interrupts).toHaveLength(3);
   });
 

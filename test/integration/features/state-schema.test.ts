@@ -45,10 +45,9 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       { sku: "a", count: 1 },
       { sku: "b", count: -1 },
     ];
-    await expect(graph.invoke({ items }, thread)).rejects.toMatchObject({
-      code: "InvalidArgument",
-      message: expect.stringContaining("input.items[1].count"),
-    });
+    await expect(graph.invoke({ items }, thread)).rejects.toThrow(
+      invalidField("input.items[1].count", "input.items[1].count"),
+    );
     expect(ran).toBe(false);
   });
 
@@ -140,10 +139,9 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
       .addEdge(START, "see")
       .compile(compileOptions());
     expect((await graph.invoke({}, { ...thread, context: { user: "ann" } })).log).toEqual(["ann", "small"]);
-    await expect(graph.invoke({}, { ...thread, context: { user: 5 } as never })).rejects.toMatchObject({
-      code: "InvalidArgument",
-      message: expect.stringContaining("context.user"),
-    });
+    await expect(graph.invoke({}, { ...thread, context: { user: 5 } as never })).rejects.toThrow(
+      invalidField("context.user", "context.user"),
+    );
     await expect(graph.invoke({}, thread)).rejects.toThrow(invalidField("context.user"));
   });
 

@@ -13,7 +13,7 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { type ListenOptions, listen } from "../../../adapters/host/server/rpc-server.ts";
 import { type Logger, silentLogger } from "../../../src/ports.ts";
 import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
-import { invalidField } from "../../support/error-matchers.ts";
+import { invalidBecause, invalidField } from "../../support/error-matchers.ts";
 import { sampled } from "../../support/seed.ts";
 import { certificate } from "../../support/tls.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
@@ -149,22 +149,31 @@ describe("a server's certificate", () => {
   });
 });
 
-it.each<[string, Parameters<typeof checkTls>, string, string]>([
-  ["a certificate without its key", [{ cert: worker.cert }, "client"], "tls", "key"],
-  ["a server without a certificate", [{ ca: authority }, "server"], "tls", "server"],
-  ["a missing file", [{ ca: "/nowhere/ca.crt" }, "client"], "tls.ca", "/nowhere/ca.crt"],
-  ["an empty CA file", [{ ...worker, ca: "/dev/null" }, "server"], "tls.ca", "PEM"],
+it.each<[string, Parameters<typeof checkTls>, Error]>([
+  [
+    "a certificate without its key",
+    [{ cert: worker.cert }, "client"],
+    invalidBecause("tls", "incomplete-key-pair", "key"),
+  ],
+  ["a server without a certificate", [{ ca: authority }, "server"], invalidBecause("tls", "no-certificate")],
+  ["a missing file", [{ ca: "/nowhere/ca.crt" }, "client"], invalidField("tls.ca", "/nowhere/ca.crt")],
+  ["an empty CA file", [{ ...worker, ca: "/dev/null" }, "server"], invalidField("tls.ca", "PEM")],
   [
     "a corrupt CA certificate",
     [{ ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n" }, "client"],
-    "tls",
-    "asn1",
+    invalidField("tls", "asn1"),
   ],
-  ["a key that does not match the certificate", [{ cert: worker.cert, key: client.key }, "server"], "tls", "match"],
-])("rejects %s", (_, args, field, mention) => {
-  expect(() => checkTls(...args)).toThrow(
-    expect.objectContaining({ code: "InvalidArgument", details: { field }, message: expect.stringContaining(mention) }),
-  );
+  [
+    "a key that does not match the certificate",
+    [{ cert: worker.cert, key: client.key }, "server"],
+    expect.objectContaining({
+      code: "InvalidArgument",
+      details: { field: "tls" },
+      message: expect.stringMatching(/key.values.mismatch/i),
+    }),
+  ],
+])("rejects %s", (_, args, error) => {
+  expect(() => checkTls(...args)).toThrow(error);
 });
 
 it("rejects an http:// address if TLS is configured", () => {

@@ -6,6 +6,7 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { mentioning } from "../../support/error-matchers.ts";
 
 const token = (name: string) => `${name}-0123456789abcdef`;
 const tokenList = `
@@ -60,7 +61,8 @@ it("applies to a tenant's runs, state updates and forks, and can only be narrowe
   const wide = acme.submit({ ...run, threadId: "other", ...restrictTo("eu", "us-east-1") });
   await expect(wide).rejects.toMatchObject({
     code: "ResidencyViolation",
-    message: expect.stringMatching(/caller.*us-east-1/),
+    message: mentioning("us-east-1"),
+    details: { reason: "caller-rule" },
   });
   await acme.submit({ ...run, runId: "b", threadId: "t", ...restrictTo("eu-west-1") });
   await acme.wait("b");

@@ -123,8 +123,12 @@ describe("graphs and store", () => {
   const withGraphs = { ...flags, graphs: fixtures };
   const settings = (given: object, env: Record<string, string> = {}, at = folder) =>
     resolveGraphsAndStore({ ...flags, ...given }, env, at);
-  const invalidArgument = (message: RegExp) =>
-    expect.objectContaining({ code: "InvalidArgument", message: expect.stringMatching(message) });
+  const invalidArgument = (message: RegExp, details = {}) =>
+    expect.objectContaining({
+      code: "InvalidArgument",
+      details: expect.objectContaining(details),
+      message: expect.stringMatching(message),
+    });
 
   it("the store comes from the flag, then from environment variables in priority order", async () => {
     const all = {
@@ -159,14 +163,16 @@ describe("graphs and store", () => {
   });
 
   it.each([
-    ["./nowhere.ts", /^--graphs \.\/nowhere\.ts .*found/],
-    ["no-such-package", /^--graphs no-such-package .*load/],
-    ["./empty.mjs", /^--graphs \.\/empty\.mjs .*helper/],
-    ["./broken.mjs", /^--graphs \.\/broken\.mjs .*the graphs are broken.*broken\.mjs:1\b/],
-  ])("rejects --graphs %s with the reason", async (graphs, message) => {
+    ["./nowhere.ts", /^--graphs \.\/nowhere\.ts /, { reason: "not-found" }],
+    ["no-such-package", /^--graphs no-such-package /, { reason: "load-failed" }],
+    ["./empty.mjs", /^--graphs \.\/empty\.mjs .*helper/, {}],
+    ["./broken.mjs", /^--graphs \.\/broken\.mjs .*the graphs are broken.*broken\.mjs:1\b/, { reason: "load-failed" }],
+  ])("rejects --graphs %s with the reason", async (graphs, message, details) => {
     writeFileSync(join(folder, "empty.mjs"), "export const helper = 1;\n");
     writeFileSync(join(folder, "broken.mjs"), 'throw new Error("the graphs are broken");\n');
-    await expect(settings({ graphs }, { AGENTMATIC_STORE: "memory:" })).rejects.toThrow(invalidArgument(message));
+    await expect(settings({ graphs }, { AGENTMATIC_STORE: "memory:" })).rejects.toThrow(
+      invalidArgument(message, details),
+    );
   });
 });
 

@@ -3,7 +3,7 @@ import { z } from "zod";
 import { collectPlans } from "../../../adapters/host/config/exported-graphs.ts";
 import { Agent, Command, MemorySaver, removeMessage, tool } from "../../../src/mod.ts";
 import type { RunRequest } from "../../../src/run/runner-interface.ts";
-import { invalidField, type Mention } from "../../support/error-matchers.ts";
+import { invalidBecause, invalidField, type Mention } from "../../support/error-matchers.ts";
 import { scripted, toolCallPart } from "./model-helpers.ts";
 
 const add = tool({
@@ -209,7 +209,7 @@ test("rejects invalid input before storing a run", async () => {
     await expect(agent.invoke(input as never, thread)).rejects.toThrow(invalidField(field, ...mentions));
     expect(await saver.getRun("r")).toBeUndefined();
   };
-  await expectInvalid("", "input", "empty");
+  await expect(agent.invoke("", thread)).rejects.toThrow(invalidBecause("input", "empty"));
   await expectInvalid(7, "input", "Command");
   await expectInvalid({ messages: [{ role: "user", content: "x" }, { role: "boss" }] }, "messages[1].role");
   await expectInvalid({ messages: [], other: 1 }, "input.other");

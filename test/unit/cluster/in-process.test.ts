@@ -6,7 +6,7 @@ import type { WorkerView } from "../../../src/placement/placement-input-types.ts
 import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
 import type { Dialer, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { Worker } from "../../../src/worker/worker.ts";
-import { errorWith, mentioning } from "../../support/error-matchers.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 
 const closers: (() => Promise<void>)[] = [];
@@ -233,7 +233,15 @@ test("the audit record of a handed-off run lists both workers and the reason, an
   await coordinator.close();
   const { entries, ...finding } = (await auditRun(saver, "r"))!;
   const regions = [owner, 1 - owner].map((index) => workers[index]!.info.region);
-  expect(finding).toEqual({ runId: "r", status: "succeeded", regions, handoffs: 1, refusals: 0, problems: [] });
+  expect(finding).toEqual({
+    runId: "r",
+    status: "succeeded",
+    regions,
+    handoffs: 1,
+    refusals: 0,
+    problems: [],
+    reasons: [],
+  });
   const [first, second] = [workers[owner]!.id, workers[1 - owner]!.id];
   const rows = entries.map(({ event, worker, attempt, reason, region }) => [event, worker, attempt, reason, region]);
   expect(rows[0]).toEqual(["admitted", "", 1, "", "eu-west-1"]);
@@ -390,7 +398,7 @@ test("fails a run with DataLoss when its worker's private memory store is lost",
   await until(() => ran.includes("two@1"), { timeoutMs: 5_000, what: "the run is in its second step" });
   net.endpoints.delete("w0");
   net.cuts.get("w0")!.abort();
-  await expect(running).rejects.toMatchObject({ code: "DataLoss", message: mentioning("memory") });
+  await expect(running).rejects.toMatchObject({ code: "DataLoss", details: { reason: "store-not-shared" } });
   expect((await saver.getRun("r"))?.state.status).toBe("failed");
   gate.resolve();
 });

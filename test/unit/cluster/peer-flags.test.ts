@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { resolvePeerOptions } from "../../../adapters/host/config/peer-options.ts";
 import { parseFlags } from "../../../bin/worker-cli/flags.ts";
-import { errorWith, invalidField } from "../../support/error-matchers.ts";
+import { errorWith, invalidBecause, invalidField } from "../../support/error-matchers.ts";
 
 const peers = ["a.peers:9090", "b.peers:9090", "c.peers:9090"];
 
@@ -18,17 +18,23 @@ test.each([
 test.each([
   ["id", "a.peers:9090", {}],
   ["id", '"d"', { id: "d" }],
-  ["id", "several", { id: "127", peers: ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"] }],
   ["peers", "HOST:PORT", { id: "a", peers: ["x"] }],
   ["peers", '":9090"', { id: "a", peers: [":9090"] }],
   ["peers", "a:1", { id: "a", peers: ["a:1", "a:1"] }],
   ["consensus", "votes", { id: "a", consensus: "votes" }],
-  ["peers", "quorum", { id: "a", peers: ["a:1", "b:1"], consensus: "raft" }],
   ["dataDir", "raft", { id: "a", consensus: "raft" }],
   ["etcd", "consensus", { id: "a", consensus: "etcd" }],
 ])("rejects an invalid %s (%s)", (field, mention, change) => {
   const build = () => resolvePeerOptions({ peers, consensus: "store", ...change } as never, "0.0.0.0:9090");
   expect(build).toThrow(invalidField(field, mention));
+});
+
+test.each([
+  ["id", "ambiguous", { id: "127", peers: ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"] }],
+  ["peers", "two-raft-peers", { id: "a", peers: ["a:1", "b:1"], consensus: "raft" }],
+])("rejects an invalid %s with the reason %s", (field, reason, change) => {
+  const build = () => resolvePeerOptions({ consensus: "store", ...change } as never, "0.0.0.0:9090");
+  expect(build).toThrow(invalidBecause(field, reason));
 });
 
 test.each([

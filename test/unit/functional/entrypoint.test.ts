@@ -13,7 +13,7 @@ import {
   START,
   StateGraph,
 } from "../../../src/mod.ts";
-import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
+import { errorWith, invalidBecause, invalidField, mentioning } from "../../support/error-matchers.ts";
 
 beforeAll(() => install());
 
@@ -245,9 +245,9 @@ describe("context and options", () => {
     expect(() => make({})).toThrow(invalidField("name"));
     expect(() => make(undefined)).toThrow(invalidField("entrypoint"));
     expect(() => make("a|b")).toThrow(errorWith("InvalidGraph", { node: "a|b" }));
-    expect(() => make("g", 5)).toThrow(invalidField('entrypoint "g"', "function"));
-    expect(() => make("g", function* () {})).toThrow(invalidField('entrypoint "g"', "generator"));
-    expect(() => make("g", async function* () {})).toThrow(invalidField('entrypoint "g"', "generator"));
+    expect(() => make("g", 5)).toThrow(invalidBecause('entrypoint "g"', "not-a-function"));
+    expect(() => make("g", function* () {})).toThrow(invalidBecause('entrypoint "g"', "generator"));
+    expect(() => make("g", async function* () {})).toThrow(invalidBecause('entrypoint "g"', "generator"));
     expect(() => make({ name: "g", version: "" })).toThrow(invalidField("version"));
     expect(() => make({ name: "g", timeout: -1 })).toThrow(errorWith("InvalidGraph", { node: "g" }, "timeout"));
     expect(() => make({ name: "g", checkpointer: {} })).toThrow(invalidField("checkpointer"));

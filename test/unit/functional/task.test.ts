@@ -15,7 +15,7 @@ import {
 } from "../../../src/mod.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { collect } from "../../support/collect.ts";
-import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
+import { errorWith, invalidBecause, invalidField, mentioning } from "../../support/error-matchers.ts";
 import { replayable } from "../../support/seed.ts";
 
 beforeAll(() => install());
@@ -162,8 +162,8 @@ describe("a task", () => {
   test("rejects invalid options with its name", () => {
     const make = (options: unknown, run: unknown = () => 1) => task(options as never, run as never);
     expect(() => make({})).toThrow(invalidField("task"));
-    expect(() => make("t", 5)).toThrow(invalidField('task "t"', "function"));
-    expect(() => make("t", async function* () {})).toThrow(invalidField('task "t"', "generator"));
+    expect(() => make("t", 5)).toThrow(invalidBecause('task "t"', "not-a-function"));
+    expect(() => make("t", async function* () {})).toThrow(invalidBecause('task "t"', "generator"));
     expect(() => make({ name: "t", retry: { maxAttempts: 0 } })).toThrow(
       errorWith("InvalidArgument", { task: "t" }, "retryPolicy.maxAttempts"),
     );

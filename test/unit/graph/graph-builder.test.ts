@@ -4,7 +4,7 @@ import type { GraphBuilder } from "../../../src/graph/graph-builder.ts";
 import type { NodeOptions } from "../../../src/graph/nodes/node-options.ts";
 import { Annotation } from "../../../src/graph/state/channels.ts";
 import { END, InMemoryCache, type Migrate, type Plan, START, StateGraph } from "../../../src/mod.ts";
-import { errorWith, invalidField, type Mention } from "../../support/error-matchers.ts";
+import { errorWith, invalidBecause, invalidField, type Mention } from "../../support/error-matchers.ts";
 
 const state = { log: Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] }) };
 const logNode = (text: string) => () => ({ log: [text] });
@@ -48,31 +48,39 @@ describe("addNode", () => {
     ["a name with a colon", invalidNode("a:b"), (graph) => graph.addNode("a:b", logNode("a"))],
     [
       "a duplicate name",
-      invalidNode("a", "already"),
+      errorWith("InvalidGraph", { node: "a", reason: "duplicate" }),
       (graph) => graph.addNode("a", logNode("a")).addNode("a", logNode("a")),
     ],
-    ["an object as a node", invalidNode("a", "function"), (graph) => graph.addNode("a", {} as never)],
+    [
+      "an object as a node",
+      errorWith("InvalidGraph", { node: "a", reason: "not-runnable" }),
+      (graph) => graph.addNode("a", {} as never),
+    ],
     ["an uncompiled graph", invalidNode("a", "compile()"), (graph) => graph.addNode("a", builder() as never)],
     [
       "a malformed plan",
-      invalidNode("a", "function"),
+      errorWith("InvalidGraph", { node: "a", reason: "not-runnable" }),
       (graph) => graph.addNode("a", { plan: {}, subgraphState: "call" } as never),
     ],
-    ["non-object options", invalidNode("a", "options"), (graph) => graph.addNode("a", logNode("a"), 5 as never)],
-    ["an empty record", invalidField("addNode"), (graph) => graph.addNode({})],
+    [
+      "non-object options",
+      errorWith("InvalidGraph", { node: "a", field: "options" }),
+      (graph) => graph.addNode("a", logNode("a"), 5 as never),
+    ],
+    ["an empty record", invalidBecause("addNode", "empty"), (graph) => graph.addNode({})],
     [
       "a list of bare functions",
-      invalidField("addNode", "function"),
+      invalidBecause("addNode", "malformed-entry"),
       (graph) => graph.addNode([logNode("a")] as never),
     ],
     [
       "a numeric input channel",
-      invalidNode("a", "input:", "list"),
+      errorWith("InvalidGraph", { node: "a", field: "input", reason: "not-channel-names" }),
       (graph) => graph.addNode("a", logNode("a"), { input: [1] as never }),
     ],
     [
       "a number as input",
-      invalidNode("a", "input:", "StateSchema"),
+      errorWith("InvalidGraph", { node: "a", field: "input" }, "StateSchema"),
       (graph) => graph.addNode("a", logNode("a"), { input: 5 as never }),
     ],
   ];
@@ -141,7 +149,7 @@ describe("setNodeDefaults", () => {
 
   test("rejects an invalid default and names the field", () => {
     expect(() => builder().setNodeDefaults({ timeout: -1 })).toThrow(
-      errorWith("InvalidGraph", { node: "*" }, "timeout"),
+      errorWith("InvalidGraph", { node: "*", field: "timeout" }, "timeout"),
     );
     expect(() => builder().setNodeDefaults(null as never)).toThrow(invalidField("setNodeDefaults"));
   });
@@ -231,19 +239,27 @@ describe("edges", () => {
     ["a numeric join source", invalidField("from"), (graph) => graph.addEdge(["a", 5] as never, "a")],
     ["a missing target", invalidField("to"), (graph) => graph.addEdge("a", undefined as never)],
     ["a missing source", invalidField("source"), (graph) => graph.addConditionalEdges(undefined as never, () => "a")],
-    ["a string as a router", invalidNode("a", "function"), (graph) => graph.addConditionalEdges("a", "b" as never)],
+    [
+      "a string as a router",
+      errorWith("InvalidGraph", { node: "a", field: "path" }),
+      (graph) => graph.addConditionalEdges("a", "b" as never),
+    ],
     [
       "a numeric target",
-      invalidNode("a", "targets"),
+      errorWith("InvalidGraph", { node: "a", field: "targets" }),
       (graph) => graph.addConditionalEdges("a", () => "b", [5] as never),
     ],
     [
       "a string as targets",
-      invalidNode("a", "targets"),
+      errorWith("InvalidGraph", { node: "a", field: "targets" }),
       (graph) => graph.addConditionalEdges("a", () => "b", "b" as never),
     ],
-    ["an empty sequence", invalidField("addSequence"), (graph) => graph.addSequence([])],
-    ["a missing sequence", invalidField("addSequence", "list"), (graph) => graph.addSequence(undefined as never)],
+    ["an empty sequence", invalidBecause("addSequence", "empty"), (graph) => graph.addSequence([])],
+    [
+      "a missing sequence",
+      invalidBecause("addSequence", "not-a-collection"),
+      (graph) => graph.addSequence(undefined as never),
+    ],
   ];
   test.each(invalidCases)("rejects %s", (_name, error, build) => {
     expect(() => build(builder())).toThrow(error);

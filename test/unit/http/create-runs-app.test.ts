@@ -1,6 +1,7 @@
 import { expect, test, vi } from "vitest";
 import { createRunsApp } from "../../../src/http/mod.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 
 const unexpected = new Error("confidential");
 const runs = {
@@ -18,7 +19,7 @@ test("an event stream masks an unexpected error and reports it on the server", a
 });
 
 test.each([Number.NaN, "1mb"])("rejects bodyMaxBytes: %s, which would disable the limit", (bodyMaxBytes) => {
-  expect(() => createRunsApp(runs, { bodyMaxBytes } as never)).toThrow("bodyMaxBytes");
+  expect(() => createRunsApp(runs, { bodyMaxBytes } as never)).toThrow(invalidField("bodyMaxBytes"));
 });
 
 const post = (input: string, headers = {}) =>

@@ -226,7 +226,7 @@ test("fails a queued run at its deadline while another process holds the thread"
   const late = graph().invoke({}, { threadId: "t", timeout: 100 });
   await expect(late).rejects.toMatchObject({
     code: "DeadlineExceeded",
-    message: expect.stringContaining("queued"),
+    details: { reason: "queued" },
   });
   release();
   expect(await first).toEqual({ log: ["held"] });

@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
+import { noLeaderProblem, unreachableLeaderProblem } from "../../../src/peer/running-raft-member.ts";
 import { sleep } from "../../../src/ports.ts";
 import { admitRun, claimRequest } from "../../../src/testing/conformance/fixtures.ts";
 import { Cluster, type Process } from "./simulated-cluster.ts";
@@ -154,7 +155,7 @@ describe("peers", () => {
     cluster.kill(peer3!);
     await expect(cluster.settle(peer1!.peer.ownership.admit("run"))).rejects.toMatchObject({ code: "Unavailable" });
     expect(await cluster.until(() => peer1!.peer.ownership.problem !== undefined, 5000)).toBe(true);
-    expect(peer1!.peer.ownership.problem).toContain("leader");
+    expect(peer1!.peer.ownership.problem).toBe(noLeaderProblem);
     await cluster.start(peer2!.address);
     await cluster.settle(peer1!.peer.ownership.admit("run"));
     expect(peer1!.peer.ownership.problem).toBeUndefined();
@@ -167,7 +168,7 @@ describe("peers", () => {
     const leader = cluster.leader!;
     const [peer1] = cluster.followers;
     cluster.dropPackets(peer1!.address, leader.address);
-    expect(await cluster.until(() => /connect/.test(peer1!.peer.status.problem ?? ""))).toBe(true);
+    expect(await cluster.until(() => peer1!.peer.status.problem === unreachableLeaderProblem)).toBe(true);
     await cluster.ports.advance(10_000);
     expect(peer1!.peer.status.problem).toBeDefined();
     expect(cluster.leader).toBe(leader);

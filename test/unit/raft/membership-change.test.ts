@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { applyChange } from "../../../src/raft/membership-change.ts";
 import type { ConfChange, ConfChangeStep, ConfState, Entry } from "../../../src/raft/mod.ts";
-import { invalidField } from "../../support/error-matchers.ts";
+import { invalidBecause, invalidField } from "../../support/error-matchers.ts";
 import { bytes, conf, electionTicks, follower, Network } from "./in-memory-network.ts";
 
 type StepShorthand = `${"+" | "~" | "-"}${number}`;
@@ -47,7 +47,7 @@ describe("a membership change", () => {
     const network = new Network([1]);
     network.elect(1);
     expect(() => network.node(1).proposeConfChange(change("auto", "-1"))).toThrow(
-      invalidField("change.steps", "voters"),
+      invalidBecause("change.steps", "no-voters"),
     );
     expect(() => network.node(1).proposeConfChange(change("auto", "+0"))).toThrow(invalidField("change.steps", 0));
     expect(network.node(1).status().lastIndex).toBe(2);

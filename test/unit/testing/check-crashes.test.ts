@@ -122,7 +122,8 @@ describe("checkCrashes passes", () => {
   });
 });
 
-const checkFailure = (graph: string, ...mentions: Mention[]) => errorWith("FailedPrecondition", { graph }, ...mentions);
+const changedByCrashBefore = (write: number, graph: string, ...mentions: Mention[]) =>
+  errorWith("FailedPrecondition", { graph, reason: "outcome-changed", when: "before", write }, write, ...mentions);
 const catchError = async (work: Promise<unknown>) => (await work.catch((thrown: unknown) => thrown)) as Error;
 
 describe("checkCrashes detects", () => {
@@ -149,7 +150,7 @@ describe("checkCrashes detects", () => {
         effects: () => ({ charges }),
       }),
     );
-    expect(error).toEqual(checkFailure("shop", "before", 3, "run-1.2", "succeeded", "effects().charges"));
+    expect(error).toEqual(changedByCrashBefore(3, "shop", "run-1.2", "succeeded", "effects().charges"));
     expect(error.message).toMatch(/effects\(\)\.charges\D+2\D+1\b/);
   });
 
@@ -163,7 +164,7 @@ describe("checkCrashes detects", () => {
       runs = 0;
     };
     const error = await catchError(checkCrashes({ graph, input: {}, reset }));
-    expect(error).toEqual(checkFailure("counts", "before", 2, "state.n"));
+    expect(error).toEqual(changedByCrashBefore(2, "counts", "state.n"));
     expect(error.message).toMatch(/state\.n\D+2\D+1\b/);
   });
 
@@ -173,7 +174,9 @@ describe("checkCrashes detects", () => {
       .addEdge(START, "now")
       .compile({ name: "luck" });
     const error = await catchError(checkCrashes({ graph, input: {} }));
-    expect(error).toEqual(checkFailure("luck", "state.at", "ctx.ports"));
+    expect(error).toEqual(
+      errorWith("FailedPrecondition", { graph: "luck", reason: "nondeterministic" }, "state.at", "ctx.ports"),
+    );
     const select = (values: unknown) => (values as { n: number }).n;
     expect(await checkCrashes({ graph, input: {}, select })).toMatchObject({ status: "succeeded", values: 1 });
   });
@@ -190,7 +193,7 @@ describe("checkCrashes detects", () => {
       runs = 0;
     };
     const error = await catchError(checkCrashes({ graph, input: 1, reset }));
-    expect(error).toEqual(checkFailure("order", "before", 3, "NodeFailed", "succeeded"));
+    expect(error).toEqual(changedByCrashBefore(3, "order", "NodeFailed", "succeeded"));
   });
 
   test("a store that loses acknowledged writes", async () => {
@@ -208,7 +211,7 @@ describe("checkCrashes detects", () => {
         });
     };
     const error = await catchError(checkCrashes({ graph, input: {}, store: forgetful, ports: () => virtualPorts() }));
-    expect(error).toEqual(checkFailure("fan", '"done"', "again"));
+    expect(error).toEqual(errorWith("FailedPrecondition", { graph: "fan", reason: "task-repeated" }, '"done"'));
   });
 
   test("invalid options", async () => {

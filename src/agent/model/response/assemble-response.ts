@@ -114,7 +114,9 @@ class ResponseAssembler {
 
   result(): LanguageModelV4GenerateResult {
     if (!this.#end || isCutOff(this.#end.finishReason))
-      throw new AgentmaticError("Unavailable", "The model's response stream was cut off before it finished");
+      throw new AgentmaticError("Unavailable", "The model's response stream was cut off before it finished", {
+        details: { reason: "cut-off" },
+      });
     for (const { part, deltas } of this.#texts.values()) part.text = deltas.join("");
     const { usage, finishReason } = this.#end;
     const result = { content: this.#content.filter(hasContent), usage, finishReason, warnings: [] };

@@ -163,7 +163,7 @@ test("rejects an unknown database number without leaking the password", async ()
   await fixture.command("ACL", "SETUSER", "whole", "on", ">secret", "~*", "+@all");
   const url = server.url.replace("//", "//whole:secret@");
   const opening = fixture.saver({ url: `${url}/99` });
-  await expect(opening).rejects.toThrow(errorWith("FailedPrecondition", {}, "database"));
+  await expect(opening).rejects.toThrow(errorWith("FailedPrecondition", { reason: "unknown-database" }));
   await expect(opening).rejects.not.toThrow("secret");
   await fixture.saver({ url: `${url}/3` });
 });

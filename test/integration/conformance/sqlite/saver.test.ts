@@ -11,7 +11,7 @@ import type { RunSpec } from "../../../../src/run/run-record.ts";
 import { admitAndClaim, admitRun, nextCommit } from "../../../../src/testing/conformance/fixtures.ts";
 import { createDataDirectory } from "../../../support/data-directory.ts";
 import { restoreEnvironment } from "../../../support/environment.ts";
-import { errorWith, invalidField } from "../../../support/error-matchers.ts";
+import { errorWith, invalidBecause, invalidField } from "../../../support/error-matchers.ts";
 
 let folder: string;
 let path: string;
@@ -89,12 +89,12 @@ describe("configuration", () => {
     for (const [url, text] of [
       ["postgres://host/db", "sqlite:"],
       ["sqlite:", "sqlite:"],
-      ["sqlite://host/a.db", "host"],
       ["sqlite:a.db?zoen=eu", '"zoen"'],
       ["sqlite:a%zz.db", "%"],
     ] as const) {
       expect(() => SqliteSaver.fromUrl(url), url).toThrow(invalidField("store", text));
     }
+    expect(() => SqliteSaver.fromUrl("sqlite://host/a.db")).toThrow(invalidBecause("store", "has-host"));
   });
 
   test("takes the zone and region from the URL", async () => {

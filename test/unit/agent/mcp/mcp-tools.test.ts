@@ -208,7 +208,8 @@ test("reads every page of the tool list and rejects an endless list", async () =
   const cyclic = clientWithListing(async () => ({ tools: [], nextCursor: "x" }));
   await expect(mcpTools(cyclic)).rejects.toMatchObject({
     code: "ResourceExhausted",
-    message: mentioning(2, "cursor"),
+    message: mentioning(2),
+    details: { reason: "repeated-cursor" },
   });
   const last = clientWithListing(async () => ({ tools: tools.slice(0, 1), nextCursor: null as never }));
   expect(await mcpTools(last)).toHaveLength(1);

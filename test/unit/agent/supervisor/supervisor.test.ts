@@ -262,7 +262,7 @@ test("asks the model to answer after maxRounds and fails if it keeps delegating"
   expect([1, 2, 3].map((call) => toolOutputsAt(good.llm, call))).toEqual([
     [{ type: "text", value: "helped" }],
     [{ type: "text", value: "helped" }],
-    [{ type: "error-text", value: mentioning(2, "rounds") }],
+    [{ type: "error-text", value: mentioning(2, "maxRounds") }],
   ]);
   await expect(build([handOff(1), handOff(2), handOff(3), handOff(4)]).graph.invoke(question)).rejects.toMatchObject({
     code: "NodeFailed",

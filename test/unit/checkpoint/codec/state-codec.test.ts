@@ -196,7 +196,7 @@ const nested = (depth: number): unknown => (depth === 0 ? [] : [nested(depth - 1
 
 describe("rejects unserializable values with their path", () => {
   const at = (value: unknown) => ({ messages: [0, 1, 2, { createdAt: value }] });
-  test.each<[string, unknown, string, RegExp]>([
+  test.each<[string, unknown, string, RegExp | { reason: string }]>([
     ["function", at(() => 1), "messages[3].createdAt", /function/],
     ["symbol", at(Symbol("s")), "messages[3].createdAt", /symbol/],
     ["symbol key", at({ [Symbol("s")]: 1 }), "messages[3].createdAt", /symbol/],
@@ -214,13 +214,28 @@ describe("rejects unserializable values with their path", () => {
       "non-enumerable property",
       at(Object.defineProperty({}, "h", { value: 1 })),
       "messages[3].createdAt",
-      /enumerable/,
+      { reason: "non-enumerable" },
     ],
-    ["holes", at(new Array(3)), "messages[3].createdAt", /holes/],
-    ["a field in place of a hole", at(Object.assign(new Array(1), { index: 0 })), "messages[3].createdAt", /holes/],
-    ["array with a field", at(Object.assign([1], { index: 0 })), "messages[3].createdAt", /properties/],
-    ["date with a field", at(Object.assign(new Date(), { zone: "x" })), "messages[3].createdAt", /properties/],
-    ["cycle", at(cyclic), "messages[3].createdAt.self[0]", /cycle/],
+    ["holes", at(new Array(3)), "messages[3].createdAt", { reason: "irregular-array" }],
+    [
+      "a field in place of a hole",
+      at(Object.assign(new Array(1), { index: 0 })),
+      "messages[3].createdAt",
+      { reason: "irregular-array" },
+    ],
+    [
+      "array with a field",
+      at(Object.assign([1], { index: 0 })),
+      "messages[3].createdAt",
+      { reason: "irregular-array" },
+    ],
+    [
+      "date with a field",
+      at(Object.assign(new Date(), { zone: "x" })),
+      "messages[3].createdAt",
+      { reason: "extra-properties" },
+    ],
+    ["cycle", at(cyclic), "messages[3].createdAt.self[0]", { reason: "cycle" }],
     ["function in a map", at(new Map([["k", () => 1]])), 'messages[3].createdAt.get("k")', /function/],
     ["function as a key", at(new Map([[() => 1, 1]])), "messages[3].createdAt.keys()[0]", /function/],
     ["function in a set", at(new Set([0, () => 1])), "messages[3].createdAt.values()[1]", /function/],
@@ -235,9 +250,9 @@ describe("rejects unserializable values with their path", () => {
   ])("%s", (_, value, path, problem) => {
     const error = catchError(() => encodeValue(value));
     expect(error.code).toBe("StateNotSerializable");
-    expect(error.details).toEqual({ path });
+    expect(error.details).toEqual(problem instanceof RegExp ? { path } : { path, ...problem });
     expect(error.message.startsWith(`${path}: `)).toBe(true);
-    expect(error.message).toMatch(problem);
+    if (problem instanceof RegExp) expect(error.message).toMatch(problem);
   });
 
   test("accessors, without running them", () => {

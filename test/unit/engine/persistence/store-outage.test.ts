@@ -102,7 +102,7 @@ describe.each(durabilities)("with durability %s", (durability) => {
         singleNodeGraph(node("a"))
           .addNode("b", node("b", 5, big))
           .addEdge("a", "b"),
-      /log/,
+      errorWith("StateNotSerializable", { path: "log" }, "log", 1_000),
     ],
     [
       "an earlier result",
@@ -110,7 +110,7 @@ describe.each(durabilities)("with durability %s", (durability) => {
         singleNodeGraph(node("a", 5, big))
           .addNode("b", node("b"))
           .addEdge("a", "b"),
-      /log/,
+      errorWith("StateNotSerializable", { path: "log" }, "log", 1_000),
     ],
     [
       "one of two parallel results",
@@ -118,13 +118,13 @@ describe.each(durabilities)("with durability %s", (durability) => {
         singleNodeGraph(node("a", 5, big))
           .addNode("b", node("b", 50))
           .addEdge(START, "b"),
-      /bytes/,
+      errorWith("StateNotSerializable", { path: "log" }, 1_000),
     ],
     ["an error", () => singleNodeGraph(() => Promise.reject(new Error(big))), /"a".*xxx/],
-  ])("a run fails and releases its thread if %s is too large for the store", async (_, make, message) => {
+  ])("a run fails and releases its thread if %s is too large for the store", async (_, make, error) => {
     const { ports, store, node } = setUp();
     const graph = make(node).compile({ checkpointer: limited(store, { maxValueBytes: 1_000 }), ports });
-    await expect(ports.settle(graph.invoke({}, config))).rejects.toThrow(message);
+    await expect(ports.settle(graph.invoke({}, config))).rejects.toThrow(error);
     const { status, outcome } = (await store.getRun("r"))!.state;
     expect(status).toBe("failed");
     expect(outcome?.checkpointId).toBe((await store.head("t"))?.checkpointId);

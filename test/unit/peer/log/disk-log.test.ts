@@ -149,7 +149,9 @@ describe("DiskLog", () => {
       const damaged = bytes.slice();
       damaged[at] = damaged[at]! ^ 0x10;
       disk.files.set(firstSegment(disk), damaged);
-      await expect(load(disk), `byte ${at}`).rejects.toThrow(errorWith("DataLoss", {}, firstSegment(disk), "remove"));
+      await expect(load(disk), `byte ${at}`).rejects.toThrow(
+        errorWith("DataLoss", {}, firstSegment(disk), "agentmatic peers remove"),
+      );
     }
   });
 
@@ -172,7 +174,7 @@ describe("DiskLog", () => {
     await expect(load(parts)).rejects.toThrow(errorWith("DataLoss", {}, names[2]!));
     const first = await writeSegments(4);
     first.files.delete(names[0]!);
-    await expect(load(first)).rejects.toThrow(errorWith("DataLoss", {}, "snapshot"));
+    await expect(load(first)).rejects.toThrow(errorWith("DataLoss", { reason: "snapshot-missing" }));
   });
 
   it("deletes the segments that a snapshot covers", async () => {

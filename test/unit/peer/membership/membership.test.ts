@@ -148,7 +148,9 @@ describe("membership", () => {
       expect(await cluster.until(() => learner.peer.status.id > 3)).toBe(true);
       await cluster.ports.advance(waitMs);
       await cluster.settle(any.remove(address));
-      expect(await cluster.settle(learner.peer.failure)).toEqual(errorWith("FailedPrecondition", {}, "removed"));
+      expect(await cluster.settle(learner.peer.failure)).toEqual(
+        errorWith("FailedPrecondition", { reason: "removed" }),
+      );
       cluster.kill(learner);
     }
   });
@@ -179,7 +181,7 @@ describe("membership", () => {
     const leader = cluster.leader!;
     const [follower] = cluster.followers;
     await cluster.settle(follower!.peer.remove(leader.address));
-    expect(await cluster.settle(leader.peer.failure)).toEqual(errorWith("FailedPrecondition", {}, "removed"));
+    expect(await cluster.settle(leader.peer.failure)).toEqual(errorWith("FailedPrecondition", { reason: "removed" }));
     expect(cluster.leader!.address).not.toBe(leader.address);
     expect(Object.keys(await roles(cluster))).toHaveLength(4);
     await expect(cluster.settle(follower!.peer.remove(leader.address))).rejects.toMatchObject({ code: "NotFound" });

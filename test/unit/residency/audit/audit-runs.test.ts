@@ -88,16 +88,15 @@ test("reports truncated, missing and corrupt records", async () => {
   tamper(store, "cut", (auditRecord) => ({ ...auditRecord, entries: auditRecord.entries.slice(0, 2) }));
   store.documents.delete("evidence/gone");
   tamper(store, "torn", () => "nothing");
-  const problems = Object.fromEntries(
-    (await auditAll(saver)).map((finding) => [finding.runId, finding.problems.join()]),
-  );
-  expect(problems).toEqual({
-    cut: expect.stringContaining("truncated"),
-    gone: mentioning("record"),
-    torn: expect.stringContaining("corrupt"),
-    whole: "",
+  const findings = Object.fromEntries((await auditAll(saver)).map((finding) => [finding.runId, finding]));
+  const reporting = (...reasons: string[]) =>
+    expect.objectContaining({ reasons, problems: reasons.map(() => mentioning()) });
+  expect(findings).toEqual({
+    cut: reporting("end-missing"),
+    gone: reporting("record-missing"),
+    torn: reporting("record-corrupt"),
+    whole: reporting(),
   });
-  expect(problems.gone).not.toMatch(/truncated|corrupt/);
 });
 
 test("keeps and verifies a record after its thread is deleted", async () => {
@@ -106,7 +105,7 @@ test("keeps and verifies a record after its thread is deleted", async () => {
   await saver.deleteThread("t");
   expect(await auditAll(saver)).toMatchObject([{ runId: "r", status: "gone", regions: [region], problems: [] }]);
   tamper(store, "r", (auditRecord) => ({ ...auditRecord, entries: auditRecord.entries.slice(0, 2) }));
-  expect((await auditRun(saver, "r"))?.problems.join()).toContain("truncated");
+  expect((await auditRun(saver, "r"))?.reasons).toEqual(["end-missing"]);
   // A new run reuses the ID.
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "r", residency });
   expect((await auditRun(saver, "r"))?.entries.at(-1)?.event).toBe("ended");
@@ -130,7 +129,7 @@ test("reports execution outside the rule, and a rule that was altered", async ()
   expect((await auditRun(saver, "r"))?.problems).toEqual([mentioning("us-east-1", region)]);
   const run = store.runs.get("r")!;
   store.runs.set("r", { ...run, spec: { ...run.spec, residency: { regions: ["us-east-1"] } } });
-  expect((await auditRun(saver, "r"))?.problems.join()).toContain("admitted");
+  expect((await auditRun(saver, "r"))?.reasons).toEqual(["rule-changed", "outside-regions"]);
 });
 
 test("keeps the entries of all concurrent writers in one valid chain", async () => {

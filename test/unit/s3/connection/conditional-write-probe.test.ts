@@ -5,7 +5,7 @@ import { BucketClient } from "../../../../adapters/s3/connection/bucket-client.t
 import { probeConditionalWrites } from "../../../../adapters/s3/connection/conditional-write-probe.ts";
 import { sleep } from "../../../../src/ports.ts";
 import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
-import { mentioning } from "../../../support/error-matchers.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { MemoryBucket } from "../../../support/s3-memory-bucket.ts";
 
 interface Endpoint {
@@ -23,7 +23,7 @@ const connectMs = 60;
 const failure = (httpStatusCode: number) => Object.assign(new Error(), { $metadata: { httpStatusCode } });
 
 /** Returns the probe's verdict and the leftover objects. Like MinIO, the endpoint disconnects after a rejection. */
-async function runProbe({ racy, loser = 412, busy = 0 }: Endpoint): Promise<[verdict: string, leftovers: string[]]> {
+async function runProbe({ racy, loser = 412, busy = 0 }: Endpoint): Promise<[verdict: unknown, leftovers: string[]]> {
   const ports = virtualPorts();
   const bucket = new MemoryBucket();
   const direct = bucket.client();
@@ -60,7 +60,7 @@ async function runProbe({ racy, loser = 412, busy = 0 }: Endpoint): Promise<[ver
   });
   const verdict = probeConditionalWrites(client, "probe", "the store").then(
     () => "accepted",
-    ({ code, message }) => `${code}: ${message}`,
+    (thrown: unknown) => thrown,
   );
   return [await ports.settle(verdict), bucket.bodies];
 }
@@ -72,8 +72,8 @@ test.each<[string, Endpoint]>([
   ["If-None-Match: *", { racy: "IfNoneMatch", busy: 6 }],
 ])("P22: detects a non-atomic %s even when connecting takes longer than a write: %o", async (name, endpoint) => {
   const [verdict, leftovers] = await runProbe(endpoint);
-  expect(verdict).toMatch(/^FailedPrecondition/);
-  expect(verdict).toEqual(mentioning("concurrent", name));
+  const reason = endpoint.racy === "IfMatch" ? "if-match-not-atomic" : "if-none-match-not-atomic";
+  expect(verdict).toEqual(errorWith("FailedPrecondition", { reason }, name));
   expect(leftovers).toEqual([]);
 });
 
@@ -83,5 +83,5 @@ test.each<Endpoint>([{}, { loser: 409 }, { loser: 429 }, { loser: 500 }, { busy:
 );
 
 test("P22: fails with Unavailable if the racing writes never get through", async () => {
-  expect(await runProbe({ racy: "IfMatch", busy: 1_000 })).toEqual([expect.stringMatching(/^Unavailable/), []]);
+  expect(await runProbe({ racy: "IfMatch", busy: 1_000 })).toEqual([errorWith("Unavailable"), []]);
 });

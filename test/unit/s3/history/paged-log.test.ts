@@ -90,9 +90,11 @@ test("round-trips a head, and rejects one that is misplaced, truncated or in a n
   const { thread } = growThread(200);
   const head: ThreadHeadObject = { ...thread, stamps: ["s1", "s0"], nonce: "n", activeRun: "r", touchedMs: 5 };
   expect(unpackThread(packThread(head), "key", "t")).toEqual(head);
-  expect(() => unpackThread(packThread(head), "key", "other")).toThrow(errorWith("DataLoss", {}, "thread"));
+  expect(() => unpackThread(packThread(head), "key", "other")).toThrow(
+    errorWith("DataLoss", { reason: "wrong-thread" }),
+  );
   expect(() => unpackThread(packThread(head).slice(0, 40), "key")).toThrow(
-    errorWith("DataLoss", {}, "key", "truncated"),
+    errorWith("DataLoss", { reason: "truncated" }, "key"),
   );
   const newer = packThread(head);
   newer[3] = 9;

@@ -21,7 +21,7 @@ import {
   text,
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { copyThread } from "../../../../src/transfer/mod.ts";
-import { errorWith, invalidField } from "../../../support/error-matchers.ts";
+import { errorWith, invalidField, mentioning } from "../../../support/error-matchers.ts";
 
 const key = (first: number) => Uint8Array.from({ length: 32 }, (_, index) => (index + first) & 255);
 const k1 = { id: "k1", key: key(1) };
@@ -311,7 +311,7 @@ describe("an encrypted saver", () => {
     expect(logLines[0]).toEqual([
       "error",
       expect.any(String),
-      { runId: "b", error: expect.stringMatching(/encrypted/) },
+      { runId: "b", error: mentioning("b"), reason: "not-encrypted" },
     ]);
     await expectDataLoss(saver.getRun("b"), /\bb\b/);
     await expectDataLoss(saver.listRuns({ threadId: "of b", limit: 5 }), /\bb\b/);

@@ -4,7 +4,7 @@ import { loadSaverWrapper } from "../../../../adapters/host/config/saver-wrapper
 import { MemorySaver } from "../../../../src/mod.ts";
 import { compressed, encrypted, KeyRing } from "../../../../src/savers/mod.ts";
 import { transformsOf } from "../../../../src/savers/transform/content-transform-interface.ts";
-import { invalidField, mentioning } from "../../../support/error-matchers.ts";
+import { errorWith, invalidBecause, invalidField, type Mention, mentioning } from "../../../support/error-matchers.ts";
 
 const raw = (first: number) => Uint8Array.from({ length: 32 }, (_, index) => (index * 7 + first) & 255);
 const base64 = (first: number) => Buffer.from(raw(first)).toString("base64");
@@ -22,17 +22,19 @@ describe("a key ring", () => {
     expect(await fingerprint(url)).toEqual(await fingerprint(new KeyRing([{ id: "k1", key }])));
   });
 
-  it.each([
+  it.each<[text: string, mentions: Mention[], details?: { reason: string }]>([
     ["", ["id:base64", 1]],
     [`k1:${base64(1)},`, ["id:base64", 2]],
     [`a key:${base64(1)}`, ["id:base64", 1]],
     [base64(1), ["id:base64", 1]],
     ["k1:ThisIsTheSecret!", ["k1", "base64"]],
     ["k1:VGhpc0lzVGhlU2VjcmV0", ["k1", 32, 15]],
-    [`k1:${base64(1)},k1:${base64(2)}`, ["k1", "duplicate"]],
-  ])("rejects %j without revealing the key", (text, mentions) => {
+    [`k1:${base64(1)},k1:${base64(2)}`, ["k1"], { reason: "duplicate" }],
+  ])("rejects %j without revealing the key", (text, mentions, details) => {
     const error = thrownBy(() => KeyRing.parse(text));
-    expect(error).toEqual(invalidField("AGENTMATIC_ENCRYPTION_KEYS", ...mentions));
+    expect(error).toEqual(
+      errorWith("InvalidArgument", { field: "AGENTMATIC_ENCRYPTION_KEYS", ...details }, ...mentions),
+    );
     expect((error as Error).cause).toBeUndefined();
     expect(inspect(error)).not.toMatch(/ThisIsTheSecret|VGhpc0lz/);
   });
@@ -97,8 +99,8 @@ describe("the worker's environment", () => {
   });
 
   it.each([
-    [{ AGENTMATIC_ENCRYPTION_KEYS: "" }, invalidField("AGENTMATIC_ENCRYPTION_KEYS", "empty")],
-    [{ AGENTMATIC_ENCRYPTION_KEYS: " " }, invalidField("AGENTMATIC_ENCRYPTION_KEYS", "empty")],
+    [{ AGENTMATIC_ENCRYPTION_KEYS: "" }, invalidBecause("AGENTMATIC_ENCRYPTION_KEYS", "empty")],
+    [{ AGENTMATIC_ENCRYPTION_KEYS: " " }, invalidBecause("AGENTMATIC_ENCRYPTION_KEYS", "empty")],
     [{ AGENTMATIC_ENCRYPTION_KEYS: "k1" }, invalidField("AGENTMATIC_ENCRYPTION_KEYS", "id:base64")],
     [{ AGENTMATIC_COMPRESS_MIN_BYTES: "4k" }, invalidField("AGENTMATIC_COMPRESS_MIN_BYTES")],
     [{ AGENTMATIC_COMPRESS_MIN_BYTES: "" }, invalidField("AGENTMATIC_COMPRESS_MIN_BYTES")],

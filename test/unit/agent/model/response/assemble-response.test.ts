@@ -56,7 +56,7 @@ test("fails if the stream ends early or contains an error part", async () => {
   const text: LanguageModelV4StreamPart = { type: "text-delta", id: "1", delta: "Hel" };
   await expect(assembleResponse(streamOf(text), { signal })).rejects.toMatchObject({
     code: "Unavailable",
-    message: mentioning("stream"),
+    details: { reason: "cut-off" },
   });
   const providerError = new Error("overloaded");
   await expect(assembleResponse(streamOf(text, { type: "error", error: providerError }), { signal })).rejects.toBe(

@@ -23,7 +23,7 @@ function sampleMinute(overrides: Partial<MetricsSample>, busyCores: number, grow
 
 describe("host diagnosis", () => {
   test.each([
-    ["few runs that wait for models", sampleMinute({}, 0.05), 4, "one process is enough", "workers"],
+    ["few runs that wait for models", sampleMinute({}, 0.05), 4, "one process is enough", "100 %"],
     [
       "one busy event loop with idle cores",
       sampleMinute({ activeRuns: 300, loopDelaySeconds: 0.4 }, 1),
