@@ -1,4 +1,5 @@
 /** The inputs to placement: plain snapshots of workers and runs. */
+import type { Capability } from "../run/worker-capabilities.ts";
 import type { WorkerInfo } from "../run/worker-protocol-types.ts";
 
 /** A worker's identity and load, as seen by a placement strategy. */
@@ -22,6 +23,8 @@ export interface Placeable {
   readonly threadId: string;
   readonly graph: { readonly name: string; readonly version: string };
   readonly regions?: readonly string[];
+  /** The capabilities that the worker must have. */
+  readonly capabilities?: readonly Capability[];
   /** The ID of the worker whose private memory store holds the thread, if any. */
   readonly pinned?: string;
   /** Workers that rejected this attempt. They are chosen only if no other is available. */

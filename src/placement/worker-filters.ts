@@ -4,6 +4,7 @@ import { AgentmaticError } from "../errors.ts";
 import { allowsRegion, formatRegions } from "../residency/rule.ts";
 import { servesVersion } from "../run/graph-version.ts";
 import { zoneOf } from "../run/ids.ts";
+import { hasCapability } from "../run/worker-capabilities.ts";
 import type { Placeable, WorkerView } from "./placement-input-types.ts";
 
 export interface Filter {
@@ -58,6 +59,16 @@ const pinned: Filter = {
   explain: () => "the thread's state was in the memory of a worker that is gone: give the workers a shared store",
 };
 
+const capability: Filter = {
+  name: "capability",
+  permanent: true,
+  passes: ({ info }, { capabilities }) => capabilities?.every((name) => hasCapability(info, name)) ?? true,
+  explain: (workers, { capabilities = [] }) => {
+    const missing = capabilities.filter((name) => workers.some(({ info }) => !hasCapability(info, name)));
+    return `it needs capabilities that the workers of its graph lack (${missing.join(", ")}): upgrade agentmatic on them`;
+  },
+};
+
 const health: Filter = {
   name: "health",
   permanent: false,
@@ -73,7 +84,7 @@ const permits: Filter = {
 };
 
 /** `permits` must be last: a worker that fails only that filter is eligible once a slot frees up. */
-export const filters: readonly Filter[] = [graph, zone, residency, pinned, health, permits];
+export const filters: readonly Filter[] = [graph, zone, residency, pinned, capability, health, permits];
 
 export interface Candidates {
   readonly workers: readonly WorkerView[];

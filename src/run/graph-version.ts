@@ -10,7 +10,18 @@ const toolsSuffix = /\+tools\.([0-9a-f]{16})$/;
 /** Returns the name and version under which a compiled graph is served and submitted. */
 export function graphRefOf(plan: GraphRef & { readonly tools?: { readonly fingerprint: string } }): GraphRef {
   const { name, version, tools } = plan;
-  return { name, version: tools ? `${version}+tools.${tools.fingerprint}` : version };
+  return { name, version: withFingerprint(version, tools?.fingerprint) };
+}
+
+/** Returns the version with this tool fingerprint, or unchanged if there is none. */
+export function withFingerprint(version: string, fingerprint: string | undefined): string {
+  return fingerprint ? `${baseVersion(version)}+tools.${fingerprint}` : version;
+}
+
+/** Moves the tool fingerprint from the version to its own field. */
+export function splitFingerprint(graph: GraphRef): GraphRef {
+  const fingerprint = toolFingerprint(graph.version);
+  return fingerprint ? { ...graph, version: baseVersion(graph.version), toolFingerprint: fingerprint } : graph;
 }
 
 /** Returns the tool fingerprint, if there is one. */

@@ -9,6 +9,8 @@ import type { ResidencyRule, RunKind, RunStatus, TraceContext } from "./run-reco
 export interface GraphRef {
   readonly name: string;
   readonly version: string;
+  /** Set in a dispatch to a worker that reads it. Everywhere else the fingerprint is a suffix of `version`. */
+  readonly toolFingerprint?: string;
   /** The residency rule declared on the graph. Set only in a worker's list of graphs. */
   readonly residency?: ResidencyRule;
 }
@@ -35,6 +37,8 @@ export interface WorkerInfo {
   readonly graphs: readonly GraphRef[];
   readonly store: StoreRef;
   readonly packageVersion: string;
+  /** What the worker can do beyond the protocol of release 0.2. Absent for workers of 0.2 and earlier. */
+  readonly capabilities?: readonly string[];
   readonly heartbeatMs: number;
   /** The JavaScript runtime and its version, such as `node 24.1.0`. */
   readonly runtime?: string;

@@ -8,8 +8,9 @@ import { type Ports, sleep } from "../ports.ts";
 import { createRegionChecker, type RegionChecker } from "../residency/enforcement-points.ts";
 import { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
 import { Zones } from "../residency/zones.ts";
-import { graphRefOf, servesVersion } from "../run/graph-version.ts";
+import { graphRefOf, servesVersion, withFingerprint } from "../run/graph-version.ts";
 import { isTerminal } from "../run/run-record.ts";
+import { workerCapabilities } from "../run/worker-capabilities.ts";
 import type { Dispatch, RunEnd, StoreRef, WorkerInfo } from "../run/worker-protocol-types.ts";
 import { metricNames } from "../telemetry/metrics/metric-definitions.ts";
 import { type Metrics, noMetrics } from "../telemetry/metrics/metrics-interface.ts";
@@ -126,7 +127,8 @@ export class RunExecutionSlots {
     const { id: workerId, slots, heartbeatMs, served } = this;
     const store = this.#store;
     const limit = this.#tuner ? { slots, autoSlots: true } : { slots };
-    return { workerId, name, region, labels, ...limit, graphs, store, packageVersion, heartbeatMs, ...served() };
+    const release = { packageVersion, capabilities: workerCapabilities };
+    return { workerId, name, region, labels, ...limit, graphs, store, ...release, heartbeatMs, ...served() };
   }
 
   get draining(): boolean {
@@ -255,11 +257,12 @@ export class RunExecutionSlots {
     if (this.#active.size + this.#reserved >= this.slots || this.#quarantine.blocksNewRuns)
       throw new AgentmaticError("ResourceExhausted", "The worker is at its limit of concurrent runs. Retry later.");
     const plan = this.plans.get(graph.name);
-    if (!plan || !servesVersion(graphRefOf(plan).version, graph.version)) {
+    const wanted = withFingerprint(graph.version, graph.toolFingerprint);
+    if (!plan || !servesVersion(graphRefOf(plan).version, wanted)) {
       const available = plan ? `version ${graphRefOf(plan).version}` : "no graph of this name";
       throw new AgentmaticError(
         "FailedPrecondition",
-        `Graph ${graph.name} ${graph.version} is not served by this worker, which has ${available}.`,
+        `Graph ${graph.name} ${wanted} is not served by this worker, which has ${available}.`,
       );
     }
     const rule = context.residency;

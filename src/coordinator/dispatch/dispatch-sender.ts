@@ -4,7 +4,9 @@ import type { WorkerView } from "../../placement/placement-input-types.ts";
 import type { Ports } from "../../ports.ts";
 import type { AuditWriter } from "../../residency/audit/audit-writer.ts";
 import type { RegionChecker } from "../../residency/enforcement-points.ts";
+import { splitFingerprint } from "../../run/graph-version.ts";
 import { currentGraph, logNames } from "../../run/run-record.ts";
+import { hasCapability } from "../../run/worker-capabilities.ts";
 import type { Dispatch } from "../../run/worker-protocol-types.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
 import type { Metrics } from "../../telemetry/metrics/metrics-interface.ts";
@@ -41,7 +43,7 @@ export class DispatchSender {
   ): boolean {
     if (!this.#passesResidency(tracked, worker)) return false;
     const span = this.#startSpan(tracked, worker);
-    if (!link.dispatch(this.#buildDispatch(tracked, span, inline(), epoch))) {
+    if (!link.dispatch(this.#buildDispatch(tracked, worker, span, inline(), epoch))) {
       span.end();
       return false;
     }
@@ -80,16 +82,23 @@ export class DispatchSender {
     return spans.start("agentmatic.cluster.dispatch", attributes, trace);
   }
 
-  #buildDispatch(tracked: TrackedRun, span: Span, inline: Dispatch["inline"], epoch: number | undefined): Dispatch {
+  #buildDispatch(
+    tracked: TrackedRun,
+    { info }: WorkerView,
+    span: Span,
+    inline: Dispatch["inline"],
+    epoch: number | undefined,
+  ): Dispatch {
     const { spec, state } = tracked.record;
     const { runId, threadId, correlationId, caller, residency, deadlineMs } = spec;
     const trace = span.trace ?? spec.trace;
+    const graph = currentGraph(tracked.record);
     return {
       type: "dispatch",
       runId,
       threadId,
       attempt: state.attempt,
-      graph: currentGraph(tracked.record),
+      graph: hasCapability(info, "tool-fingerprint") ? splitFingerprint(graph) : graph,
       context: {
         correlationId,
         ...(caller === undefined ? {} : { caller }),

@@ -10,6 +10,7 @@ import { zoneOf } from "../../run/ids.ts";
 import { listRunsToCancel } from "../../run/lifecycle/multitask-strategies.ts";
 import { checkWireLimits } from "../../run/request/build-run-spec.ts";
 import { currentGraph, type HandoffReason, keyOf, logNames, type RunRecord } from "../../run/run-record.ts";
+import { requiredCapabilities } from "../../run/worker-capabilities.ts";
 import { exponentialDelayMs, withJitter } from "../../util/backoff.ts";
 import { consensusWait, explainPlacement, threadWait } from "../queue/explain-wait.ts";
 import type { QueueOptions } from "../queue/limits.ts";
@@ -22,7 +23,7 @@ import type { MemoryStoreAffinity } from "./memory-store-affinity.ts";
 import type { ResidencyReadGuard } from "./residency-read-guard.ts";
 import { placementBackoff, placementBackoffMs, storeBackoff } from "./retry-delays.ts";
 import type { RetrySleeper } from "./retry-sleeper.ts";
-import type { TrackedRun } from "./tracked-run.ts";
+import { settingsOf, type TrackedRun } from "./tracked-run.ts";
 
 export interface PlacerOptions extends DispatchSenderOptions {
   readonly saver: Saver;
@@ -54,8 +55,8 @@ export interface UnplacedRunHandler {
 }
 
 /** Returns a key that is equal for runs that can go to the same workers. */
-export function placementClass({ runId, graph, regions, pinned }: Placeable): string {
-  return JSON.stringify([zoneOf(runId), graph.name, graph.version, regions, pinned]);
+export function placementClass({ runId, graph, regions, pinned, capabilities }: Placeable): string {
+  return JSON.stringify([zoneOf(runId), graph.name, graph.version, regions, pinned, capabilities]);
 }
 
 /** The least time between two warnings about runs that no worker can take. */
@@ -114,12 +115,14 @@ export class Placer {
     const { runId, threadId, residency } = spec;
     const graph = state ? currentGraph({ spec, state }) : spec.graph;
     const pinned = this.#options.memoryAffinity.workerOf(threadId);
+    const capabilities = requiredCapabilities(spec, settingsOf(spec));
     return {
       runId,
       threadId,
       graph,
       ...(residency ? { regions: residency.regions } : {}),
       ...(pinned === undefined ? {} : { pinned }),
+      ...(capabilities.length > 0 ? { capabilities } : {}),
       ...(avoid && avoid.size > 0 ? { avoid } : {}),
     };
   }

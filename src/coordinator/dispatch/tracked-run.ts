@@ -7,7 +7,7 @@ import type { SubscriptionOptions } from "../../run/events/delivery-options.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
 import type { Assignment } from "../../run/peer-ownership-interface.ts";
 import { type RunSettings, readSettings } from "../../run/request/run-settings.ts";
-import { isTerminal, keyOf, type RunRecord } from "../../run/run-record.ts";
+import { isTerminal, keyOf, type RunRecord, type RunSpec } from "../../run/run-record.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import type { Span } from "../../telemetry/tracing/tracing-interface.ts";
@@ -40,7 +40,6 @@ export class TrackedRun {
   readonly #avoidedWorkers: Set<string> = new Set();
   #phase: TrackedPhase = "checking";
   #record: RunRecord;
-  #settings: RunSettings | undefined;
   #link: WorkerLink | undefined;
   #dispatchSpan: Span | undefined;
   #proposal: Promise<Assignment> | undefined;
@@ -121,9 +120,7 @@ export class TrackedRun {
   }
 
   get settings(): RunSettings {
-    const { settings } = this.#record.spec;
-    this.#settings ??= settings ? readSettings(decodeValue(settings)) : {};
-    return this.#settings;
+    return settingsOf(this.#record.spec);
   }
 
   /** Returns the milliseconds until the run's deadline, or infinity if it has none. */
@@ -266,4 +263,20 @@ export class TrackedRun {
     if (isInBacklog && !wasInBacklog) this.#backlog.enter(this.key);
     this.#phase = phase;
   }
+}
+
+const decodedSettings = new WeakMap<Uint8Array, RunSettings>();
+
+/** Decodes a run's settings once. Corrupt settings count as none here, because the worker reports them. */
+export function settingsOf({ settings }: RunSpec): RunSettings {
+  if (!settings) return {};
+  let decoded = decodedSettings.get(settings);
+  if (decoded) return decoded;
+  try {
+    decoded = readSettings(decodeValue(settings));
+  } catch {
+    decoded = {};
+  }
+  decodedSettings.set(settings, decoded);
+  return decoded;
 }

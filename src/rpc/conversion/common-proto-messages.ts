@@ -3,7 +3,7 @@ import { create } from "@bufbuild/protobuf";
 import { type ErrorCause, type ErrorValue, invalid, isErrorCode } from "../../errors.ts";
 import { chainCauses, flattenCauses, maxCauses } from "../../run/errors/serialize-error-cause.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
-import { baseVersion } from "../../run/graph-version.ts";
+import { baseVersion, toolFingerprint, withFingerprint } from "../../run/graph-version.ts";
 import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
 import type { GraphRef, RunContext, RunEnd, StoreRef, WorkerInfo } from "../../run/worker-protocol-types.ts";
 import * as run from "../gen/agentmatic/v1/run_pb.ts";
@@ -14,10 +14,17 @@ const maxUint32 = 0xffff_ffff;
 
 export function graphToWire(graph: GraphRef): run.GraphRef {
   const { name, version, residency } = graph;
-  return create(run.GraphRefSchema, { name, version, ...(residency ? { residency: ruleToWire(residency) } : {}) });
+  return create(run.GraphRefSchema, {
+    name,
+    version,
+    toolFingerprint: graph.toolFingerprint ?? toolFingerprint(version) ?? "",
+    ...(residency ? { residency: ruleToWire(residency) } : {}),
+  });
 }
 
-export function graphFromWire({ name, version, residency }: run.GraphRef): GraphRef {
+export function graphFromWire(graph: run.GraphRef): GraphRef {
+  const { name, residency } = graph;
+  const version = withFingerprint(graph.version + graph.versionSuffix, graph.toolFingerprint);
   return { name, version, ...(residency ? { residency: { regions: [...residency.regions] } } : {}) };
 }
 
@@ -45,6 +52,7 @@ export function workerToWire(info: WorkerInfo): worker.WorkerInfo {
     store: storeToWire(info.store),
     packageVersion: info.packageVersion,
     heartbeatMs: clampToUint32(info.heartbeatMs),
+    capabilities: [...(info.capabilities ?? [])],
     autoSlots: info.autoSlots ?? false,
     pulsePort: info.pulsePort ?? 0,
     runtime: info.runtime ?? "",
@@ -72,11 +80,12 @@ export function workerFromWire(path: string, message: worker.WorkerInfo | undefi
     region: info.region,
     labels: { ...info.labels },
     slots: info.slots,
-    graphs: info.graphs.map((graph) => graphFromWire({ ...graph, version: graph.version + graph.versionSuffix })),
+    graphs: info.graphs.map(graphFromWire),
     store: storeFromWire(`${path}.store`, info.store),
     packageVersion: info.packageVersion,
     heartbeatMs: info.heartbeatMs,
     ...(info.runtime === "" ? {} : { runtime: info.runtime }),
+    ...(info.capabilities.length === 0 ? {} : { capabilities: [...info.capabilities] }),
     ...(info.autoSlots ? { autoSlots: true } : {}),
     ...(info.pulsePort === 0 ? {} : { pulsePort: info.pulsePort }),
     ...(info.processCount === 0 ? {} : { process: { index: info.processIndex, count: info.processCount } }),

@@ -55,7 +55,7 @@ export const fieldLimits: Readonly<Record<string, number>> = {
     "thread_id",
     "time_zone",
   ),
-  ...limitFields(maxNameLength, "traceparent", "version", "version_suffix", "zone"),
+  ...limitFields(maxNameLength, "tool_fingerprint", "traceparent", "version", "version_suffix", "zone"),
   ...limitFields(maxNameLength, "idempotency_key", "if_exists", "tenant"),
   ...limitFields(maxShortList, "namespace", "prefix", "suffix"),
   ...limitFields(maxLongList, "embedding"),

@@ -113,6 +113,7 @@ const toCoordinator: Record<string, ToCoordinator> = {
       heartbeatMs: 1000,
       pulsePort: 40_001,
       autoSlots: true,
+      capabilities: ["tool-fingerprint", "from-a-later-release"],
       process: { index: 1, count: 4 },
     },
   },

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import type { Placeable, WorkerView } from "../../../src/placement/placement-input-types.ts";
 import { preferLocalWorker, resolveStrategy, type Strategy } from "../../../src/placement/strategies.ts";
-import { findCandidates } from "../../../src/placement/worker-filters.ts";
+import { findCandidates, unplaceableError } from "../../../src/placement/worker-filters.ts";
 import { replayable } from "../../support/seed.ts";
 
 const graph = { name: "g", version: "1" };
@@ -116,4 +116,14 @@ test("a peer prefers its local worker while that has permits and a responsive ev
   expect(place(strategy, [all[0]!, { ...local, loopDelayMs: 500 }, all[2]!], "t")).toBe(all[0]);
   local.permits = 0;
   expect(place(strategy, all, "t")).toBe(all[0]);
+});
+
+test("a run that needs a capability waits for a capable worker, and other runs use any", () => {
+  const old = worker("old");
+  const upgraded = { ...worker("new"), info: { ...worker("new").info, capabilities: ["tool-fingerprint"] } };
+  const run: Placeable = { ...runOn("t"), capabilities: ["tool-fingerprint"] };
+  expect(findCandidates([old, upgraded], runOn("t")).workers).toEqual([old, upgraded]);
+  expect(findCandidates([old, upgraded], run).workers).toEqual([upgraded]);
+  expect(findCandidates([old, { ...upgraded, permits: 0 }], run).failed?.name).toBe("permits");
+  expect(unplaceableError([old], run)).toMatchObject({ code: "FailedPrecondition", details: { filter: "capability" } });
 });

@@ -1,0 +1,35 @@
+/**
+ * What a worker can do beyond the protocol of release 0.2. Workers list their capabilities in the handshake, and a
+ * coordinator places a run only on a worker that has all those the run needs, so that releases can share a cluster.
+ */
+import type { RunSettings } from "./request/run-settings.ts";
+import type { RunSpec } from "./run-record.ts";
+import type { WorkerInfo } from "./worker-protocol-types.ts";
+
+interface CapabilityDefinition {
+  /**
+   * Whether a worker without the capability would execute this run incorrectly. It must be false for every run that an
+   * earlier release could submit. Omit it if the coordinator has a fallback for such workers.
+   */
+  readonly isNeededBy?: (spec: RunSpec, settings: RunSettings) => boolean;
+}
+
+/** The names are sent between releases, so never rename or remove one. */
+export type Capability = "tool-fingerprint";
+
+const definitions: Record<Capability, CapabilityDefinition> = {
+  /** Reads a dispatch's tool fingerprint from its own field, as well as from the version's suffix. */
+  "tool-fingerprint": {},
+};
+
+/** The capabilities of this release's workers. */
+export const workerCapabilities: readonly Capability[] = Object.keys(definitions) as Capability[];
+
+/** Returns the capabilities that a worker needs to execute the run. */
+export function requiredCapabilities(spec: RunSpec, settings: RunSettings): readonly Capability[] {
+  return workerCapabilities.filter((name) => definitions[name].isNeededBy?.(spec, settings));
+}
+
+export function hasCapability({ capabilities }: WorkerInfo, name: Capability): boolean {
+  return capabilities?.includes(name) ?? false;
+}
