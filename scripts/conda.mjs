@@ -19,6 +19,9 @@ const packages = {
   valkey: ["valkey-server=9.1.0"],
   minio: ["minio-server=2025.01.20.14.49.07"],
   kubernetes: ["kubernetes-client=1.34.3", "kubernetes-helm=4.2.0"],
+  "control-plane": ["kubernetes-server=1.34.3"],
+  compose: ["docker-compose=5.5.1"],
+  actionlint: ["actionlint=1.7.12"],
 };
 
 /**

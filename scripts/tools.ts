@@ -26,6 +26,8 @@ interface Tool {
   debs?: readonly string[];
   /** Set to unpack the dependencies of `debs` too. */
   withDependencies?: true;
+  /** Set if only `npm run test:deploy` needs the tool, which leaves it out of a full installation. */
+  onDemand?: true;
   /** Returns a truthy value if tests can use the tool. */
   isAvailable(): unknown;
   /** What to do if the automatic installation fails. */
@@ -117,6 +119,34 @@ const tools: Record<string, Tool> = {
     isAvailable: () => hasPackages("kubernetes") && hasPrograms("kubernetes", "kubectl", "helm"),
     manualSetup: "Add kubectl and helm to PATH.",
   },
+  "control-plane": {
+    label: "the Kubernetes API server and controllers",
+    conda: true,
+    onDemand: true,
+    isAvailable: () => hasPrograms("control-plane", "kube-apiserver", "kube-controller-manager"),
+    manualSetup: "Add kube-apiserver and kube-controller-manager to PATH.",
+  },
+  buildah: {
+    label: "Buildah and debootstrap",
+    debs: ["buildah", "debootstrap"],
+    withDependencies: true,
+    onDemand: true,
+    isAvailable: () => hasPrograms("buildah", "buildah", "debootstrap"),
+    manualSetup: "Install buildah and debootstrap.",
+  },
+  compose: {
+    label: "Docker Compose",
+    conda: true,
+    onDemand: true,
+    isAvailable: () => hasPrograms("compose", "docker-compose"),
+    manualSetup: "Add docker-compose to PATH.",
+  },
+  actionlint: {
+    label: "actionlint",
+    conda: true,
+    isAvailable: () => hasPrograms("actionlint", "actionlint"),
+    manualSetup: "Add actionlint to PATH.",
+  },
   prometheus: {
     label: "Prometheus",
     debs: ["prometheus"],
@@ -137,7 +167,8 @@ const tools: Record<string, Tool> = {
 
 /** Installs every tool and example. The package managers wait for different servers, so they run in parallel. */
 export async function installAll(): Promise<Outcome> {
-  const queues = Map.groupBy(installableNames(), (name) => {
+  const wanted = installableNames().filter((name) => !tools[name]?.onDemand);
+  const queues = Map.groupBy(wanted, (name) => {
     const tool = tools[name];
     if (!tool) return "examples";
     return tool.conda ? "conda" : tool.debs ? "apt" : "npm";
