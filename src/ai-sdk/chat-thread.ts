@@ -26,6 +26,8 @@ export type ChatConfig = Pick<
   InvokeConfig,
   | "threadId"
   | "caller"
+  | "user"
+  | "tenant"
   | "correlationId"
   | "trace"
   | "residency"
@@ -40,6 +42,8 @@ export type ChatConfig = Pick<
 export const configNames: OptionNames<ChatConfig> = {
   threadId: true,
   caller: true,
+  user: true,
+  tenant: true,
   correlationId: true,
   trace: true,
   residency: true,

@@ -93,6 +93,8 @@ const optionNames: OptionNames<StreamOptions> = {
   checkpointId: true,
   configurable: true,
   caller: true,
+  user: true,
+  tenant: true,
   correlationId: true,
   trace: true,
   residency: true,

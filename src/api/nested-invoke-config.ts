@@ -10,6 +10,7 @@ import {
   originalContext,
   type SubgraphCallSettings,
 } from "../graph/nodes/node-context.ts";
+import { ownerFields } from "../run/owner.ts";
 import { checkCount, checkObject, checkSignal } from "../run/request/field-validators.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
 import { checkOptions, type InvokeConfig, parseCheckpointRef } from "./invoke-config.ts";
@@ -64,7 +65,7 @@ const runOnlyOptions = [
   "interruptAfter",
   "control",
   "residency",
-  "caller",
+  ...ownerFields,
   "correlationId",
   "trace",
 ] as const satisfies readonly (keyof InvokeConfig)[];

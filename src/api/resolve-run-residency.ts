@@ -52,10 +52,12 @@ export function buildRunContext(
   plan: Plan,
   zones: ZoneTable | undefined,
 ): Pick<BoundRequest, "context" | "within"> {
-  const { caller, correlationId, trace } = config;
+  const { caller, user, tenant, correlationId, trace } = config;
   const rule = resolveResidency(config, plan, zones);
   const context: Partial<RunContext> = {
     ...(caller === undefined ? {} : { caller }),
+    ...(user === undefined ? {} : { user }),
+    ...(tenant === undefined ? {} : { tenant }),
     ...(correlationId === undefined ? {} : { correlationId }),
     ...(rule === undefined || config.residency === undefined ? {} : { residency: rule }),
     ...(trace === undefined ? {} : { trace }),

@@ -2,9 +2,9 @@
 import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex } from "@noble/hashes/utils.js";
 import { AgentmaticError, invalid } from "../errors.ts";
+import { checkTenant } from "../run/owner.ts";
 import { checkResidency } from "./caller-scope.ts";
 import { type Access, type Action, actions, type Grant, readBearerToken } from "./grant.ts";
-import { checkTenant } from "./tenant-isolation.ts";
 
 /** A bearer token and the access that it grants. */
 export interface Token extends Grant {

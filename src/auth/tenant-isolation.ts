@@ -3,7 +3,7 @@
  * threads or schedules.
  */
 
-import { AgentmaticError, invalid } from "../errors.ts";
+import { AgentmaticError } from "../errors.ts";
 import type { Ids } from "../ports.ts";
 import { dataApiOf, interceptDataCalls } from "../run/api/intercept-data-api-calls.ts";
 import { moveRun } from "../run/api/move-run-to-version.ts";
@@ -20,24 +20,11 @@ import type {
 import type { DataApi, ThreadView } from "../run/api/thread-search-and-store-api.ts";
 import { annotateForkError, mapErrorRunId } from "../run/errors/idempotent-retry-advice.ts";
 import { checkId, newRunId, newThreadIdInSameZone, withoutZone, zoned, zoneOf } from "../run/ids.ts";
+import { checkTenant, ownerInTenant } from "../run/owner.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
-import { langgraphPrefix } from "../run/store/langgraph-thread-ids.ts";
 
 const separator = "/";
 const defaultThreadLimit = 100;
-
-/**
- * Throws `InvalidArgument` if the name is unsafe as an ID prefix. Long names are not echoed: they may be misplaced
- * tokens.
- */
-export function checkTenant(field: string, tenant: string): void {
-  if (typeof tenant !== "string") throw invalid(field, "must be a string");
-  if (tenant + separator === langgraphPrefix)
-    throw invalid(field, `"${tenant}" is reserved for LangGraph threads; choose another name`);
-  if (/^[\w.@-]{1,64}$/.test(tenant)) return;
-  const label = tenant.length < 16 ? `"${tenant}"` : "it";
-  throw invalid(field, `${label} must consist of 1 to 64 letters, digits or the characters . _ - @`);
-}
 
 /** Checks whether a stored (prefixed) ID belongs to the tenant. */
 export function belongsToTenant(tenant: string, id: string): boolean {
@@ -54,7 +41,7 @@ export function scopeRunsToTenant(runs: RunsApi, tenant: string, ids: Ids): Runs
       ...request,
       runId: toStoredId(request.runId ?? newRunId(ids, request.threadId)),
       key: tenant,
-      context: { ...request.context, caller: tenant } satisfies CallerContext,
+      context: { ...request.context, ...ownerInTenant(tenant, request.context) } satisfies CallerContext,
     };
   };
   const result = ({ run: ended, ...others }: RunResult): RunResult => ({ ...others, run: run(ended) });
@@ -73,7 +60,7 @@ export function scopeRunsToTenant(runs: RunsApi, tenant: string, ids: Ids): Runs
     run: {
       ...scheduledRun,
       key: tenant,
-      context: { ...scheduledRun.context, caller: tenant },
+      context: { ...scheduledRun.context, ...ownerInTenant(tenant, scheduledRun.context) },
       ...(scheduledRun.threadId === undefined ? {} : { threadId: toStoredId(scheduledRun.threadId) }),
     },
   });
@@ -161,7 +148,12 @@ function scopeDataToTenant(data: DataApi, tenant: string, ids: Ids): DataApi {
       return { ...page, threads: page.threads.map(thread) };
     },
     createThread: async ({ threadId = ids.next(), context, ...request } = {}, signal) =>
-      thread(await scoped.createThread({ ...request, threadId, context: { ...context, caller: tenant } }, signal)),
+      thread(
+        await scoped.createThread(
+          { ...request, threadId, context: { ...context, ...ownerInTenant(tenant, context) } },
+          signal,
+        ),
+      ),
     async getTimeline(request, signal) {
       const timeline = await data.getTimeline({ ...request, runId: toStoredId(request.runId) }, signal);
       // Worker names are often host names, and tenants cannot list workers.
@@ -174,7 +166,10 @@ function scopeDataToTenant(data: DataApi, tenant: string, ids: Ids): DataApi {
     getThread: async (request, signal) => thread(await scoped.getThread(request, signal)),
     patchThread: async (request, signal) => thread(await scoped.patchThread(request, signal)),
     putItem: (request, signal) =>
-      scoped.putItem({ ...request, context: { ...request.context, caller: tenant } }, signal),
+      scoped.putItem(
+        { ...request, context: { ...request.context, ...ownerInTenant(tenant, request.context) } },
+        signal,
+      ),
   };
 }
 

@@ -2,6 +2,7 @@
 import type { Context } from "hono";
 import type { NewRunOptions, SubmitRequest } from "../run/api/runs-api.ts";
 import { type DeliveryOptions, pickDelivery } from "../run/events/delivery-options.ts";
+import { ownerFields } from "../run/owner.ts";
 import { checkOneOf } from "../run/request/field-validators.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import type { RunSettings } from "../run/request/run-settings.ts";
@@ -41,7 +42,7 @@ export const submitFields: readonly (keyof SubmitRequest)[] = [
   ...optionFields,
 ];
 const contextFields = [
-  "caller",
+  ...ownerFields,
   "correlationId",
   "residency",
   "trace",
@@ -82,6 +83,6 @@ export function withContext<Body extends Partial<NewRunOptions>>(c: RunsContext,
 }
 
 export function resolveContext(c: RunsContext, requested: CallerContext | undefined): CallerContext {
-  checkNestedObject("context", requested, ["caller", "residency"]);
+  checkNestedObject("context", requested, [...ownerFields, "residency"]);
   return { ...requested, ...c.get("known") };
 }

@@ -4,6 +4,7 @@
  */
 
 import type { ItemScope, ItemsApi, PutItemRequest } from "../run/api/thread-search-and-store-api.ts";
+import { ownerInTenant } from "../run/owner.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import { retryOnConflict } from "../run/store/document-scans-and-updates.ts";
@@ -25,7 +26,7 @@ export class RecordStore {
     this.#items = items;
     this.#scope = { ...scope, tenant: langgraphTenant };
     this.#owner = `tenant:${tenant ?? ""}`;
-    this.#context = tenant === undefined ? context : { ...context, caller: tenant };
+    this.#context = tenant === undefined ? context : { ...context, ...ownerInTenant(tenant, context) };
   }
 
   async get<T>(collection: Collection, key: string): Promise<T | undefined> {

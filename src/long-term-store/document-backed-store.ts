@@ -1,6 +1,5 @@
 /** Implements the long-term store on the documents of any saver. */
 
-import { checkTenant } from "../auth/tenant-isolation.ts";
 import { compareCodePoints } from "../checkpoint/code-point-order.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import type { SearchIndex } from "../checkpoint/search-index-interface.ts";
@@ -16,6 +15,7 @@ import type {
   SearchItemsRequest,
   StoreItem,
 } from "../run/api/thread-search-and-store-api.ts";
+import { checkTenant, type Owned, ownerOf } from "../run/owner.ts";
 import { checkCount } from "../run/request/field-validators.ts";
 import { checkJsonObject } from "../run/request/metadata.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
@@ -45,13 +45,12 @@ const maxDimensions = 16_000;
 const rankedKeysPerPage = 1_000;
 
 /** Who uses the store. */
-export interface ItemAccess {
+export interface ItemAccess extends Owned {
   readonly ports: Pick<Ports, "clock" | "ids">;
   /** Whether an item with this residency rule may be read, replaced or deleted. */
   readonly allows: (rule: ResidencyRule) => boolean;
   /** The rule that written items are bound to. */
   readonly residency?: ResidencyRule | undefined;
-  readonly caller?: string | undefined;
 }
 
 /** The items of one tenant in one zone's store. */
@@ -80,7 +79,7 @@ export class DocumentBackedStore implements ItemsApi {
   }
 
   async putItem({ namespace, key, value, ttlMs, ifUpdatedAtMs, embedding, ...scope }: PutItemRequest): Promise<void> {
-    const { ports, residency, caller } = this.#access;
+    const { ports, residency, caller, user } = this.#access;
     const { saver, zone, region, tenant } = await this.#partition(scope);
     const documentKey = itemKey(zone, tenant, namespace, key);
     checkJsonObject("value", value, maxValueBytes);
@@ -109,7 +108,7 @@ export class DocumentBackedStore implements ItemsApi {
         value: encodeItemRecord({
           item,
           residency: intersectRules(previous?.residency, residency),
-          caller: caller ?? previous?.caller,
+          ...ownerOf(caller || user || !previous ? this.#access : previous),
         }),
         embedding: embedding ?? null,
       });

@@ -5,6 +5,7 @@
 import { invalid } from "../errors.ts";
 import type { StoreItem } from "../run/api/thread-search-and-store-api.ts";
 import { checkName, zoned } from "../run/ids.ts";
+import type { Owned } from "../run/owner.ts";
 import { checkLength, isObject } from "../run/request/field-validators.ts";
 import { hashJson } from "../run/request/metadata.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
@@ -18,11 +19,10 @@ const keyedLabels = 8;
 const labelHashDigits = 12;
 const addressHashDigits = 40;
 
-export interface ItemRecord {
+/** The owner is whoever wrote the item last. */
+export interface ItemRecord extends Owned {
   readonly item: StoreItem;
   readonly residency?: ResidencyRule | undefined;
-  /** Who wrote the item last, for erasure. */
-  readonly caller?: string | undefined;
 }
 
 /** The tenant is "" for items that belong to none. */

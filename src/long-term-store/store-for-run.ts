@@ -6,18 +6,18 @@ import type { Ports } from "../ports.ts";
 import { checkOutboundCall } from "../residency/check-outbound-call.ts";
 import { type DataMethod, interceptDataCalls } from "../run/api/intercept-data-api-calls.ts";
 import { zoneOf } from "../run/ids.ts";
+import { type Owned, ownerOf, tenantOf } from "../run/owner.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
 import { eachRun } from "../run/store/run-store-interface.ts";
 import { loadThreadRecord } from "../run/store/thread-record.ts";
 import { type Metrics, noMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { LongTermStore } from "./long-term-store.ts";
 
-export interface StoreRun {
+export interface StoreRun extends Owned {
   /** Absent if the graph has no checkpointer. */
   readonly saver?: Saver | undefined;
   readonly ports: Pick<Ports, "clock" | "ids">;
   readonly threadId: string;
-  readonly caller?: string | undefined;
   readonly residency?: ResidencyRule | undefined;
   readonly metrics?: Metrics;
 }
@@ -26,7 +26,7 @@ export interface StoreRun {
 export type StoreCallGuard = (call: () => Promise<unknown>, method: DataMethod) => Promise<unknown>;
 
 export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => call()): LongTermStore {
-  const { saver, ports, threadId, caller, residency, metrics = noMetrics } = run;
+  const { saver, ports, threadId, residency, metrics = noMetrics } = run;
   // An item that a run reads can end up in its state, so its own rule must be at least as strict as the item's.
   const allows = ({ regions }: ResidencyRule) =>
     residency?.regions.every((region) => regions.includes(region)) ?? false;
@@ -41,7 +41,7 @@ export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => cal
     const { DocumentBackedStore } = await import("./document-backed-store.ts");
     return await guard(async () => {
       owner ??= { tenant: await findTenant(saver, run) };
-      return await forward(new DocumentBackedStore(saver, { ports, allows, residency, caller }), {
+      return await forward(new DocumentBackedStore(saver, { ports, allows, residency, ...ownerOf(run) }), {
         ...request,
         ...owner,
       });
@@ -53,11 +53,16 @@ export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => cal
 }
 
 /**
+ * Returns the tenant that the run states, or else that of its thread.
+ *
  * A thread belongs to a tenant if its ID has the tenant's prefix and the tenant has used it. The prefix alone is not
  * enough, since any ID may contain a slash. Nor is this run's caller, since an operator may resume a tenant's thread.
  */
-export async function findTenant(saver: Saver, { threadId, caller }: StoreRun): Promise<string | undefined> {
+export async function findTenant(saver: Saver, run: StoreRun): Promise<string | undefined> {
+  const { threadId, caller, user, tenant } = run;
+  if (tenant !== undefined || (user && caller)) return tenantOf(run);
   const [, prefix] = /^(?:[a-z0-9-]+::)?([\w.@-]{1,64})\//.exec(threadId) ?? [];
+  if (prefix === user) return undefined;
   if (prefix === undefined || prefix === caller) return prefix;
   for await (const { spec } of eachRun(saver, { threadId, limit: 100 }))
     if (callersOf(spec).includes(prefix)) return prefix;

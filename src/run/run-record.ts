@@ -5,6 +5,7 @@
  * claiming worker changes it under the thread's fence (docs/internals/protocol.md, P11).
  */
 import type { ErrorValue } from "../errors.ts";
+import type { Owner } from "./owner.ts";
 
 /**
  * A run goes from `queued` to `running` to a terminal status, and a hand-off returns it to `queued`. `interrupted` is
@@ -47,7 +48,7 @@ export type Priority = "high" | "normal" | "low";
 /** The run priorities, highest first. */
 export const priorities: readonly Priority[] = ["high", "normal", "low"];
 
-export interface RunSpec {
+export interface RunSpec extends Owner {
   readonly runId: string;
   readonly threadId: string;
   readonly kind: RunKind;
@@ -61,9 +62,7 @@ export interface RunSpec {
   /** Earlier runs on the thread, starting at `fromTicket`, are cancelled and optionally rolled back (P15). */
   readonly displaces?: { readonly how: "interrupt" | "rollback"; readonly fromTicket: number };
   readonly residency?: ResidencyRule;
-  /** The tenant, user or service that submitted the run. Must not be a secret. */
-  readonly caller?: string;
-  /** The queue key for limits and fair scheduling. Default: `caller`. */
+  /** The queue key for limits and fair scheduling. Default: `caller`, else the tenant, else `user`. */
   readonly key?: string;
   readonly priority?: Priority;
   readonly correlationId: string;
@@ -179,9 +178,9 @@ export function movedVersion({ history }: RunState): string | undefined {
   return history.findLast(({ nextVersion }) => nextVersion !== undefined)?.nextVersion;
 }
 
-/** Returns the run's queue key, or "" if it has neither a key nor a caller. */
-export function keyOf({ key, caller = "" }: RunSpec): string {
-  return key ?? caller;
+/** Returns the run's queue key, or "" if it has neither a key nor an owner. */
+export function keyOf({ key, caller, tenant, user = "" }: RunSpec): string {
+  return key ?? caller ?? (tenant || user);
 }
 
 /** Returns true if a run with this status has ended. */

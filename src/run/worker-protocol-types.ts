@@ -4,6 +4,7 @@
  */
 import type { ErrorValue } from "../errors.ts";
 import type { EventKind, RunEvent } from "./events/run-event.ts";
+import type { Owner } from "./owner.ts";
 import type { ResidencyRule, RunKind, RunStatus, TraceContext } from "./run-record.ts";
 
 export interface GraphRef {
@@ -50,8 +51,7 @@ export interface WorkerInfo {
   readonly regionToken?: string;
 }
 
-export interface RunContext {
-  readonly caller?: string;
+export interface RunContext extends Owner {
   readonly residency?: ResidencyRule;
   readonly trace?: TraceContext;
   readonly correlationId: string;

@@ -1,5 +1,4 @@
 /** Runs a search request against a saver: validates it, queries each zone, and loads one page of results. */
-import { checkTenant } from "../auth/tenant-isolation.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import {
   mergeHits,
@@ -11,6 +10,7 @@ import {
 import { invalid } from "../errors.ts";
 import type { SearchRequest } from "../run/api/thread-search-and-store-api.ts";
 import { checkId, zoned, zoneOf } from "../run/ids.ts";
+import { checkTenant } from "../run/owner.ts";
 import { checkCount, checkLength, checkOneOf } from "../run/request/field-validators.ts";
 import { checkMetadata, metadataTerms } from "../run/request/metadata.ts";
 import { scanningIndex } from "./scanning-index.ts";

@@ -33,6 +33,7 @@ export function runView({ spec, state, active }: RunRecord): RunView {
     correlationId: spec.correlationId,
     history: state.history,
     ...(spec.caller === undefined ? {} : { caller: spec.caller }),
+    ...(spec.user === undefined ? {} : { user: spec.user }),
     ...(spec.metadata === undefined ? {} : { metadata: JSON.parse(spec.metadata) as JsonObject }),
     ...(owner === null || owner === "" ? {} : { workerId: owner }),
     ...(outcome?.checkpointId ? { checkpointId: outcome.checkpointId } : {}),

@@ -32,6 +32,7 @@ import {
 import type { GraphDescription, Timeline, TimelineRequest } from "../run/api/timeline-and-graph-api.ts";
 import { checkId, checkZone, zoned, zoneOf } from "../run/ids.ts";
 import { isPlaceholderRun } from "../run/lifecycle/claim-only-runs.ts";
+import { type Owner, ownerOf } from "../run/owner.ts";
 import { checkContext, checkOneOf } from "../run/request/field-validators.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
 import { checkMetadata, definedEntries, metadataTerms } from "../run/request/metadata.ts";
@@ -67,7 +68,7 @@ export interface DataServiceOptions {
 
 const stoppedStatuses: readonly ThreadStatus[] = ["interrupted", "error"];
 
-type Writer = Pick<ItemAccess, "caller" | "residency">;
+type Writer = Owner & Pick<ItemAccess, "residency">;
 
 /** Searches omit what a residency rule withholds instead of redacting it, because a match would reveal its metadata. */
 export class DataService implements DataApi {
@@ -120,7 +121,7 @@ export class DataService implements DataApi {
     const { metadata = {}, ifExists } = request;
     checkMetadata(metadata);
     checkOneOf("ifExists", ifExists, ["reject", "return"]);
-    const { caller, residency } = this.#resolveWriter(request.context);
+    const { residency, ...owner } = this.#resolveWriter(request.context);
     const threadId = request.threadId ?? zoned((await this.#saver.identity()).zone, ids.next());
     await this.#checkAccess({ ...request, threadId });
     return await retryOnConflict(async () => {
@@ -135,7 +136,7 @@ export class DataService implements DataApi {
       await this.#enforcer.checkThread(threadId, residency);
       const nowMs = clock.wallMs();
       const fields = { metadata, createdAtMs: nowMs, updatedAtMs: nowMs };
-      await this.#putRecord(threadId, { ...fields, caller }, null);
+      await this.#putRecord(threadId, { ...fields, ...owner }, null);
       return { threadId, status: "idle", ...fields };
     });
   }
@@ -240,7 +241,7 @@ export class DataService implements DataApi {
       ? this.#enforcer.resolveRule(context.residency, callerRule)
       : this.#enforcer.read(context.residency);
     this.#enforcer.checkReader(residency);
-    return { caller: context.caller, residency };
+    return { ...ownerOf(context), residency };
   }
 
   #allows({ readerRegion }: DataRequest, rule: ResidencyRule | undefined): boolean {

@@ -5,6 +5,7 @@
 import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
 import { deriveRunId } from "../run/derive-run-id.ts";
 import { toolFingerprint } from "../run/graph-version.ts";
+import { ownerOf } from "../run/owner.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
 import { currentGraph, type RunRecord, type RunSpec } from "../run/run-record.ts";
 import type { BoundRequest } from "../run/runner-interface.ts";
@@ -40,7 +41,7 @@ export function submittedGraph({ runId, kind, input, graph }: RunSpec): RunSpec[
  * A cancellation that arrived just as the run began to wait is carried over.
  */
 export function buildWakeRequest(waiting: RunRecord, cancel: boolean = waiting.state.cancelRequested): BoundRequest {
-  const { runId, threadId, correlationId, caller, metadata, settings } = waiting.spec;
+  const { runId, threadId, correlationId, metadata, settings } = waiting.spec;
   const { maxSteps, maxAttempts, deadlineMs, key, priority } = waiting.spec;
   const { version } = submittedGraph(waiting.spec);
   const wake: WakeInput = { after: runId, cancel, ...(toolFingerprint(version) && { submittedVersion: version }) };
@@ -50,7 +51,7 @@ export function buildWakeRequest(waiting: RunRecord, cancel: boolean = waiting.s
     graph: currentGraph(waiting),
     kind: "resume",
     input: encodeValue({ answers: { kind: "none" }, wake }),
-    context: { correlationId, ...(caller === undefined ? {} : { caller }) },
+    context: { correlationId, ...ownerOf(waiting.spec) },
     events: [],
     maxAttempts,
     ...(maxSteps === 0 ? {} : { maxSteps }),

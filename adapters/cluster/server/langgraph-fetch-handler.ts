@@ -118,7 +118,8 @@ function createAuthenticator(
     };
     const { tenant, reauthorize } = caller;
     const context = normalizeRunContext({
-      ...(auth.user && { caller: auth.user.identity }),
+      // An end user is never a tenant. Credentials with a tenant replace `caller` and `tenant`.
+      ...(auth.user && { caller: auth.user.identity, user: auth.user.identity, tenant: "" }),
       ...(await contextOf?.(headers)),
     });
     const rules = [context.residency?.regions, caller.residency].filter((names) => names !== undefined);

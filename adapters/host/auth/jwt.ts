@@ -10,8 +10,8 @@ import {
 } from "jose";
 import { checkResidency } from "../../../src/auth/caller-scope.ts";
 import { type Access, type Action, actions, readBearerToken } from "../../../src/auth/grant.ts";
-import { checkTenant } from "../../../src/auth/tenant-isolation.ts";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
+import { checkTenant } from "../../../src/run/owner.ts";
 
 /** The identity provider whose tokens are accepted. */
 export interface JwtIssuer {

@@ -5,6 +5,7 @@ import type { Ports } from "../../ports.ts";
 import type { AuditWriter } from "../../residency/audit/audit-writer.ts";
 import type { RegionChecker } from "../../residency/enforcement-points.ts";
 import { splitFingerprint } from "../../run/graph-version.ts";
+import { ownerOf } from "../../run/owner.ts";
 import { currentGraph, logNames } from "../../run/run-record.ts";
 import { hasCapability } from "../../run/worker-capabilities.ts";
 import type { Dispatch } from "../../run/worker-protocol-types.ts";
@@ -90,7 +91,7 @@ export class DispatchSender {
     epoch: number | undefined,
   ): Dispatch {
     const { spec, state } = tracked.record;
-    const { runId, threadId, correlationId, caller, residency, deadlineMs } = spec;
+    const { runId, threadId, correlationId, residency, deadlineMs } = spec;
     const trace = span.trace ?? spec.trace;
     const graph = currentGraph(tracked.record);
     return {
@@ -101,7 +102,7 @@ export class DispatchSender {
       graph: hasCapability(info, "tool-fingerprint") ? splitFingerprint(graph) : graph,
       context: {
         correlationId,
-        ...(caller === undefined ? {} : { caller }),
+        ...ownerOf(spec),
         ...(residency ? { residency } : {}),
         ...(trace ? { trace } : {}),
       },

@@ -13,6 +13,7 @@ import type { Zones } from "../../residency/zones.ts";
 import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
+import { ownerOf } from "../../run/owner.ts";
 import { type RunSettings, readSettings } from "../../run/request/run-settings.ts";
 import { isTerminal, type ResidencyRule, type TraceContext } from "../../run/run-record.ts";
 import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
@@ -134,7 +135,7 @@ class RunAttempt {
       attempt: identity.attempt,
       epoch: identity.epoch,
       ticket: claim.record.ticket,
-      caller: claim.record.spec.caller,
+      ...ownerOf(claim.record.spec),
       maxSteps: maxSteps || plan.maxSteps,
       maxStepsPlan: plan,
       ports,

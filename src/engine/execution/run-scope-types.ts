@@ -9,6 +9,7 @@ import type { Ports } from "../../ports.ts";
 import type { Zones } from "../../residency/zones.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
+import type { Owned } from "../../run/owner.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
 import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
 import type { Metrics } from "../../telemetry/metrics/metrics-interface.ts";
@@ -19,11 +20,10 @@ import type { Journal } from "../persistence/checkpoint-journal.ts";
 import type { DurableWaitManager } from "../waits/durable-wait-manager.ts";
 import type { CancellationScope } from "./cancellation-scope.ts";
 
-export interface RunScope {
+export interface RunScope extends Owned {
   readonly runId: string;
   readonly threadId: string;
   readonly correlationId: string;
-  readonly caller?: string | undefined;
   readonly attempt: number;
   readonly epoch: number;
   readonly maxSteps: number;

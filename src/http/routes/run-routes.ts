@@ -48,11 +48,19 @@ export function addRunRoutes(
   });
 
   app.get("/runs", async (c) => {
-    const { thread, graph, caller, after, limit } = c.req.query();
+    const { thread, graph, caller, user, after, limit } = c.req.query();
     const statuses = c.req.queries("status") as RunStatus[] | undefined;
     return c.json(
       await runs.list(
-        omitUndefined({ statuses, threadId: thread, graph, caller, after, limit: parseQueryInteger("limit", limit) }),
+        omitUndefined({
+          statuses,
+          threadId: thread,
+          graph,
+          caller,
+          user,
+          after,
+          limit: parseQueryInteger("limit", limit),
+        }),
       ),
     );
   });

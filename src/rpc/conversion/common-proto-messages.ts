@@ -3,7 +3,8 @@ import { create } from "@bufbuild/protobuf";
 import { type ErrorCause, type ErrorValue, invalid, isErrorCode } from "../../errors.ts";
 import { chainCauses, flattenCauses, maxCauses } from "../../run/errors/serialize-error-cause.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
-import { baseVersion, toolFingerprint, withFingerprint } from "../../run/graph-version.ts";
+import { baseVersion, baseVersion, toolFingerprint, withFingerprint } from "../../run/graph-version.ts";
+import { ownerOf } from "../../run/owner.ts";
 import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
 import type { GraphRef, RunContext, RunEnd, StoreRef, WorkerInfo } from "../../run/worker-protocol-types.ts";
 import * as run from "../gen/agentmatic/v1/run_pb.ts";
@@ -96,6 +97,8 @@ export function workerFromWire(path: string, message: worker.WorkerInfo | undefi
 export function contextToWire(context: RunContext): run.RunContext {
   return create(run.RunContextSchema, {
     caller: context.caller ?? "",
+    user: context.user,
+    tenant: context.tenant,
     residency: context.residency && ruleToWire(context.residency),
     trace: context.trace && { ...context.trace },
     correlationId: context.correlationId,
@@ -106,7 +109,9 @@ export function contextToWire(context: RunContext): run.RunContext {
 export function contextFromWire(message: run.RunContext | undefined): RunContext {
   const trace = message?.trace?.traceparent ? traceFromWire(message.trace) : undefined;
   return {
-    ...(message?.caller ? { caller: message.caller } : {}),
+    ...ownerOf(message ?? {}),
+    // An empty user is passed on so that validation rejects it.
+    ...(message?.user === "" && { user: "" }),
     ...(message?.residency ? { residency: { regions: [...message.residency.regions] } } : {}),
     ...(trace ? { trace } : {}),
     correlationId: message?.correlationId ?? "",

@@ -26,6 +26,7 @@ export const fieldLimits: Readonly<Record<string, number>> = {
     maxNameLength,
     "as_node",
     "caller",
+    "user",
     "checkpoint_id",
     "coordinator_id",
     "correlation_id",

@@ -130,12 +130,13 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
         for await (const frame of withHeartbeats(frames, undefined, timers)) yield frame ? frameToWire(frame) : {};
       }, mapError),
     get: unary(async ({ runId }) => ({ run: runToWire(await runs.get(runId)) })),
-    list: unary(async ({ statuses, threadId, graph, caller, after, limit }) => {
+    list: unary(async ({ statuses, threadId, graph, caller, user, after, limit }) => {
       const page = await runs.list({
         statuses: statuses.map((status, index) => statusFromWire(`statuses[${index}]`, status)),
         ...optionalString("threadId", threadId),
         ...optionalString("graph", graph),
         ...optionalString("caller", caller),
+        ...optionalString("user", user),
         ...optionalString("after", after),
         ...optionalNumber("limit", limit),
       });

@@ -15,6 +15,8 @@ export interface RunView {
   readonly cancelRequested: boolean;
   readonly createdAtMs: number;
   readonly caller?: string;
+  /** The person that the run acts for. */
+  readonly user?: string;
   readonly metadata?: JsonObject;
   readonly correlationId: string;
   /** The worker that is executing the run or executed it last. */

@@ -148,6 +148,8 @@ export interface ListRunsRequest {
   /** The name of a graph. */
   readonly graph?: string;
   readonly caller?: string;
+  /** The person that the run acts for. */
+  readonly user?: string;
   /** The `next` cursor of the previous page. */
   readonly after?: string;
   readonly limit?: number;

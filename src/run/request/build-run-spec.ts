@@ -3,6 +3,7 @@ import { invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
 import { checkId, newRunId, zoneOf } from "../ids.ts";
+import { ownerOf } from "../owner.ts";
 import { type Priority, priorities, type RunKind, type RunSpec } from "../run-record.ts";
 import type { GraphRef, RunContext } from "../worker-protocol-types.ts";
 import { checkContext, checkCount, checkLength, checkOneOf } from "./field-validators.ts";
@@ -84,12 +85,12 @@ export function buildRunSpec(fields: SpecFields, ports: Ports): RunSpec {
     maxSteps: fields.maxSteps ?? 0,
     maxAttempts: fields.maxAttempts ?? defaultMaxAttempts,
     createdAtMs: ports.clock.wallMs(),
+    ...ownerOf(context),
   };
   if (fromCheckpointId !== undefined) spec.fromCheckpointId = fromCheckpointId;
   if (fields.deadlineMs !== undefined) spec.deadlineMs = fields.deadlineMs;
   if (fields.settings !== undefined) spec.settings = fields.settings;
   if (context.residency) spec.residency = { regions: [...context.residency.regions] };
-  if (context.caller) spec.caller = context.caller;
   if (fields.key !== undefined) spec.key = fields.key;
   if (fields.priority !== undefined) spec.priority = fields.priority;
   if (trace) spec.trace = trace;

@@ -2,6 +2,7 @@
 import { invalid } from "../../errors.ts";
 import { type EventKind, eventKinds, isNotice } from "../events/run-event.ts";
 import { checkName } from "../ids.ts";
+import { checkOwner, ownerFields } from "../owner.ts";
 import type { RunContext } from "../worker-protocol-types.ts";
 
 /** Throws `InvalidArgument` unless the value is a whole number within the bounds. */
@@ -47,9 +48,11 @@ export function checkLength(field: string, name: string): void {
 /** Throws `InvalidArgument` if a context field has the wrong type or is too long. */
 export function checkContext(context: unknown): asserts context is Partial<RunContext> {
   if (!isObject(context)) throw invalid("context", "must be an object");
-  checkStrings(context, "", ["caller", "correlationId"]);
-  const { trace, residency, caller, correlationId } = context;
+  checkStrings(context, "", [...ownerFields, "correlationId"]);
+  const { trace, residency, caller, user, correlationId } = context;
   if (typeof caller === "string") checkLength("caller", caller);
+  if (typeof user === "string") checkLength("user", user);
+  checkOwner(context);
   if (typeof correlationId === "string") checkName("correlationId", correlationId);
   if (trace !== undefined) {
     if (!isObject(trace) || typeof trace.traceparent !== "string") {

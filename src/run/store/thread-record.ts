@@ -1,5 +1,6 @@
 /** A thread's metadata is a separate document, so changing it needs no claim and commits never touch it. */
 import type { Ports } from "../../ports.ts";
+import type { Owned } from "../owner.ts";
 import { isObject } from "../request/field-validators.ts";
 import type { JsonObject } from "../request/json-types.ts";
 import { metadataTerms } from "../request/metadata.ts";
@@ -16,12 +17,11 @@ export const threadRecordPrefix = "thread/";
 export const temporaryKey = "__temporary__";
 const format = 1;
 
-export interface ThreadRecord {
+/** The owner is whoever created the thread. */
+export interface ThreadRecord extends Owned {
   readonly metadata: JsonObject;
   readonly createdAtMs: number;
   readonly updatedAtMs: number;
-  /** Who created the thread, for erasure. */
-  readonly caller?: string | undefined;
 }
 
 export function encodeThreadRecord(threadId: string, record: ThreadRecord): Omit<DocumentPut, "version" | "expected"> {

@@ -5,6 +5,7 @@ import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts"
 import type { EncodedValues, Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError, type ErrorValue, invalid } from "../../errors.ts";
 import type { Logger } from "../../ports.ts";
+import { type Owner, ownerOf } from "../../run/owner.ts";
 import { termLength } from "../../run/request/metadata.ts";
 import {
   isTerminal,
@@ -37,7 +38,7 @@ export interface EncryptedOptions {
 
 /**
  * Wraps a saver so that all content is encrypted with AES-256-GCM: state, task writes, interrupts, resume values,
- * inputs, settings, callers and error messages. IDs, statuses, counters, times, and the names of graphs, nodes,
+ * inputs, settings, callers, users and error messages. IDs, statuses, counters, times, and the names of graphs, nodes,
  * channels and workers stay readable.
  *
  * Reading unencrypted or moved data fails with `DataLoss`, so start with an empty store and copy existing threads into
@@ -81,7 +82,16 @@ class Encryption implements ContentTransform {
   }
 
   async writeSpec(spec: RunSpec): Promise<RunSpec> {
-    const { caller: _caller, key: _key, metadata: _metadata, terms, trace, ...plainFields } = spec;
+    const {
+      caller: _caller,
+      user: _user,
+      tenant: _tenant,
+      key: _key,
+      metadata: _metadata,
+      terms,
+      trace,
+      ...plainFields
+    } = spec;
     const [input, settings, inputHash] = await Promise.all([
       this.write(spec.input, inputLocation(spec)),
       this.write(packPrivate(spec), settingsLocation(spec)),
@@ -104,14 +114,24 @@ class Encryption implements ContentTransform {
       this.read(stored.input, inputLocation(stored)),
       this.read(sealed, settingsLocation(stored)),
     ]);
-    const { inputHash, settings, caller, key, metadata, terms = "", tracestate, baggage, end } = unpackPrivate(packed);
+    const {
+      inputHash,
+      settings,
+      key,
+      metadata,
+      terms = "",
+      tracestate,
+      baggage,
+      end,
+      ...owner
+    } = unpackPrivate(packed);
     const fullTrace = trace && { ...trace, ...(tracestate && { tracestate }), ...(baggage && { baggage }) };
     const spec = {
       ...plainFields,
       input,
       inputHash,
       ...(settings && { settings }),
-      ...(caller === undefined ? {} : { caller }),
+      ...ownerOf(owner),
       ...(key === undefined ? {} : { key }),
       ...(metadata === undefined ? {} : { metadata, terms }),
       ...(fullTrace && { trace: fullTrace }),
@@ -203,11 +223,10 @@ function decodeCiphertext(base64: string | undefined, { title }: ValueLocation):
 }
 
 /** The confidential fields of a run spec, which are encrypted together and stored in its `settings`. */
-interface PrivateFields {
+interface PrivateFields extends Owner {
   /** The original, unkeyed hash. */
   readonly inputHash: string;
   readonly settings?: Uint8Array;
-  readonly caller?: string;
   readonly key?: string;
   readonly metadata?: string;
   readonly terms?: string;
@@ -220,10 +239,11 @@ interface PrivateFields {
   readonly end?: "sealed";
 }
 
-function packPrivate({ inputHash, settings, caller, key, metadata, terms, trace }: RunSpec): Uint8Array {
+function packPrivate(spec: RunSpec): Uint8Array {
+  const { inputHash, settings, key, metadata, terms, trace } = spec;
   const texts = {
     inputHash,
-    caller,
+    ...ownerOf(spec),
     key,
     metadata,
     terms,

@@ -4,7 +4,7 @@
  * documents.
  */
 
-import { belongsToTenant, checkTenant } from "../../auth/tenant-isolation.ts";
+import { belongsToTenant } from "../../auth/tenant-isolation.ts";
 import { callersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
@@ -12,6 +12,7 @@ import { decodeItemRecord } from "../../long-term-store/item-record.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
 import { auditRecordPrefix, readLinkedThread } from "../../residency/audit/audit-record-store.ts";
 import { end } from "../../run/lifecycle/state-transitions.ts";
+import { checkTenant } from "../../run/owner.ts";
 import type { RunRecord, RunStatus } from "../../run/run-record.ts";
 import {
   deleteByKey,

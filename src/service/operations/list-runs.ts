@@ -1,4 +1,4 @@
-/** Lists runs, applying the graph and caller filters that stores do not support. */
+/** Lists runs, applying the graph, caller and user filters that stores do not support. */
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { ListRunsRequest, RunsPage, RunView } from "../../run/api/runs-api.ts";
 import { isPlaceholderRun } from "../../run/lifecycle/claim-only-runs.ts";
@@ -16,7 +16,7 @@ export async function listRuns(
   request: ListRunsRequest,
   toView: (record: RunRecord) => Promise<RunView>,
 ): Promise<RunsPage> {
-  const { statuses, threadId, graph, caller, limit = defaultPageSize } = request;
+  const { statuses, threadId, graph, caller, user, limit = defaultPageSize } = request;
   checkCount("limit", limit, 1, maxPageSize);
   for (const status of statuses ?? []) checkOneOf("statuses", status, runStatuses);
   const runs: RunView[] = [];
@@ -33,6 +33,7 @@ export async function listRuns(
       after = spec.runId;
       if (isPlaceholderRun(spec) || (graph !== undefined && spec.graph.name !== graph)) continue;
       if (caller !== undefined && spec.caller !== caller) continue;
+      if (user !== undefined && spec.user !== user) continue;
       runs.push(await toView(record));
       if (runs.length === limit) return { runs, next: after };
     }

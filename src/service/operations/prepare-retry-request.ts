@@ -5,6 +5,7 @@ import { readPublishedDetails } from "../../checkpoint/langgraph/hosted-graph-ch
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { ResumeValues } from "../../engine/interrupts/resume-values.ts";
 import { AgentmaticError } from "../../errors.ts";
+import { ownerOf } from "../../run/owner.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
 import { currentGraph, type RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
@@ -20,7 +21,7 @@ export async function prepareRetryRequest(
 ): Promise<BoundRequest> {
   const { saver } = coordinator;
   const { spec } = record;
-  const { runId, threadId, graph, kind, input, fromCheckpointId, caller, correlationId, key, priority } = spec;
+  const { runId, threadId, graph, kind, input, fromCheckpointId, correlationId, key, priority } = spec;
   const [newest] = await saver.list({ threadId, runId, limit: 1 });
   // An adopted LangGraph.js checkpoint is older than the run, and does not contain its input.
   const last = newest && readPublishedDetails(newest.checkpoint)?.adopted ? undefined : newest;
@@ -36,7 +37,7 @@ export async function prepareRetryRequest(
     runId: retryRunId,
     threadId,
     graph: await resolveGraphVersion(coordinator, graph.name, threadId, currentGraph(record).version),
-    context: { correlationId, ...(caller === undefined ? {} : { caller }) },
+    context: { correlationId, ...ownerOf(spec) },
     ...(callerRule ? { within: [callerRule] } : {}),
     ...(spec.maxSteps === 0 ? {} : { maxSteps: spec.maxSteps }),
     maxAttempts: spec.maxAttempts,

@@ -7,6 +7,7 @@ import type { StateUpdateRequest } from "../../engine/state/state-update-request
 import { AgentmaticError } from "../../errors.ts";
 import type { ForkRequest, NewRunOptions } from "../../run/api/runs-api.ts";
 import { deriveRunId } from "../../run/derive-run-id.ts";
+import { ownerOf } from "../../run/owner.ts";
 import type { RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { CallerRule } from "../bind-caller-residency-rule.ts";
@@ -40,7 +41,7 @@ export async function prepareFork(
   const input = encodeValue({ kind: "copy", threadId, checkpointId: from } satisfies StateUpdateRequest);
   // A requested rule must not be wider than the caller's, so the two are intersected through `within` instead.
   const within = callerRule && (residency ? [residency, callerRule] : [callerRule]);
-  const context = { caller: previousRun.spec.caller ?? "", ...(residency && !callerRule ? { residency } : {}) };
+  const context = { ...ownerOf(previousRun.spec), ...(residency && !callerRule ? { residency } : {}) };
   return {
     options: { runId, whenBusy: "reject", context },
     previousRun,

@@ -1,0 +1,62 @@
+/** Says whose data a run, thread, schedule or memory item holds. Isolation, erasure and export all start from this. */
+import { invalid } from "../errors.ts";
+
+/** The tenant and the person that a record belongs to. `encrypted()` encrypts these fields. None may be a secret. */
+export interface Owner {
+  /** Who made the request. Together with `user` it names the tenant; alone, it may be a tenant, a person or a service. */
+  readonly caller?: string;
+  /** The person that the request acts for, unique within the tenant. Erasure and export find data by this name. */
+  readonly user?: string;
+  /** The tenant, whatever `caller` says, or "" for none. Servers set it from the request's credentials. */
+  readonly tenant?: string;
+}
+
+/** Any object with an owner's fields, such as a run spec, a context or a thread record. */
+export type Owned = { readonly [Field in keyof Owner]?: Owner[Field] | undefined };
+
+export const ownerFields = ["caller", "user", "tenant"] as const satisfies readonly (keyof Owner)[];
+
+/** Reserved for LangGraph's threads and for the records of the LangGraph API. */
+const reservedTenant = "lg";
+const tenantNamePattern = /^[\w.@-]{1,64}$/;
+
+/** Copies the owner's fields. Whatever continues or derives from a record must inherit all of them. */
+export function ownerOf({ caller, user, tenant }: Owned): Owner {
+  return { ...(caller && { caller }), ...(user && { user }), ...(tenant !== undefined && { tenant }) };
+}
+
+/** Returns the tenant that an owner states. A lone `caller` states none: only its thread's ID can show it is a tenant. */
+export function tenantOf({ caller, user, tenant }: Owned): string | undefined {
+  if (tenant !== undefined) return tenant || undefined;
+  return user && caller && isTenantName(caller) ? caller : undefined;
+}
+
+/** Returns the owner of a request that a tenant's credentials made. A `caller` that it names is one of its people. */
+export function ownerInTenant(tenant: string, { caller, user }: Owned = {}): Owner {
+  const person = user ?? (caller === tenant ? undefined : caller || undefined);
+  return { caller: tenant, tenant, ...(person !== undefined && { user: person }) };
+}
+
+/** Throws `InvalidArgument` for an empty user, which would own nothing, or an invalid tenant. */
+export function checkOwner({ caller, user, tenant }: Owned): void {
+  if (user === "") throw invalid("user", "must not be empty; omit it if the request acts for nobody");
+  if (tenant) checkTenant("tenant", tenant);
+  if (tenant === undefined && user && caller && caller !== user) checkTenant("caller", caller);
+}
+
+/**
+ * Throws `InvalidArgument` if the name is unsafe as an ID prefix. Long names are not echoed: they may be misplaced
+ * tokens.
+ */
+export function checkTenant(field: string, tenant: string): void {
+  if (typeof tenant !== "string") throw invalid(field, "must be a string");
+  if (isTenantName(tenant)) return;
+  if (tenant === reservedTenant)
+    throw invalid(field, `"${tenant}" is reserved for LangGraph threads; choose another name`);
+  const label = tenant.length < 16 ? `"${tenant}"` : "it";
+  throw invalid(field, `${label} must consist of 1 to 64 letters, digits or the characters . _ - @ to name a tenant`);
+}
+
+function isTenantName(name: string): boolean {
+  return name !== reservedTenant && tenantNamePattern.test(name);
+}
