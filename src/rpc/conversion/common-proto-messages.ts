@@ -3,7 +3,7 @@ import { create } from "@bufbuild/protobuf";
 import { type ErrorCause, type ErrorValue, invalid, isErrorCode } from "../../errors.ts";
 import { chainCauses, flattenCauses, maxCauses } from "../../run/errors/serialize-error-cause.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
-import { baseVersion, baseVersion, toolFingerprint, withFingerprint } from "../../run/graph-version.ts";
+import { baseVersion, toolFingerprint, withFingerprint } from "../../run/graph-version.ts";
 import { ownerOf } from "../../run/owner.ts";
 import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
 import type { GraphRef, RunContext, RunEnd, StoreRef, WorkerInfo } from "../../run/worker-protocol-types.ts";
