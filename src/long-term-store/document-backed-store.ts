@@ -19,6 +19,7 @@ import { checkTenant, type Owned, ownerOf } from "../run/owner.ts";
 import { checkCount } from "../run/request/field-validators.ts";
 import { checkJsonObject } from "../run/request/metadata.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
+import { writeDocument } from "../run/store/collections.ts";
 import { eachDocument, retryOnConflict } from "../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
@@ -101,7 +102,7 @@ export class DocumentBackedStore implements ItemsApi {
       const updatedAtMs = Math.max(Math.floor(nowMs), (previous?.item.updatedAtMs ?? 0) + 1);
       const times = { createdAtMs: previous?.item.createdAtMs ?? updatedAtMs, updatedAtMs };
       const item = { namespace, key, value, ...times, ...(ttlMs === undefined ? {} : { expiresAtMs: nowMs + ttlMs }) };
-      await saver.putDocument({
+      await writeDocument(saver, {
         key: documentKey,
         version: ports.ids.next(),
         expected: document?.version ?? null,

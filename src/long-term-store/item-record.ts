@@ -9,6 +9,7 @@ import type { Owned } from "../run/owner.ts";
 import { checkLength, isObject } from "../run/request/field-validators.ts";
 import { hashJson } from "../run/request/metadata.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
+import type { DocumentKey } from "../run/store/collections.ts";
 import { readVersionedDocument } from "../run/store/document-scans-and-updates.ts";
 import { damagedDocument, itemPrefix, type StoredDocument } from "../run/store/document-store-interface.ts";
 
@@ -26,18 +27,18 @@ export interface ItemRecord extends Owned {
 }
 
 /** The tenant is "" for items that belong to none. */
-export function namespaceKeyPrefix(zone: string, tenant: string, namespace: readonly string[]): string {
+export function namespaceKeyPrefix(zone: string, tenant: string, namespace: readonly string[]): DocumentKey {
   const labels = namespace.slice(0, keyedLabels).map((label) => `${hashJson(label, labelHashDigits)}/`);
-  return itemPrefix + zoned(zone, `${tenant}/${labels.join("")}`);
+  return `${itemPrefix}${zoned(zone, tenant)}/${labels.join("")}`;
 }
 
 /** Throws `InvalidArgument` for an invalid namespace or key. */
-export function itemKey(zone: string, tenant: string, namespace: readonly string[], key: string): string {
+export function itemKey(zone: string, tenant: string, namespace: readonly string[], key: string): DocumentKey {
   checkLabels("namespace", namespace);
   if (namespace.length === 0) throw invalid("namespace", "must have at least one label");
   if (typeof key !== "string" || key === "") throw invalid("key", "must be a non-empty string");
   checkLength("key", key);
-  return namespaceKeyPrefix(zone, tenant, namespace) + hashJson([namespace, key], addressHashDigits);
+  return `${namespaceKeyPrefix(zone, tenant, namespace)}${hashJson([namespace, key], addressHashDigits)}`;
 }
 
 export function checkLabels(field: string, labels: unknown): void {

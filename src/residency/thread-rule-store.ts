@@ -7,6 +7,7 @@ import { AgentmaticError } from "../errors.ts";
 import type { Ids } from "../ports.ts";
 import { isObject } from "../run/request/field-validators.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
+import { writeDocument } from "../run/store/collections.ts";
 import { type DocumentStore, damagedDocument, readDocument } from "../run/store/document-store-interface.ts";
 import { installedMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { createRegionChecker } from "./enforcement-points.ts";
@@ -110,7 +111,7 @@ export class ThreadRuleStore {
 
   async #put(threadId: string, expected: string | null, stored: StoredRule): Promise<void> {
     const value = encoder.encode(JSON.stringify(stored));
-    await this.#documents.putDocument({ key: prefix + threadId, version: this.#ids.next(), expected, value });
+    await writeDocument(this.#documents, { key: `${prefix}${threadId}`, version: this.#ids.next(), expected, value });
   }
 
   async #read(threadId: string): Promise<LoadedRule> {

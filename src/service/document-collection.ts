@@ -2,6 +2,7 @@
 import { AgentmaticError } from "../errors.ts";
 import type { Ids, Logger } from "../ports.ts";
 import { isObject } from "../run/request/field-validators.ts";
+import { type CollectionName, type DocumentWrite, writeDocument } from "../run/store/collections.ts";
 import { readDocumentVersion } from "../run/store/document-scans-and-updates.ts";
 import {
   type DocumentStore,
@@ -39,11 +40,11 @@ const encoder = new TextEncoder();
 export class DocumentCollection<T> {
   readonly #documents: DocumentStore;
   readonly #ids: Ids;
-  readonly #prefix: string;
+  readonly #prefix: `${CollectionName}/`;
   readonly #options: CollectionOptions<T>;
 
   /** Keys are prefixed with the collection's name. */
-  constructor(documents: DocumentStore, ids: Ids, name: string, options: CollectionOptions<T> = {}) {
+  constructor(documents: DocumentStore, ids: Ids, name: CollectionName, options: CollectionOptions<T> = {}) {
     this.#options = options;
     this.#documents = documents;
     this.#ids = ids;
@@ -96,13 +97,13 @@ export class DocumentCollection<T> {
   async put(name: string, value: T, expected: DocumentVersion | null): Promise<DocumentEntry<T> | undefined> {
     const stored: Stored<T> = { format, value };
     const bytes = encoder.encode(JSON.stringify(stored));
-    const put = {
-      key: this.#prefix + name,
+    const put: DocumentWrite = {
+      key: `${this.#prefix}${name}`,
       version: this.#ids.next(),
       expected: expected?.version ?? null,
       value: bytes,
     };
-    const isWritten = await tryCompareAndSet(this.#documents.putDocument(put));
+    const isWritten = await tryCompareAndSet(writeDocument(this.#documents, put));
     return isWritten ? { key: put.key, version: put.version, value } : undefined;
   }
 

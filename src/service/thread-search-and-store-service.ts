@@ -39,6 +39,7 @@ import { checkMetadata, definedEntries, metadataTerms } from "../run/request/met
 import { type CallerContext, normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
 import { type ResidencyRule, type RunRecord, runStatuses } from "../run/run-record.ts";
+import { writeDocument } from "../run/store/collections.ts";
 import { retryOnConflict } from "../run/store/document-scans-and-updates.ts";
 import { langgraphPrefix, stateThreadOf, threadOf } from "../run/store/langgraph-thread-ids.ts";
 import { activeRun } from "../run/store/run-store-interface.ts";
@@ -333,7 +334,7 @@ export class DataService implements DataApi {
   }
 
   #putRecord(threadId: string, record: ThreadRecord, expected: string | null): Promise<void> {
-    return this.#saver.putDocument({
+    return writeDocument(this.#saver, {
       ...encodeThreadRecord(threadId, record),
       version: this.#options.ports.ids.next(),
       expected,

@@ -8,6 +8,7 @@ import { checkContext } from "../run/request/field-validators.ts";
 import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
 import type { RunRecord } from "../run/run-record.ts";
+import { writeDocument } from "../run/store/collections.ts";
 import { encodeTimer, type Timer } from "../run/store/timer-documents.ts";
 import { earliestWakeMs, type WaitInterrupt } from "../waits/pending-waits.ts";
 import { readWaitStatus } from "../waits/read-wait-status.ts";
@@ -92,7 +93,7 @@ export class WaitingRuns {
       }
     } else if ((await saver.getRun(wakeRunId(runId)))?.spec.threadId === threadId) return true;
     // This process may not read the checkpoint, or an answer is being validated. A timer completes the cancellation.
-    await saver.putDocument(encodeTimer({ dueMs: ports.clock.wallMs(), runId, threadId, cancel: true }, ports.ids));
+    await writeDocument(saver, encodeTimer({ dueMs: ports.clock.wallMs(), runId, threadId, cancel: true }, ports.ids));
     return false;
   }
 

@@ -43,7 +43,7 @@ export async function writeThreadDocuments(target: ImportTarget, { record, inbox
     await inheritThreadRecord(saver, threadId, source, version);
   }
   if (inbox) {
-    const document = { key: inboxPrefix + threadId, version, value: inbox };
+    const document = { key: `${inboxPrefix}${threadId}` as const, version, value: inbox };
     const source = decodeInbox(document);
     if (!(await putIfAbsent(saver, document))) await new SignalInbox(saver, threadId, ports).merge(source);
   }

@@ -4,6 +4,7 @@ import type { Ports } from "../ports.ts";
 import { checkZone } from "../run/ids.ts";
 import { checkObject } from "../run/request/field-validators.ts";
 import type { SignalOptions, SignalReceipt } from "../run/request/signal-request.ts";
+import { writeDocument } from "../run/store/collections.ts";
 import { langgraphPrefix, threadOf } from "../run/store/langgraph-thread-ids.ts";
 import { encodeTimer } from "../run/store/timer-documents.ts";
 import { pendingWaits } from "./pending-waits.ts";
@@ -36,7 +37,7 @@ export async function sendSignal(
   checkZone((await saver.identity(threadId)).zone, "threadId", threadId);
   // This timer wakes the thread if the process dies after it has stored the signal.
   const recovery = encodeTimer({ dueMs: ports.clock.wallMs() + recoveryDelayMs, threadId }, ports.ids);
-  await saver.putDocument(recovery);
+  await writeDocument(saver, recovery);
   // If this fails, the timer fires once without effect.
   const deleteRecovery = () => saver.deleteDocument(recovery.key, recovery.version).catch(() => undefined);
   try {
@@ -56,6 +57,6 @@ export async function setSignalTimer(saver: Saver, threadId: string, ports: Port
   const waits = pendingWaits(await saver.get(threadId, ""));
   const runId = waits.find(({ wait, owner }) => owner && wait.kind === "signal")?.owner;
   if (runId !== undefined)
-    await saver.putDocument(encodeTimer({ dueMs: ports.clock.wallMs(), runId, threadId }, ports.ids));
+    await writeDocument(saver, encodeTimer({ dueMs: ports.clock.wallMs(), runId, threadId }, ports.ids));
   return runId;
 }

@@ -6,6 +6,7 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { checkName } from "../run/ids.ts";
 import { checkSignalName } from "../run/request/signal-request.ts";
+import { type DocumentKey, writeDocument } from "../run/store/collections.ts";
 import { deleteByKey } from "../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, damagedDocument, type StoredDocument } from "../run/store/document-store-interface.ts";
 
@@ -37,12 +38,12 @@ const emptyInbox: Inbox = { format: 1, signals: [], keys: [], lastSentAtMs: 0 };
 
 export class SignalInbox {
   readonly #store: DocumentStore;
-  readonly #key: string;
+  readonly #key: DocumentKey;
   readonly #ports: Pick<Ports, "clock" | "ids">;
 
   constructor(store: DocumentStore, threadId: string, ports: Pick<Ports, "clock" | "ids">) {
     this.#store = store;
-    this.#key = inboxPrefix + threadId;
+    this.#key = `${inboxPrefix}${threadId}`;
     this.#ports = ports;
   }
 
@@ -98,7 +99,7 @@ export class SignalInbox {
       if (!next) return;
       try {
         const versions = { version: this.#ports.ids.next(), expected: stored?.version ?? null };
-        await this.#store.putDocument({ key: this.#key, ...versions, value: encodeValue(next, "signal") });
+        await writeDocument(this.#store, { key: this.#key, ...versions, value: encodeValue(next, "signal") });
         return;
       } catch (thrown) {
         if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;

@@ -98,6 +98,12 @@ describe("entry modules", () => {
 });
 
 describe("src", () => {
+  it("writes documents only through writeDocument, which requires a declared collection", () => {
+    const forwardsWrites = /^src\/testing\/|-saver\.ts$/;
+    const writers = files.filter(({ path, code }) => !forwardsWrites.test(path) && code.includes(".putDocument("));
+    expect(writers.map(({ path }) => path)).toEqual(["src/run/store/collections.ts"]);
+  });
+
   it("uses no runtime-specific APIs", () => {
     const names =
       /\b(?:(?:Deno|Bun|Buffer)\b|process\s*\.|process\s*\[|__dirname|__filename|require\s*\()|\bglobalThis\.process\b/g;

@@ -4,6 +4,7 @@
  */
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
+import { type DocumentKey, writeDocument } from "../../run/store/collections.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { depthKey, depthValue, readQueueDepths } from "../../run/store/queue-depth-reports.ts";
 import type { RunStore } from "../../run/store/run-store-interface.ts";
@@ -24,7 +25,7 @@ const reportIntervalMs = 5_000;
 
 export class QueueDepthReporter {
   readonly #options: QueueDepthReporterOptions;
-  readonly #key: string;
+  readonly #key: DocumentKey;
   /** The stored document's version: null if there is no document, undefined if unknown after a failed write. */
   #version: string | null | undefined = null;
   #publishedDepth = 0;
@@ -70,7 +71,7 @@ export class QueueDepthReporter {
     this.#version = undefined;
     if (waiting > 0) {
       const version = ports.ids.next();
-      await saver.putDocument({ key: this.#key, version, expected, value: depthValue(waiting) });
+      await writeDocument(saver, { key: this.#key, version, expected, value: depthValue(waiting) });
       this.#version = version;
     } else {
       if (expected !== null) await saver.deleteDocument(this.#key, expected);

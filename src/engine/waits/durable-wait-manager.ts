@@ -14,6 +14,7 @@ import type { Saver, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { RunSpec } from "../../run/run-record.ts";
+import { writeDocument } from "../../run/store/collections.ts";
 import { encodeTimer } from "../../run/store/timer-documents.ts";
 import {
   awaitsSignal,
@@ -127,7 +128,7 @@ export class DurableWaitManager {
     const times = [earliestWakeMs(waits), ...(awaitsSignal(waits) ? [this.#ports.clock.wallMs()] : [])];
     for (const dueMs of times.filter(Number.isFinite)) {
       const timer = encodeTimer({ dueMs, runId, threadId }, this.#ports.ids);
-      await this.#callStore(() => this.#saver.putDocument(timer));
+      await this.#callStore(() => writeDocument(this.#saver, timer));
     }
     return writes.map((write) => {
       if (write.kind !== "interrupt") return write;

@@ -4,6 +4,7 @@
  */
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
+import { writeDocument } from "../../run/store/collections.ts";
 import { type DocumentStore, damagedDocument, readDocument } from "../../run/store/document-store-interface.ts";
 
 export interface BindStoreOptions {
@@ -35,7 +36,7 @@ export async function bindStoreToCluster(cluster: string, options: BindStoreOpti
       const owner = before && parseOwner(before.value);
       if (owner === cluster) return;
       if (owner !== undefined && !newCluster) throw alreadyClaimedError(owner);
-      await documents.putDocument({ key, version, expected: before?.version ?? null, value });
+      await writeDocument(documents, { key, version, expected: before?.version ?? null, value });
       return;
     } catch (thrown) {
       // Another peer wrote first. Read again to see whether it belongs to this cluster.

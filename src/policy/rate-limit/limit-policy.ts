@@ -1,6 +1,7 @@
 /** The configuration of shared rate limits. It is separate from the limiter, which is loaded on demand. */
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { checkMs, isObject } from "../../run/request/field-validators.ts";
+import type { DocumentKey } from "../../run/store/collections.ts";
 import { checkDocumentKey } from "../../run/store/document-store-interface.ts";
 import { checkRate, type RateLimit } from "../../run/token-bucket.ts";
 
@@ -39,6 +40,6 @@ export function checkLimit(field: string, policy: unknown): asserts policy is Li
 }
 
 /** Returns the key of the store document that holds the limit's token buckets. */
-export function limitKey(name: string): string {
+export function limitKey(name: string): DocumentKey {
   return `limit/${name}`;
 }

@@ -5,6 +5,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import { infrastructureCodes } from "../../run/errors/transient-store-errors.ts";
+import { writeDocument } from "../../run/store/collections.ts";
 import { type DocumentStore, readDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { type BackoffPolicy, backoffDelayMs, withJitter } from "../../util/backoff.ts";
 import { type LimitPolicy, limitKey } from "./limit-policy.ts";
@@ -194,7 +195,7 @@ export class SharedLimit {
     const tokens = this.#costOf("tokens");
     const paid = this.#charge("tokens", calls) - calls * tokens;
     const put = { key: limitKey(this.#policy.name), version: ids.next(), expected: this.#version ?? null };
-    await this.#documents.putDocument({ ...put, value: encoder.encode(JSON.stringify({ format, ...stored })) });
+    await writeDocument(this.#documents, { ...put, value: encoder.encode(JSON.stringify({ format, ...stored })) });
     const doneMs = clock.monotonicMs();
     this.#version = put.version;
     this.#tokenDebt -= paid;

@@ -2,6 +2,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import { writeDocument } from "../../run/store/collections.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import type { RunStore } from "../../run/store/run-store-interface.ts";
 import { type AuditEntry, type AuditEvent, type AuditRecord, appendAuditEvents } from "./audit-record.ts";
@@ -91,7 +92,7 @@ export class AuditRecordStore {
     const stored: StoredAuditRecord = { format, keyed, entries, ...(threadId && { threadId }) };
     const value = encoder.encode(JSON.stringify(stored));
     const version = this.#ports.ids.next();
-    await this.#store.putDocument({ key: auditRecordPrefix + runId, version, expected, value });
+    await writeDocument(this.#store, { key: `${auditRecordPrefix}${runId}`, version, expected, value });
     return version;
   }
 }

@@ -1,7 +1,7 @@
 /** Scans and read-modify-write helpers for a `DocumentStore`. */
 import { AgentmaticError } from "../../errors.ts";
+import { type DocumentWrite, writeDocument } from "./collections.ts";
 import {
-  type DocumentPut,
   type DocumentStore,
   type DocumentsQuery,
   readDocument,
@@ -42,9 +42,9 @@ export async function retryOnConflict<T>(update: () => Promise<T>): Promise<T> {
 }
 
 /** Returns false if the key already has a document with another version. */
-export async function putIfAbsent(store: DocumentStore, put: Omit<DocumentPut, "expected">): Promise<boolean> {
+export async function putIfAbsent(store: DocumentStore, put: Omit<DocumentWrite, "expected">): Promise<boolean> {
   try {
-    await store.putDocument({ ...put, expected: null });
+    await writeDocument(store, { ...put, expected: null });
     return true;
   } catch (thrown) {
     if (AgentmaticError.is(thrown, "Conflict")) return false;

@@ -9,6 +9,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Ids } from "../../ports.ts";
 import { servesVersion } from "../graph-version.ts";
 import type { ResidencyRule } from "../run-record.ts";
+import { type DocumentKey, writeDocument } from "./collections.ts";
 import { eachDocument, readVersionedDocument } from "./document-scans-and-updates.ts";
 import {
   type DocumentStore,
@@ -101,7 +102,7 @@ export async function registerVersion(
       versions.splice(versions[0] === entry ? 1 : 0, 1);
     }
     try {
-      return await store.putDocument({
+      return await writeDocument(store, {
         key,
         version: ids.next(),
         expected: stored?.version ?? null,
@@ -117,7 +118,8 @@ export async function registerVersion(
 export async function rewriteCatalog(store: DocumentStore, ids: Ids, graphName: string): Promise<void> {
   const stored = await store.getDocument(keyOf(graphName));
   try {
-    if (stored) await store.putDocument({ ...stored, version: ids.next(), expected: stored.version });
+    if (stored)
+      await writeDocument(store, { ...stored, key: keyOf(graphName), version: ids.next(), expected: stored.version });
   } catch (thrown) {
     // After a conflict, another worker has just written it.
     if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
@@ -131,7 +133,7 @@ function trimToFit(entry: CatalogEntry): CatalogEntry {
 }
 
 /** Hashed, because a graph's name may contain characters that a key may not. */
-function keyOf(graphName: string): string {
+function keyOf(graphName: string): DocumentKey {
   return `graph/${bytesToHex(sha256(encoder.encode(graphName)))}`;
 }
 

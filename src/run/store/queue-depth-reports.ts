@@ -2,6 +2,8 @@
  * The documents in which coordinators publish their queue depth, so that one small query gives the cluster's total. A
  * dead coordinator's document remains until its runs are adopted.
  */
+
+import type { DocumentKey } from "./collections.ts";
 import { type DocumentStore, damagedDocument, maxDocumentsPerQuery, readDocument } from "./document-store-interface.ts";
 
 const prefix = "queue/";
@@ -13,7 +15,7 @@ export interface QueueDepthReport {
   readonly waiting: number;
 }
 
-export function depthKey(coordinatorId: string): string {
+export function depthKey(coordinatorId: string): DocumentKey {
   return `${prefix}${coordinatorId}`;
 }
 

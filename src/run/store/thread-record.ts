@@ -4,13 +4,9 @@ import type { Owned } from "../owner.ts";
 import { isObject } from "../request/field-validators.ts";
 import type { JsonObject } from "../request/json-types.ts";
 import { metadataTerms } from "../request/metadata.ts";
+import type { DocumentWrite } from "./collections.ts";
 import { deleteByKey, putIfAbsent, readVersionedDocument } from "./document-scans-and-updates.ts";
-import {
-  type DocumentPut,
-  type DocumentStore,
-  damagedDocument,
-  type StoredDocument,
-} from "./document-store-interface.ts";
+import { type DocumentStore, damagedDocument, type StoredDocument } from "./document-store-interface.ts";
 
 export const threadRecordPrefix = "thread/";
 /** The metadata key that marks the thread of a stateless run, which is deleted after that run. */
@@ -24,9 +20,12 @@ export interface ThreadRecord extends Owned {
   readonly updatedAtMs: number;
 }
 
-export function encodeThreadRecord(threadId: string, record: ThreadRecord): Omit<DocumentPut, "version" | "expected"> {
+export function encodeThreadRecord(
+  threadId: string,
+  record: ThreadRecord,
+): Omit<DocumentWrite, "version" | "expected"> {
   return {
-    key: threadRecordPrefix + threadId,
+    key: `${threadRecordPrefix}${threadId}`,
     value: new TextEncoder().encode(JSON.stringify({ ...record, format })),
     index: { createdAtMs: record.createdAtMs, terms: metadataTerms(record.metadata) },
   };

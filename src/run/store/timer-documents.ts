@@ -4,7 +4,8 @@
  */
 import type { Ids } from "../../ports.ts";
 import { zoned, zoneOf } from "../ids.ts";
-import { type DocumentPut, damagedDocument, readDocument, type StoredDocument } from "./document-store-interface.ts";
+import type { DocumentWrite } from "./collections.ts";
+import { damagedDocument, readDocument, type StoredDocument } from "./document-store-interface.ts";
 
 export const timerPrefix = "timer/";
 /** The number of digits in the largest timestamp that a `Date` can hold. */
@@ -26,11 +27,11 @@ export interface ThreadTimer {
 export function encodeTimer(
   { dueMs, ...timer }: (Timer | ThreadTimer) & { readonly dueMs: number },
   ids: Ids,
-): DocumentPut {
+): DocumentWrite {
   const id = ids.next();
   const name = `${String(Math.floor(dueMs)).padStart(timeDigits, "0")}.${id}`;
   const value = new TextEncoder().encode(JSON.stringify({ format: 1, ...timer }));
-  return { key: timerPrefix + zoned(zoneOf(timer.threadId), name), version: id, expected: null, value };
+  return { key: `${timerPrefix}${zoned(zoneOf(timer.threadId), name)}`, version: id, expected: null, value };
 }
 
 /** Throws `DataLoss` if the document is corrupt. */

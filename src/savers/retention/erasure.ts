@@ -14,6 +14,7 @@ import { auditRecordPrefix, readLinkedThread } from "../../residency/audit/audit
 import { end } from "../../run/lifecycle/state-transitions.ts";
 import { checkTenant } from "../../run/owner.ts";
 import type { RunRecord, RunStatus } from "../../run/run-record.ts";
+import { writeDocument } from "../../run/store/collections.ts";
 import {
   deleteByKey,
   deleteIfUnchanged,
@@ -200,13 +201,13 @@ class Erasure {
     const { dryRun, cancel, ports = systemPorts } = this.#options;
     const saver = this.#saver;
     const marker = {
-      key: markerPrefix + threadId,
+      key: `${markerPrefix}${threadId}` as const,
       version: ports.ids.next(),
       value: encoder.encode(this.#markerValue),
     };
     if (!dryRun) {
       const before = await readDocumentVersion(saver, marker.key);
-      await saver.putDocument({ ...marker, expected: before ?? null });
+      await writeDocument(saver, { ...marker, expected: before ?? null });
     }
     for (let tries = 1; ; tries++) {
       if (cancel && !dryRun) await this.#cancelRuns(threadId);
@@ -327,7 +328,7 @@ class Erasure {
       const { input, settings = new Uint8Array(), ...others } = spec;
       scan(`run ${spec.runId}`, JSON.stringify([others, state]), decoder.decode(input), decoder.decode(settings));
     }
-    for await (const threadId of this.#allThreads()) scan(`thread ${threadId}`, threadId);
+    for await (const threadId of this.#allThreads()) scan(`thread ${threadId}` as const, threadId);
     const otherPrefixes = [schedulePrefix, itemPrefix, timerPrefix, markerPrefix];
     for (const prefix of [...otherPrefixes, ...runDocumentPrefixes, ...threadDocumentPrefixes]) {
       for await (const { key, value } of eachDocument(this.#saver, prefix)) scan(key, key, decoder.decode(value));

@@ -1,0 +1,38 @@
+/** What a collection declares so that deletion, expiry, erasure and export can handle its documents. */
+import type { Owned } from "../run/owner.ts";
+import type { StoredDocument } from "../run/store/document-store-interface.ts";
+
+export type CollectionPolicy = ClusterPolicy | OwnedPolicy;
+
+/** Operational state that holds no data of any tenant or person. It is never erased or exported. */
+export interface ClusterPolicy {
+  readonly owner: "cluster";
+}
+
+export interface OwnedPolicy {
+  /**
+   * How a document leads to its owner. Its name is the ID of a `run` or `thread`, or starts with its `tenant`. With
+   * `reference`, the name says nothing, and `describe` returns the thread.
+   */
+  readonly owner: "run" | "thread" | "tenant" | "reference";
+  /**
+   * What deleting its thread does to a document. Use `before-thread` for anything that could start a run, and for the
+   * documents of runs, whose IDs are unknown afterwards. Erasure also deletes the documents that are kept.
+   */
+  readonly deletion: "before-thread" | "after-thread" | "keep";
+  /** Whether thread expiry deletes a document whose run or thread is gone, once its `usedAtMs` is older than the TTL. */
+  readonly expiry: "with-owner" | "keep";
+  /** How a personal export shows a document. Use `omit` only if it holds nothing but IDs and times. */
+  readonly export: "omit" | { readonly type: string; readonly read: (document: StoredDocument) => unknown };
+  /** Throws `DataLoss` if the document is corrupt. */
+  readonly describe: (document: StoredDocument) => DocumentFacts;
+}
+
+/** What a document says about itself, beyond its name. */
+export interface DocumentFacts {
+  readonly threadId?: string | undefined;
+  /** Whose data it holds, besides the owners of its run or thread. */
+  readonly owners?: readonly Owned[] | undefined;
+  /** When it was last used. Infinity marks pending work, which also keeps its thread from expiring. */
+  readonly usedAtMs?: number | undefined;
+}
