@@ -14,7 +14,7 @@ export interface Owner {
 /** Any object with an owner's fields, such as a run spec, a context or a thread record. */
 export type Owned = { readonly [Field in keyof Owner]?: Owner[Field] | undefined };
 
-export const ownerFields = ["caller", "user", "tenant"] as const satisfies readonly (keyof Owner)[];
+export const ownerFields = ["caller", "user", "tenant"] as const;
 
 /** Reserved for LangGraph's threads and for the records of the LangGraph API. */
 const reservedTenant = "lg";
