@@ -5,6 +5,7 @@ import { CommanderError } from "commander";
 /** The command line: `agentmatic dev ./graphs.ts`, `agentmatic runs list`, … */
 import { escapeControls } from "../adapters/host/logging/escape-controls.ts";
 import { packageVersion } from "../adapters/host/package-info.ts";
+import { setProcessTitle } from "../adapters/host/processes/runtime-arguments.ts";
 import { AgentmaticError } from "../src/errors.ts";
 import { handleClosedPipes } from "./closed-pipes.ts";
 import { makeProgram } from "./commands/program.ts";
@@ -16,12 +17,10 @@ const modules = {
   worker: join(dirname, `worker${extension}`),
   liveness: join(dirname, "..", "adapters", "host", "liveness", `liveness-thread${extension}`),
 };
-const args = "Deno" in globalThis ? ["run", "--allow-all", workerFile] : [workerFile];
 
-// Setting the title hides the arguments, which may contain passwords or run input, from the process list.
-process.title = "agentmatic";
+setProcessTitle("agentmatic");
 
-const program = makeProgram({ version: packageVersion, worker: { command: process.execPath, args }, modules });
+const program = makeProgram({ version: packageVersion, worker: { script: workerFile, args: [] }, modules });
 const isServer = () => ["serve", "dev"].includes(program.args[0] ?? "");
 // A command that follows a run would otherwise never end. Shells report death by SIGPIPE as 141.
 handleClosedPipes(() => {

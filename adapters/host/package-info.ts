@@ -11,6 +11,9 @@ const folder: string = import.meta.url.startsWith("file:") ? dirname(fileURLToPa
 /** Whether this is a Bun executable, whose modules are in a virtual file system. */
 export const isInExecutable: boolean = import.meta.url.includes("/$bunfs/");
 
+export const isInDenoExecutable: boolean =
+  (globalThis as { Deno?: { build: { standalone?: boolean } } }).Deno?.build.standalone === true;
+
 /**
  * The root of the sources or of the build. This file must stay two levels below it, like the bundle's shared chunks.
  */

@@ -1,10 +1,12 @@
 import { type ChildProcess, spawn } from "node:child_process";
+import process from "node:process";
 import { createInterface } from "node:readline";
+import { runtimeArguments } from "../../adapters/host/processes/runtime-arguments.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 
-/** The command line that starts a worker on the current runtime. */
+/** The worker program, which runs on the current runtime, and its arguments. */
 export interface WorkerCommand {
-  readonly command: string;
+  readonly script: string;
   readonly args: readonly string[];
 }
 
@@ -16,8 +18,11 @@ export class WorkerProcess {
   readonly exited: Promise<string>;
   readonly #child: ChildProcess;
 
-  constructor({ command, args }: WorkerCommand, env: NodeJS.ProcessEnv) {
-    const child = spawn(command, args, { env, stdio: ["pipe", "pipe", "inherit"] });
+  constructor({ script, args }: WorkerCommand, env: NodeJS.ProcessEnv) {
+    const child = spawn(process.execPath, [...runtimeArguments(script), ...args], {
+      env,
+      stdio: ["pipe", "pipe", "inherit"],
+    });
     this.#child = child;
     // The pipe breaks when the worker dies, which `exited` reports.
     child.stdin.on("error", () => {});

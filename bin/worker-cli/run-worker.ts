@@ -11,6 +11,7 @@ import { formatAddress } from "../../adapters/host/network/address.ts";
 import { packageVersion } from "../../adapters/host/package-info.ts";
 import { reportToParent, takeProcessSlot } from "../../adapters/host/processes/child-supervisor.ts";
 import { ProcessPool } from "../../adapters/host/processes/process-pool.ts";
+import { setProcessTitle } from "../../adapters/host/processes/runtime-arguments.ts";
 import { serveWorker, type WorkerServer } from "../../adapters/host/serve-worker.ts";
 import type { PortLimits } from "../../adapters/host/server/rpc-server.ts";
 import type { Access } from "../../src/auth/grant.ts";
@@ -52,8 +53,7 @@ let runtime: Runtime;
  * other start-up error. `graphs` is served unless --graphs or AGENTMATIC_GRAPHS is set.
  */
 export async function runWorker(graphs?: EmbeddedGraphs): Promise<void> {
-  // Setting the title hides the arguments, which may contain the store's password, from the process list.
-  process.title = "agentmatic-worker";
+  setProcessTitle("agentmatic-worker");
   handleClosedPipes();
   try {
     await main(graphs);

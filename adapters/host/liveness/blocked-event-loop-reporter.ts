@@ -1,6 +1,8 @@
 /** Starts the liveness thread and increments the counter by which it detects a blocked event loop. */
 import { Worker as Thread } from "node:worker_threads";
 import type { Logger } from "../../../src/ports.ts";
+import { isPermitted } from "../deno-permissions.ts";
+import { formatAddress } from "../network/address.ts";
 import { codeUrl, isInExecutable } from "../package-info.ts";
 import type { LivenessThreadData } from "./liveness-thread.ts";
 
@@ -27,6 +29,8 @@ export async function startBlockedEventLoopReporter(
   const workerData: LivenessThreadData = { ...options, ticks };
   let thread: Thread | undefined;
   try {
+    const host = formatAddress({ host: options.host, port: 0 });
+    if (!isPermitted({ name: "net", host })) throw new Error(`Add ${host} to --allow-net.`);
     thread = new Thread(new URL(file, import.meta.url), { workerData, name: "liveness" });
     const port = await waitForPort(thread);
     const timer = setInterval(() => Atomics.add(ticks, 0, 1), tickMs);

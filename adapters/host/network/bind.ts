@@ -1,5 +1,6 @@
-import type { Server } from "node:net";
+import { isIP, type Server } from "node:net";
 import { AgentmaticError } from "../../../src/errors.ts";
+import { requestPermission } from "../deno-permissions.ts";
 import { type Address, formatAddress } from "./address.ts";
 
 const reasons: Readonly<Record<string, string>> = {
@@ -18,6 +19,9 @@ export function bind(server: Server, address: Address): Promise<Address> {
       const message = `cannot listen on ${formatAddress(address)}: ${reason}`;
       reject(new AgentmaticError("FailedPrecondition", message, { cause: error }));
     };
+    // Deno would throw this error where it cannot be caught.
+    if (isIP(address.host) && !requestPermission({ name: "net", host: formatAddress(address) }))
+      return onError(new Error(`Requires net access; add ${formatAddress(address).replace(/:0$/, "")} to --allow-net`));
     server.once("error", onError);
     server.listen({ host: address.host, port: address.port }, () => {
       server.off("error", onError);

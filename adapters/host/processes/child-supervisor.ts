@@ -6,9 +6,10 @@ import { createInterface } from "node:readline";
 import type { Health } from "../../../src/http/routes/health-and-metrics-routes.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../../src/util/backoff.ts";
-import { isInExecutable } from "../package-info.ts";
+import { isInDenoExecutable, isInExecutable } from "../package-info.ts";
 import type { Backend } from "./connection-router.ts";
 import { createSecret, secretHeader } from "./parent-authentication.ts";
+import { runtimeArguments } from "./runtime-arguments.ts";
 
 /** A child's position in the process pool, passed to it in an environment variable. */
 export interface ProcessSlot {
@@ -167,7 +168,8 @@ export class ChildSupervisor {
 
   /** Spawns the child and resolves when it listens. Never resolves if it exits first. */
   #spawn(): Promise<void> {
-    const program = isInExecutable ? [] : [...process.execArgv, process.argv[1] ?? ""];
+    const program =
+      isInExecutable || isInDenoExecutable ? [] : [...process.execArgv, ...runtimeArguments(process.argv[1] ?? "")];
     const addressArgs = ["--listen", "127.0.0.1:0", "--metrics", "127.0.0.1:0"];
     this.#secret = createSecret();
     const child = spawn(process.execPath, [...program, ...this.#options.args, ...addressArgs], {

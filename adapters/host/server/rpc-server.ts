@@ -4,7 +4,8 @@
  * node:net or node:tls accepts each connection, and its first bytes identify the protocol. HTTP/2 is handed to a
  * node:http2 server that does not listen. HTTP/1.1 goes to a node:http server on a loopback port. Node hands the socket
  * over, which saves two system calls per streamed event. The others proxy it, because Bun enforces timeouts and Deno
- * keeps connections alive only for sockets that the server has accepted itself.
+ * keeps connections alive only for sockets that the server has accepted itself. If Deno does not permit the loopback
+ * port, sockets are handed over there too, and each serves one request.
  */
 
 import { createServer as createHttpServer, type Server as HttpServer } from "node:http";
@@ -13,6 +14,7 @@ import type { Server, Socket } from "node:net";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { maxMessageBytes } from "../../../src/rpc/limits/request-field-limits.ts";
 import { createSocketServer, type TlsOptions } from "../auth/tls.ts";
+import { isPermitted } from "../deno-permissions.ts";
 import type { Address } from "../network/address.ts";
 import { bind } from "../network/bind.ts";
 import { closeWhenIdle } from "../network/http2-idle-timeout.ts";
@@ -146,6 +148,7 @@ export async function listen(options: ListenOptions): Promise<RpcListener> {
   };
   const h1 = createHttpServer({ maxHeaderSize: maxHeaderBytes, ...timeouts }, (request, response) => {
     const isAdopted = sockets.has(request.socket);
+    if (!inner) response.setHeader("connection", "close");
     if (isAdopted) watchForStall(response, stalledMs, () => request.socket.destroy());
     // A direct connection to the loopback port has bypassed TLS and must be rejected.
     if (isAdopted || proxiedClients.has(request.socket.remotePort ?? 0)) handler(request, response);
@@ -153,7 +156,7 @@ export async function listen(options: ListenOptions): Promise<RpcListener> {
   });
   h1.keepAliveTimeout = Math.min(http1KeepAliveMs, idleMs);
   h1.maxConnections = connections.max;
-  const inner = await bind(h1, { host: "127.0.0.1", port: 0 });
+  const inner = await bindLoopbackIfPermitted(h1);
 
   const server = createSocketServer({ tls, logger, handshakeMs: firstBytesMs }, (socket) => {
     sockets.add(socket);
@@ -161,7 +164,7 @@ export async function listen(options: ListenOptions): Promise<RpcListener> {
     socket.on("error", () => {});
     peekAfterSecret(socket, { secret: options.secret, timeoutMs: firstBytesMs }, isHttp2, (first, http2) => {
       if (http2) adopt(h2, socket, first);
-      else if (canAdoptHttp1) adopt(h1, socket, first);
+      else if (canAdoptHttp1 || !inner) adopt(h1, socket, first);
       else proxyToLoopback(socket, first, inner.port, { stalledMs, onOpen: (port) => registerClient(socket, port) });
     });
   });
@@ -182,6 +185,14 @@ export async function listen(options: ListenOptions): Promise<RpcListener> {
     h1.close();
     throw thrown;
   }
+}
+
+async function bindLoopbackIfPermitted(server: HttpServer): Promise<Address | undefined> {
+  const host = "127.0.0.1";
+  if (isPermitted({ name: "net", host })) return await bind(server, { host, port: 0 });
+  // The server starts checking its timeouts on this event.
+  server.emit("listening");
+  return undefined;
 }
 
 function http2Server(

@@ -44,7 +44,7 @@ async function agentmatic<T>(...args: string[]): Promise<T> {
   try {
     const program = makeProgram({
       version: "1",
-      worker: { command: "none", args: [] },
+      worker: { script: "none", args: [] },
       modules: { worker: "", liveness: "" },
     });
     const globalFlags = ["--json", "--server", addresses.slice(0, 3).join()];

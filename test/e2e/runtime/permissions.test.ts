@@ -2,6 +2,7 @@
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { start } from "../../support/process.ts";
+import { createProject } from "../../support/project.ts";
 import { type Runtime, runtimes } from "../../support/runtimes.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster, type StoreKind } from "../cluster/support/cluster.ts";
@@ -54,4 +55,21 @@ test.each<[string, StoreKind, RegExp]>([
   const child = await start(cmd, ["run", "--quiet", "--no-prompt", ...granted, worker, ...args]);
   await until(() => expectedError.test(child.output), { what: `the ${name} permission error`, timeoutMs: 30_000 });
   await child.kill();
+});
+
+test.each([
+  ["serve", ["agentmatic.ts", "serve", "--workers", "1"]],
+  ["--processes", ["agentmatic-worker.ts", "--processes", "2", "--graphs"]],
+])("the workers of %s have exactly their parent's permissions", async (_, [program, ...args]) => {
+  const folder = createProject({
+    "graphs.ts": `export * from ${JSON.stringify(join(root, "test/fixtures/graphs.ts"))};
+      const write = (path) => Deno.permissions.querySync({ name: "write", path: import.meta.dirname + path }).state;
+      if (Deno.ppid !== ${process.pid}) console.error("write:", write("/a"), write("/no go"), write("/.."));`,
+  });
+  const { cmd } = deno.command([]);
+  const flags = ["-RES", "--allow-net=127.0.0.1", `--allow-run=${cmd}`, `-W=${folder}`, `--deny-write=${folder}/no go`];
+  const settings = [join(folder, "graphs.ts"), "--listen", "127.0.0.1:0", "--store", `sqlite:${folder}/runs.db`];
+  await using child = await start(cmd, ["run", ...flags, join(root, "bin", program!), ...args, ...settings]);
+  await child.line(/listening on/, { timeoutMs: 90_000 });
+  expect(new Set(child.output.match(/write: .*/g))).toEqual(new Set(["write: granted denied prompt"]));
 });

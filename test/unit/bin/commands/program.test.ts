@@ -12,7 +12,7 @@ test.each([
   const stderr: string[] = [];
   const program = makeProgram({
     version: "1",
-    worker: { command: "none", args: [] },
+    worker: { script: "none", args: [] },
     modules: { worker: "", liveness: "" },
   });
   const quiet = (command: Command): void => {
