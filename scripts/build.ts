@@ -24,6 +24,8 @@ const sources = [
   "tsconfig.build.json",
   "package.json",
   "scripts/bundle.ts",
+  // The console is embedded. This page names its other files by their hashes.
+  "console/dist/index.html",
 ];
 
 /** Builds unless dist is up to date with the sources. */
@@ -57,8 +59,8 @@ async function build(hash: string): Promise<Outcome> {
 }
 
 if (process.argv[1] === import.meta.filename) {
-  const outcomes = [await build(hashFiles(sources))];
-  if (process.argv.includes("--console")) outcomes.push(await buildConsole());
+  const outcomes = process.argv.includes("--console") ? [await buildConsole()] : [];
+  outcomes.push(await build(hashFiles(sources)));
   for (const { output } of outcomes) process.stdout.write(output);
   process.exitCode = outcomes.every(({ ok }) => ok) ? 0 : 1;
 }

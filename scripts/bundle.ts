@@ -2,6 +2,7 @@
 import { existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { isBuiltin } from "node:module";
 import { dirname, join } from "node:path";
+import { gzipSync } from "node:zlib";
 import { type OutputChunk, type Plugin, rolldown } from "rolldown";
 import { esmExternalRequirePlugin } from "rolldown/plugins";
 import { root } from "./command.ts";
@@ -47,7 +48,7 @@ export async function bundle(folder: string): Promise<void> {
     platform: "neutral",
     // Prefer the ES module builds of bundled packages, which can be tree-shaken.
     resolve: { mainFields: ["module", "main"], conditionNames: ["module", "import", "default"] },
-    plugins: [prefixBuiltins, esmExternalRequirePlugin({ external }), inputSourceMaps(folder)],
+    plugins: [prefixBuiltins, esmExternalRequirePlugin({ external }), embedConsole, inputSourceMaps(folder)],
     experimental: { attachDebugInfo: "none" },
   });
   const { output } = await build.generate({
@@ -95,6 +96,18 @@ const prefixBuiltins: Plugin = {
   name: "prefix-builtins",
   resolveId(id, importer, { kind }) {
     return isBuiltin(id) && !id.startsWith("node:") ? this.resolve(`node:${id}`, importer, { kind }) : null;
+  },
+};
+
+/** Fills in embedded-console.ts, if the console is built. */
+const embedConsole: Plugin = {
+  name: "embed-console",
+  load(id) {
+    if (!id.endsWith("embedded-console.js")) return null;
+    const cwd = join(root, "console", "dist");
+    const encode = (file: string) => gzipSync(readFileSync(join(cwd, file))).toString("base64");
+    const files = Object.fromEntries(globSync(["index.html", "assets/*"], { cwd }).map((file) => [file, encode(file)]));
+    return { code: `export const embeddedFiles = ${JSON.stringify(files)};`, map: { mappings: "" } };
   },
 };
 

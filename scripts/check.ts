@@ -27,9 +27,9 @@ export const sourceChecks: readonly Stage[] = [
 /** Checks of the built package. They need the tools and examples, which the first stage installs. */
 export const packageChecks: readonly Stage[] = [
   { name: "install tools and examples", work: installAll },
-  { name: "build", work: buildIfNeeded },
   { name: "types of the console", work: checkConsoleTypes },
   { name: "build the console", work: buildConsole },
+  { name: "build", work: buildIfNeeded },
   { name: "types of the examples", work: checkExamples },
   { name: "npm package", work: checkPackage },
   { name: "JSR package", work: checkJsr },

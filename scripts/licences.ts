@@ -36,7 +36,7 @@ const compatibleLicences: ReadonlySet<string> = new Set([
 ]);
 const page = join(root, "docs", "licences.md");
 
-/** Development dependencies that users get too: the build bundles them, and `@opentelemetry/api` is a required peer. */
+/** Development dependencies that users get too, because the build bundles them. */
 const bundled = /^node_modules\/(@opentelemetry\/|@noble\/hashes$)/;
 
 /** The packages that are installed with this one or bundled into it. */

@@ -5,8 +5,9 @@ import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
+import { buildIfNeeded } from "./build.ts";
 import { buildConsole } from "./build-console.ts";
-import { command, type Outcome, root } from "./command.ts";
+import { allOf, command, type Outcome, root } from "./command.ts";
 import { npmCommand } from "./locked.ts";
 
 // The checkers are installed in tools/package, so the types used here are declared by hand.
@@ -28,8 +29,8 @@ interface Problem {
 
 /** Packs the package into `folder` and returns the tarball's path. Throws with npm's output on failure. */
 export async function pack(folder: string): Promise<string> {
-  const built = await buildConsole();
-  if (!built.ok) throw new Error(`The console could not be built: ${built.output}`);
+  const built = allOf([await buildConsole(), await buildIfNeeded()]);
+  if (!built.ok) throw new Error(`The package could not be built: ${built.output}`);
   const [npm, ...first] = npmCommand();
   const args = [...first, "pack", "--ignore-scripts", "--silent", "--pack-destination", folder];
   const { ok, output } = await command(npm, args);

@@ -14,6 +14,7 @@ import { RunsService } from "../../src/service/runs-service.ts";
 import type { WebhookSettings } from "../../src/service/webhooks/webhook-settings.ts";
 import { installedMetrics } from "../../src/telemetry/metrics/metrics-interface.ts";
 import { otelSpans } from "../../src/telemetry/tracing/otel-spans.ts";
+import { isBuildPhase } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
 import { deduplicateRunMetrics } from "../host/telemetry/deduplicate-run-metrics.ts";
 import { isExportEnabled } from "../host/telemetry/otel-env.ts";
@@ -100,7 +101,7 @@ export class Coordinator extends CoordinatorCore {
 
   /** Starts polling for due timers, schedules and webhooks. Serving the runs API does this automatically. */
   startBackgroundJobs(): void {
-    this.#service().startBackgroundJobs();
+    if (!isBuildPhase()) this.#service().startBackgroundJobs();
   }
 
   /** @deprecated Use `startBackgroundJobs`. */

@@ -35,6 +35,7 @@ import {
   type StoredDocument,
 } from "../../src/run/store/document-store-interface.ts";
 import type { Admission, Admitted, Member, RunQuery } from "../../src/run/store/run-store-interface.ts";
+import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
 import { BatchedCommit, checkClaimer, checkWrite } from "./batching/statement-parameters.ts";
@@ -147,8 +148,10 @@ export class PostgresSaver implements Saver {
    * @throws `InvalidArgument` if no connection variable is set.
    */
   static fromEnv(options: Omit<PostgresSaverOptions, "url" | "sql"> = {}): PostgresSaver {
-    const url = urlFromEnv(environment());
-    return new PostgresSaver(url === undefined ? options : { ...options, url });
+    return deferErrorDuringBuild(PostgresSaver, () => {
+      const url = urlFromEnv(environment());
+      return new PostgresSaver(url === undefined ? options : { ...options, url });
+    });
   }
 
   setup(): Promise<void> {

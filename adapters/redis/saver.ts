@@ -1,4 +1,5 @@
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
+import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
 import { unquote } from "../host/config/unquote-setting.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
@@ -75,11 +76,13 @@ export class RedisSaver extends LuaSaverBase {
    * @throws `InvalidArgument` if the variables are missing or invalid.
    */
   static fromEnv(options: Omit<RedisSaverOptions, "url" | "token"> = {}): RedisSaver {
-    const env = environment();
-    const location = fromEnvironment(env);
-    // Pass the original URL, which may carry query options or a REST token.
-    if (!unquote(env.UPSTASH_REDIS_REST_URL ?? "")) return new RedisSaver({ ...options, url: env.REDIS_URL! });
-    return new RedisSaver({ ...options, url: location.url, token: location.token! });
+    return deferErrorDuringBuild(RedisSaver, () => {
+      const env = environment();
+      const location = fromEnvironment(env);
+      // Pass the original URL, which may carry query options or a REST token.
+      if (!unquote(env.UPSTASH_REDIS_REST_URL ?? "")) return new RedisSaver({ ...options, url: env.REDIS_URL! });
+      return new RedisSaver({ ...options, url: location.url, token: location.token! });
+    });
   }
 }
 

@@ -1,4 +1,5 @@
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
+import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
 import { unquote } from "../host/config/unquote-setting.ts";
 import { RestTransport } from "./connection/rest-transport.ts";
@@ -33,11 +34,13 @@ export class UpstashSaver extends LuaSaverBase {
    * @throws `InvalidArgument` if a variable is missing or invalid.
    */
   static fromEnv(env: object = environment(), options: CommonSaverOptions = {}): UpstashSaver {
-    const variables = env as Record<string, string | undefined>;
-    const url = unquote(variables.UPSTASH_REDIS_REST_URL ?? "");
-    const token = unquote(variables.UPSTASH_REDIS_REST_TOKEN ?? "");
-    if (!url) throw invalid("UPSTASH_REDIS_REST_URL", "is not set");
-    if (!token) throw invalid("UPSTASH_REDIS_REST_TOKEN", "is not set");
-    return new UpstashSaver({ ...options, url, token });
+    return deferErrorDuringBuild(UpstashSaver, () => {
+      const variables = env as Record<string, string | undefined>;
+      const url = unquote(variables.UPSTASH_REDIS_REST_URL ?? "");
+      const token = unquote(variables.UPSTASH_REDIS_REST_TOKEN ?? "");
+      if (!url) throw invalid("UPSTASH_REDIS_REST_URL", "is not set");
+      if (!token) throw invalid("UPSTASH_REDIS_REST_TOKEN", "is not set");
+      return new UpstashSaver({ ...options, url, token });
+    });
   }
 }

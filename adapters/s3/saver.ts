@@ -40,6 +40,7 @@ import {
   maxRunsPerQuery,
   type RunQuery,
 } from "../../src/run/store/run-store-interface.ts";
+import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
 import { BucketClient } from "./connection/bucket-client.ts";
 import { endpointOf, fromEnvironment, parseUrl } from "./connection/config.ts";
@@ -125,7 +126,7 @@ export class S3Saver implements Saver {
    * @throws `InvalidArgument` if no bucket is set.
    */
   static fromEnv(options: ExtraOptions = {}): S3Saver {
-    return new S3Saver({ ...fromEnvironment(environment()), ...options });
+    return deferErrorDuringBuild(S3Saver, () => new S3Saver({ ...fromEnvironment(environment()), ...options }));
   }
 
   /**

@@ -47,6 +47,7 @@ import {
   maxRunsPerQuery,
   type RunQuery,
 } from "../../src/run/store/run-store-interface.ts";
+import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
 import { SqlSearchIndex } from "../host/search/sql-search-index.ts";
 import { type Job, WriteQueue } from "./batching/write-queue.ts";
@@ -148,7 +149,7 @@ export class SqliteSaver implements Saver {
    * @throws `InvalidArgument` if neither is set.
    */
   static fromEnv(options: Omit<SqliteSaverOptions, "path"> = {}): SqliteSaver {
-    return new SqliteSaver({ ...options, ...fromEnvironment(environment()) });
+    return deferErrorDuringBuild(SqliteSaver, () => new SqliteSaver({ ...options, ...fromEnvironment(environment()) }));
   }
 
   async setup(): Promise<void> {

@@ -4,3 +4,25 @@ import { environment } from "./environment.ts";
 export function isBuildPhase(): boolean {
   return environment().NEXT_PHASE === "phase-production-build";
 }
+
+/**
+ * Creates a saver from the environment. A build usually lacks the store's variables, so there a failure is deferred: the
+ * result's methods throw it, and an application that only creates its handlers can be built.
+ */
+export function deferErrorDuringBuild<T extends object>({ prototype }: { readonly prototype: T }, create: () => T): T {
+  try {
+    return create();
+  } catch (thrown) {
+    if (!isBuildPhase()) throw thrown;
+    const fail = () => Promise.reject(thrown);
+    return Object.fromEntries(methodNames(prototype).map((name) => [name, fail])) as T;
+  }
+}
+
+function methodNames(prototype: object): string[] {
+  if (prototype === Object.prototype) return [];
+  const own = Object.entries(Object.getOwnPropertyDescriptors(prototype))
+    .filter(([name, { value }]) => name !== "constructor" && typeof value === "function")
+    .map(([name]) => name);
+  return [...own, ...methodNames(Object.getPrototypeOf(prototype))];
+}

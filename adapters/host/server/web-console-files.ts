@@ -1,6 +1,10 @@
 /** Serves the prebuilt web console. Its files hold no data, so they need no credentials; its API calls do. */
+
+import { Buffer } from "node:buffer";
 import { readFile } from "node:fs/promises";
 import { extname, join } from "node:path";
+import { promisify } from "node:util";
+import { gunzip } from "node:zlib";
 import { packageFolder } from "../package-info.ts";
 
 const contentTypes: Readonly<Record<string, string>> = {
@@ -34,7 +38,7 @@ export async function serveConsoleFile({ method, url }: Request): Promise<Respon
   const text = file && (await readBuiltFile(file));
   if (!text && !isPage) return new Response(null, { status: 404 });
   if (!text) {
-    const advice = "Install agentmatic from npm and do not bundle it, or run `npm run build` in its checkout.";
+    const advice = "Run `npm run build` in agentmatic's checkout.";
     return new Response(`The console's files are missing. ${advice}`, { status: 503 });
   }
   // Relative URLs work under any base path. A redirect to "/console/" would loop where a framework strips the slash.
@@ -49,6 +53,8 @@ export async function serveConsoleFile({ method, url }: Request): Promise<Respon
 }
 
 async function readBuiltFile(file: string): Promise<string | undefined> {
+  const embedded = (await import("./embedded-console.ts")).embeddedFiles[file];
+  if (embedded) return (await promisify(gunzip)(Buffer.from(embedded, "base64"))).toString();
   if (packageFolder === undefined) return undefined;
   return await readFile(join(packageFolder, "console", "dist", file), "utf8").catch(() => undefined);
 }

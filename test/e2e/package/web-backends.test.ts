@@ -1,6 +1,7 @@
 /** Runs the applications in test/fixtures/backends against the packed package, a worker and Postgres. */
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { dirname, join, relative } from "node:path";
+import { gzipSync } from "node:zlib";
 import postgres from "postgres";
 import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest";
 import { buildIfNeeded } from "../../../scripts/build.ts";
@@ -16,6 +17,12 @@ import { requirePackages } from "../../support/tools.ts";
 const timeoutMs = 120_000;
 const origin = "https://app.example";
 const packages = realpathSync(requirePackages("backends"));
+const next = join(packages, "next/dist/bin/next");
+const offline = {
+  NEXT_TELEMETRY_DISABLED: "1",
+  NEXT_IGNORE_INCORRECT_LOCKFILE: "1",
+  NODE_OPTIONS: "--require ./loopback-only.cjs",
+};
 let cwd: string;
 let env: { DATABASE_URL: string; WORKER: string };
 let worker: Child;
@@ -29,7 +36,7 @@ beforeAll(async () => {
   writeFileSync(join(cwd, "package.json"), JSON.stringify({ type: "module", dependencies: { agentmatic: "*" } }));
   writeFileSync(
     join(cwd, "next.config.js"),
-    `import "./loopback-only.cjs";\nexport default ${JSON.stringify({ turbopack: { root: join(packages, "../../..") } })};`,
+    `import "./loopback-only.cjs";\nexport default ${JSON.stringify({ output: "standalone", turbopack: { root: join(packages, "../../..") } })};`,
   );
   const installed = join(cwd, "node_modules/agentmatic");
   mkdirSync(installed, { recursive: true });
@@ -116,12 +123,7 @@ it("next dev serves the routes, and keeps one connection pool across saves", asy
   const url = `http://127.0.0.1:${port}`;
   const store = new URL(env.DATABASE_URL);
   store.searchParams.set("application_name", "next");
-  const offline = {
-    NEXT_TELEMETRY_DISABLED: "1",
-    NEXT_IGNORE_INCORRECT_LOCKFILE: "1",
-    NODE_OPTIONS: "--require ./loopback-only.cjs",
-  };
-  const args = [join(packages, "next/dist/bin/next"), "dev", "--hostname", "127.0.0.1", "--port", String(port)];
+  const args = [next, "dev", "--hostname", "127.0.0.1", "--port", String(port)];
   const app = await start(process.execPath, args, {
     cwd,
     env: { ...env, ...offline, DATABASE_URL: store.href, NODE_ENV: undefined },
@@ -145,3 +147,58 @@ it("next dev serves the routes, and keeps one connection pool across saves", asy
   // The pool has two connections, and one more listens for notifications.
   expect([1, 2, 3]).toContain(connections.length);
 }, 300_000);
+
+it.each(["http", "express", "express-json", "express-raw", "fastify", "nest"])(
+  "%s serves the routes through toNodeHandler",
+  async (name) => {
+    await using app = await start(process.execPath, ["node.js", name], { cwd, env });
+    const [, url = ""] = await app.line(/listening on (\S+)/, { timeoutMs });
+    await expectRunsApi(`${url}/api/agents`);
+    await expectChat(url, name);
+    const framed = await fetch(`${url}/api/agents/agentmatic.v1.RunService/List`, {
+      method: "POST",
+      headers: { "content-type": "application/grpc-web+proto" },
+      body: new Uint8Array(5),
+    });
+    expect(await framed.text()).toContain("greeter");
+  },
+);
+
+it("a body that Express has decompressed is not decompressed again", async () => {
+  await using app = await start(process.execPath, ["node.js", "express-json"], { cwd, env });
+  const [, url] = await app.line(/listening on (\S+)/, { timeoutMs });
+  const response = await fetch(`${url}/api/agents/agentmatic.v1.RunService/List`, {
+    method: "POST",
+    headers: { "content-type": "application/json", "content-encoding": "gzip" },
+    body: gzipSync("{}"),
+  });
+  expect(response.status, await response.text()).toBe(200);
+});
+
+it("creating the handlers during a build contacts no store and keeps no process alive", async () => {
+  const DATABASE_URL = await createDatabase();
+  const building = { ...env, DATABASE_URL, NEXT_PHASE: "phase-production-build" };
+  expect(await run(process.execPath, ["handlers.js"], { cwd, env: building, timeoutMs })).toMatchObject({ code: 0 });
+  const sql = postgres(DATABASE_URL);
+  onTestFinished(() => sql.end());
+  expect(await sql`SELECT FROM pg_stat_user_tables`).toHaveLength(0);
+});
+
+it("next build needs no database, and its standalone output serves the routes and the console", async () => {
+  const unconfigured = { ...offline, DATABASE_URL: undefined, NODE_ENV: undefined };
+  const built = await run(process.execPath, [next, "build"], { cwd, env: unconfigured, timeoutMs: 280_000 });
+  expect(built.code, built.output).toBe(0);
+  const port = await freePort();
+  const url = `http://127.0.0.1:${port}`;
+  const output = join(cwd, ".next/standalone", relative(join(packages, "../../.."), cwd));
+  await using app = await start(process.execPath, ["server.js"], {
+    cwd: output,
+    env: { ...env, HOSTNAME: "127.0.0.1", PORT: String(port) },
+  });
+  await app.line(/Ready in/, { timeoutMs });
+  await expectRunsApi(`${url}/api/agents`);
+  await expectChat(url, "standalone");
+  const page = await (await fetch(`${url}/api/agents/console`)).text();
+  const script = await fetch(`${url}/api/agents/${/src="(.*?)"/.exec(page)?.[1]}`);
+  expect(await script.text()).toContain("Inbox");
+}, 400_000);

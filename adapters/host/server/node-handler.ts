@@ -1,0 +1,86 @@
+/** Serves a fetch handler in node:http, Express, Fastify and NestJS. */
+import { Buffer } from "node:buffer";
+import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from "node:http";
+import { invalid } from "../../../src/errors.ts";
+import { createFetchListener } from "./fetch-listener.ts";
+
+/** Takes a framework's request and response. Resolves when the response has been sent. */
+export type NodeHandler = (request: object, response: object) => Promise<void>;
+
+/** What frameworks add to Node's request. Fastify wraps it instead. */
+interface FrameworkRequest extends IncomingMessage {
+  readonly raw?: IncomingMessage;
+  readonly originalUrl?: string;
+  readonly body?: unknown;
+  readonly rawBody?: unknown;
+}
+
+interface FastifyReply {
+  readonly raw: ServerResponse;
+  getHeaders(): OutgoingHttpHeaders;
+  hijack(): void;
+}
+
+const frameworkRequests = new WeakMap<Request, object>();
+
+/**
+ * Adapts `runsFetch`, `chatHandler`, `langGraphFetch` or any other fetch handler. Responses are streamed, and a body that
+ * the framework has already parsed is passed on. The handler sees the full path, so give it the route as `basePath`.
+ *
+ * @throws `InvalidArgument` if `handler` is not a function.
+ * @example
+ * app.use("/api/agents", toNodeHandler(runsFetch(coordinator, { basePath: "/api/agents" })));
+ */
+export function toNodeHandler(handler: (request: Request) => Response | Promise<Response>): NodeHandler {
+  if (typeof handler !== "function") throw invalid("handler", "must be a fetch handler, such as runsFetch(…) returns");
+  return async (request, response) => {
+    const original = request as FrameworkRequest;
+    const incoming = original.raw ?? original;
+    // Express removes the mount path from `url`.
+    if (!original.raw) incoming.url = original.originalUrl ?? incoming.url;
+    const listener = createFetchListener((unread) => {
+      const fetchRequest = incoming.readableEnded ? withParsedBody(unread, original) : unread;
+      frameworkRequests.set(fetchRequest, original);
+      return handler(fetchRequest);
+    });
+    await listener(incoming, takeOver(response as ServerResponse | FastifyReply));
+  };
+}
+
+/**
+ * Returns the framework's request, with what its middleware has added, for a request that came through `toNodeHandler`.
+ *
+ * @example
+ * chatHandler(agent, { authorize: ({ request }) => nodeRequestOf<express.Request>(request)?.user !== undefined });
+ */
+export function nodeRequestOf<T extends object = object>(request: Request): T | undefined {
+  return frameworkRequests.get(request) as T | undefined;
+}
+
+/** Fastify would send a response of its own, and it holds back the headers that its plugins have set. */
+function takeOver(response: ServerResponse | FastifyReply): ServerResponse {
+  if (!("hijack" in response)) return response;
+  response.hijack();
+  for (const [name, value] of Object.entries(response.getHeaders())) {
+    if (value !== undefined) response.raw.setHeader(name, value);
+  }
+  return response.raw;
+}
+
+function withParsedBody(request: Request, { rawBody, body }: FrameworkRequest): Request {
+  const { url, method, signal } = request;
+  if (method === "GET" || method === "HEAD") return request;
+  const headers = new Headers(request.headers);
+  // The parser has decompressed the body.
+  for (const name of ["content-encoding", "content-length", "transfer-encoding"]) headers.delete(name);
+  const copy = new Request(url, { method, headers, body: serialize(rawBody ?? body, headers) });
+  // On Node, a signal that is passed to the constructor stops following its source after garbage collection.
+  return Object.defineProperty(copy, "signal", { value: signal });
+}
+
+function serialize(body: unknown, headers: Headers): BodyInit | null {
+  if (body === undefined) return null;
+  if (body instanceof Uint8Array || typeof body === "string") return Buffer.from(body);
+  const isForm = headers.get("content-type")?.toLowerCase().startsWith("application/x-www-form-urlencoded");
+  return isForm ? new URLSearchParams(body as Record<string, string>) : JSON.stringify(body);
+}
