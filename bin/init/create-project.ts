@@ -3,7 +3,7 @@ import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync
 import { basename, dirname, join, relative } from "node:path";
 import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
-import { codeFolder, packageVersion } from "../../adapters/host/package-info.ts";
+import { codeFolder } from "../../adapters/host/package-info.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { toolchains } from "./toolchains.ts";
 
@@ -13,6 +13,7 @@ interface Manifest {
   readonly dependencies?: Record<string, string>;
   readonly devDependencies?: Record<string, string>;
   readonly files?: readonly string[];
+  readonly exclude?: readonly string[];
   readonly links?: readonly string[];
   readonly [field: string]: unknown;
 }
@@ -46,7 +47,10 @@ export function createProject(folder: string, runtime: RuntimeName): string[] {
   files.set("package.json", formatJson(buildManifest(folder, runtime)));
   if (runtime === "deno") {
     const config = readManifest(join(folder, "deno.json"));
-    files.set("deno.json", formatJson({ ...config, links: [...new Set([...(config.links ?? []), vendorPath])] }));
+    const links = [...new Set([...(config.links ?? []), vendorPath])];
+    // `deno check`, `deno lint` and `deno fmt` would treat the copy as the project's own code.
+    const exclude = [...new Set([...(config.exclude ?? []), vendorPath])];
+    files.set("deno.json", formatJson({ ...config, links, exclude }));
   }
   vendorPackage(join(folder, vendorPath));
   for (const [name, text] of files) {
@@ -100,8 +104,8 @@ function buildManifest(folder: string, runtime: RuntimeName): Manifest {
       zod: "^4.6.0",
       ...dependencies,
       ...own.dependencies,
-      // Deno finds the copy through `links` in deno.json.
-      agentmatic: runtime === "deno" ? packageVersion : `file:${vendorPath}`,
+      // Deno finds the copy through `links` in deno.json. With a range that the copy does not match, it would ask the registry.
+      agentmatic: runtime === "deno" ? "*" : `file:${vendorPath}`,
     },
     devDependencies: { "@types/node": "^24.0.0", ...devDependencies, ...own.devDependencies },
   };

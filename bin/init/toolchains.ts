@@ -13,6 +13,9 @@ export interface Toolchain {
   readonly devDependencies?: Readonly<Record<string, string>>;
 }
 
+/** An `npm:` specifier could download an unrelated package of the same name. */
+const installedPrograms = "node_modules/agentmatic/dist/bin";
+
 export const toolchains: Readonly<Record<RuntimeName, Toolchain>> = {
   node: {
     install: "npm install",
@@ -30,8 +33,9 @@ export const toolchains: Readonly<Record<RuntimeName, Toolchain>> = {
     run: "deno task",
     scripts: {
       start: "deno run -A --env-file src/server.ts",
-      worker: "deno run -A npm:agentmatic/worker",
-      dev: "deno run -A npm:agentmatic dev",
+      worker: `deno run -A ${installedPrograms}/agentmatic-worker.js`,
+      dev: `deno run -A ${installedPrograms}/agentmatic.js dev`,
+      agentmatic: `deno run -A ${installedPrograms}/agentmatic.js`,
       test: "deno test -A test",
     },
   },

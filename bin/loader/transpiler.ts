@@ -1,4 +1,6 @@
 /** Resolves and loads TypeScript that was written for tsc or a bundler, using jiti. */
+
+import { isBuiltin } from "node:module";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { createJiti, type Jiti, type JitiOptions } from "jiti";
 import { isAgentmaticFile, isProjectFile, type ModuleImport, scanImports } from "./scan-imports.ts";
@@ -7,6 +9,7 @@ import { isAgentmaticFile, isProjectFile, type ModuleImport, scanImports } from 
 export function resolveImports(entry: string): ModuleImport[] {
   const jiti = createLoader(entry);
   return scanImports(entry, (specifier, importer) => {
+    if (isBuiltin(specifier)) return undefined;
     try {
       const url = jiti.esmResolve(specifier, { parentURL: pathToFileURL(importer).href });
       return url.startsWith("file:") ? fileURLToPath(url) : undefined;

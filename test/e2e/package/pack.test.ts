@@ -179,7 +179,10 @@ describe("the packed package", () => {
   });
 
   it("shares only OpenTelemetry's API with the application, so that any SDK version can be installed beside it", () => {
-    expect(Object.keys(manifest.dependencies).filter((name) => name.startsWith("@opentelemetry/"))).toEqual([]);
+    // Yarn installs no peers, so the API is a dependency too.
+    expect(Object.keys(manifest.dependencies).filter((name) => name.startsWith("@opentelemetry/"))).toEqual([
+      "@opentelemetry/api",
+    ]);
     expect(manifest.peerDependencies["@opentelemetry/api"]).toBe("^1.9.0");
   });
 

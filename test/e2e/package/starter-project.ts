@@ -15,7 +15,7 @@ const waitOptions = { timeoutMs: 90_000 };
 const workerFile = "node_modules/agentmatic/dist/bin/agentmatic-worker.js";
 
 /** Imitates a user's shell: the runtimes are on PATH, and variables from npm and the test store are removed. */
-function userEnv(): Record<string, string | undefined> {
+export function userEnv(): Record<string, string | undefined> {
   const names = Object.keys(process.env).filter((name) =>
     /^(npm_(config_(local_prefix|user_agent)|command)|INIT_CWD|DATABASE_URL|MODEL|OPENAI_\w+)$/.test(name),
   );
