@@ -2,6 +2,7 @@
 import { extname, join } from "node:path";
 import process from "node:process";
 import { CommanderError } from "commander";
+import { disableStartupRecovery } from "../adapters/host/config/startup-recovery-switch.ts";
 /** The command line: `agentmatic dev ./graphs.ts`, `agentmatic runs list`, … */
 import { escapeControls } from "../adapters/host/logging/escape-controls.ts";
 import { packageVersion } from "../adapters/host/package-info.ts";
@@ -19,6 +20,9 @@ const modules = {
 };
 
 setProcessTitle("agentmatic");
+// Setting the title hides the arguments, which may contain passwords or run input, from the process list.
+process.title = "agentmatic";
+disableStartupRecovery();
 
 const program = makeProgram({ version: packageVersion, worker: { script: workerFile, args: [] }, modules });
 const isServer = () => ["serve", "dev"].includes(program.args[0] ?? "");

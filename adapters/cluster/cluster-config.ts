@@ -19,6 +19,7 @@ import { Coordinator } from "./coordinator.ts";
 import { openSaverFromEnv } from "./open-saver-from-env.ts";
 import { PeerApplicationClient } from "./peers/peer-application-client.ts";
 import { connectRuns, type RunsClient } from "./runs-client.ts";
+import { StartupRecovery } from "./startup-recovery.ts";
 
 /**
  * Connects graphs to a cluster. Graphs and agents with the same config and store share one coordinator.
@@ -34,6 +35,7 @@ export class ClusterConfig implements ClusterBinding {
   readonly gateways: GatewayRouter | undefined;
   readonly #clients: ReadonlyMap<string, RunsClient>;
   readonly #coordinators: Map<Saver, Coordinator> = new Map();
+  readonly #recovery: StartupRecovery;
   #defaultSaver: Promise<Saver> | undefined;
   #peers: PeerApplicationClient | undefined;
 
@@ -59,6 +61,7 @@ export class ClusterConfig implements ClusterBinding {
       connections.map((gateway) => [gateway.zone, { ...gateway, runs: withServiceErrors(gateway.runs) }]),
     );
     this.gateways = gateways && new GatewayRouter({ gateways: byZone, strict });
+    this.#recovery = new StartupRecovery(this, () => this.defaultSaver());
     // biome-ignore lint/correctness/noConstructorReturn: hot reloads must share connections without changes to user code
     if (new.target === ClusterConfig) return reuseAcrossReloads("ClusterConfig", this, options);
   }
@@ -124,6 +127,16 @@ export class ClusterConfig implements ClusterBinding {
     return coordinator;
   }
 
+  /** @internal */
+  onCompiled(saver: Saver | undefined): void {
+    this.#recovery.schedule(saver);
+  }
+
+  /** @internal */
+  onConnected(saver: Saver): void {
+    this.#recovery.handOver(saver);
+  }
+
   #client(): PeerApplicationClient {
     const { topology, peers = [], consensus, transport = "grpc", tls, token } = this.options;
     if (topology !== "p2p" || typeof transport !== "string")
@@ -147,6 +160,7 @@ export class ClusterConfig implements ClusterBinding {
   /** Closes every coordinator and connection created from this config. Accepted runs stay in the store and continue. */
   async close(): Promise<void> {
     if (!releaseReused(this)) return;
+    await this.#recovery.close();
     await this.#peers?.close();
     this.#peers = undefined;
     await Promise.all([...this.#clients.values()].map((client) => client.close()));

@@ -47,6 +47,11 @@ export interface ClusterOptions {
   readonly silentMs?: number;
   /** Time without renewal after which a coordinator's runs or a lease are taken over. Default: 6,000. */
   readonly takeoverMs?: number;
+  /**
+   * Whether compiling a graph starts waking due runs and adopting stranded ones, without keeping the process alive.
+   * Otherwise the first run starts that. Default: true, except in a process that is a worker or an `agentmatic` command.
+   */
+  readonly recoverOnStart?: boolean;
   /** The queue's capacity, and the limits and fair shares per tenant or user. */
   readonly queue?: QueueOptions;
   /** Signing and delivery settings, which runs with a `webhook` require. */
@@ -96,6 +101,7 @@ const names: OptionNames<ClusterOptions> = {
   heartbeatTimeoutMs: true,
   silentMs: true,
   takeoverMs: true,
+  recoverOnStart: true,
   queue: true,
   webhooks: true,
   region: true,
@@ -148,6 +154,7 @@ function checkPeers(options: ClusterOptions): void {
     "heartbeatTimeoutMs",
     "silentMs",
     "takeoverMs",
+    "recoverOnStart",
     "queue",
     "webhooks",
     "gateways",
@@ -167,6 +174,7 @@ function checkWorkers(options: ClusterOptions): void {
   const { workers = discovery ? [] : undefined } = options;
   if (!discovery || (workers && workers.length > 0)) checkAddresses("workers", workers);
   resolveStrategy(loadBalancing);
+  if (typeof (options.recoverOnStart ?? true) !== "boolean") throw invalid("recoverOnStart", "must be true or false");
   checkQueue(options.queue ?? {});
   if (options.webhooks) {
     decodeWebhookSecret(options.webhooks.secret);

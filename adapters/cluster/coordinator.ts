@@ -23,17 +23,19 @@ import { webhookNetwork } from "./transport/dns-pinned-webhook-network.ts";
 import { createDialer } from "./transport/worker-dialer.ts";
 
 /** The parts of a `ClusterConfig` that a coordinator reads. */
-interface ClusterSettings {
+export interface ClusterSettings {
   readonly options: ClusterOptions;
   readonly region: string;
   readonly zones: ZoneTable;
   readonly gateways: GatewayRouter | undefined;
+  onConnected?(saver: Saver): void;
 }
 
 /** Accepts runs and dispatches them to workers over the network. */
 export class Coordinator extends CoordinatorCore {
   #runs: RunsService | undefined;
   #runsApi: Required<RunsApi> | undefined;
+  readonly #config: ClusterSettings;
   readonly #gateways: GatewayRouter | undefined;
   readonly #webhooks: WebhookSettings | undefined;
 
@@ -78,6 +80,7 @@ export class Coordinator extends CoordinatorCore {
       ...others,
     });
     this.#webhooks = config.options.webhooks;
+    this.#config = config;
     this.#gateways = config.gateways;
   }
 
@@ -125,6 +128,7 @@ export class Coordinator extends CoordinatorCore {
       await (await import("../host/telemetry/telemetry.ts")).startTelemetry();
     const service = this.#service();
     await super.connect();
+    this.#config.onConnected?.(this.saver);
     // Waits must end even in an application that only calls `invoke` and serves no runs API.
     service.startTimers();
   }

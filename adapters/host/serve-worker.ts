@@ -21,6 +21,7 @@ import { auditKeyFrom } from "./config/audit-key.ts";
 import { collectPlans } from "./config/exported-graphs.ts";
 import { openWorkerStore } from "./config/open-worker-store.ts";
 import { type PeerServer, type ResolvedPeerOptions, resolvePeerOptions } from "./config/peer-options.ts";
+import { disableStartupRecovery } from "./config/startup-recovery-switch.ts";
 import {
   defaultBusyMs,
   defaultDrainMs,
@@ -82,6 +83,7 @@ export async function serveWorker(
   slot?: ProcessSlot,
 ): Promise<WorkerServer> {
   install();
+  disableStartupRecovery();
   auditKeyFrom(runtime.env);
   if (rawOptions.tls) checkTls(rawOptions.tls, "server");
   const options = {

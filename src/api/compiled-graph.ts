@@ -78,6 +78,8 @@ export interface ClusterBinding extends Readonly<Pick<CompiledGraphOptions, "reg
   runner(options: { readonly saver: Saver; readonly graph: GraphRef }): Runner;
   /** Opens the store for graphs that have no checkpointer of their own. */
   defaultSaver?(): Promise<Saver>;
+  /** Called when a graph is compiled, with its checkpointer if it has one. */
+  onCompiled?(saver: Saver | undefined): void;
 }
 
 export interface CompiledGraphOptions {
@@ -143,6 +145,7 @@ export class CompiledGraph<
     if (options.cluster && !this.checkpointer && (checkpointer === false || !options.cluster.defaultSaver)) {
       throw invalid("checkpointer", "is required with `cluster`; pass a saver for the store that the workers use");
     }
+    options.cluster?.onCompiled?.(this.checkpointer);
   }
 
   get name(): string {

@@ -22,6 +22,8 @@ export interface SessionOptions {
   readonly connectTimeoutMs: number;
   /** The TLS settings for `https` addresses. */
   readonly tls?: ClientTls | undefined;
+  /** If false, the connection never keeps the process alive. Default: true. */
+  readonly keepAlive?: boolean | undefined;
 }
 
 /**
@@ -40,11 +42,14 @@ export class SessionManager extends Http2SessionManager {
   readonly #regionsByPath = new Map<string, readonly string[]>();
   #goawayCount = 0;
 
-  constructor(baseUrl: string, { connectTimeoutMs, process, tls, ...pings }: SessionOptions) {
+  constructor(baseUrl: string, { connectTimeoutMs, process, tls, keepAlive = true, ...pings }: SessionOptions) {
     super(baseUrl, pings, {
       settings: { enablePush: false, initialWindowSize: windowBytes, customSettings: processSettings(process) },
       maxSessionMemory: maxSessionMegabytes,
-      createConnection: (url) => recordCertificateRegions(connectSocket(url, tls, connectTimeoutMs)),
+      createConnection: (url) => {
+        const socket = recordCertificateRegions(connectSocket(url, tls, connectTimeoutMs));
+        return keepAlive ? socket : unrefPermanently(socket);
+      },
     });
     this.#host = new URL(baseUrl).host;
   }
@@ -89,5 +94,12 @@ function recordCertificateRegions(socket: SocketWithRegions): Socket {
       (socket as SocketWithRegions)[regionsKey] = socket.authorized && raw ? certificateRegions(raw) : [];
     });
   }
+  return socket;
+}
+
+/** connect-node references the socket again for every stream and ping. */
+function unrefPermanently(socket: Socket): Socket {
+  socket.ref = () => socket;
+  socket.unref();
   return socket;
 }

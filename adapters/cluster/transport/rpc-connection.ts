@@ -32,6 +32,8 @@ export interface DialOptions {
   readonly region?: string | undefined;
   /** Trusts a worker's region only if its certificate or token attests it. */
   readonly attested?: Attested;
+  /** If false, the process may exit during a call. Default: true. */
+  readonly keepAlive?: boolean;
   readonly logger?: Pick<Logger, "log">;
 }
 
@@ -84,6 +86,7 @@ export function createConnectionFactory(options: DialOptions): (address: string)
       pingTimeoutMs: options.pingTimeoutMs ?? defaultPingTimeoutMs,
       connectTimeoutMs: options.connectTimeoutMs ?? defaultConnectTimeoutMs,
       tls: options.tls,
+      keepAlive: options.keepAlive,
     });
     // Oversized messages are rejected before sending. A server-side rejection would clog the connection with unread
     // data.

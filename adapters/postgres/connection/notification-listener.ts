@@ -56,6 +56,7 @@ export class NotificationListener implements Releases {
     try {
       this.#session = await this.#options.open({ onnotify, onclose: () => this.#scheduleReconnect() });
       await this.#session.sql.unsafe(`LISTEN "${this.#options.channel}"`);
+      this.#session?.setIdle(true);
       this.#tries = 0;
     } catch {
       if (this.#session) this.#session.destroy();
@@ -68,6 +69,6 @@ export class NotificationListener implements Releases {
     if (this.#closed) return;
     this.#cancel();
     const delayMs = exponentialDelayMs(reconnectBackoff, this.#tries++);
-    this.#cancel = this.#options.ports.timers.after(delayMs, () => void this.#connect());
+    this.#cancel = this.#options.ports.timers.after(delayMs, () => void this.#connect(), { keepAlive: false });
   }
 }

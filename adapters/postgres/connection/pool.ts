@@ -37,6 +37,7 @@ export class Pool {
   take(): Session | undefined {
     const nowMs = this.#options.ports.clock.monotonicMs();
     for (let session = this.#idle.pop(); session; session = this.#idle.pop()) {
+      session.setIdle(false);
       if (nowMs < session.expiresAtMs) return session;
       void session.close();
     }
@@ -44,7 +45,9 @@ export class Pool {
   }
 
   release(session: Session): void {
-    if (!session.isClosed) this.#idle.push(session);
+    if (session.isClosed) return;
+    session.setIdle(true);
+    this.#idle.push(session);
   }
 
   /** Tries each host once. If all fail, it throws a retryable error in preference to a permanent one. */

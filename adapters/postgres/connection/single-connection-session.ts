@@ -50,8 +50,15 @@ export class Session {
     return this.#onEnd === undefined;
   }
 
+  /** An idle session does not keep the process alive. The sockets of edge runtimes have no such setting. */
+  setIdle(isIdle: boolean): void {
+    if (isIdle) this.#socket?.unref?.();
+    else this.#socket?.ref?.();
+  }
+
   /** Waits a few seconds for an in-flight statement, then closes. */
   async close(): Promise<void> {
+    this.setIdle(false);
     await this.sql.end({ timeout: closeTimeoutS });
     this.destroy();
   }

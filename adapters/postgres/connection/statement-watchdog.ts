@@ -29,22 +29,28 @@ export class StatementWatchdog {
     return () => this.#watched.delete(entry);
   }
 
-  /** Cancels the timer if nothing is in flight, so that it does not keep the process alive. */
+  /** Cancels the timer if nothing is in flight. */
   close(): void {
     if (this.#watched.size > 0) return;
     this.#cancel?.();
     this.#cancel = undefined;
   }
 
+  /** The timer outlives the last statement, so it must not keep the process alive. */
   #scheduleCheck(afterMs: number): void {
-    this.#cancel = this.#ports.timers.after(afterMs, () => {
-      this.#cancel = undefined;
-      const nowMs = this.#ports.clock.monotonicMs();
-      for (const entry of this.#watched) {
-        if (entry.dueMs > nowMs) return this.#scheduleCheck(entry.dueMs - nowMs);
-        this.#watched.delete(entry);
-        entry.onTimeout();
+    this.#cancel = this.#ports.timers.after(afterMs, () => this.#check(), { keepAlive: false });
+  }
+
+  #check(): void {
+    this.#cancel = undefined;
+    const nowMs = this.#ports.clock.monotonicMs();
+    for (const entry of this.#watched) {
+      if (entry.dueMs > nowMs) {
+        this.#scheduleCheck(entry.dueMs - nowMs);
+        return;
       }
-    });
+      this.#watched.delete(entry);
+      entry.onTimeout();
+    }
   }
 }

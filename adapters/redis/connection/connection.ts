@@ -14,6 +14,8 @@ interface DriverClient {
   sendCommand(args: readonly string[]): Promise<unknown>;
   on(event: "error", listener: (thrown: unknown) => void): unknown;
   destroy(): void;
+  ref(): void;
+  unref(): void;
 }
 
 export interface RedisAddress {
@@ -68,6 +70,7 @@ export class RedisConnection {
     // Set the flag in the same tick that resumes the waiting calls. Any earlier, and a new call could overtake them.
     const opened = () => {
       this.#isOpen = !this.isClosed;
+      this.#unrefIfIdle();
     };
     this.#opening.then(opened, (thrown: unknown) => this.end(thrown));
   }
@@ -92,6 +95,7 @@ export class RedisConnection {
 
   /** Sends a command; see `Transport` for errors. Set `asking` when following a cluster `ASK` redirect. */
   async send(args: readonly string[], asking = false, weight = 1): Promise<Reply> {
+    if (this.isIdle) this.#client?.ref();
     this.#calls += weight;
     let settled: (() => void) | undefined;
     try {
@@ -110,6 +114,7 @@ export class RedisConnection {
       throw thrown;
     } finally {
       this.#calls -= weight;
+      this.#unrefIfIdle();
       settled?.();
     }
   }
@@ -121,6 +126,11 @@ export class RedisConnection {
     this.#watchdog.close();
     if (this.#client?.isOpen) this.#client.destroy();
     this.#ending.abort(reason);
+  }
+
+  /** An idle connection does not keep the process alive. */
+  #unrefIfIdle(): void {
+    if (this.isIdle) this.#client?.unref();
   }
 
   /** Limits the whole handshake, because a frozen server accepts connections but never responds. */

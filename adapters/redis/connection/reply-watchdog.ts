@@ -40,12 +40,13 @@ export class ReplyWatchdog {
 
   /** One timer covers all calls and restarts after any reply, so a long queue that makes progress does not time out. */
   #arm(tick: number, before: number): void {
-    this.#cancel = this.#timers.after(this.#timeoutMs / ticksPerTimeout, () => {
+    const check = () => {
       this.#cancel = undefined;
       if (this.#waiting === 0) return;
       if (this.#answers !== before) this.#arm(1, this.#answers);
       else if (tick < ticksPerTimeout) this.#arm(tick + 1, before);
       else this.#onTimeout();
-    });
+    };
+    this.#cancel = this.#timers.after(this.#timeoutMs / ticksPerTimeout, check, { keepAlive: false });
   }
 }
