@@ -93,6 +93,7 @@ export {
 } from "./graph/nodes/node-context.ts";
 export type { AddNodes, CheckedEdges, NodeNames, WithNodes } from "./graph/nodes/node-name-types.ts";
 export type { Node, NodeOptions, NodeReturn, Path } from "./graph/nodes/node-options.ts";
+export { type RacedWait, type RaceWinner, raceWaits } from "./graph/nodes/race-waits.ts";
 export type { JsonSchema, StandardIssue, StandardResult, StandardSchema } from "./graph/standard-schema.ts";
 export { Annotation, type Channel, type ChannelSpec, type StateOf, type UpdateFor } from "./graph/state/channels.ts";
 export {

@@ -14,6 +14,8 @@ export interface Wait {
   readonly untilMs?: number;
   /** The name of the awaited signal. */
   readonly signal?: string;
+  /** Shared by the waits of one race, which all close when one of them ends. */
+  readonly race?: string;
 }
 
 /** An interrupt that has not been resumed yet. */
@@ -73,7 +75,11 @@ export function pendingInterrupts(stored: StoredCheckpoint): OpenInterrupt[] {
     if (isDone(write)) done.add(write.taskId);
   }
   const waiting = stored.writes.filter(({ taskId }) => !done.has(taskId));
-  return openInterrupts(waiting).filter(({ id }) => !answered.has(id));
+  const open = openInterrupts(waiting);
+  // An interrupt outside a race is closed only by its own resume value.
+  const groupOf = ({ id, wait }: OpenInterrupt) => wait?.race ?? id;
+  const closed = new Set(open.filter(({ id }) => answered.has(id)).map(groupOf));
+  return open.filter((interrupt) => !closed.has(groupOf(interrupt)));
 }
 
 /** Selects the fields of an interrupt that callers see. */

@@ -35,7 +35,7 @@ export function pendingWaits(stored: StoredCheckpoint | undefined): WaitInterrup
 
 /**
  * Gives each wait the oldest matching signal that no other has taken. A signal counts by when it was sent, so the result
- * is the same if the thread is woken late.
+ * is the same if the thread is woken late. Of the waits in a race, only the first to end is returned.
  */
 export function selectEndedWaits(
   waits: readonly WaitInterrupt[],
@@ -43,11 +43,18 @@ export function selectEndedWaits(
   nowMs: number,
 ): EndedWait[] {
   const available = [...signals];
-  return waits.flatMap(({ id, wait }): EndedWait[] => {
-    const { untilMs = Number.POSITIVE_INFINITY } = wait;
-    const index = available.findIndex(({ name, sentAtMs }) => name === wait.signal && sentAtMs <= untilMs);
-    if (index >= 0) return [{ id, wait, signal: available.splice(index, 1)[0]! }];
-    return untilMs <= nowMs ? [{ id, wait }] : [];
+  // A wait outside a race is a race of one.
+  const races = Map.groupBy(waits, ({ id, wait }) => wait.race ?? id);
+  return [...races.values()].flatMap((race): EndedWait[] => {
+    const untilMs = earliestWakeMs(race);
+    for (const [index, signal] of available.entries()) {
+      const winner = signal.sentAtMs <= untilMs && race.find(({ wait }) => wait.signal === signal.name);
+      if (!winner) continue;
+      available.splice(index, 1);
+      return [{ id: winner.id, wait: winner.wait, signal }];
+    }
+    const expired = untilMs <= nowMs && race.find(({ wait }) => wait.untilMs === untilMs);
+    return expired ? [{ id: expired.id, wait: expired.wait }] : [];
   });
 }
 

@@ -73,6 +73,9 @@ export class ToolCallContext implements ToolRunContext {
   get waitForSignal(): ToolRunContext["waitForSignal"] {
     return this.#node.waitForSignal;
   }
+  get race(): TaskContext["race"] {
+    return (this.#node as TaskContext).race;
+  }
   get stream(): ToolRunContext["stream"] {
     return this.#node.stream;
   }

@@ -123,9 +123,9 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     return this.#interruptAt(this.#interruptCount++, value, options);
   }
 
-  /** Runs `ctx.sleep` or `ctx.waitForSignal` at the task's next interrupt position. */
-  wait<T>(run: (site: InterruptSite) => Promise<T>): Promise<T> {
-    const work = run(this.#interruptSite(this.#interruptCount++));
+  /** Runs a durable wait, which takes the task's next interrupt positions before its first await. */
+  wait<T>(run: (nextSite: () => InterruptSite) => Promise<T>): Promise<T> {
+    const work = run(() => this.#interruptSite(this.#interruptCount++));
     // A durable call passes on only its first interrupt, but concurrent waits must all start now.
     for (let attempt = this.parent; attempt; attempt = attempt.parent) void attempt.trackChild(work);
     return this.trackChild(work);

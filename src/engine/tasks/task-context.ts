@@ -4,6 +4,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { parseTaskOptions } from "../../graph/nodes/durable-task-options.ts";
 import { type Budget, type Nestable, type NodeContext, originalContext } from "../../graph/nodes/node-context.ts";
+import type { RacingContext } from "../../graph/nodes/race-waits.ts";
 import type { TimeoutScope } from "../../policy/timeout.ts";
 import { checkOutboundCall } from "../../residency/check-outbound-call.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
@@ -14,6 +15,7 @@ import { TokenEventPacker } from "../events/token-event-packer.ts";
 import { runIdAttributes } from "../events/tracing-span-attributes.ts";
 import { noContext, type RunScope, type TaskLocation } from "../execution/run-scope-types.ts";
 import type { WorkerAccess } from "../execution/worker-access-for-adapters.ts";
+import { raceDurably } from "../waits/durable-race.ts";
 import { sleepDurably } from "../waits/durable-sleep.ts";
 import { waitForSignalDurably } from "../waits/wait-for-signal.ts";
 import { createTaskStore } from "./long-term-store-access.ts";
@@ -124,10 +126,11 @@ export class TaskContext implements NodeContext {
     return (value, options) => this.#attempt.interrupt(value, options);
   }
   get sleep(): NodeContext["sleep"] {
-    return (time) => this.#attempt.wait((site) => sleepDurably(site, time, this.signal));
+    return (time) => this.#attempt.wait((nextSite) => sleepDurably(nextSite(), time, this.signal));
   }
   get waitForSignal(): NodeContext["waitForSignal"] {
-    return (name: string, options = {}) => this.#attempt.wait((site) => waitForSignalDurably(site, name, options));
+    return (name: string, options = {}) =>
+      this.#attempt.wait((nextSite) => waitForSignalDurably(nextSite(), name, options));
   }
   get stream(): NodeContext["stream"] {
     return (data) => this.#stream(data);
@@ -168,6 +171,9 @@ export class TaskContext implements NodeContext {
 
   get taskAttempt(): TaskAttempt {
     return this.#attempt;
+  }
+  get race(): RacingContext["race"] {
+    return (waits) => this.#attempt.wait((nextSite) => raceDurably(waits, nextSite));
   }
   get host(): WorkerAccess | undefined {
     const { saver, draining, residency, ticket } = this.#options.scope;

@@ -218,6 +218,8 @@ export interface Interrupt {
     readonly kind: "sleep" | "signal" | "deadline";
     readonly untilMs?: number;
     readonly signal?: string;
+    /** Shared by the waits of one `raceWaits` call. */
+    readonly race?: string;
   };
 }
 
