@@ -20,8 +20,6 @@ const modules = {
 };
 
 setProcessTitle("agentmatic");
-// Setting the title hides the arguments, which may contain passwords or run input, from the process list.
-process.title = "agentmatic";
 disableStartupRecovery();
 
 const program = makeProgram({ version: packageVersion, worker: { script: workerFile, args: [] }, modules });
