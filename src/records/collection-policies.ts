@@ -4,10 +4,12 @@ import { decodeAuditRecord, readLinkedThread } from "../residency/audit/audit-re
 import type { ScheduleView } from "../run/api/runs-api.ts";
 import { type CollectionName, documentName } from "../run/store/collections.ts";
 import { readDocument, type StoredDocument } from "../run/store/document-store-interface.ts";
+import { neverMs, upgradeSchedule } from "../run/store/schedule-documents.ts";
 import { decodeThreadRecord } from "../run/store/thread-record.ts";
 import { decodeTimer } from "../run/store/timer-documents.ts";
+import { webhookIndexFields } from "../run/store/webhook-documents.ts";
 import { decodeInbox } from "../waits/signal-inbox.ts";
-import type { CollectionPolicy } from "./collection-policy.ts";
+import type { CollectionPolicy, DocumentFacts } from "./collection-policy.ts";
 
 /** Documents are deleted in this order. */
 export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolicy>> = {
@@ -16,10 +18,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     deletion: "before-thread",
     expiry: "with-owner",
     export: { type: "schedule", read: readValue },
-    describe: (document) => {
-      const { run } = readValue<ScheduleView>(document);
-      return { threadId: run?.threadId, owners: [run?.context ?? {}] };
-    },
+    describe: describeSchedule,
   },
   item: {
     owner: "tenant",
@@ -33,7 +32,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     deletion: "before-thread",
     expiry: "with-owner",
     export: { type: "webhook", read: readValue },
-    describe: () => ({}),
+    describe: (document) => webhookIndexFields(readValue(document)),
   },
   heldwebhook: {
     owner: "run",
@@ -79,11 +78,19 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
   // A timer whose run is gone deletes itself when it fires.
   timer: { owner: "reference", deletion: "keep", expiry: "keep", export: "omit", describe: decodeTimer },
   erasure: { owner: "thread", deletion: "keep", expiry: "keep", export: "omit", describe: () => ({}) },
+  due: { owner: "document" },
+  link: { owner: "document" },
   graph: { owner: "cluster" },
   limit: { owner: "cluster" },
   peers: { owner: "cluster" },
   queue: { owner: "cluster" },
 };
+
+function describeSchedule(document: StoredDocument): DocumentFacts {
+  const { run, nextMs } = upgradeSchedule(readValue(document) as ScheduleView);
+  const pending = nextMs < neverMs && { dueMs: nextMs, usedAtMs: Number.POSITIVE_INFINITY };
+  return { threadId: run?.threadId, owners: [run?.context ?? {}], ...pending };
+}
 
 function readValue<T>(document: StoredDocument): Partial<T> {
   return readDocument(document).value ?? {};

@@ -2,11 +2,16 @@
 import type { Owned } from "../run/owner.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
 
-export type CollectionPolicy = ClusterPolicy | OwnedPolicy;
+export type CollectionPolicy = ClusterPolicy | IndexPolicy | OwnedPolicy;
 
 /** Operational state that holds no data of any tenant or person. It is never erased or exported. */
 export interface ClusterPolicy {
   readonly owner: "cluster";
+}
+
+/** Index entries, which hold only the key of another document and are deleted with it. */
+export interface IndexPolicy {
+  readonly owner: "document";
 }
 
 export interface OwnedPolicy {
@@ -31,6 +36,8 @@ export interface OwnedPolicy {
 /** What a document says about itself, beyond its name. */
 export interface DocumentFacts {
   readonly threadId?: string | undefined;
+  /** When `DueDocuments` should handle it. Write such a document with `replaceDocument`, which indexes it. */
+  readonly dueMs?: number | undefined;
   /** Whose data it holds, besides the owners of its run or thread. */
   readonly owners?: readonly Owned[] | undefined;
   /** When it was last used. Infinity marks pending work, which also keeps its thread from expiring. */

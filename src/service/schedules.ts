@@ -1,22 +1,24 @@
 /**
- * Starts runs on a cron pattern or at a fixed time. Every coordinator polls all schedules. The run ID is derived from
+ * Starts runs on a cron pattern or at a fixed time. Every coordinator polls the due ones. The run ID is derived from
  * the schedule ID and the due time, so each tick creates exactly one run.
  */
 
 import { Cron } from "croner";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
+import { DueDocuments } from "../records/due-documents.ts";
+import { IndexRepair } from "../records/index-repair.ts";
 import type { RunsApi, ScheduleRequest, ScheduleView } from "../run/api/runs-api.ts";
 import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
 import { checkId, zoneOf } from "../run/ids.ts";
 import { checkRunOptions } from "../run/request/build-run-spec.ts";
 import { checkContext, checkCount, checkOneOf } from "../run/request/field-validators.ts";
-import { isResidencyShorthand } from "../run/request/normalize-run-context.ts";
 import { normalizeScheduledRun, scheduledRunId } from "../run/request/normalize-scheduled-run.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
 import { whenBusyNames } from "../run/runner-interface.ts";
-import type { DocumentStore } from "../run/store/document-store-interface.ts";
-import { Poller } from "../util/poller.ts";
+import { retryOnConflict } from "../run/store/document-scans-and-updates.ts";
+import { type DocumentStore, documentConflict } from "../run/store/document-store-interface.ts";
+import { neverMs, schedulePrefix, upgradeSchedule } from "../run/store/schedule-documents.ts";
 import { DocumentCollection, type DocumentEntry } from "./document-collection.ts";
 
 export interface SchedulesOptions {
@@ -29,33 +31,42 @@ export interface SchedulesOptions {
 
 /** Changes made by other coordinators are noticed within this interval. */
 const pollIntervalMs = 10_000;
-const neverMs = Number.MAX_SAFE_INTEGER;
 /** The largest timestamp that a `Date` can hold. */
 const maxDateMs = 8_640_000_000_000_000;
 
 export class Schedules {
   readonly #options: SchedulesOptions;
   readonly #collection: DocumentCollection<ScheduleView>;
-  readonly #poller: Poller;
+  readonly #due: DueDocuments;
+  readonly #repair: IndexRepair;
 
   constructor(options: SchedulesOptions) {
     const { documents, ports } = options;
     this.#options = options;
-    this.#collection = new DocumentCollection<ScheduleView>(documents, ports.ids, "schedule", {
+    this.#collection = new DocumentCollection<ScheduleView>(documents, ports, "schedule", {
       isValid: ({ scheduleId, nextMs, run }) =>
         typeof scheduleId === "string" && typeof nextMs === "number" && typeof run?.graph === "string",
       logger: ports.logger,
     });
-    this.#poller = new Poller({ ports, intervalMs: pollIntervalMs, subject: "schedules", poll: () => this.#poll() });
+    this.#repair = new IndexRepair(schedulePrefix, ports);
+    this.#due = new DueDocuments({
+      documents,
+      collection: "schedule",
+      ports,
+      intervalMs: pollIntervalMs,
+      subject: "schedules",
+      repair: this.#repair,
+      handle: (document) => this.#tick({ document, value: upgradeSchedule(this.#collection.decode(document).value) }),
+    });
   }
 
   /** Polls schedules until `close` is called. */
   start(): void {
-    this.#poller.start();
+    this.#due.start();
   }
 
   close(): Promise<void> {
-    return this.#poller.close();
+    return this.#due.close();
   }
 
   /** Creates or replaces a schedule. Throws `InvalidArgument` for an invalid field. */
@@ -79,47 +90,31 @@ export class Schedules {
     const view: ScheduleView = { ...request, run: normalizeScheduledRun(run), nextMs };
     checkContext(view.run.context ?? {});
     await this.#options.beforePut?.(view);
-    for (;;) {
-      if (await this.#collection.put(scheduleId, view, (await this.#collection.getVersion(scheduleId)) ?? null)) break;
-    }
-    this.#poller.pollNow();
-    return view;
+    const stored = await retryOnConflict(async () => {
+      const previous = await this.#collection.getVersion(scheduleId);
+      const entry = await this.#collection.put(scheduleId, withProgress(view, previous?.value), previous ?? null);
+      if (!entry) throw documentConflict(schedulePrefix + scheduleId);
+      return entry.value;
+    });
+    this.#due.onWritten(stored.nextMs);
+    return stored;
   }
 
   /** Deletes a schedule without affecting the runs it has started. Throws `NotFound`. */
-  async remove(scheduleId: string): Promise<void> {
-    for (;;) {
+  remove(scheduleId: string): Promise<void> {
+    return retryOnConflict(async () => {
       const entry = await this.#collection.getVersion(scheduleId);
       if (!entry) throw new AgentmaticError("NotFound", `Schedule ${scheduleId} was not found.`);
-      if (await this.#collection.remove(entry)) return;
-    }
+      if (!(await this.#collection.remove(entry))) throw documentConflict(entry.document.key);
+    });
   }
 
   async list(): Promise<readonly ScheduleView[]> {
     return (await this.#collection.values()).map(upgradeSchedule);
   }
 
-  async #poll(): Promise<number | undefined> {
-    const { clock, logger } = this.#options.ports;
-    let soonestMs = neverMs;
-    for await (const stored of this.#collection.all()) {
-      const entry = { ...stored, value: upgradeSchedule(stored.value) };
-      const { nextMs, scheduleId } = entry.value;
-      try {
-        soonestMs = Math.min(soonestMs, nextMs <= clock.wallMs() ? await this.#tick(entry) : nextMs);
-      } catch (thrown) {
-        // One failing schedule must not block the others.
-        logger.log("warn", "Failed to process a schedule; retrying at the next poll", {
-          scheduleId,
-          code: AgentmaticError.from(thrown).code,
-        });
-      }
-    }
-    return soonestMs - clock.wallMs();
-  }
-
   /** Submits the due run, then advances the schedule. After a crash in between, the same run ID is submitted again. */
-  async #tick(entry: DocumentEntry<ScheduleView>): Promise<number> {
+  async #tick(entry: DocumentEntry<ScheduleView>): Promise<void> {
     const { runs, ports } = this.#options;
     const { scheduleId, nextMs: dueMs, cron, timeZone, run } = entry.value;
     const { problem: before, ...view } = entry.value;
@@ -129,7 +124,7 @@ export class Schedules {
       await runs.submit({ ...run, runId, threadId: run.threadId ?? runId });
     } catch (thrown) {
       // The next poll retries the submission.
-      if (isInfrastructureError(thrown)) return ports.clock.wallMs() + pollIntervalMs;
+      if (isInfrastructureError(thrown)) return;
       problem = AgentmaticError.from(thrown).message;
       // The schedule stays due, because another coordinator may be in an allowed region.
       const staysDue = AgentmaticError.is(thrown, "ResidencyViolation");
@@ -141,17 +136,17 @@ export class Schedules {
         });
         if (staysDue) await this.#collection.put(scheduleId, { ...view, problem, nextMs: dueMs }, entry);
       }
-      if (staysDue) return ports.clock.wallMs() + pollIntervalMs;
+      if (staysDue) return;
     }
     if (cron === undefined && problem === undefined) {
       await this.#collection.remove(entry);
-      return neverMs;
+      return;
     }
     // Ticks that were missed while no coordinator was running result in a single run.
     const nextMs = cron === undefined ? neverMs : nextTickMs({ cron, timeZone }, ports.clock.wallMs());
     const outcome = problem === undefined ? { lastRunId: runId } : { problem };
     await this.#collection.put(scheduleId, { ...view, ...outcome, nextMs }, entry);
-    return nextMs;
+    this.#due.onWritten(nextMs);
   }
 }
 
@@ -167,16 +162,12 @@ function checkScheduledRun(run: ScheduleRequest["run"]): void {
   if (run.webhook !== undefined && typeof run.webhook !== "string") throw invalid("webhook", "must be a string");
 }
 
-/** Earlier releases stored `residency: "eu"` as written and rejected its runs. A one-off that they gave up is due again. */
-function upgradeSchedule(stored: ScheduleView): ScheduleView {
-  if (!isResidencyShorthand(stored.run?.context?.residency)) return stored;
-  const { problem: _outdated, ...schedule } = stored;
-  try {
-    return { ...schedule, run: normalizeScheduledRun(stored.run), nextMs: stored.atMs ?? stored.nextMs };
-  } catch {
-    // The rule is invalid in any form. Each tick reports that in `problem`.
-    return stored;
-  }
+/** An application may register its schedules at every start. A tick that it missed while it was down must stay due. */
+function withProgress(schedule: ScheduleView, stored: ScheduleView | undefined): ScheduleView {
+  const { cron, timeZone = "UTC", nextMs } = schedule;
+  if (cron === undefined || stored?.cron !== cron || (stored.timeZone ?? "UTC") !== timeZone) return schedule;
+  const { lastRunId } = stored;
+  return { ...schedule, nextMs: Math.min(nextMs, stored.nextMs), ...(lastRunId !== undefined && { lastRunId }) };
 }
 
 function nextTickMs(

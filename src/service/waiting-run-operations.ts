@@ -27,7 +27,7 @@ export class WaitingRuns {
   constructor(coordinator: CoordinatorCore) {
     const { saver, ports } = coordinator;
     this.#coordinator = coordinator;
-    this.#webhooks = new WaitingRunWebhooks(saver, ports.ids);
+    this.#webhooks = new WaitingRunWebhooks(saver, ports);
     this.#scheduler = new TimerScheduler({
       saver,
       ports,

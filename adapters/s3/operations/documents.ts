@@ -5,6 +5,7 @@
 
 import { AgentmaticError } from "../../../src/errors.ts";
 import { sleep } from "../../../src/ports.ts";
+import { isWriteOnce } from "../../../src/run/store/collections.ts";
 import {
   checkDocument,
   checkDocumentKey,
@@ -14,7 +15,6 @@ import {
   documentRange,
   type StoredDocument,
 } from "../../../src/run/store/document-store-interface.ts";
-import { timerPrefix } from "../../../src/run/store/timer-documents.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import type { ListedObject } from "../connection/bucket-client.ts";
 import { pack, unpack } from "../object-format.ts";
@@ -51,8 +51,8 @@ export class S3Documents {
     checkDocumentKey(key);
     const found = await this.#read(this.#store.keys.document(key));
     if (!found || found.gone) return;
-    // A timer is never rewritten, so it can be deleted outright. Tombstones would slow down every timer poll.
-    if (key.startsWith(timerPrefix) && found.version === expected)
+    // Tombstones of timers and index entries would slow down every poll.
+    if (isWriteOnce(key) && found.version === expected)
       return await this.#store.client.delete([this.#store.keys.document(key)]);
     await this.#replace({ key, version: this.#store.ids.next(), expected, value: new Uint8Array(0) }, true);
   }

@@ -5,12 +5,14 @@
 import type { DocumentPut, DocumentStore } from "./document-store-interface.ts";
 
 export type CollectionName =
+  | "due"
   | "erasure"
   | "evidence"
   | "graph"
   | "heldwebhook"
   | "item"
   | "limit"
+  | "link"
   | "peers"
   | "queue"
   | "residency"
@@ -33,4 +35,9 @@ export function writeDocument(store: Pick<DocumentStore, "putDocument">, write: 
 /** Returns a key without its collection. */
 export function documentName(key: string): string {
   return key.slice(key.indexOf("/") + 1);
+}
+
+/** Whether a document is only created and deleted, never replaced. A store needs no tombstone for it. */
+export function isWriteOnce(key: string): boolean {
+  return /^(?:due|link|timer)\//.test(key);
 }

@@ -29,7 +29,7 @@ export function encodeTimer(
   ids: Ids,
 ): DocumentWrite {
   const id = ids.next();
-  const name = `${String(Math.floor(dueMs)).padStart(timeDigits, "0")}.${id}`;
+  const name = `${sortableTime(dueMs)}.${id}`;
   const value = new TextEncoder().encode(JSON.stringify({ format: 1, ...timer }));
   return { key: `${timerPrefix}${zoned(zoneOf(timer.threadId), name)}`, version: id, expected: null, value };
 }
@@ -44,7 +44,12 @@ export function decodeTimer(document: StoredDocument): Timer | ThreadTimer {
   throw damagedDocument(document.key);
 }
 
-/** Returns when the timer with this key is due, in Unix milliseconds. */
+/** Formats a time so that keys sort by it. */
+export function sortableTime(timeMs: number): string {
+  return String(Math.floor(timeMs)).padStart(timeDigits, "0");
+}
+
+/** Returns when the timer or index entry with this key is due, in Unix milliseconds. */
 export function dueTimeOf(key: string): number {
   return Number(/(\d+)\./.exec(key)?.[1]);
 }

@@ -2,7 +2,7 @@
  * Passes a run's webhook on to its wake run. During the wait the URL is held outside the polled collection, so that waiting
  * runs cost no queries.
  */
-import type { Ids } from "../../ports.ts";
+import type { Ports } from "../../ports.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { wakeRunId } from "../../waits/wake-run-request.ts";
@@ -18,9 +18,9 @@ export class WaitingRunWebhooks {
   readonly #held: DocumentCollection<HeldWebhook>;
   readonly #pending: DocumentCollection<object>;
 
-  constructor(documents: DocumentStore, ids: Ids) {
-    this.#held = new DocumentCollection(documents, ids, "heldwebhook");
-    this.#pending = new DocumentCollection(documents, ids, "webhook");
+  constructor(documents: DocumentStore, ports: Ports) {
+    this.#held = new DocumentCollection(documents, ports, "heldwebhook");
+    this.#pending = new DocumentCollection(documents, ports, "webhook");
   }
 
   /** Afterwards, check whether the wake run exists: the process that started it may have looked for this webhook too early. */

@@ -8,14 +8,16 @@
 import { toBase64 } from "../../checkpoint/codec/base64.ts";
 import { AgentmaticError, type ErrorCode, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
+import { DueDocuments } from "../../records/due-documents.ts";
+import { IndexRepair } from "../../records/index-repair.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { allowsRegion } from "../../residency/rule.ts";
 import type { RunResult, RunsApi, RunView } from "../../run/api/runs-api.ts";
 import { logNames, terminalStatuses } from "../../run/run-record.ts";
-import { isUnreadable, retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
+import { retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, documentConflict } from "../../run/store/document-store-interface.ts";
+import { type Webhook, webhookPrefix } from "../../run/store/webhook-documents.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
-import { Poller } from "../../util/poller.ts";
 import { raceAbort } from "../../util/race-abort.ts";
 import { DocumentCollection, type DocumentEntry } from "../document-collection.ts";
 import { DeliveryQueue } from "./delivery-queue.ts";
@@ -47,19 +49,6 @@ export interface WebhooksOptions extends WebhookSettings {
   readonly ports: Ports;
 }
 
-export interface Webhook {
-  readonly runId: string;
-  readonly url: string;
-  /** The number of delivery attempts so far. `problem` describes the last failure. */
-  readonly tries: number;
-  readonly problem?: string;
-  /**
-   * Wall-clock time of the next attempt. Before the first attempt, the time at which the entry expires if it has no
-   * run.
-   */
-  readonly nextMs: number;
-}
-
 const pollIntervalMs = 10_000;
 /** The delays double from 5 seconds to 4 hours, and add up to about 26 hours. */
 const maxAttempts = 18;
@@ -82,7 +71,7 @@ const encoder = new TextEncoder();
 export class Webhooks {
   readonly #options: WebhooksOptions;
   readonly #collection: DocumentCollection<Webhook>;
-  readonly #poller: Poller;
+  readonly #due: DueDocuments;
   readonly #secret: Uint8Array<ArrayBuffer>;
   readonly #deliveries: DeliveryQueue;
   readonly #closing: AbortController = new AbortController();
@@ -94,28 +83,31 @@ export class Webhooks {
     this.#secret = decodeWebhookSecret(options.secret);
     checkRegions(options.regions);
     this.#options = options;
-    this.#collection = new DocumentCollection<Webhook>(options.documents, options.ports.ids, "webhook", {
+    this.#collection = new DocumentCollection<Webhook>(options.documents, options.ports, "webhook", {
       isValid: ({ runId, url }) => typeof runId === "string" && typeof url === "string",
       logger: options.ports.logger,
     });
     this.#deliveries = new DeliveryQueue((runId) => this.#deliverIfDue(runId));
-    this.#poller = new Poller({
+    this.#due = new DueDocuments({
+      documents: options.documents,
+      collection: "webhook",
       ports: options.ports,
       intervalMs: pollIntervalMs,
       subject: "webhooks",
-      poll: () => this.#poll(),
+      repair: new IndexRepair(webhookPrefix, options.ports),
+      handle: (document) => this.#enqueueIfDue(this.#collection.decode(document)),
     });
   }
 
   start(): void {
-    this.#poller.start();
+    this.#due.start();
   }
 
   /** Aborts in-flight deliveries, which other coordinators then retry. */
   async close(): Promise<void> {
     this.#deliveries.close();
     this.#closing.abort();
-    await this.#poller.close();
+    await this.#due.close();
   }
 
   /**
@@ -127,7 +119,7 @@ export class Webhooks {
     const nextMs = this.#options.ports.clock.wallMs() + orphanMs;
     const created = await this.#store({ runId, url, tries: 0, nextMs });
     this.#localRuns.set(runId, hostOf(url));
-    this.#poller.start();
+    this.#due.onWritten();
     return created;
   }
 
@@ -137,7 +129,8 @@ export class Webhooks {
       await retryOnConflict(async () => {
         const entry = await this.#collection.get(runId);
         if (!entry || entry.value.url === url) return;
-        if (!(await this.#collection.put(runId, { ...entry.value, url }, entry))) throw documentConflict(entry.key);
+        if (!(await this.#collection.put(runId, { ...entry.value, url }, entry)))
+          throw documentConflict(entry.document.key);
       });
     } catch (thrown) {
       const { code } = AgentmaticError.from(thrown);
@@ -197,27 +190,10 @@ export class Webhooks {
     });
   }
 
-  async #poll(): Promise<number | undefined> {
-    const { clock } = this.#options.ports;
-    let soonestMs = Number.POSITIVE_INFINITY;
-    for await (const entry of this.#collection.all()) {
-      const { runId, tries, nextMs } = entry.value;
-      if (tries > 0 && nextMs > clock.wallMs()) soonestMs = Math.min(soonestMs, nextMs);
-      // Runs submitted here need no polling, because `onRunEnded` reports them.
-      else if (!this.#localRuns.has(runId)) await this.#enqueueIfDue(entry);
-    }
-    return soonestMs - clock.wallMs();
-  }
-
   async #enqueueIfDue(entry: DocumentEntry<Webhook>): Promise<void> {
     const { runId, url } = entry.value;
-    try {
-      if (await this.#isDue(entry)) this.#deliveries.add(hostOf(url), runId);
-    } catch (thrown) {
-      // One corrupt or undecryptable run must not block the webhooks after it.
-      if (!isUnreadable(thrown)) throw thrown;
-      this.#logFailure(runId, thrown);
-    }
+    // Runs submitted here need no polling, because `onRunEnded` reports them.
+    if (!this.#localRuns.has(runId) && (await this.#isDue(entry))) this.#deliveries.add(hostOf(url), runId);
   }
 
   /** Returns true if the run has ended. Deletes an expired entry whose run was never accepted. */
@@ -252,7 +228,7 @@ export class Webhooks {
     // This process may not read the result, so a coordinator in an allowed region delivers it.
     if (!enforcer.isInside(residency)) return;
     // Recording the attempt first acts as a lease: only one coordinator sends, and others retry if it crashes.
-    const waitMs = backoffDelayMs(deliveryBackoff, tries, ports.random);
+    const waitMs = Math.ceil(backoffDelayMs(deliveryBackoff, tries, ports.random));
     const tried: Webhook = { runId, url, tries: tries + 1, nextMs: ports.clock.wallMs() + responseTimeoutMs + waitMs };
     if (!(await this.#collection.put(runId, tried, entry))) return;
     const result = await runs.wait(runId);

@@ -40,7 +40,7 @@ async function startCluster() {
   const put = (schedule: object) =>
     runsFetch(coordinator)(new Request("http://runs/schedules/s", { method: "PUT", body: JSON.stringify(schedule) }));
   const executions = (count: number) => until(() => executed.length === count, { what: `${count} runs` });
-  const stored = new DocumentCollection<object>(store, systemPorts.ids, "schedule");
+  const stored = new DocumentCollection<object>(store, systemPorts, "schedule");
   return { coordinator, coordinatorIn, connectFrom, put, store, stored, executed, executions };
 }
 

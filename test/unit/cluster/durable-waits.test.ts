@@ -63,7 +63,7 @@ test("a coordinator outside the region cancels a wait without reading its checkp
 
 test("a run that reuses the ID of a deleted one does not inherit its held webhook", async () => {
   const saver = new MemorySaver();
-  const webhooks = new WaitingRunWebhooks(saver, systemPorts.ids);
+  const webhooks = new WaitingRunWebhooks(saver, systemPorts);
   const spec = buildRunSpec(new TestCluster(release("1")).request(), systemPorts);
   await webhooks.hold(spec, "http://127.0.0.1/hook");
   await webhooks.passOn({ ...spec, createdAtMs: spec.createdAtMs + 1 });

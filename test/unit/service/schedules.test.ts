@@ -1,8 +1,10 @@
 /** Tests schedules that several coordinators poll, in virtual time. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { MemorySaver } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { Schedules } from "../../../src/service/schedules.ts";
+import { VirtualClock } from "../../../src/testing/virtual-clock.ts";
 import type { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { stepsGraph, TestCluster } from "../cluster/test-cluster.ts";
 import { startCluster } from "./eu-cluster.ts";
@@ -65,6 +67,63 @@ test("catches up on missed ticks with a single run", async () => {
   proc.resume();
   await cluster.advance(minuteMs);
   expect(idsOf(cluster)).toEqual([1, 2, 12].map(minute));
+});
+
+test.each([
+  ["an unchanged schedule keeps", {}, [minute(7)]],
+  ["a schedule with a new input keeps", { run: { graph: "steps", input: {} } }, [minute(7)]],
+  ["a schedule with a new pattern drops", { cron: "6 * * * *" }, []],
+  ["a schedule with a new time zone drops", { timeZone: "Asia/Kolkata" }, []],
+])("%s its missed tick when it is registered again", async (_, changes, expected) => {
+  const { cluster, schedulers } = await setUp(1);
+  const request = { scheduleId: "clock", cron: "7 * * * *", run: { graph: "steps" } };
+  await cluster.settle(schedulers[0]!.schedules.put(request));
+  schedulers[0]!.proc.kill();
+  await cluster.advance(8 * minuteMs);
+  await cluster.settle(new RunsService(cluster.addCoordinator().coordinator).putSchedule({ ...request, ...changes }));
+  await cluster.advance(minuteMs);
+  expect(idsOf(cluster)).toEqual(expected);
+});
+
+test("the reads of a put and of an idle minute do not grow with the number of schedules", async () => {
+  const countReads = async (count: number) => {
+    const clock = new VirtualClock();
+    const documents = new MemorySaver();
+    const schedules = new Schedules({
+      documents,
+      runs: { submit: vi.fn() },
+      ports: { ...systemPorts, clock, timers: clock },
+    });
+    const put = (scheduleId: string) => schedules.put({ scheduleId, atMs: 4e12, run: { graph: "steps" } });
+    schedules.start();
+    for (let index = 0; index < count; index++) await put(`s${index}`);
+    const reads = [vi.spyOn(documents, "listDocuments"), vi.spyOn(documents, "getDocument")];
+    await put("another");
+    await clock.advance(minuteMs);
+    await schedules.close();
+    return reads.flatMap(({ mock }) => mock.settledResults.flatMap(({ value }) => value)).length;
+  };
+  expect(await countReads(2_000)).toBe(await countReads(200));
+});
+
+test("fires the schedules that an earlier release writes without index entries", async () => {
+  const { cluster } = await setUp(1);
+  const saver = new MemorySaver({ store: cluster.world.store });
+  const put = (version: string, expected: string | null, atMs: number) => {
+    const value = { scheduleId: "clock", atMs, nextMs: atMs, run: { graph: "steps" } };
+    return saver.putDocument({
+      key: "schedule/clock",
+      version,
+      expected,
+      value: Buffer.from(JSON.stringify({ format: 1, value })),
+    });
+  };
+  await cluster.advance(1_000);
+  await put("1", null, 50 * minuteMs);
+  await cluster.advance(minuteMs);
+  await put("2", "1", 2 * minuteMs);
+  await cluster.advance(minuteMs);
+  expect(idsOf(cluster)).toEqual([minute(2)]);
 });
 
 test("starts a one-time schedule once, then deletes it", async () => {

@@ -40,7 +40,7 @@ test.each([
     run: { graph: "g", input: { text: "" } },
   });
   const stored = { ...good, scheduleId: "a", run: { graph: "g", ...fields } };
-  await new DocumentCollection(saver, systemPorts.ids, "schedule").put("a", stored, null);
+  await new DocumentCollection(saver, systemPorts, "schedule").put("a", stored, null);
   expect(await client.schedules()).toMatchObject([
     { scheduleId: "a", run: { graph: "g" }, problem: expect.any(String) },
     good,

@@ -79,10 +79,10 @@ async function fill(saver: Saver): Promise<void> {
   ] as const) {
     const of = (what: string) => `acme/${what}-of-${caller === "user-42" ? "one" : "two"}`;
     await graph.invoke({ text }, { threadId: of("t"), runId: of("r"), caller, residency: "eu" });
-    await new DocumentCollection(saver, systemPorts.ids, "webhook").put(of("r"), { url: text }, null);
-    await new DocumentCollection(saver, systemPorts.ids, "evidence").put(of("r"), { entries: text }, null);
+    await new DocumentCollection(saver, systemPorts, "webhook").put(of("r"), { url: text }, null);
+    await new DocumentCollection(saver, systemPorts, "evidence").put(of("r"), { entries: text }, null);
     const run = { graph: "echo", input: text, context: { caller } };
-    await new DocumentCollection(saver, systemPorts.ids, "schedule").put(of("s"), { run }, null);
+    await new DocumentCollection(saver, systemPorts, "schedule").put(of("s"), { run }, null);
   }
 }
 

@@ -1,0 +1,126 @@
+/**
+ * Indexes documents by due time (`due/`) and by thread (`link/`), so that nobody has to scan a collection.
+ *
+ * No store updates two documents atomically. An entry is therefore written before its document and deleted after it, and
+ * readers check the document. Each entry belongs to one version of the document, so concurrent writers never share one.
+ */
+import { AgentmaticError } from "../../errors.ts";
+import { zoneOf } from "../ids.ts";
+import { hashJson } from "../request/metadata.ts";
+import { type DocumentKey, type DocumentWrite, documentName, writeDocument } from "./collections.ts";
+import { eachDocument, readDocumentVersion, readVersionedDocument } from "./document-scans-and-updates.ts";
+import { type DocumentStore, damagedDocument, type StoredDocument } from "./document-store-interface.ts";
+import { sortableTime } from "./timer-documents.ts";
+
+export interface IndexFields {
+  /** When the document needs attention, in Unix milliseconds. */
+  readonly dueMs?: number | undefined;
+  /** The thread that it is deleted with. */
+  readonly threadId?: string | undefined;
+}
+
+export interface IndexedVersion extends IndexFields, Pick<StoredDocument, "key" | "version"> {}
+
+export interface IndexEntry extends Pick<StoredDocument, "key" | "version"> {
+  readonly writtenAtMs: number;
+}
+
+/** Entries have no zone prefix. They go straight to the store of their document's zone. */
+export interface ZonedDocuments extends DocumentStore {
+  readonly zones?: ReadonlyMap<string, DocumentStore> | undefined;
+}
+
+const format = 1;
+const hashDigits = 32;
+/** Ends the versions that were written with their entries. Releases before 0.3 write none. */
+const indexedSuffix = ".i";
+/** Far longer than a write takes. A younger entry may belong to a document that is still being written. */
+export const writeGraceMs = 30_000;
+
+/** Writes a document with its entries, deletes those of `previous`, and returns the stored version. Throws `Conflict`. */
+export async function writeIndexedDocument(
+  store: ZonedDocuments,
+  write: DocumentWrite,
+  { fields, previous, nowMs }: { fields: IndexFields; previous: IndexFields | undefined; nowMs: number },
+): Promise<string> {
+  const { key, expected } = write;
+  const isIndexed = fields.dueMs !== undefined || fields.threadId !== undefined;
+  const next = { ...fields, key, version: isIndexed ? write.version + indexedSuffix : write.version };
+  await Promise.all(entryKeys(next).map((entryKey) => writeEntry(store, entryKey, next, nowMs)));
+  try {
+    await writeDocument(store, { ...write, version: next.version });
+  } catch (thrown) {
+    // After any other error, the write may still be applied.
+    if (AgentmaticError.is(thrown, "Conflict", "InvalidArgument")) await deleteIndexEntries(store, next);
+    throw thrown;
+  }
+  if (expected !== null) await deleteIndexEntries(store, { ...previous, key, version: expected });
+  return next.version;
+}
+
+/** Adds the entries that an earlier release did not write, or that were discarded while their writer was stalled. */
+export async function repairIndexEntries(store: ZonedDocuments, target: IndexedVersion, nowMs: number): Promise<void> {
+  const isOverdue = target.dueMs !== undefined && target.dueMs < nowMs - writeGraceMs;
+  if (target.version.endsWith(indexedSuffix) && !isOverdue) return;
+  const zoneStore = storeOf(store, documentName(target.key));
+  for (const entryKey of entryKeys(target)) {
+    if ((await readDocumentVersion(zoneStore, entryKey)) === undefined) await writeEntry(store, entryKey, target, 0);
+  }
+}
+
+/** Call this after the version was replaced or deleted. */
+export async function deleteIndexEntries(store: ZonedDocuments, target: IndexedVersion): Promise<void> {
+  const zoneStore = storeOf(store, documentName(target.key));
+  await Promise.all(entryKeys(target).map((entryKey) => zoneStore.deleteDocument(entryKey, target.version)));
+}
+
+/** Yields the entries that link documents to a thread. A document may have changed or gone since. */
+export function eachThreadLink(store: ZonedDocuments, threadId: string): AsyncGenerator<StoredDocument, void> {
+  return eachDocument(storeOf(store, threadId), linkKeyPrefix(threadId), { strict: false });
+}
+
+/** Throws `DataLoss` if the entry is corrupt. */
+export function decodeIndexEntry(entry: StoredDocument): IndexEntry {
+  const { key, writtenAtMs } = readVersionedDocument(entry, format);
+  if (typeof key !== "string" || typeof writtenAtMs !== "number") throw damagedDocument(entry.key);
+  return { key, version: entry.version, writtenAtMs };
+}
+
+/** Each collection has its own key range, because not every process handles every collection. */
+export function dueKeyPrefix(documentKey: string): DocumentKey {
+  return `due/${documentKey.slice(0, documentKey.indexOf("/"))}/`;
+}
+
+/** Returns the store that holds a thread or run. */
+export function storeOf<Store>(store: Store & Zoned<Store>, id: string): Store {
+  return store.zones?.get(zoneOf(id)) ?? store;
+}
+
+/** Returns the store of each zone, or the only store. */
+export function zoneStores<Store>(store: Store & Zoned<Store>): Store[] {
+  return store.zones ? [...store.zones.values()] : [store];
+}
+
+type Zoned<Store> = { readonly zones?: ReadonlyMap<string, Store> | undefined };
+
+function entryKeys({ key, version, dueMs, threadId }: IndexedVersion): DocumentKey[] {
+  const id = () => hashJson([key, version], hashDigits);
+  const keys: DocumentKey[] = [];
+  if (threadId !== undefined) keys.push(`${linkKeyPrefix(threadId)}${id()}`);
+  if (dueMs !== undefined) keys.push(`${dueKeyPrefix(key)}${sortableTime(Math.max(0, Math.ceil(dueMs)))}.${id()}`);
+  return keys;
+}
+
+function linkKeyPrefix(threadId: string): DocumentKey {
+  return `link/${hashJson(threadId, hashDigits)}/`;
+}
+
+function writeEntry(
+  store: ZonedDocuments,
+  entryKey: DocumentKey,
+  { key, version }: IndexedVersion,
+  writtenAtMs: number,
+): Promise<void> {
+  const value = new TextEncoder().encode(JSON.stringify({ format, key, writtenAtMs }));
+  return writeDocument(storeOf(store, documentName(key)), { key: entryKey, version, expected: null, value });
+}

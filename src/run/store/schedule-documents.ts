@@ -1,0 +1,20 @@
+/** A schedule is a document named after its ID. */
+import type { ScheduleView } from "../api/runs-api.ts";
+import { isResidencyShorthand } from "../request/normalize-run-context.ts";
+import { normalizeScheduledRun } from "../request/normalize-scheduled-run.ts";
+
+export const schedulePrefix = "schedule/";
+/** The `nextMs` of a schedule that will not fire again. */
+export const neverMs: number = Number.MAX_SAFE_INTEGER;
+
+/** Earlier releases stored `residency: "eu"` as written and rejected its runs. A one-off that they gave up is due again. */
+export function upgradeSchedule(stored: ScheduleView): ScheduleView {
+  if (!isResidencyShorthand(stored.run?.context?.residency)) return stored;
+  const { problem: _outdated, ...schedule } = stored;
+  try {
+    return { ...schedule, run: normalizeScheduledRun(stored.run), nextMs: stored.atMs ?? stored.nextMs };
+  } catch {
+    // The rule is invalid in any form. Each tick reports that in `problem`.
+    return stored;
+  }
+}
