@@ -210,6 +210,25 @@ export class AgentBuilder<Output = undefined> {
     return this;
   }
 
+  /** Keeps every run inside these zones or regions, such as `"eu"`. A call's own `residency` can only narrow them. */
+  residency(rule: string | readonly string[]): this {
+    const names = [rule].flat();
+    if (names.length === 0 || names.some((name) => typeof name !== "string" || name.trim() === ""))
+      throw invalid("residency", 'must name zones or regions, such as "eu"');
+    this.#options.residency = names;
+    return this;
+  }
+
+  /**
+   * Sets the region of this process, for an agent without a cluster. Defaults to `AGENTMATIC_REGION`. The model's region
+   * is an option of `llm()`.
+   */
+  region(region: string): this {
+    checkRegionName(region ?? "", "region");
+    this.#options.region = region;
+    return this;
+  }
+
   /**
    * Limits the supersteps per run (default 25). A model call takes one, and the tool calls of one response share one.
    */

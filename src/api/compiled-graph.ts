@@ -15,18 +15,24 @@ import {
 } from "../graph/nodes/node-context.ts";
 import type { ChannelSpec, StateOf, UpdateFor } from "../graph/state/channels.ts";
 import { EventBuffer } from "../local/event-buffer.ts";
+import type { LocalRunner } from "../local/local-runner.ts";
 import type { DrawableGraph } from "../picture/drawable-graph.ts";
 import { type Ports, systemPorts } from "../ports.ts";
+import { ambientRun, outsideRun } from "../residency/ambient-run.ts";
 import { checkStoreRegion } from "../residency/enforcement-points.ts";
+import { readDefaultRule, regionFromEnvironment, zonesFromEnvironment } from "../residency/environment-settings.ts";
+import { withInheritedOwner } from "../residency/inherit-owner.ts";
 import { checkReader, ThreadRuleStore } from "../residency/thread-rule-store.ts";
 import { Zones, type ZoneTable } from "../residency/zones.ts";
 import { pickDelivery, type SubscriptionOptions } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { graphRefOf } from "../run/graph-version.ts";
 import { checkCopy, checkId } from "../run/ids.ts";
+import { ownerOf } from "../run/owner.ts";
 import { checkCount, checkObject } from "../run/request/field-validators.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
 import type { SignalOptions, SignalReceipt } from "../run/request/signal-request.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner } from "../run/runner-interface.ts";
 import { forkThreadRecord } from "../run/store/thread-record.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
@@ -53,7 +59,7 @@ import {
 } from "./invoke-result.ts";
 import { checkNoSelfDeadlock, findParentContext, withCallOverrides } from "./nested-invoke-config.ts";
 import { encodeSettings, parseRunSettings } from "./parse-run-settings.ts";
-import { buildRunContext, resolveLocalResidency } from "./resolve-run-residency.ts";
+import { buildRunContext, type ProcessResidency, resolveLocalResidency } from "./resolve-run-residency.ts";
 import {
   type CheckpointConfig,
   checkpointConfig,
@@ -75,6 +81,8 @@ import type { WaitingRunResumer } from "./waiting-run-resumer.ts";
 
 /** Connects a graph to a cluster. `ClusterConfig` implements it. */
 export interface ClusterBinding extends Readonly<Pick<CompiledGraphOptions, "region" | "zones">> {
+  /** The rule for all runs on the cluster, if it has one. */
+  readonly defaultRule?: ResidencyRule | undefined;
   runner(options: { readonly saver: Saver; readonly graph: GraphRef }): Runner;
   /** Opens the store for graphs that have no checkpointer of their own. */
   defaultSaver?(): Promise<Saver>;
@@ -83,9 +91,9 @@ export interface ClusterBinding extends Readonly<Pick<CompiledGraphOptions, "reg
 }
 
 export interface CompiledGraphOptions {
-  /** The region of this process. Without one, it cannot handle runs that have a residency rule. */
+  /** The region of this process, which runs with a residency rule require. Defaults to `AGENTMATIC_REGION`. */
   region?: string;
-  /** Maps zone names such as `eu` to regions. Defaults to the regions of the major cloud providers. */
+  /** Maps zone names such as `eu` to regions. Defaults to `AGENTMATIC_ZONES` and the built-in zones. */
   zones?: ZoneTable;
   /**
    * Stores checkpoints. For a subgraph, `true` keeps its state across calls on a thread and `false` disables
@@ -115,8 +123,7 @@ export class CompiledGraph<
   readonly checkpointer: Saver | undefined;
   readonly subgraphState: SubgraphState;
   readonly #ports: Ports;
-  readonly #region: string;
-  readonly #zones: ZoneTable | undefined;
+  #knownLocation: ProcessResidency;
   readonly #cluster: ClusterBinding | undefined;
   /** The open calls of `stream`. Each starts its own wake runs, so that it receives their events. */
   readonly #streams: Set<{ readonly threadId: string | undefined }> = new Set();
@@ -128,8 +135,11 @@ export class CompiledGraph<
     this.plan = plan;
     this.#ports = options.ports ?? systemPorts;
     this.#cluster = options.cluster;
-    this.#region = options.region ?? "";
-    this.#zones = options.zones ?? options.cluster?.zones;
+    this.#knownLocation = {
+      region: options.region || (options.cluster?.region ?? options.region ?? regionFromEnvironment()),
+      zones: options.zones ?? options.cluster?.zones ?? zonesFromEnvironment(),
+      defaultRule: options.cluster?.defaultRule ?? readDefaultRule(),
+    };
     this.checkpointer = typeof checkpointer === "boolean" ? undefined : checkpointer;
     this.subgraphState = checkpointer === true ? "thread" : checkpointer === false ? "none" : "call";
     if (this.checkpointer !== undefined && typeof this.checkpointer?.claim !== "function") {
@@ -288,10 +298,7 @@ export class CompiledGraph<
         "Unsupported",
         "control: RunControl only works for in-process runs; on a cluster, drain the workers instead",
       );
-    const runner = this.#runner ?? (await this.#openRunner());
-    return this.#watchForWaits(
-      await runner.start(settings ? { ...request, settings } : request, config.signal, config.control),
-    );
+    return this.#watchForWaits(await this.#startRun(settings ? { ...request, settings } : request, config));
   }
 
   /**
@@ -309,7 +316,7 @@ export class CompiledGraph<
     checkId("threadId", threadId);
     const saver = await this.#saverForReading(threadId);
     // A thread that has not started has no rule yet, but the graph's rule already covers the payload.
-    const rule = resolveLocalResidency({}, this.plan, this.#zones, this.#region || (this.#cluster?.region ?? ""));
+    const rule = resolveLocalResidency({}, this.plan, this.#location);
     if (rule) {
       checkStoreRegion(rule, (await saver.identity(threadId)).region);
       await new ThreadRuleStore(saver, this.#ports.ids).narrow(threadId, undefined, rule);
@@ -446,10 +453,26 @@ export class CompiledGraph<
   async #submitUpdate(config: InvokeConfig, edit: StateUpdateRequest, plan = this.plan): Promise<CheckpointConfig> {
     await this.#requireSaver();
     const request = this.#buildRequest(encodeRunInput(plan, "update", edit, !this.#cluster), config, []);
-    const runner = this.#runner ?? (await this.#openRunner());
-    const { end } = await runner.start({ ...request, whenBusy: "reject" });
+    const { end } = await this.#startRun({ ...request, whenBusy: "reject" });
     const { checkpointId } = throwIfFailed(await end);
     return checkpointConfig(request.threadId, "", checkpointId ?? "");
+  }
+
+  async #startRun(request: BoundRequest, { signal, control }: InvokeConfig = {}): Promise<RunHandle> {
+    const parent = ambientRun();
+    const owned = parent ? withInheritedOwner(await parent.resolveOwner(), request) : request;
+    // The runner's connections and timers serve later runs too.
+    return await outsideRun(async () => (this.#runner ?? (await this.#openRunner())).start(owned, signal, control));
+  }
+
+  /** A graph without a region learns it from the first run that calls it, since both are in the same process. */
+  get #location(): ProcessResidency {
+    const known = this.#knownLocation;
+    const parent = known.region === "" && !this.#cluster ? ambientRun() : undefined;
+    if (!parent?.region) return known;
+    this.#knownLocation = { ...known, region: parent.region, zones: known.zones ?? parent.zones };
+    (this.#runner as LocalRunner | undefined)?.setLocation(this.#knownLocation);
+    return this.#knownLocation;
   }
 
   get #hasCheckpointer(): boolean {
@@ -468,7 +491,7 @@ export class CompiledGraph<
       events,
       kind: encoded.kind,
       input: encoded.input,
-      ...buildRunContext(config, plan, this.#zones),
+      ...buildRunContext(config, plan, this.#location),
     };
     if (encoded.whole) request.whole = encoded.whole;
     if (config.runId !== undefined) request.runId = config.runId;
@@ -491,7 +514,7 @@ export class CompiledGraph<
     if (input === null || isCommand(input)) {
       throw invalid("checkpointer", "is required to resume with null or a Command; use compile({ checkpointer })");
     }
-    const residency = resolveLocalResidency(config, this.plan, this.#zones, this.#region);
+    const residency = resolveLocalResidency(config, this.plan, this.#location);
     checkInput(this.plan, input);
     const maxSteps = config.maxSteps ?? config.recursionLimit ?? this.plan.maxSteps;
     checkCount("maxSteps", maxSteps, 1, 1_000_000);
@@ -512,13 +535,16 @@ export class CompiledGraph<
       maxSteps,
       settings: settings instanceof Promise ? {} : settings,
       spans: installedSpans(),
+      region: this.#location.region,
+      owner: ownerOf(config),
     };
     if (config.signal) options.cancel = config.signal;
     if (config.control) options.control = config.control;
     if (config.timeout !== undefined) options.deadlineMs = config.timeout;
     if (config.trace) options.trace = config.trace;
     if (residency) options.residency = residency;
-    if (residency && this.#zones) options.zones = new Zones(this.#zones);
+    const { zones } = this.#location;
+    if (residency && zones) options.zones = new Zones(zones);
     return settings instanceof Promise ? settings.then((checked) => ({ ...options, settings: checked })) : options;
   }
 
@@ -542,7 +568,7 @@ export class CompiledGraph<
   /** Returns the saver, or throws `ResidencyViolation` if this process is outside the thread's regions. */
   async #saverForReading(threadId: string): Promise<Saver> {
     const saver = await this.#requireSaver();
-    await checkReader(saver, threadId, this.#region || (this.#cluster?.region ?? ""), this.#ports.ids);
+    await checkReader(saver, threadId, this.#location.region, this.#ports.ids);
     return saver;
   }
 
@@ -605,7 +631,8 @@ export class CompiledGraph<
     // Cache the import, because each pass through the module loader costs more than a short run.
     runnerModule ??= import("../local/local-runner.ts").catch(clearFailedImport);
     const { LocalRunner } = await runnerModule;
-    const local = { plan, ports: this.#ports, region: this.#region, ...(this.#zones ? { zones: this.#zones } : {}) };
+    const { region, zones } = this.#location;
+    const local = { plan, ports: this.#ports, region, ...(zones ? { zones } : {}) };
     if (!checkpointer) return new LocalRunner(local);
     // Concurrent first calls must share one runner.
     this.#runner ??= new LocalRunner({ ...local, saver: checkpointer });

@@ -28,9 +28,9 @@ export interface StateGraphCompileOptions extends CompileOptions {
   checkpointer?: Saver | boolean;
   /** Runs on the workers of a cluster instead of in this process. The checkpointer defaults to its store. */
   cluster?: ClusterBinding;
-  /** The region of this process. Without one, it cannot handle runs that have a residency rule. */
+  /** The region of this process, which runs with a residency rule require. Defaults to `AGENTMATIC_REGION`. */
   region?: string;
-  /** Maps zone names such as `eu` to regions. Defaults to the regions of the major cloud providers. */
+  /** Maps zone names such as `eu` to regions. Defaults to `AGENTMATIC_ZONES` and the built-in zones. */
   zones?: ZoneTable;
   /** Replaces the clock, timers, IDs, randomness and logger. Defaults to `systemPorts`. */
   ports?: Ports;

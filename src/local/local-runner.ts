@@ -40,10 +40,11 @@ export interface LocalRunnerOptions {
   readonly leaseMs?: number;
   /** The region of this process. Without one, it cannot handle runs that have a residency rule. */
   readonly region?: string;
-  readonly zones?: ZoneTable;
+  readonly zones?: ZoneTable | undefined;
   readonly config?: Readonly<Record<string, unknown>>;
 }
 
+type Location = Pick<LocalRunnerOptions, "region" | "zones">;
 type ExecutionRequest = Pick<RunRequest, "events" | "whole">;
 
 interface HeldClaim {
@@ -64,9 +65,8 @@ export class LocalRunner implements Runner {
   readonly #leaseMs: number;
   readonly #incarnation: string;
   readonly #regionChecker: RegionChecker = createRegionChecker(installedMetrics);
-  readonly #enforcer: ResidencyEnforcer;
+  #enforcer: ResidencyEnforcer;
   readonly #poller: ThreadPoller;
-  readonly #zones: Zones;
 
   constructor(options: LocalRunnerOptions) {
     const { saver = new MemorySaver() } = options;
@@ -75,13 +75,21 @@ export class LocalRunner implements Runner {
     this.#leases = new LeaseKeeper(saver, options.ports, { leaseMs: this.#leaseMs });
     this.#incarnation = options.ports.ids.next();
     this.#poller = new ThreadPoller(saver, options.ports.timers);
-    const { region = "", ports } = options;
-    this.#zones = new Zones(options.zones);
-    this.#enforcer = new ResidencyEnforcer({
+    this.#enforcer = this.#createEnforcer(options);
+  }
+
+  /** Sets the region and zones, for a process that did not know them when it created the runner. */
+  setLocation(location: Location): void {
+    this.#enforcer = this.#createEnforcer(location);
+  }
+
+  #createEnforcer({ region = "", zones }: Location): ResidencyEnforcer {
+    const { saver, ports } = this.#options;
+    return new ResidencyEnforcer({
       store: saver,
       ports,
       metrics: installedMetrics,
-      zones: this.#zones,
+      zones: new Zones(zones),
       regionChecker: this.#regionChecker,
       region,
       processLabel: "this process",
@@ -289,7 +297,9 @@ export class LocalRunner implements Runner {
         fullInput: request.whole,
         spans: installedSpans(),
         residency,
-        zones: this.#zones,
+        zones: this.#enforcer.zones,
+        region: this.#enforcer.region,
+        audit: (event) => auditWriter.record(claim.record, { ...event, worker: this.#incarnation }),
         control,
         config,
       });

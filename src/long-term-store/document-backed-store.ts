@@ -5,7 +5,8 @@ import type { Saver } from "../checkpoint/saver.ts";
 import type { SearchIndex } from "../checkpoint/search-index-interface.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
-import { allowsRegion, intersectRules } from "../residency/rule.ts";
+import { allowsRegion, intersectRules, withCurrentZones } from "../residency/rule.ts";
+import { Zones } from "../residency/zones.ts";
 import type {
   ItemRequest,
   ItemScope,
@@ -50,6 +51,8 @@ export interface ItemAccess extends Owned {
   readonly ports: Pick<Ports, "clock" | "ids">;
   /** Whether an item with this residency rule may be read, replaced or deleted. */
   readonly allows: (rule: ResidencyRule) => boolean;
+  /** An item that is bound to a zone follows its current definition. Default: the built-in zones. */
+  readonly zones?: Zones | undefined;
   /** The rule that written items are bound to. */
   readonly residency?: ResidencyRule | undefined;
 }
@@ -68,6 +71,8 @@ const locations = new WeakMap<Saver, Pick<Partition, "zone" | "region">>();
 export class DocumentBackedStore implements ItemsApi {
   readonly #saver: Saver;
   readonly #access: ItemAccess;
+  /** A scan meets the same few rules many times. */
+  readonly #currentRules: Map<string, ResidencyRule> = new Map();
 
   constructor(saver: Saver, access: ItemAccess) {
     this.#saver = saver;
@@ -211,7 +216,15 @@ export class DocumentBackedStore implements ItemsApi {
 
   #unexpired(document: StoredDocument | undefined): ItemRecord | undefined {
     const record = document && decodeItemRecord(document);
-    return record && !isExpired(record, this.#access.ports.clock.wallMs()) ? record : undefined;
+    if (!record || isExpired(record, this.#access.ports.clock.wallMs())) return undefined;
+    return record.residency ? { ...record, residency: this.#currentRule(record.residency) } : record;
+  }
+
+  #currentRule(stored: ResidencyRule): ResidencyRule {
+    const key = stored.regions.join();
+    const rule = this.#currentRules.get(key) ?? withCurrentZones(stored, this.#access.zones ?? new Zones());
+    this.#currentRules.set(key, rule);
+    return rule;
   }
 
   async #partition({ zone, tenant }: ItemScope): Promise<Partition> {

@@ -4,6 +4,8 @@ import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { checkOutboundCall } from "../residency/check-outbound-call.ts";
+import { allowsRegion } from "../residency/rule.ts";
+import type { Zones } from "../residency/zones.ts";
 import { type DataMethod, interceptDataCalls } from "../run/api/intercept-data-api-calls.ts";
 import { zoneOf } from "../run/ids.ts";
 import { type Owned, ownerOf, tenantOf } from "../run/owner.ts";
@@ -19,6 +21,7 @@ export interface StoreRun extends Owned {
   readonly ports: Pick<Ports, "clock" | "ids">;
   readonly threadId: string;
   readonly residency?: ResidencyRule | undefined;
+  readonly zones?: Zones | undefined;
   readonly metrics?: Metrics;
 }
 
@@ -28,8 +31,7 @@ export type StoreCallGuard = (call: () => Promise<unknown>, method: DataMethod) 
 export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => call()): LongTermStore {
   const { saver, ports, threadId, residency, metrics = noMetrics } = run;
   // An item that a run reads can end up in its state, so its own rule must be at least as strict as the item's.
-  const allows = ({ regions }: ResidencyRule) =>
-    residency?.regions.every((region) => regions.includes(region)) ?? false;
+  const allows = (rule: ResidencyRule) => residency?.regions.every((region) => allowsRegion(rule, region)) ?? false;
   let owner: { readonly tenant: string | undefined } | undefined;
   const items = interceptDataCalls(async ({ method, request, forward }) => {
     if (!saver) {
@@ -41,10 +43,13 @@ export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => cal
     const { DocumentBackedStore } = await import("./document-backed-store.ts");
     return await guard(async () => {
       owner ??= { tenant: await findTenant(saver, run) };
-      return await forward(new DocumentBackedStore(saver, { ports, allows, residency, ...ownerOf(run) }), {
-        ...request,
-        ...owner,
-      });
+      return await forward(
+        new DocumentBackedStore(saver, { ports, allows, zones: run.zones, residency, ...ownerOf(run) }),
+        {
+          ...request,
+          ...owner,
+        },
+      );
     }, method);
   });
   const checkRegion = (region: string | undefined) =>

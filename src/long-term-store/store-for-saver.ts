@@ -1,6 +1,8 @@
 import type { Saver } from "../checkpoint/saver.ts";
 import { type Ports, systemPorts } from "../ports.ts";
+import { zonesFromEnvironment } from "../residency/environment-settings.ts";
 import { allowsRegion } from "../residency/rule.ts";
+import { Zones, type ZoneTable } from "../residency/zones.ts";
 import { DocumentBackedStore } from "./document-backed-store.ts";
 import { LongTermStore, type LongTermStoreOptions } from "./long-term-store.ts";
 
@@ -8,16 +10,18 @@ import { LongTermStore, type LongTermStoreOptions } from "./long-term-store.ts";
 export interface SaverStoreOptions extends LongTermStoreOptions {
   /** This process's region. Default: unknown, which gives no access to items that have a residency rule. */
   readonly region?: string | undefined;
+  /** Custom residency zones. Default: `AGENTMATIC_ZONES`. */
+  readonly zones?: ZoneTable | undefined;
   readonly ports?: Pick<Ports, "clock" | "ids">;
 }
 
 /** Opens a saver's long-term store outside a run, for example to load the items that nodes read from `ctx.store`. */
 export function longTermStore(
   saver: Saver,
-  { region = "", ports = systemPorts, ...options }: SaverStoreOptions = {},
+  { region = "", zones = zonesFromEnvironment(), ports = systemPorts, ...options }: SaverStoreOptions = {},
 ): LongTermStore {
   return new LongTermStore(
-    new DocumentBackedStore(saver, { ports, allows: (rule) => allowsRegion(rule, region) }),
+    new DocumentBackedStore(saver, { ports, zones: new Zones(zones), allows: (rule) => allowsRegion(rule, region) }),
     options,
   );
 }

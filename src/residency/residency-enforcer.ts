@@ -35,9 +35,17 @@ export class ResidencyEnforcer {
 
   constructor(options: ResidencyEnforcerOptions) {
     this.#options = options;
-    this.#rules = new ThreadRuleStore(options.store, options.ports.ids);
+    this.#rules = new ThreadRuleStore(options.store, options.ports.ids, options.zones);
     this.#stores = new StoreLocator(options.store);
     this.auditWriter = new AuditWriter({ ...options, stores: this.#stores });
+  }
+
+  get region(): string {
+    return this.#options.region;
+  }
+
+  get zones(): Zones {
+    return this.#options.zones;
   }
 
   /** Logs a warning if the region of this process or its store is in no zone, which is usually a typo. */

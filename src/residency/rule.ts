@@ -2,8 +2,8 @@
 import { AgentmaticError, invalid } from "../errors.ts";
 import { isObject } from "../run/request/field-validators.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
-import { isSameRegion, normalizeRegion } from "../util/region-names.ts";
-import { newerEuRegions, Zones } from "./zones.ts";
+import { normalizeRegion } from "../util/region-names.ts";
+import { impliedEuRegions, includesRegion, newerEuRegions, Zones } from "./zones.ts";
 
 /**
  * Where a run may execute and be stored: a zone or region name, a list of them, or a predicate over all known regions.
@@ -35,7 +35,12 @@ export function expandRule(requested: Residency, zones: Zones, field = "residenc
 
 /** An unknown region ("") is outside of every rule. */
 export function allowsRegion({ regions }: ResidencyRule, region: string): boolean {
-  return region !== "" && (regions.includes(region) || regions.some((name) => isSameRegion(name, region)));
+  return region !== "" && includesRegion(regions, region);
+}
+
+/** Adds the regions that the zones named in a stored rule have gained since it was stored. */
+export function withCurrentZones({ regions }: ResidencyRule, zones: Zones): ResidencyRule {
+  return { regions: [...new Set(regions.flatMap((name) => zones.regionsOf(name)))] };
 }
 
 /** Returns the requested rule, or else the current one. Throws `ResidencyViolation` if the request adds a region. */
@@ -44,12 +49,14 @@ export function narrowRule(
   requested: ResidencyRule | undefined,
   subject: string,
   reason?: string,
+  zones?: Zones,
 ): ResidencyRule | undefined {
   if (!current || !requested) return requested ?? current;
   const wider = requested.regions.filter((region) => !allowsRegion(current, region));
   if (wider.length === 0) return requested;
   const shared = intersectRules(requested, current)!;
-  if (wider.every((region) => isZoneGrowth(shared, region))) return shared;
+  const grown = zones ? withCurrentZones(shared, zones) : shared;
+  if (wider.every((region) => allowsRegion(grown, region) || isZoneGrowth(shared, region))) return shared;
   const text = `residency.regions: ${subject} is bound to ${formatRegions(current.regions)}. A rule can only be narrowed, so remove ${formatRegions(wider)}.`;
   throw new AgentmaticError("ResidencyViolation", text, {
     details: { filter: "residency", ...(reason ? { reason } : {}) },
@@ -76,7 +83,11 @@ export function intersectRules(
   second: ResidencyRule | undefined,
 ): ResidencyRule | undefined {
   if (!first || !second) return first ?? second;
-  return { regions: first.regions.filter((region) => allowsRegion(second, region)) };
+  const regions = first.regions.filter((region) => allowsRegion(second, region));
+  const implied = impliedEuRegions.filter(
+    (region) => second.regions.includes(region) && allowsRegion(first, region) && !includesRegion(regions, region),
+  );
+  return { regions: [...regions, ...implied] };
 }
 
 /** Intersects the rules, or returns undefined if there are none. Throws `ResidencyViolation` if no region remains. */

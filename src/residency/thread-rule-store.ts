@@ -13,6 +13,7 @@ import { installedMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { createRegionChecker } from "./enforcement-points.ts";
 import { intersectAllRules, narrowRule } from "./rule.ts";
 import type { LocatableStore } from "./store-locator.ts";
+import type { Zones } from "./zones.ts";
 
 type Documents = Pick<DocumentStore, "getDocument" | "putDocument" | "deleteDocument">;
 
@@ -44,8 +45,11 @@ const encoder = new TextEncoder();
 export class ThreadRuleStore {
   readonly #documents: Documents;
   readonly #ids: Ids;
+  readonly #zones: Zones | undefined;
 
-  constructor(documents: Documents, ids: Ids) {
+  /** With `zones`, a request for a custom zone that has grown since the thread was bound does not count as widening. */
+  constructor(documents: Documents, ids: Ids, zones?: Zones) {
+    this.#zones = zones;
     this.#documents = documents;
     this.#ids = ids;
   }
@@ -91,7 +95,7 @@ export class ThreadRuleStore {
   ): Promise<ResidencyRule | undefined> {
     for (let tries = 0; tries < maxAttempts; tries++) {
       const { rule, version, provisional: existing } = await this.#read(threadId);
-      const next = narrowRule(rule, requested ?? applyLimit(rule, limit), `thread ${threadId}`);
+      const next = narrowRule(rule, requested ?? applyLimit(rule, limit), `thread ${threadId}`, undefined, this.#zones);
       const same = next?.regions.length === rule?.regions.length;
       // When another run relies on a provisional rule, the rule is rewritten as permanent.
       if (!next || (same && (!existing || existing.runId === runId))) return rule;

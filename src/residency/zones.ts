@@ -19,6 +19,12 @@ export const newerEuRegions: readonly string[] = [
   ...["eu-milan-1", "eu-paris-1", "eu-stockholm-1"],
 ];
 
+/**
+ * The EU regions added after release 0.2. Rules do not list them: a rule that allows all of `defaultZones.eu` implies
+ * them. That keeps stored rules, input hashes and cache keys equal across releases, so add new EU regions here.
+ */
+export const impliedEuRegions: readonly string[] = ["eu-frankfurt-2", "eu-madrid-2"]; // Oracle Cloud
+
 /** Each zone lists its AWS regions, then Google Cloud's, then Azure's. */
 export const defaultZones: ZoneTable = {
   eu: [
@@ -43,7 +49,15 @@ export const defaultZones: ZoneTable = {
   ],
 };
 
+/** Whether a list of regions includes the region, by name or as one of `impliedEuRegions`. */
+export function includesRegion(regions: readonly string[], region: string): boolean {
+  if (regions.includes(region) || regions.some((name) => isSameRegion(name, region))) return true;
+  return impliedEuRegions.includes(normalizeRegion(region)) && defaultZones.eu!.every((name) => regions.includes(name));
+}
+
 export class Zones {
+  /** The zones that were added to the defaults. */
+  readonly custom: ZoneTable;
   readonly #regions: ReadonlyMap<string, readonly string[]>;
 
   /** Adds custom zones to the defaults, replacing any with the same name. Throws `InvalidArgument`. */
@@ -54,6 +68,7 @@ export class Zones {
         throw invalid(`zones.${zone}`, "must be a list of region names");
       }
     }
+    this.custom = custom;
     const entries = Object.entries({ ...defaultZones, ...custom });
     this.#regions = new Map(entries.map(([zone, regions]) => [normalizeRegion(zone), regions]));
   }
@@ -68,7 +83,7 @@ export class Zones {
   /** Undefined for a region that is in no zone. */
   zoneOf(region: string): string | undefined {
     for (const [zone, regions] of this.#regions) {
-      if ([zone, ...regions].some((name) => isSameRegion(name, region))) return zone;
+      if (includesRegion([zone, ...regions], region)) return zone;
     }
     return undefined;
   }

@@ -229,6 +229,7 @@ export class DataService implements DataApi {
     return new DocumentBackedStore(this.#saver, {
       ...writer,
       ports: this.#options.ports,
+      zones: this.#enforcer.zones,
       allows: (rule) => this.#allows(request, rule),
     });
   }

@@ -104,11 +104,11 @@ describe("src", () => {
     expect(writers.map(({ path }) => path)).toEqual(["src/run/store/collections.ts"]);
   });
 
-  it("uses no runtime-specific APIs", () => {
+  it("uses runtime-specific APIs only in the file that detects them", () => {
     const names =
       /\b(?:(?:Deno|Bun|Buffer)\b|process\s*\.|process\s*\[|__dirname|__filename|require\s*\()|\bglobalThis\.process\b/g;
     const uses = files
-      .filter(({ path }) => path.startsWith("src/"))
+      .filter(({ path }) => path.startsWith("src/") && path !== "src/util/optional-runtime-apis.ts")
       .flatMap(({ path, code, imports }) => [
         ...[...code.matchAll(names)].map(([name]) => `${path} uses ${name}`),
         ...imports

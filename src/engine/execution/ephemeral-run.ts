@@ -6,6 +6,7 @@ import type { Ports } from "../../ports.ts";
 import type { Zones } from "../../residency/zones.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
+import type { Owner } from "../../run/owner.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
 import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
 import { noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
@@ -18,11 +19,13 @@ import { selectOutput } from "../state/select-graph-output.ts";
 import { SubgraphRunner } from "../subgraphs/subgraph-runner.ts";
 import { toRunError } from "../tasks/control-flow-exceptions.ts";
 import { CancellationScope, runEndedError, stopOnAbort } from "./cancellation-scope.ts";
+import { type AmbientRunOptions, enterAmbientRun } from "./enter-ambient-run.ts";
 import { GraphLoop } from "./graph-loop.ts";
 import { deadlineError } from "./run-limit-errors.ts";
 import type { RunScope } from "./run-scope-types.ts";
 
-export interface EphemeralRunOptions {
+export interface EphemeralRunOptions extends AmbientRunOptions {
+  readonly owner?: Owner;
   readonly plan: Plan;
   readonly input: unknown;
   readonly ports: Ports;
@@ -67,6 +70,7 @@ export async function runEphemeral(options: EphemeralRunOptions): Promise<Epheme
   const cancellation = new CancellationScope();
   const scope: RunScope = {
     ...identity,
+    ...options.owner,
     zones: options.zones,
     ticket: 0,
     maxSteps: options.maxSteps,
@@ -97,9 +101,8 @@ export async function runEphemeral(options: EphemeralRunOptions): Promise<Epheme
   try {
     cancellation.throwIfStopped();
     loop.initialize();
-    const { status, interrupts } = await span.around(
-      async () => (await loop.acceptInput(options.input)) ?? (await loop.run()),
-    );
+    const run = async () => (await loop.acceptInput(options.input)) ?? (await loop.run());
+    const { status, interrupts } = await enterAmbientRun(scope, options, () => span.around(run));
     cancellation.end(runEndedError);
     return { status, interrupts, values: selectOutput(plan, loop.snapshot.values) };
   } catch (thrown) {

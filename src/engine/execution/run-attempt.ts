@@ -32,6 +32,7 @@ import { SubgraphRunner } from "../subgraphs/subgraph-runner.ts";
 import { toRunError } from "../tasks/control-flow-exceptions.ts";
 import { DurableWaitManager } from "../waits/durable-wait-manager.ts";
 import { type CancellationScope, runEndedError } from "./cancellation-scope.ts";
+import { type AmbientRunOptions, enterAmbientRun } from "./enter-ambient-run.ts";
 import { type GraphRuntime, isHostedPlan } from "./graph-runtime-interface.ts";
 import { asInfrastructureCall, InfrastructureError, recoverableCodes } from "./infrastructure-error.ts";
 import { NativeRuntime } from "./native-graph-runtime.ts";
@@ -39,7 +40,7 @@ import { deadlineError } from "./run-limit-errors.ts";
 import type { RunScope } from "./run-scope-types.ts";
 import { readSubmittedToolManifest, toolsDiffer } from "./submitted-tool-manifest.ts";
 
-export interface RunAttemptOptions {
+export interface RunAttemptOptions extends AmbientRunOptions {
   readonly plan: Plan;
   readonly saver: Saver;
   /**
@@ -171,7 +172,7 @@ class RunAttempt {
   }
 
   run(): Promise<RunEnd> {
-    return this.#span.around(() => this.#run());
+    return enterAmbientRun(this.#scope, this.#options, () => this.#span.around(() => this.#run()));
   }
 
   async #run(): Promise<RunEnd> {

@@ -7,6 +7,7 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import { findTenant } from "../../long-term-store/store-for-run.ts";
 import { type Cache, type CachePolicy, type CacheScope, getOrCompute, InMemoryCache } from "../../policy/cache.ts";
 import type { Ports } from "../../ports.ts";
+import { ambientRun } from "../../residency/ambient-run.ts";
 import { allowsRegion } from "../../residency/rule.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
@@ -105,7 +106,7 @@ export async function runWithCache<T>(
   const { scope, plan, node, parent, codec } = target;
   const cache = getCache(plan);
   if (!residencyAllowsCache(scope, cache)) return await work();
-  const owner = scope.saver ? await findOwner(scope.saver, scope) : {};
+  const owner = scope.saver ? await findOwner(scope.saver, scope) : ((await ambientRun()?.resolveOwner()) ?? {});
   scope.cancellation.throwIfStopped();
   if (!owner) return await work();
   // If the run or the enclosing attempt is cancelled, a task waiting for the same entry takes over the work.

@@ -1,6 +1,6 @@
 /**
  * A run's audit record (its "residency record"): the regions and store it used, its hand-offs, rejections and end.
- * Entries form a hash chain, so tampering is detectable. They never contain state or caller-supplied text.
+ * Entries form a hash chain, so tampering is detectable. They never contain state, and of a request only its host.
  */
 import { hmac } from "@noble/hashes/hmac.js";
 import { sha256 } from "@noble/hashes/sha2.js";
@@ -9,7 +9,25 @@ import { maxDocumentBytes } from "../../run/store/document-store-interface.ts";
 import type { EnforcementPoint } from "../enforcement-points.ts";
 
 /** `full` marks that the record reached its size limit, so later entries other than the end were dropped. */
-export type AuditEventType = "admitted" | "dispatched" | "claimed" | "handed-off" | "refused" | "ended" | "full";
+export type AuditEventType =
+  | "admitted"
+  | "dispatched"
+  | "claimed"
+  | "handed-off"
+  | "refused"
+  | "ended"
+  | "full"
+  | OutboundEvent["event"];
+
+/** A run's first request to a host or model. */
+export interface OutboundEvent {
+  /** `reported` is a request that broke the rule and was sent, because the outbound guard only reports. */
+  readonly event: "contacted" | "blocked" | "reported";
+  /** The host or the model. */
+  readonly reason: string;
+  /** Its declared region, or "". */
+  readonly region: string;
+}
 
 export interface AuditEvent {
   /** Wall-clock time of the process that wrote the entry. */
@@ -23,7 +41,7 @@ export interface AuditEvent {
   readonly attempt: number;
   /** For `refused` events, the enforcement point that rejected the run. */
   readonly gate: EnforcementPoint | "";
-  /** The hand-off reason, or the run's final status. */
+  /** The hand-off reason, the run's final status, or the target of an outbound request. */
   readonly reason: string;
   /** For `admitted` events, the regions that the rule allows. */
   readonly regions?: readonly string[];

@@ -142,6 +142,8 @@ export class AttemptExecutor {
       draining: () => this.#worker.draining && this.#worker.drainPolicy.shouldHandOff(dispatch.graph.name, residency),
       residency,
       zones: this.#options.zones,
+      region,
+      audit: (event) => enforcer.auditWriter.record(claim.record, { ...event, worker: id }),
       spans: this.#options.spans ?? noSpans,
       metrics: this.#metrics,
       ...(dispatch.context.trace ? { trace: dispatch.context.trace } : {}),

@@ -1,0 +1,38 @@
+import { findTenant } from "../../long-term-store/store-for-run.ts";
+import { type AmbientRun, ambientRun, withAmbientRun } from "../../residency/ambient-run.ts";
+import { inheritOwner } from "../../residency/inherit-owner.ts";
+import { type Owner, ownerFields, ownerOf, tenantOf } from "../../run/owner.ts";
+import { retryStoreCall } from "../persistence/store-retry.ts";
+import type { RunScope } from "./run-scope-types.ts";
+
+export type AmbientRunOptions = Partial<Pick<AmbientRun, "region" | "audit">>;
+
+/** Executes `body` with the scope's run as the ambient run. */
+export function enterAmbientRun<T>(scope: RunScope, { region = "", audit }: AmbientRunOptions, body: () => T): T {
+  const { runId, threadId, residency, saver, ports, metrics } = scope;
+  const outer = ambientRun();
+  const mayHaveOwner = ownerFields.some((field) => scope[field]) || threadId.includes("/");
+  // On Node 22, an async context slows every promise, so runs with nothing to pass on go without one.
+  if (!outer && !residency && !mayHaveOwner) return body();
+  // A stored run inherited at its admission, and whatever happens to execute it now is not its parent.
+  const parent = saver ? undefined : outer;
+  let owner: Owner | undefined;
+  const run: AmbientRun = {
+    runId,
+    residency,
+    region,
+    zones: scope.zones?.custom,
+    logger: parent?.logger ?? ports.logger,
+    metrics: parent?.metrics ?? metrics,
+    audit: audit ?? parent?.audit,
+    resolveOwner: async () => (owner ??= await resolveOwner(scope, parent)),
+  };
+  return withAmbientRun(run, body);
+}
+
+async function resolveOwner(scope: RunScope, parent: AmbientRun | undefined): Promise<Owner> {
+  const { saver, ports, threadId } = scope;
+  const owner = parent ? inheritOwner(await parent.resolveOwner(), scope, threadId) : ownerOf(scope);
+  const tenant = saver ? await retryStoreCall(ports, () => findTenant(saver, scope)) : tenantOf(owner);
+  return tenant === undefined ? owner : { ...owner, tenant };
+}

@@ -1,0 +1,65 @@
+/**
+ * Carries a run's residency rule and owner along the async call chain of its code, to the runs and requests that the code
+ * starts. Unlike the node context of `install()`, it needs no setup and never turns a call into a subgraph.
+ */
+import type { Logger } from "../ports.ts";
+import type { Owner } from "../run/owner.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
+import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
+import { findBuiltinModule } from "../util/optional-runtime-apis.ts";
+import type { OutboundEvent } from "./audit/audit-record.ts";
+import type { ZoneTable } from "./zones.ts";
+
+export interface AmbientRun {
+  readonly runId: string;
+  readonly residency: ResidencyRule | undefined;
+  /** The region and the custom zones of the process that executes the run. */
+  readonly region: string;
+  readonly zones: ZoneTable | undefined;
+  readonly logger: Logger;
+  readonly metrics: Metrics;
+  /** Includes the tenant, which may have to be read from the store. */
+  resolveOwner(): Promise<Owner>;
+  /** Adds an entry to the run's audit record, if it has one. Never rejects. */
+  readonly audit: ((event: OutboundEvent) => Promise<void>) | undefined;
+}
+
+interface AsyncStorage {
+  run<T>(run: AmbientRun | undefined, body: () => T): T;
+  getStore(): AmbientRun | undefined;
+}
+
+// A graph module may bring its own copy of this package, which must see the same run.
+const key = Symbol.for("agentmatic.ambient-run");
+const globals = globalThis as { [key]?: AsyncStorage | undefined };
+
+/** Returns the run whose code is executing. Work that the run left behind, such as a timer, still belongs to it. */
+export function ambientRun(): AmbientRun | undefined {
+  return globals[key]?.getStore();
+}
+
+/** False until the first run with a rule or an owner starts, and always in runtimes without `node:async_hooks`. */
+export function hasAmbientRuns(): boolean {
+  return globals[key] !== undefined;
+}
+
+export function withAmbientRun<T>(run: AmbientRun, body: () => T): T {
+  globals[key] ??= createStorage();
+  return globals[key] ? globals[key].run(run, body) : body();
+}
+
+/**
+ * Calls `body` as the application instead of the current run: it inherits no residency rule, tenant or user, and the
+ * outbound guard ignores its requests. Use it for shared background work that a node happens to start.
+ *
+ * @example
+ * outsideRun(() => setInterval(refreshExchangeRates, 60_000));
+ */
+export function outsideRun<T>(body: () => T): T {
+  return ambientRun() ? globals[key]!.run(undefined, body) : body();
+}
+
+function createStorage(): AsyncStorage | undefined {
+  const hooks = findBuiltinModule<{ AsyncLocalStorage: new () => AsyncStorage }>("node:async_hooks");
+  return hooks && new hooks.AsyncLocalStorage();
+}
