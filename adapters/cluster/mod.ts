@@ -2,7 +2,7 @@
 
 export { parseTokens, type Token as AccessToken, tokenAccess } from "../../src/auth/bearer-tokens.ts";
 export type { Access, Action, Grant } from "../../src/auth/grant.ts";
-export type { CoordinatorEvent } from "../../src/coordinator/events/cluster-event-types.ts";
+export type { CoordinatorEvent } from "../../src/coordinator/cluster-event-types.ts";
 export type { KeyLimits, QueueOptions } from "../../src/coordinator/queue/limits.ts";
 export type { WorkerView } from "../../src/placement/placement-input-types.ts";
 export type { LoadBalancing, Strategy } from "../../src/placement/strategies.ts";

@@ -4,7 +4,9 @@
  * `RunSpec` never changes after admission. Coordinators change `RunState` by compare-and-set on `revision`, and the
  * claiming worker changes it under the thread's fence (docs/internals/protocol.md, P11).
  */
+
 import type { ErrorValue } from "../errors.ts";
+import type { EventKind } from "./events/run-event.ts";
 import type { Owner } from "./owner.ts";
 
 /**
@@ -79,6 +81,8 @@ export interface RunSpec extends Owner {
   readonly metadata?: string;
   /** The index terms of `metadata`, separated by spaces. */
   readonly terms?: string;
+  /** The provisional event kinds that were requested at admission. Every attempt emits them, for readers that reconnect. */
+  readonly streams?: readonly EventKind[];
   /** The wall-clock time of admission, from which the deadline is measured. */
   readonly createdAtMs: number;
 }

@@ -10,6 +10,7 @@ import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
 import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
 import { sendTaskPath } from "../engine/tasks/plan-superstep-tasks.ts";
+import type { FeedEvent } from "../feed/feed-reader.ts";
 import { END, nodePath } from "../graph/execution-plan.ts";
 import type { InterruptView, JoinedEvent, RunResult, RunView, ThreadState } from "../run/api/runs-api.ts";
 import { isObject } from "../run/request/field-validators.ts";
@@ -17,7 +18,6 @@ import type { Json, JsonObject } from "../run/request/json-types.ts";
 import type { RunRecord } from "../run/run-record.ts";
 import { currentGraph } from "../run/run-record.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
-import type { FeedEvent } from "./events/feed-reader.ts";
 
 export function runView({ spec, state, active }: RunRecord): RunView {
   const { owner, outcome } = state;

@@ -12,6 +12,10 @@ import { type ResumeValues, toResumeValues } from "../engine/interrupts/resume-v
 import { encodeRunRequest } from "../engine/persistence/encode-run-request.ts";
 import type { StateUpdateRequest } from "../engine/state/state-update-request.ts";
 import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../errors.ts";
+import { readCursor } from "../feed/cursor.ts";
+import type { FeedEvent } from "../feed/feed-reader.ts";
+import { FeedRegistry } from "../feed/feed-registry.ts";
+import { feedDelivery } from "../feed/run-feed.ts";
 import { deleteExpiredItems } from "../long-term-store/delete-expired-items.ts";
 import { redactSchedules } from "../residency/cross-zone/redact-schedules.ts";
 import { redactRun } from "../residency/cross-zone/redacted-runs-api.ts";
@@ -62,8 +66,6 @@ import { Poller } from "../util/poller.ts";
 import { type CallerRule, createCallerApi } from "./bind-caller-residency-rule.ts";
 import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";
 import { DisconnectCanceller } from "./disconnect-canceller.ts";
-import { readCursor } from "./events/cursor.ts";
-import { FeedRegistry } from "./events/feed-registry.ts";
 import { deleteTemporaryThreads } from "./operations/delete-temporary-threads.ts";
 import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.ts";
 import { listThreadIds } from "./operations/list-thread-ids.ts";
@@ -72,7 +74,7 @@ import { prepareFork } from "./operations/prepare-thread-fork.ts";
 import { readThreadHistory, readThreadState } from "./operations/read-thread-state.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
 import { validateEncodedRun } from "./operations/validate-encoded-run.ts";
-import { runResult, runView, withOutcome } from "./response-views.ts";
+import { joinedEvent, runResult, runView, withOutcome } from "./response-views.ts";
 import { Schedules } from "./schedules.ts";
 import { DataService } from "./thread-search-and-store-service.ts";
 import { WaitingRuns } from "./waiting-run-operations.ts";
@@ -199,13 +201,15 @@ export class RunsService implements RunsApi {
     const { after, events = defaultEventKinds, onDisconnect, encoded = false, awaited } = options;
     checkId("runId", runId);
     checkKinds("events", events);
-    const delivery = pickDelivery(options);
+    const delivery = { ...pickDelivery(options), mergeTokens: options.mergeTokens };
     const cursor = after === undefined ? { position: undefined } : readCursor("after", after);
     const record = await this.#record(runId);
     await this.#coordinator.enforcer.checkRunReader(record.spec);
     let finished = false;
     try {
-      const end = yield* this.#feeds.read(record, { kinds: events, cursor, encoded, awaited, delivery }, signal);
+      const convert = (event: FeedEvent) => joinedEvent(event, record.spec.correlationId, encoded);
+      const reading = { kinds: events, cursor, setsPace: encoded && awaited !== false, delivery, convert };
+      const end = yield* this.#feeds.read(record.spec, reading, signal);
       if (!end) return;
       const result = await this.#result(record, end, options);
       finished = true;
@@ -444,7 +448,7 @@ export class RunsService implements RunsApi {
       graph,
       events,
       ...pickDelivery(options),
-      earlyUpdates: true,
+      ...feedDelivery,
       ...(runId === undefined ? {} : { runId }),
       ...(context ? { context: normalizeRunContext(context) } : {}),
       ...(whenBusy ? { whenBusy } : {}),
@@ -489,7 +493,7 @@ export class RunsService implements RunsApi {
     handle.end.catch(() => undefined);
     const { record } = handle;
     if (request.events.length > 0) {
-      if (handle.created) this.#feeds.record(record, request.events, handle);
+      if (handle.created) this.#feeds.record(record.spec, request, handle);
       // This is a duplicate submission. Its unread subscription would block the run through backpressure.
       else await handle.events[Symbol.asyncIterator]().return?.();
     }

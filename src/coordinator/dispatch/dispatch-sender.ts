@@ -106,7 +106,7 @@ export class DispatchSender {
         ...(residency ? { residency } : {}),
         ...(trace ? { trace } : {}),
       },
-      events: tracked.events.kinds,
+      events: spec.streams ? [...new Set([...tracked.events.kinds, ...spec.streams])] : tracked.events.kinds,
       ...(inline ? { inline } : {}),
       // A caller that joins later reads the state from the store, which is impossible if that is private to the worker.
       ...(tracked.wantsOutput || inline ? {} : { omitOutput: true }),

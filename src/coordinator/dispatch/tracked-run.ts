@@ -2,6 +2,7 @@
 
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { AgentmaticError } from "../../errors.ts";
+import { RunEventStream } from "../../feed/run-event-stream.ts";
 import type { Clock } from "../../ports.ts";
 import type { SubscriptionOptions } from "../../run/events/delivery-options.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
@@ -11,7 +12,6 @@ import { isTerminal, keyOf, type RunRecord, type RunSpec } from "../../run/run-r
 import type { RunHandle } from "../../run/runner-interface.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import type { Span } from "../../telemetry/tracing/tracing-interface.ts";
-import { RunEventStream } from "../events/run-event-stream.ts";
 import type { BacklogStats } from "../queue/backlog-stats.ts";
 import type { WorkerLink } from "../workers/worker-link.ts";
 

@@ -26,6 +26,7 @@ export function emitCommitEvents(
   { source, parentId, snapshot, outcomes }: CommitSummary,
 ): void {
   if (!isStreamed(scope, { ns })) return;
+  scope.onCommit?.(seq);
   const { wants, emit } = scope;
   // Without a checkpointer, parallel tasks have already reported their updates.
   if (wants("updates") && (scope.journal.persists || outcomes.length === 1)) {

@@ -56,6 +56,7 @@ export interface RunAttemptOptions extends AmbientRunOptions {
   readonly emit: (event: RunEvent) => void;
   /** Whether `emit` accepts packed tokens. */
   readonly packsTokens?: boolean;
+  readonly onCommit?: (seq: number) => void;
   /** Leaves the final state out of the encoded result. */
   readonly omitOutput?: boolean | undefined;
   /**
@@ -157,6 +158,7 @@ class RunAttempt {
       wants: options.wants,
       emit: options.emit,
       packsTokens: options.packsTokens,
+      onCommit: options.onCommit,
       config: options.config ?? {},
       settings: this.#settings,
       deadlineMs: this.#startDeadlineTimer(),

@@ -61,6 +61,8 @@ export interface RunScope extends Owned {
   readonly emit: (event: RunEvent) => void;
   /** Whether `emit` accepts packed tokens. */
   readonly packsTokens?: boolean | undefined;
+  /** Marks a commit's place among the emitted events, even if nobody wants its own events. */
+  readonly onCommit?: ((seq: number) => void) | undefined;
   readonly config: Readonly<Record<string, unknown>>;
   readonly settings: RunSettings;
   readonly deadlineMs: number | undefined;

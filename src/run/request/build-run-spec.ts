@@ -1,7 +1,9 @@
 /** Builds a validated `RunSpec`, with its ID, input hash and defaults. */
+
 import { invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
+import { type EventKind, provisionalKinds } from "../events/run-event.ts";
 import { checkId, newRunId, zoneOf } from "../ids.ts";
 import { ownerOf } from "../owner.ts";
 import { type Priority, priorities, type RunKind, type RunSpec } from "../run-record.ts";
@@ -32,6 +34,7 @@ export interface SpecFields {
   readonly key?: string;
   readonly priority?: Priority;
   readonly metadata?: JsonObject;
+  readonly events?: readonly EventKind[];
 }
 
 /** Settings are limited in size because every claim reads them. */
@@ -93,6 +96,8 @@ export function buildRunSpec(fields: SpecFields, ports: Ports): RunSpec {
   if (context.residency) spec.residency = { regions: [...context.residency.regions] };
   if (fields.key !== undefined) spec.key = fields.key;
   if (fields.priority !== undefined) spec.priority = fields.priority;
+  const streams = fields.events?.filter((kind) => provisionalKinds.includes(kind));
+  if (streams?.length) spec.streams = [...new Set(streams)];
   if (trace) spec.trace = trace;
   if (fields.metadata !== undefined) {
     checkMetadata(fields.metadata);

@@ -1,7 +1,7 @@
 /** What clients receive when a native graph retracts, repeats or overwrites messages. */
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from "vitest";
+import { ReplayBuffer } from "../../../src/feed/replay-buffer.ts";
 import { END, interrupt, MessagesAnnotation, Overwrite, START, StateGraph } from "../../../src/mod.ts";
-import { ReplayBuffer } from "../../../src/service/events/replay-buffer.ts";
 import {
   type Api,
   collect,

@@ -162,17 +162,17 @@ export const rules: readonly Rule[] = [
     invariant: "subscribers drop events from older epochs",
     changes: [
       {
-        file: "src/coordinator/events/run-event-stream.ts",
+        file: "src/feed/run-event-stream.ts",
         from: "if (event.epoch < this.#receivedEpoch) return;",
         to: "",
       },
       {
-        file: "src/coordinator/events/run-event-stream.ts",
+        file: "src/feed/run-event-stream.ts",
         from: "const event = received.epoch === this.#deliveredEpoch ?",
         to: "const event = true ?",
       },
       {
-        file: "src/coordinator/events/run-event-stream.ts",
+        file: "src/feed/run-event-stream.ts",
         from: "&& received.epoch < this.#deliveredEpoch) return;",
         to: "&& false) return;",
       },

@@ -12,7 +12,7 @@ import { applyListDeltas, decodeListDelta, encodeListDelta } from "../../../src/
 import { packValue } from "../../../src/checkpoint/langgraph/channel-value-codec.ts";
 import { packEnvelope } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import type { Checkpoint } from "../../../src/checkpoint/saver.ts";
-import { checkpointEvents } from "../../../src/coordinator/events/rebuild-missed-events.ts";
+import { checkpointEvents } from "../../../src/feed/checkpoint-events.ts";
 import { Annotation, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { ThreadRuleStore } from "../../../src/residency/thread-rule-store.ts";

@@ -99,6 +99,7 @@ export class CheckpointPublisher {
     this.#snapshot = snapshot;
     // The superstep's last tokens may still be in LangGraph's stream, and must reach subscribers before its commit.
     if (provisionalKinds.some((kind) => this.#scope.wants(kind))) await sleep(ports.timers, 0);
+    this.#scope.onCommit?.(seq);
     for (const event of publishedEvents({ ...snapshot, parentId }, { source, next, updates }, values)) {
       if (this.#scope.wants(event.kind)) this.#scope.emit(createEvent(this.#scope, "", event.kind, event, seq));
     }

@@ -1,8 +1,8 @@
 /** Converts one run's events to the server-sent events of stream protocol v1. */
 import type { CheckpointEventData } from "../../../checkpoint/checkpoint-body.ts";
+import { readCursor } from "../../../feed/cursor.ts";
 import type { JoinedEvent, RunResult } from "../../../run/api/runs-api.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
-import { readCursor } from "../../../service/events/cursor.ts";
 import { type FlatMessage, findMessages, toClientValues } from "../../graphs/message-conversion.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";
 import { hasEntries } from "../../request/metadata-filters.ts";

@@ -3,10 +3,10 @@
  * depend only on the store.
  */
 import type { CheckpointEventData } from "../../../checkpoint/checkpoint-body.ts";
+import { readCursor } from "../../../feed/cursor.ts";
 import type { JoinedEvent, RunResult } from "../../../run/api/runs-api.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
-import { readCursor } from "../../../service/events/cursor.ts";
 import { type FlatMessage, findMessages } from "../../graphs/message-conversion.ts";
 import type { ServedGraph } from "../../graphs/served-graph-inspector.ts";
 import { detailsOf, failureOf, type RunSummary } from "../../runs/run-views.ts";

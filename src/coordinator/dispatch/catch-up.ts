@@ -2,14 +2,17 @@
  * Delivers missed events to subscribers before newer ones. Live events are lost with a connection or worker, but can be
  * rebuilt from commits.
  */
+
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
+import { rebuildEventsFromCheckpoints } from "../../feed/rebuild-events-from-checkpoints.ts";
 import type { Ports } from "../../ports.ts";
+import { eventBytes } from "../../run/events/event-backpressure.ts";
+import { maxUnreadBytes, type RunEvent } from "../../run/events/run-event.ts";
 import { logNames } from "../../run/run-record.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
-import type { RetrySleeper } from "../dispatch/retry-sleeper.ts";
-import type { TrackedRun } from "../dispatch/tracked-run.ts";
-import { rebuildMissedEvents } from "./rebuild-missed-events.ts";
+import type { RetrySleeper } from "./retry-sleeper.ts";
+import type { TrackedRun } from "./tracked-run.ts";
 
 export interface CatchUpOptions {
   readonly saver: Saver;
@@ -32,14 +35,13 @@ export async function catchUp(tracked: TrackedRun, hasEnded: boolean, options: C
   if (kinds.length === 0) return;
   events.startReplay();
   const { saver, ports, sleeper } = options;
-  const { subgraphs = false, durability } = tracked.settings;
+  const { durability } = tracked.settings;
   // With `exit` durability there is nothing in the store to replay until the run ends.
   const canReplay = durability !== "exit" || hasEnded;
-  const run = { runId, threadId: record.spec.threadId, attempt: record.state.attempt, kinds, subgraphs };
   for (let tries = 1; ; tries++) {
     try {
       await reconcileUnconfirmedCommits(tracked, hasEnded, saver);
-      events.finishReplay(canReplay ? await rebuildMissedEvents(saver, { ...run, afterSeq: events.deliveredSeq }) : []);
+      events.finishReplay(canReplay ? await readMissedCommits(tracked, saver) : []);
       return;
     } catch (thrown) {
       const { code } = AgentmaticError.from(thrown);
@@ -54,6 +56,27 @@ export async function catchUp(tracked: TrackedRun, hasEnded: boolean, options: C
       return;
     }
   }
+}
+
+/** Throws `ResourceExhausted` if the events would not fit a subscriber's buffer. */
+async function readMissedCommits({ events, record, settings }: TrackedRun, saver: Saver): Promise<RunEvent[]> {
+  const { replayableKinds: kinds, deliveredSeq: seq } = events;
+  const upTo = (await saver.head(record.spec.threadId))?.seq ?? 0;
+  // Usually nothing was missed. Returning early also avoids failing on a corrupt checkpoint.
+  if (upTo <= seq) return [];
+  const after = seq > 0 ? ({ seq: seq + 1, kind: "updates", nth: 0 } as const) : undefined;
+  const range = { kinds, subgraphs: settings.subgraphs === true, after, upTo };
+  const missed: RunEvent[] = [];
+  let bytes = 0;
+  for await (const { event } of rebuildEventsFromCheckpoints(saver, record.spec, range)) {
+    missed.push(event);
+    bytes += eventBytes(event);
+    if (bytes > maxUnreadBytes) {
+      const text = `Cannot replay the run's events: over ${maxUnreadBytes} bytes were missed. Read the current state with getState().`;
+      throw new AgentmaticError("ResourceExhausted", text);
+    }
+  }
+  return missed;
 }
 
 /**

@@ -1,7 +1,7 @@
 /** One reader's progress through a run's feed: which events it gets, their IDs, and whether it has missed any. */
 
-import { type EarlyUpdate, readEarlyUpdate, toPlainUpdate } from "../../run/events/early-task-updates.ts";
-import { type EventKind, hasProvisionalKind, isNotice, type RunEvent } from "../../run/events/run-event.ts";
+import { type EarlyUpdate, readEarlyUpdate, toPlainUpdate } from "../run/events/early-task-updates.ts";
+import { type EventKind, hasProvisionalKind, isNotice, type RunEvent } from "../run/events/run-event.ts";
 import {
   type Cursor,
   isAfter,

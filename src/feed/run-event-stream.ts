@@ -2,11 +2,11 @@
  * Merges a run's live and replayed events into one ordered stream without duplicates, across attempts and reconnections,
  * and fans it out to local subscribers (docs/internals/protocol.md, P16).
  */
-import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { AgentmaticError } from "../../errors.ts";
-import type { SubscriptionOptions } from "../../run/events/delivery-options.ts";
-import { readEarlyUpdate } from "../../run/events/early-task-updates.ts";
-import { eventBytes } from "../../run/events/event-backpressure.ts";
+import { encodeValue } from "../checkpoint/codec/state-codec.ts";
+import type { AgentmaticError } from "../errors.ts";
+import type { SubscriptionOptions } from "../run/events/delivery-options.ts";
+import { readEarlyUpdate } from "../run/events/early-task-updates.ts";
+import { eventBytes } from "../run/events/event-backpressure.ts";
 import {
   type EventKind,
   hasProvisionalKind,
@@ -14,7 +14,7 @@ import {
   maxUnreadBytes,
   provisionalKinds,
   type RunEvent,
-} from "../../run/events/run-event.ts";
+} from "../run/events/run-event.ts";
 import { maxUnreadEvents, SubscriberEventBuffer, slowSubscriberError } from "./subscriber-event-buffer.ts";
 
 export class RunEventStream {

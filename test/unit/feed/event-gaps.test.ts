@@ -1,8 +1,8 @@
 /** A reader gets every token, or a `gap` event where some are missing (virtual time). */
 import { expect, test } from "vitest";
-import type { JoinOptions } from "../../../../src/run/api/runs-api.ts";
-import { RunsService } from "../../../../src/service/runs-service.ts";
-import { stepsGraph, TestCluster } from "../../cluster/test-cluster.ts";
+import type { JoinOptions } from "../../../src/run/api/runs-api.ts";
+import { RunsService } from "../../../src/service/runs-service.ts";
+import { stepsGraph, TestCluster } from "../cluster/test-cluster.ts";
 
 const events = ["custom", "updates"] as const;
 const range = (length: number) => Array.from({ length }, (_, index) => index);

@@ -1,7 +1,7 @@
 /** A run's most recent events, numbered from 1, with their size in bytes. */
 
-import { readEarlyUpdate } from "../../run/events/early-task-updates.ts";
-import type { RunEvent } from "../../run/events/run-event.ts";
+import { readEarlyUpdate } from "../run/events/early-task-updates.ts";
+import type { RunEvent } from "../run/events/run-event.ts";
 import type { Position } from "./cursor.ts";
 
 export interface BufferedEvent {

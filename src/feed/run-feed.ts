@@ -1,17 +1,17 @@
 /**
- * Buffers a run's events for the readers at one coordinator. A reader that falls behind the buffer gets committed events
+ * Buffers a run's events for the readers in one process. A reader that falls behind the buffer gets committed events
  * from the store, and a `gap` event in place of the others.
  */
 
-import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { Saver } from "../../checkpoint/saver.ts";
-import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
-import { AgentmaticError } from "../../errors.ts";
-import type { DeliveryOptions } from "../../run/events/delivery-options.ts";
-import type { EventKind, NoticeKind, RunEvent } from "../../run/events/run-event.ts";
-import type { RunRecord, RunSpec } from "../../run/run-record.ts";
-import type { RunHandle } from "../../run/runner-interface.ts";
-import type { RunEnd } from "../../run/worker-protocol-types.ts";
+import { encodeValue } from "../checkpoint/codec/state-codec.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import { AgentmaticError } from "../errors.ts";
+import type { Ports } from "../ports.ts";
+import type { DeliveryOptions, SubscriptionOptions } from "../run/events/delivery-options.ts";
+import type { EventKind, NoticeKind, RunEvent } from "../run/events/run-event.ts";
+import type { RunSpec } from "../run/run-record.ts";
+import type { RunHandle, Runner } from "../run/runner-interface.ts";
+import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { type Cursor, PositionCounter, writeCursor } from "./cursor.ts";
 import { type FeedEvent, FeedReader } from "./feed-reader.ts";
 import { rebuildEventsFromCheckpoints } from "./rebuild-events-from-checkpoints.ts";
@@ -26,9 +26,22 @@ export const maxReaderWaitMs = 1_000;
 /** How often a reader with no wait limit is rechecked. */
 const recheckIntervalMs = 60_000;
 
+/** How a feed subscribes to a run. */
+export const feedDelivery: SubscriptionOptions = { earlyUpdates: true };
+
+/** Where feeds get their events: a coordinator, or any other runner together with its store. */
+export interface FeedSource extends Required<Pick<Runner, "join">> {
+  readonly saver: Saver;
+  readonly ports: Ports;
+}
+
+/** The optional fields tell apart runs that reuse an ID, and count towards the feed's size. */
+export type FeedRun = Pick<RunSpec, "runId" | "threadId"> &
+  Partial<Pick<RunSpec, "createdAtMs" | "inputHash" | "input" | "settings">>;
+
 export interface FeedOptions {
-  readonly coordinator: CoordinatorCore;
-  readonly record: RunRecord;
+  readonly source: FeedSource;
+  readonly run: FeedRun;
   readonly kinds: readonly EventKind[];
   readonly subgraphs: boolean;
   /** Set for a newly accepted run, so that the feed has its events from the start. */
@@ -70,10 +83,10 @@ export class RunFeed {
   readonly end: Promise<RunEnd>;
 
   constructor(options: FeedOptions) {
-    const { coordinator } = options;
+    const { source } = options;
     this.#options = options;
-    this.#saver = coordinator.saver;
-    this.#id = coordinator.ports.ids.next();
+    this.#saver = source.saver;
+    this.#id = source.ports.ids.next();
     const { promise, resolve, reject } = Promise.withResolvers<RunEnd>();
     this.end = promise;
     promise.catch(() => undefined);
@@ -93,15 +106,15 @@ export class RunFeed {
   }
 
   /** Returns false for a later run that reuses the ID of this feed's run, whose thread was deleted. */
-  belongsTo({ createdAtMs, inputHash }: RunSpec): boolean {
-    const { spec } = this.#options.record;
-    return spec.createdAtMs === createdAtMs && spec.inputHash === inputHash;
+  belongsTo({ createdAtMs, inputHash }: FeedRun): boolean {
+    const { run } = this.#options;
+    return run.createdAtMs === createdAtMs && run.inputHash === inputHash;
   }
 
   /** Estimated memory that the feed holds. */
   get bytes(): number {
-    const { input, settings } = this.#options.record.spec;
-    return feedOverheadBytes + input.length + (settings?.length ?? 0) + this.#buffer.bytes + this.#resultBytes;
+    const { input, settings } = this.#options.run;
+    return feedOverheadBytes + (input?.length ?? 0) + (settings?.length ?? 0) + this.#buffer.bytes + this.#resultBytes;
   }
 
   get resultBytes(): number {
@@ -129,22 +142,22 @@ export class RunFeed {
 
   /** Unsubscribes from the run. Readers get `Unavailable`, which tells them to rejoin. */
   close(): void {
-    const text = `The event stream of run ${this.#options.record.spec.runId} was closed. The run continues; join it again after the last event.`;
+    const text = `The event stream of run ${this.#options.run.runId} was closed. The run continues; join it again after the last event.`;
     this.#reject(new AgentmaticError("Unavailable", text));
     this.#closing.abort();
     this.#finish();
   }
 
   async #subscribe(resolve: (end: RunEnd) => void, reject: (error: unknown) => void): Promise<AsyncIterator<RunEvent>> {
-    const { coordinator, record, kinds, handle, delivery } = this.#options;
-    const { runId, threadId } = record.spec;
+    const { source, run, kinds, handle, delivery } = this.#options;
+    const { runId, threadId } = run;
     if (handle) {
       this.#placeholderReader = { next: 1, waitBudgetMs: maxReaderWaitMs };
       handle.end.then(resolve, reject);
       return handle.events[Symbol.asyncIterator]();
     }
     const before = (await this.#saver.head(threadId))?.seq ?? 0;
-    const { events, end } = await coordinator.join(runId, kinds, before, { ...delivery, earlyUpdates: true });
+    const { events, end } = await source.join(runId, kinds, before, { ...delivery, ...feedDelivery });
     end.then(resolve, reject);
     const iterator = events[Symbol.asyncIterator]();
     try {
@@ -203,7 +216,7 @@ export class RunFeed {
 
   /** Waits until every late reader has caught up, left or run out of time. */
   async #waitForReaders(isLate: (reader: Reader) => boolean): Promise<void> {
-    const { clock, timers } = this.#options.coordinator.ports;
+    const { clock, timers } = this.#options.source.ports;
     for (;;) {
       const late = this.#allReaders().filter((reader) => reader.waitBudgetMs > 0 && isLate(reader));
       if (late.length === 0 || this.#closing.signal.aborted) return;
@@ -273,20 +286,20 @@ export class RunFeed {
     kinds: readonly EventKind[],
     signal: AbortSignal | undefined,
   ): AsyncGenerator<FeedEvent, void> {
-    const { record, subgraphs } = this.#options;
+    const { run, subgraphs } = this.#options;
     const range = { kinds, subgraphs, after: reader.position, upTo: this.#buffer.floorSeq };
     reader.skipDropped();
-    for await (const { event, position } of rebuildEventsFromCheckpoints(this.#saver, record, range)) {
+    for await (const { event, position } of rebuildEventsFromCheckpoints(this.#saver, run, range)) {
       if (!reader.skipIfSentEarly(event, position)) yield reader.takeStored(event, position);
       if (signal?.aborted) return;
     }
   }
 
   async #notice(kind: NoticeKind, id: string): Promise<FeedEvent> {
-    const { spec, state } = this.#options.record;
+    const { runId } = this.#options.run;
     // The run may have been handed off since this feed began.
-    const { attempt } = (await this.#saver.getRun(spec.runId))?.state ?? state;
-    const source = { runId: spec.runId, attempt, epoch: 0, seq: 0, ns: "", node: "", taskId: "" };
+    const attempt = (await this.#saver.getRun(runId))?.state.attempt ?? 1;
+    const source = { runId, attempt, epoch: 0, seq: 0, ns: "", node: "", taskId: "" };
     return { event: { ...source, kind, data: encodeValue({ attempt }) }, id };
   }
 }

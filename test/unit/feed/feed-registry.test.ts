@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { startCluster } from "../eu-cluster.ts";
+import { startCluster } from "../service/eu-cluster.ts";
 
 test.each([{}, { events: ["values"] as const }])(
   "a reused run ID never replays the deleted run: %j",

@@ -1,8 +1,8 @@
 /** Rebuilds a run's committed events from its checkpoints, oldest first and one page at a time. */
-import type { Saver } from "../../checkpoint/saver.ts";
-import { checkpointEvents } from "../../coordinator/events/rebuild-missed-events.ts";
-import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
-import type { RunRecord } from "../../run/run-record.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import type { EventKind, RunEvent } from "../run/events/run-event.ts";
+import type { RunSpec } from "../run/run-record.ts";
+import { checkpointEvents } from "./checkpoint-events.ts";
 import { isAfter, type Position, PositionCounter } from "./cursor.ts";
 
 /** The number of commits per store read. */
@@ -25,14 +25,13 @@ export interface PositionedEvent {
 /** Pruned checkpoints yield no events. */
 export async function* rebuildEventsFromCheckpoints(
   saver: Saver,
-  { spec }: RunRecord,
+  { runId, threadId }: Pick<RunSpec, "runId" | "threadId">,
   { kinds, subgraphs, after, upTo }: RebuildEventsOptions,
 ): AsyncGenerator<PositionedEvent, void> {
-  const { runId, threadId } = spec;
   if (upTo === 0 || (after && after.seq > upTo)) return;
   const state = (await saver.getRun(runId))?.state;
   if (!state || state.claimSeq === null) return;
-  const gap = { runId, threadId, attempt: state.attempt, kinds, subgraphs, afterSeq: 0 };
+  const selection = { runId, attempt: state.attempt, kinds };
   const positions = new PositionCounter();
   let found = false;
   // The cursor's own commit is read again, because it may have more events.
@@ -47,7 +46,7 @@ export async function* rebuildEventsFromCheckpoints(
       found ||= isThisRun;
       if (!isThisRun || hollow || (checkpoint.ns !== "" && !subgraphs)) continue;
       const stored = await saver.get(threadId, checkpoint.ns, checkpoint.checkpointId);
-      for (const event of stored ? checkpointEvents(stored, gap) : []) {
+      for (const event of stored ? checkpointEvents(stored, selection) : []) {
         const position = positions.next(event);
         if (position && isAfter(position, after)) yield { event, position };
       }

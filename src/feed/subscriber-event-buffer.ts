@@ -1,10 +1,10 @@
 /** A bounded event buffer for one local subscriber. A full buffer applies backpressure to the run. */
-import { AgentmaticError } from "../../errors.ts";
-import { AsyncQueue } from "../../run/events/async-queue.ts";
-import type { SubscriptionOptions } from "../../run/events/delivery-options.ts";
-import { backlogHighBytes, backlogLowBytes, eventBytes } from "../../run/events/event-backpressure.ts";
-import { unpackTokens } from "../../run/events/packed-model-tokens.ts";
-import { type EventKind, maxUnreadBytes, type RunEvent } from "../../run/events/run-event.ts";
+import { AgentmaticError } from "../errors.ts";
+import { AsyncQueue } from "../run/events/async-queue.ts";
+import type { SubscriptionOptions } from "../run/events/delivery-options.ts";
+import { backlogHighBytes, backlogLowBytes, eventBytes } from "../run/events/event-backpressure.ts";
+import { unpackTokens } from "../run/events/packed-model-tokens.ts";
+import { type EventKind, maxUnreadBytes, type RunEvent } from "../run/events/run-event.ts";
 
 /** The run pauses at the high watermark of unread events and resumes at the low one. */
 const highWatermark = 1_024;

@@ -2,8 +2,8 @@
  * A cursor is a reader's position in a run's events, sent to clients as the event ID. Any coordinator can resume after
  * a committed event. Only the coordinator that buffered a provisional event can resume after it.
  */
-import { invalid } from "../../errors.ts";
-import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
+import { invalid } from "../errors.ts";
+import type { EventKind, RunEvent } from "../run/events/run-event.ts";
 
 /** Identifies a committed event by its commit number and its position within that commit. */
 export interface Position {

@@ -1,18 +1,15 @@
-/** The feeds at one coordinator. They share a memory budget, and each outlives its last reader for a while. */
-import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
-import { AgentmaticError } from "../../errors.ts";
-import type { JoinedEvent } from "../../run/api/runs-api.ts";
-import type { DeliveryOptions } from "../../run/events/delivery-options.ts";
-import { type EventKind, hasProvisionalKind } from "../../run/events/run-event.ts";
-import { readSettings } from "../../run/request/run-settings.ts";
-import type { RunRecord } from "../../run/run-record.ts";
-import type { RunHandle } from "../../run/runner-interface.ts";
-import type { RunEnd } from "../../run/worker-protocol-types.ts";
-import { isServerShutdown } from "../detect-disconnect-or-shutdown.ts";
-import { joinedEvent } from "../response-views.ts";
+/** The feeds in one process. They share a memory budget, and each outlives its last reader for a while. */
+
+import { decodeValue } from "../checkpoint/codec/state-codec.ts";
+import { AgentmaticError } from "../errors.ts";
+import type { DeliveryOptions } from "../run/events/delivery-options.ts";
+import { type EventKind, hasProvisionalKind } from "../run/events/run-event.ts";
+import { readSettings } from "../run/request/run-settings.ts";
+import type { RunHandle, RunRequest } from "../run/runner-interface.ts";
+import type { RunEnd } from "../run/worker-protocol-types.ts";
 import type { Cursor } from "./cursor.ts";
-import { type FeedOptions, maxReaderWaitMs, RunFeed } from "./run-feed.ts";
+import type { FeedEvent } from "./feed-reader.ts";
+import { type FeedOptions, type FeedRun, type FeedSource, maxReaderWaitMs, RunFeed } from "./run-feed.ts";
 
 /** How long a feed without readers is kept. */
 const lingerMs = 30_000;
@@ -26,13 +23,13 @@ const reducedFeedBytes = 64 * 1024;
 /** Eviction visits every feed, so it runs at most once per this many bytes of growth. */
 const evictionStepBytes = 1024 * 1024;
 
-export interface ReadOptions {
+export interface ReadOptions<Event> {
   readonly kinds: readonly EventKind[];
   readonly cursor: Cursor;
-  /** If true, events are returned in the state codec instead of JSON. */
-  readonly encoded: boolean;
-  readonly awaited?: false | undefined;
+  /** True for an application's stream, which applies backpressure. A browser must not stall a run. */
+  readonly setsPace: boolean;
   readonly delivery?: DeliveryOptions;
+  convert(event: FeedEvent): Event;
 }
 
 interface Entry {
@@ -47,7 +44,7 @@ interface Entry {
 }
 
 export class FeedRegistry {
-  readonly #coordinator: CoordinatorCore;
+  readonly #source: FeedSource;
   /** Least recently used first. */
   readonly #entries: Set<Entry> = new Set();
   readonly #byRun: Map<string, readonly Entry[]> = new Map();
@@ -55,28 +52,27 @@ export class FeedRegistry {
   #bytesSinceEviction = 0;
   #closed = false;
 
-  constructor(coordinator: CoordinatorCore) {
-    this.#coordinator = coordinator;
+  constructor(source: FeedSource) {
+    this.#source = source;
   }
 
   /**
    * Yields the events after `cursor` and returns the run's end, or undefined on disconnect. Throws `Unavailable` on
    * shutdown.
    */
-  async *read(
-    record: RunRecord,
-    { kinds, cursor, encoded, awaited, delivery }: ReadOptions,
+  async *read<Event>(
+    run: FeedRun,
+    { kinds, cursor, setsPace, delivery, convert }: ReadOptions<Event>,
     signal: AbortSignal | undefined,
-  ): AsyncGenerator<JoinedEvent, RunEnd | undefined> {
-    const entry = this.#find(record, kinds) ?? this.#create(record, kinds, { delivery });
+  ): AsyncGenerator<Event, RunEnd | undefined> {
+    const entry = this.#find(run, kinds) ?? this.#create(run, kinds, { delivery });
     entry.cancelExpiry?.();
     try {
-      // An application's stream applies backpressure, as it does for in-process runs. A browser must not stall a run.
-      const waitBudgetMs = encoded && awaited !== false ? Number.POSITIVE_INFINITY : maxReaderWaitMs;
+      const waitBudgetMs = setsPace ? Number.POSITIVE_INFINITY : maxReaderWaitMs;
       for await (const event of entry.feed.read({ kinds, cursor, waitBudgetMs }, signal)) {
-        yield joinedEvent(event, record.spec.correlationId, encoded);
+        yield convert(event);
       }
-      if (isServerShutdown(signal)) throw signal?.reason;
+      if (AgentmaticError.is(signal?.reason, "Unavailable")) throw signal?.reason;
       if (signal?.aborted) return undefined;
       const end = await entry.feed.end;
       if (entry.feed.idle && entry.feed.resultBytes > maxLingeringResultBytes) this.#remove(entry);
@@ -87,8 +83,12 @@ export class FeedRegistry {
   }
 
   /** Records the events of a run that was just accepted, for readers that join later. */
-  record(record: RunRecord, kinds: readonly EventKind[], handle: RunHandle): void {
-    this.#account(this.#create(record, kinds, { handle }));
+  record(
+    run: FeedRun,
+    { events: kinds, mergeTokens }: Pick<RunRequest, "events" | "mergeTokens">,
+    handle: RunHandle,
+  ): void {
+    this.#account(this.#create(run, kinds, { handle, delivery: { mergeTokens } }));
   }
 
   close(): void {
@@ -97,27 +97,27 @@ export class FeedRegistry {
   }
 
   /** A reader of tokens also shares a feed with more kinds, because a new feed would not have the earlier tokens. */
-  #find({ spec }: RunRecord, wanted: readonly EventKind[]): Entry | undefined {
+  #find(run: FeedRun, wanted: readonly EventKind[]): Entry | undefined {
     const matches = ({ kinds, feed }: Entry) =>
-      feed.belongsTo(spec) && isSubset(wanted, kinds) && (hasProvisionalKind(wanted) || isSubset(kinds, wanted));
-    return this.#byRun.get(spec.runId)?.find(matches);
+      feed.belongsTo(run) && isSubset(wanted, kinds) && (hasProvisionalKind(wanted) || isSubset(kinds, wanted));
+    return this.#byRun.get(run.runId)?.find(matches);
   }
 
-  #create(record: RunRecord, kinds: readonly EventKind[], source: Pick<FeedOptions, "handle" | "delivery">): Entry {
+  #create(run: FeedRun, kinds: readonly EventKind[], origin: Pick<FeedOptions, "handle" | "delivery">): Entry {
     if (this.#closed)
       throw new AgentmaticError("Unavailable", "The runs service is shutting down. Retry on another coordinator.");
-    const { runId, settings } = record.spec;
+    const { runId, settings } = run;
     const { subgraphs = false } = settings ? readSettings(decodeValue(settings)) : {};
     const feed = new RunFeed({
-      coordinator: this.#coordinator,
-      record,
+      source: this.#source,
+      run,
       kinds,
       subgraphs,
-      ...source,
+      ...origin,
       maxBytes: () => (this.#totalBytes > maxTotalBytes ? reducedFeedBytes : maxFeedBytes),
       onGrowth: () => this.#account(entry),
     });
-    const entry: Entry = { runId, kinds, feed, countedBytes: 0, recording: source.handle !== undefined };
+    const entry: Entry = { runId, kinds, feed, countedBytes: 0, recording: origin.handle !== undefined };
     this.#entries.add(entry);
     this.#byRun.set(runId, [...(this.#byRun.get(runId) ?? []), entry]);
     feed.end.then(
@@ -136,8 +136,7 @@ export class FeedRegistry {
     if (!entry.feed.idle || !this.#entries.delete(entry)) return;
     this.#entries.add(entry);
     entry.cancelExpiry?.();
-    if (!entry.recording)
-      entry.cancelExpiry = this.#coordinator.ports.timers.after(lingerMs, () => this.#remove(entry));
+    if (!entry.recording) entry.cancelExpiry = this.#source.ports.timers.after(lingerMs, () => this.#remove(entry));
     this.#account(entry);
   }
 

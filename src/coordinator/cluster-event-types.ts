@@ -1,4 +1,4 @@
-import type { HandoffReason } from "../../run/run-record.ts";
+import type { HandoffReason } from "../run/run-record.ts";
 
 /** A change in the cluster, as passed to `observe` listeners. `atMs` is this process's monotonic time. */
 export type CoordinatorEvent =
