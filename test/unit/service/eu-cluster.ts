@@ -41,5 +41,10 @@ export async function startCluster(
     return { runs: service.api, binder: coordinator.enforcer };
   };
   const { runs, binder } = serve("eu-west-1");
-  return { saver, runs, outsiders: [serve("us-east-1").runs, filterRunsByRegion(runs, "us-east-1", binder)] };
+  return {
+    saver,
+    runs,
+    enforcer: binder,
+    outsiders: [serve("us-east-1").runs, filterRunsByRegion(runs, "us-east-1", binder)],
+  };
 }
