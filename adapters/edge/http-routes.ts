@@ -2,14 +2,14 @@
 import type { ConnectRouter } from "@connectrpc/connect";
 import { Hono } from "hono";
 import { cors } from "hono/cors";
-import { requiredActions } from "../../src/auth/route-permissions.ts";
+import { requiredActions } from "../../src/auth/permissions.ts";
+import { type Principal, unauthenticatedError } from "../../src/auth/principal.ts";
 import { valueToJson } from "../../src/checkpoint/codec/to-lossy-json.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { exposedHeaders, normalizeOrigin } from "../../src/http/cors.ts";
 import { createRunsApp } from "../../src/http/create-runs-app.ts";
 import { toErrorResponse } from "../../src/http/error-response.ts";
 import { createOperationsApp, type Health } from "../../src/http/routes/health-and-metrics-routes.ts";
-import { regionHeader } from "../../src/residency/cross-zone/redacted-runs-api.ts";
 import { rpcFetch } from "../../src/rpc/fetch-handler.ts";
 import { runRoutes } from "../../src/rpc/runs/routes.ts";
 import { workerRoutes } from "../../src/rpc/worker/routes.ts";
@@ -17,7 +17,7 @@ import type { RunsApi } from "../../src/run/api/runs-api.ts";
 import { readQueueDepths } from "../../src/run/store/queue-depth-reports.ts";
 import { metricNames } from "../../src/telemetry/metrics/metric-definitions.ts";
 import type { PrometheusTextMetrics } from "../../src/telemetry/metrics/prometheus-text.ts";
-import { authenticateCaller, type Caller, unauthenticatedError } from "../host/auth/caller-authorization.ts";
+import { identifyPrincipal } from "../host/auth/caller-authorization.ts";
 import { endCallsOnRevocation } from "../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
 import { edgePorts } from "./console-logger-ports.ts";
@@ -43,20 +43,20 @@ export function createHttpRoutes(metrics: PrometheusTextMetrics): Hono<{ Binding
     const { options } = env;
     const { path } = req;
     if (path === "/healthz" || path === "/readyz") return await operationsApp(env, metrics).fetch(req.raw);
-    let caller: Caller = { resolvedRegion: "" };
+    let principal: Principal = { resolvedRegion: "" };
     let accessError: unknown;
     try {
-      caller = await identifyCaller(req.raw, path, env);
+      principal = await identifyCaller(req.raw, path, env);
     } catch (thrown) {
       accessError = thrown ?? unauthenticatedError();
     }
     const rpcResponse =
-      path.startsWith("/agentmatic.v1.") && rpcFetch(rpcRoutes(env, path, caller), accessError)(req.raw);
+      path.startsWith("/agentmatic.v1.") && rpcFetch(rpcRoutes(env, path, principal), accessError)(req.raw);
     if (rpcResponse) return await rpcResponse;
     if (accessError) return toErrorResponse(accessError);
     if (path === "/metrics") return await operationsApp(env, metrics).fetch(req.raw);
     const { ports = edgePorts } = options;
-    return createRunsApp(runsForCaller(env, caller), { ...serviceOptions(options), timers: ports.timers }).fetch(
+    return createRunsApp(runsForCaller(env, principal), { ...serviceOptions(options), timers: ports.timers }).fetch(
       req.raw,
     );
   });
@@ -67,36 +67,31 @@ export function createHttpRoutes(metrics: PrometheusTextMetrics): Hono<{ Binding
  * Throws `Unauthenticated` or `PermissionDenied`. Edge workers are public, so coordinator calls always require
  * authentication.
  */
-async function identifyCaller(request: Request, path: string, { options, scope }: Bindings): Promise<Caller> {
+async function identifyCaller(request: Request, path: string, { options, scope }: Bindings): Promise<Principal> {
   const { access } = options;
   const { method, headers } = request;
   const needed = requiredActions(method, path, headers.get("accept"));
-  const region = headers.get(regionHeader);
-  const resolveRegion = async () => (region === null ? undefined : await scope.boundary.resolveRegion(region));
-  if (access) {
-    const caller = await authenticateCaller(access, headers, needed);
-    if (path !== "/metrics" || caller.tenant === undefined) return { ...caller, resolvedRegion: await resolveRegion() };
-    throw new AgentmaticError("PermissionDenied", "/metrics is not available to callers restricted to a tenant.");
+  if (!access && needed.includes("work")) {
+    const text = "This edge worker rejects coordinator calls because its `access` option is not set.";
+    throw new AgentmaticError("PermissionDenied", text);
   }
-  if (!needed.includes("work")) return { resolvedRegion: await resolveRegion() };
-  throw new AgentmaticError(
-    "PermissionDenied",
-    "This edge worker rejects coordinator calls because its `access` option is not set.",
-  );
+  const principal = await identifyPrincipal({ access, resolveRegion: scope.boundary.resolveRegion }, headers, needed);
+  if (path !== "/metrics" || principal.tenant === undefined) return principal;
+  throw new AgentmaticError("PermissionDenied", "/metrics is not available to callers restricted to a tenant.");
 }
 
-function rpcRoutes(env: Bindings, path: string, caller: Caller): (router: ConnectRouter) => void {
+function rpcRoutes(env: Bindings, path: string, principal: Principal): (router: ConnectRouter) => void {
   const { options, scope } = env;
   if (!path.startsWith("/agentmatic.v1.WorkerService/"))
-    return runRoutes(runsForCaller(env, caller), serviceOptions(options));
+    return runRoutes(runsForCaller(env, principal), serviceOptions(options));
   return workerRoutes(scope.endpoint, { toJson: valueToJson, onError: errorLogger(options, "worker") });
 }
 
-function runsForCaller({ options, scope }: Bindings, caller: Caller): RunsApi {
+function runsForCaller({ options, scope }: Bindings, principal: Principal): RunsApi {
   const { ports = edgePorts } = options;
   return endCallsOnRevocation(
-    scope.boundary.restrictRuns(scope.runs.api, caller, ports.ids),
-    caller.reauthorize,
+    scope.boundary.restrictRuns(scope.runs.api, principal, ports.ids),
+    principal.reauthorize,
     ports.timers,
   );
 }

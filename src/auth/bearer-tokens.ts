@@ -3,8 +3,7 @@ import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex } from "@noble/hashes/utils.js";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { checkTenant } from "../run/owner.ts";
-import { checkResidency } from "./caller-scope.ts";
-import { type Access, type Action, actions, type Grant, readBearerToken } from "./grant.ts";
+import { type Access, type Action, actions, checkResidency, type Grant, readBearerToken } from "./grant.ts";
 
 /** A bearer token and the access that it grants. */
 export interface Token extends Grant {

@@ -1,5 +1,5 @@
 /** The authorization model: a caller's identity, permissions and tenant. */
-import { AgentmaticError } from "../errors.ts";
+import { AgentmaticError, invalid } from "../errors.ts";
 
 /**
  * A permission that a caller can hold.
@@ -34,8 +34,11 @@ export interface Grant {
  */
 export type Access = (headers: Headers) => Grant | Promise<Grant>;
 
-export function isReadOnly(needed: readonly Action[]): boolean {
-  return needed.every((action) => action === "read");
+/** Throws `InvalidArgument` unless `names` is a non-empty list of zone or region names. */
+export function checkResidency(field: string, names: unknown): asserts names is readonly string[] {
+  const usable = Array.isArray(names) && names.length > 0;
+  if (usable && names.every((name) => typeof name === "string" && /^[\w.-]{1,64}$/.test(name))) return;
+  throw invalid(field, "must be names of zones or regions");
 }
 
 /** Throws `PermissionDenied` unless the grant allows every required action. */

@@ -5,26 +5,16 @@
 
 import { AgentmaticError } from "../errors.ts";
 import type { Ids } from "../ports.ts";
-import { dataApiOf, interceptDataCalls } from "../run/api/intercept-data-api-calls.ts";
-import { moveRun } from "../run/api/move-run-to-version.ts";
-import type {
-  JoinFrame,
-  NewRunOptions,
-  RunResult,
-  RunsApi,
-  RunView,
-  ScheduleRequest,
-  ScheduleView,
-  ThreadState,
-} from "../run/api/runs-api.ts";
-import type { DataApi, ThreadView } from "../run/api/thread-search-and-store-api.ts";
+import { type Call, type CallRequest, mapRunViews, type ResultMappers, withMiddleware } from "../run/api/middleware.ts";
+import { withRetryKey } from "../run/api/retry-keys.ts";
+import type { RunsApi, RunView, ScheduleView, ThreadState } from "../run/api/runs-api.ts";
+import type { ThreadView } from "../run/api/thread-search-and-store-api.ts";
 import { annotateForkError, mapErrorRunId } from "../run/errors/idempotent-retry-advice.ts";
-import { checkId, newRunId, newThreadIdInSameZone, withoutZone, zoned, zoneOf } from "../run/ids.ts";
+import { checkId, withoutZone, zoned, zoneOf } from "../run/ids.ts";
 import { checkTenant, ownerInTenant } from "../run/owner.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 
 const separator = "/";
-const defaultThreadLimit = 100;
 
 /** Checks whether a stored (prefixed) ID belongs to the tenant. */
 export function belongsToTenant(tenant: string, id: string): boolean {
@@ -34,142 +24,90 @@ export function belongsToTenant(tenant: string, id: string): boolean {
 export function scopeRunsToTenant(runs: RunsApi, tenant: string, ids: Ids): RunsApi {
   checkTenant("tenant", tenant);
   const namespace = new TenantNamespace(tenant);
-  const { toStoredId, run, toTenantId, rethrow } = namespace;
-  const options = <Options extends NewRunOptions & { readonly threadId?: string }>(request: Options): Options => {
-    if (request.threadId !== undefined) checkId("threadId", request.threadId);
-    return {
-      ...request,
-      runId: toStoredId(request.runId ?? newRunId(ids, request.threadId)),
-      key: tenant,
-      context: { ...request.context, ...ownerInTenant(tenant, request.context) } satisfies CallerContext,
-    };
-  };
-  const result = ({ run: ended, ...others }: RunResult): RunResult => ({ ...others, run: run(ended) });
+  return withMiddleware(runs, {
+    async request(call) {
+      const { tenancy } = call.operation;
+      if (tenancy === "denied")
+        throw new AgentmaticError(
+          "PermissionDenied",
+          `Tenants cannot call ${call.name}(). Use credentials without a tenant.`,
+        );
+      const request = withOwner(call, withStoredIds(call, namespace, ids), tenant);
+      if (tenancy === "partition") return { ...request, tenant };
+      if (tenancy !== "range") return request;
+      const after = request.after ? namespace.toStoredId(request.after) : await startCursor(runs, tenant, call.signal);
+      return { ...request, tenant, caller: tenant, after };
+    },
+    results: tenantResults(namespace),
+    error(thrown, { request: { newThreadId } }) {
+      const advised = newThreadId ? annotateForkError(thrown, namespace.toTenantId(newThreadId)) : thrown;
+      return mapErrorRunId(advised, namespace.toTenantId);
+    },
+  });
+}
+
+function withStoredIds(call: Call, { toStoredId }: TenantNamespace, ids: Ids): CallRequest {
+  const { operation } = call;
+  if (operation.content === "run" && call.request.threadId !== undefined) checkId("threadId", call.request.threadId);
+  // An ID that the service generated would have no prefix.
+  const request = operation.ids.some((field) => field === operation.retry) ? withRetryKey(call, ids) : call.request;
+  const stored = { ...request };
+  for (const field of operation.ids) if (request[field] !== undefined) stored[field] = toStoredId(request[field]);
+  if (request.run?.threadId !== undefined) stored.run = { ...request.run, threadId: toStoredId(request.run.threadId) };
+  return stored;
+}
+
+function withOwner({ operation }: Call, request: CallRequest, tenant: string): CallRequest {
+  const own = (context: CallerContext | undefined) => ({ ...context, ...ownerInTenant(tenant, context) });
+  switch (operation.content) {
+    case "run":
+      return { ...request, key: tenant, context: own(request.context) };
+    case "schedule":
+      return { ...request, run: { ...request.run!, key: tenant, context: own(request.run?.context) } };
+    case "record":
+      return { ...request, context: own(request.context) };
+    case "json":
+    case "none":
+      return request;
+  }
+}
+
+/** Returns a cursor just before the tenant's first ID. A store's IDs share one zone and are listed in order. */
+async function startCursor(runs: RunsApi, tenant: string, signal: AbortSignal | undefined): Promise<string> {
+  const [first = ""] = await runs.threads({ limit: 1 }, signal);
+  return zoned(zoneOf(first), `${tenant}${separator}`);
+}
+
+function tenantResults({ has, toTenantId, run, thread, schedule }: TenantNamespace): ResultMappers {
+  const ownRuns = (runs: readonly RunView[]) => runs.filter(({ runId }) => has(runId)).map(run);
   const state = (stored: ThreadState): ThreadState => ({
     ...stored,
     threadId: toTenantId(stored.threadId),
     runId: toTenantId(stored.runId),
   });
-  const scopeThread = <Request extends { readonly threadId: string }>(request: Request): Request => ({
-    ...request,
-    threadId: toStoredId(request.threadId),
-  });
-  const scopeSchedule = ({ run: scheduledRun, ...schedule }: ScheduleRequest): ScheduleRequest => ({
-    ...schedule,
-    scheduleId: toStoredId(schedule.scheduleId),
-    run: {
-      ...scheduledRun,
-      key: tenant,
-      context: { ...scheduledRun.context, ...ownerInTenant(tenant, scheduledRun.context) },
-      ...(scheduledRun.threadId === undefined ? {} : { threadId: toStoredId(scheduledRun.threadId) }),
-    },
-  });
-  /** Returns a cursor just before the tenant's first ID. A store's IDs share one zone and are listed in order. */
-  const startCursor = async (signal?: AbortSignal) => {
-    const [first = ""] = await runs.threads({ limit: 1 }, signal);
-    return zoned(zoneOf(first), `${tenant}${separator}`);
-  };
   return {
-    ...scopeDataToTenant(dataApiOf(runs), tenant, ids),
-    submit: async (request, signal) => {
-      const { threadId } = request;
-      const scoped = { ...options(request), ...(threadId === undefined ? {} : { threadId: toStoredId(threadId) }) };
-      return run(await runs.submit(scoped, signal).catch(rethrow));
-    },
-    wait: async (runId, readOptions, signal) => result(await runs.wait(toStoredId(runId), readOptions, signal)),
-    async *join(runId, readOptions, signal): AsyncGenerator<JoinFrame, void> {
-      for await (const frame of runs.join(toStoredId(runId), readOptions, signal)) {
-        yield frame.type === "end" ? { type: "end", ...result(frame) } : frame;
-      }
-    },
-    get: async (runId, signal) => run(await runs.get(toStoredId(runId), signal)),
-    list: async (request = {}, signal) => {
-      const { threadId, after, ...others } = request;
-      const from = after === undefined ? await startCursor(signal) : toStoredId(after);
-      const within = { after: from, ...(threadId === undefined ? {} : { threadId: toStoredId(threadId) }) };
-      const page = await runs.list({ ...others, ...within, caller: tenant }, signal);
-      const { next } = page;
-      const scoped = page.runs.filter(({ runId }) => namespace.has(runId)).map(run);
-      // A cursor past the tenant's last run would reveal another tenant's ID.
-      return next !== undefined && namespace.has(next) ? { runs: scoped, next: toTenantId(next) } : { runs: scoped };
-    },
-    cancel: async (runId, signal) => run(await runs.cancel(toStoredId(runId), signal)),
-    move: async (runId, options, signal) => run(await moveRun(runs, toStoredId(runId), options, signal).catch(rethrow)),
-    retry: async (runId, signal) => run(await runs.retry(toStoredId(runId), signal).catch(rethrow)),
-    resume: async (request, signal) => run(await runs.resume(scopeThread(options(request)), signal).catch(rethrow)),
-    getState: async (request, signal) => state(await runs.getState(scopeThread(request), signal)),
-    getHistory: async (request, signal) => (await runs.getHistory(scopeThread(request), signal)).map(state),
-    updateState: async (request, signal) => {
-      const { threadId, checkpointId } = await runs.updateState(scopeThread(options(request)), signal).catch(rethrow);
-      return { threadId: toTenantId(threadId), checkpointId };
-    },
-    fork: async (request, signal) => {
-      const newThreadId = request.newThreadId ?? newThreadIdInSameZone(ids, request.threadId);
-      const { threadId, checkpointId } = await runs
-        .fork({ ...scopeThread(request), newThreadId: toStoredId(newThreadId) }, signal)
-        .catch((thrown: unknown) => rethrow(annotateForkError(thrown, newThreadId)));
-      return { threadId: toTenantId(threadId), checkpointId };
-    },
-    threads: async ({ after, limit = defaultThreadLimit } = {}, signal) => {
-      const from = after === undefined ? await startCursor(signal) : toStoredId(after);
-      return (await runs.threads({ after: from, limit }, signal)).filter(namespace.has).map(toTenantId);
-    },
-    workers: async () => {
-      throw new AgentmaticError("PermissionDenied", "Tenants cannot list workers. Use credentials without a tenant.");
-    },
-    putSchedule: async (request, signal) => namespace.schedule(await runs.putSchedule(scopeSchedule(request), signal)),
-    deleteSchedule: (scheduleId, signal) => runs.deleteSchedule(toStoredId(scheduleId), signal),
-    schedules: async (signal) => {
-      const all = await runs.schedules(signal);
-      return all.filter(({ scheduleId }) => namespace.has(scheduleId)).map(namespace.schedule);
-    },
-  };
-}
-
-function scopeDataToTenant(data: DataApi, tenant: string, ids: Ids): DataApi {
-  const { toStoredId, has, run, thread } = new TenantNamespace(tenant);
-  const scoped = interceptDataCalls(({ request, forward }) => {
-    const { threadId } = request;
-    // An ID of another type is passed on so that validation rejects it.
-    return forward(data, {
-      ...request,
-      tenant,
-      threadId: typeof threadId === "string" ? toStoredId(threadId) : threadId,
-    });
-  });
-  return {
-    ...scoped,
-    async searchRuns(request, signal) {
-      const page = await scoped.searchRuns(request, signal);
-      return { ...page, runs: page.runs.filter(({ runId }) => has(runId)).map(run) };
-    },
-    async searchThreads(request, signal) {
-      const page = await scoped.searchThreads(request, signal);
-      return { ...page, threads: page.threads.map(thread) };
-    },
-    createThread: async ({ threadId = ids.next(), context, ...request } = {}, signal) =>
-      thread(
-        await scoped.createThread(
-          { ...request, threadId, context: { ...context, ...ownerInTenant(tenant, context) } },
-          signal,
-        ),
-      ),
-    async getTimeline(request, signal) {
-      const timeline = await data.getTimeline({ ...request, runId: toStoredId(request.runId) }, signal);
-      // Worker names are often host names, and tenants cannot list workers.
-      const steps = timeline.steps.map((step) => ({
-        ...step,
-        attempt: step.attempt && { ...step.attempt, workerName: "" },
-      }));
-      return { ...timeline, steps };
-    },
-    getThread: async (request, signal) => thread(await scoped.getThread(request, signal)),
-    patchThread: async (request, signal) => thread(await scoped.patchThread(request, signal)),
-    putItem: (request, signal) =>
-      scoped.putItem(
-        { ...request, context: { ...request.context, ...ownerInTenant(tenant, request.context) } },
-        signal,
-      ),
+    ...mapRunViews(run),
+    // A cursor past the tenant's last run would reveal another tenant's ID.
+    runList: ({ runs, next = "" }) => ({ runs: ownRuns(runs), ...(has(next) && { next: toTenantId(next) }) }),
+    runMatches: (page) => ({ ...page, runs: ownRuns(page.runs) }),
+    state,
+    history: (states) => states.map(state),
+    checkpoint: ({ threadId, checkpointId }) => ({ threadId: toTenantId(threadId), checkpointId }),
+    thread,
+    threadIds: (threadIds) => threadIds.filter(has).map(toTenantId),
+    threadMatches: (page) => ({ ...page, threads: page.threads.map(thread) }),
+    schedule,
+    schedules: (all) => all.filter(({ scheduleId }) => has(scheduleId)).map(schedule),
+    // Worker names are often host names, and tenants cannot list workers.
+    timeline: (timeline) => ({
+      ...timeline,
+      steps: timeline.steps.map((step) => ({ ...step, attempt: step.attempt && { ...step.attempt, workerName: "" } })),
+    }),
+    fleet: () => ({ coordinatorId: "", workers: [], problems: [], queueDepth: 0 }),
+    items: "keep",
+    graphs: "keep",
+    receipt: "keep",
+    nothing: "keep",
   };
 }
 
@@ -193,11 +131,6 @@ export class TenantNamespace {
   readonly toTenantId = (id: string): string => {
     const zone = zoneOf(id);
     return this.has(id) ? zoned(zone, withoutZone(id).slice(this.#prefix.length)) : id;
-  };
-
-  /** Rethrows an error after removing the tenant prefix from the run ID that it offers for retries. */
-  readonly rethrow = (thrown: unknown): never => {
-    throw mapErrorRunId(thrown, (runId) => this.toTenantId(runId));
   };
 
   readonly run = (view: RunView): RunView => ({

@@ -4,6 +4,7 @@ import { Hono } from "hono";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { systemPorts, type Timers } from "../ports.ts";
 import { dataApiOf } from "../run/api/intercept-data-api-calls.ts";
+import { findRoute, maxBodyBytes } from "../run/api/operations.ts";
 import type { ContextOf } from "../run/api/runs-api.ts";
 import { type PolledRuns, startPollers } from "../run/api/runs-api.ts";
 import { rejectIdentityKeys } from "../run/request/reject-identity-keys.ts";
@@ -51,7 +52,7 @@ export function createRunsApp(api: PolledRuns, options: RunsAppOptions = {}): Ho
     c.set("known", (await contextOf?.(c.req.raw.headers)) ?? {});
     await next();
   });
-  app.use(limitBodySize(bodyMaxBytes));
+  app.use((c, next) => limitBodySize(maxBodyBytes(findRoute(c.req.method, c.req.path), bodyMaxBytes))(c, next));
 
   addRunRoutes(app, runs, { timers, errorResponse, onError });
   addThreadRoutes(app, runs, data);

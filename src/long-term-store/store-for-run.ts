@@ -6,7 +6,7 @@ import type { Ports } from "../ports.ts";
 import { checkOutboundCall } from "../residency/check-outbound-call.ts";
 import { allowsRegion } from "../residency/rule.ts";
 import type { Zones } from "../residency/zones.ts";
-import { type DataMethod, interceptDataCalls } from "../run/api/intercept-data-api-calls.ts";
+import type { ItemsApi } from "../run/api/thread-search-and-store-api.ts";
 import { zoneOf } from "../run/ids.ts";
 import { type Owned, ownerOf, tenantOf } from "../run/owner.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
@@ -26,14 +26,14 @@ export interface StoreRun extends Owned {
 }
 
 /** Wraps each store call, so that the engine can check its lease and handle outages. */
-export type StoreCallGuard = (call: () => Promise<unknown>, method: DataMethod) => Promise<unknown>;
+export type StoreCallGuard = <T>(call: () => Promise<T>, access: "read" | "write") => Promise<T>;
 
 export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => call()): LongTermStore {
   const { saver, ports, threadId, residency, metrics = noMetrics } = run;
   // An item that a run reads can end up in its state, so its own rule must be at least as strict as the item's.
   const allows = (rule: ResidencyRule) => residency?.regions.every((region) => allowsRegion(rule, region)) ?? false;
   let owner: { readonly tenant: string | undefined } | undefined;
-  const items = interceptDataCalls(async ({ method, request, forward }) => {
+  const use = async <T>(access: "read" | "write", call: (store: ItemsApi) => Promise<T>): Promise<T> => {
     if (!saver) {
       const text =
         "ctx.store keeps its items in the checkpointer. Compile the graph with one, such as new MemorySaver().";
@@ -43,15 +43,16 @@ export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => cal
     const { DocumentBackedStore } = await import("./document-backed-store.ts");
     return await guard(async () => {
       owner ??= { tenant: await findTenant(saver, run) };
-      return await forward(
-        new DocumentBackedStore(saver, { ports, allows, zones: run.zones, residency, ...ownerOf(run) }),
-        {
-          ...request,
-          ...owner,
-        },
-      );
-    }, method);
-  });
+      return await call(new DocumentBackedStore(saver, { ports, allows, zones: run.zones, residency, ...ownerOf(run) }));
+    }, access);
+  };
+  const items: ItemsApi = {
+    getItem: (request) => use("read", (store) => store.getItem({ ...request, ...owner })),
+    putItem: (request) => use("write", (store) => store.putItem({ ...request, ...owner })),
+    deleteItem: (request) => use("write", (store) => store.deleteItem({ ...request, ...owner })),
+    searchItems: (request) => use("read", (store) => store.searchItems({ ...request, ...owner })),
+    listNamespaces: (request) => use("read", (store) => store.listNamespaces({ ...request, ...owner })),
+  };
   const checkRegion = (region: string | undefined) =>
     checkOutboundCall(residency, "The embedding model", region, metrics);
   return new LongTermStore(items, { zone: zoneOf(threadId), checkRegion });

@@ -3,6 +3,7 @@
  * peer, and the others take over the runs of one that fails.
  */
 import type { ConnectRouter } from "@connectrpc/connect";
+import type { Principal } from "../../../src/auth/principal.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
@@ -17,7 +18,7 @@ import { RunsService } from "../../../src/service/runs-service.ts";
 import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import type { Spans } from "../../../src/telemetry/tracing/tracing-interface.ts";
 import type { Worker } from "../../../src/worker/worker.ts";
-import { type Caller, RegionBoundary } from "../../host/auth/caller-authorization.ts";
+import { RegionBoundary } from "../../host/auth/caller-authorization.ts";
 import { localCertificateRegions } from "../../host/auth/certificate-region.ts";
 import type { PeerServer, ResolvedPeerOptions } from "../../host/config/peer-options.ts";
 import { logCallError } from "../../host/logging/log-call-error.ts";
@@ -56,7 +57,7 @@ export class PeerCoordinatorService implements PeerServer {
   readonly failure: Promise<AgentmaticError>;
   readonly routes: (router: ConnectRouter) => void;
   readonly fetch: Fallback;
-  readonly handlersFor: (caller: Caller) => Handlers;
+  readonly handlersFor: (principal: Principal) => Handlers;
   readonly resolveRegion: (region: string) => Promise<string | undefined>;
 
   /** Call this after the worker has reached its store. Throws the errors of `openConsensusBackend`. */
@@ -125,7 +126,7 @@ export class PeerCoordinatorService implements PeerServer {
     };
     const boundary = new RegionBoundary(saver, this.#coordinator.enforcer);
     this.resolveRegion = boundary.resolveRegion;
-    this.handlersFor = (caller) => createHandlers(boundary.restrictRuns(this.#runs.api, caller, ports.ids));
+    this.handlersFor = (principal) => createHandlers(boundary.restrictRuns(this.#runs.api, principal, ports.ids));
   }
 
   get queueDepth(): number {

@@ -1,5 +1,6 @@
 /** Serves a coordinator's runs through the API of LangGraph's Agent Server. */
 import type { Access, Action } from "../../../src/auth/grant.ts";
+import type { Principal } from "../../../src/auth/principal.ts";
 import { TenantNamespace } from "../../../src/auth/tenant-isolation.ts";
 import { findCheckpointBeforeUpdate } from "../../../src/checkpoint/find-checkpoint-before-update.ts";
 import { checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
@@ -19,13 +20,12 @@ import {
 import type { LangGraphCors } from "../../../src/langgraph-api/request/cors.ts";
 import type { EmbeddingIndex } from "../../../src/long-term-store/long-term-store.ts";
 import { checkOutboundCall } from "../../../src/residency/check-outbound-call.ts";
-import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
 import type { ContextOf } from "../../../src/run/api/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
 import { normalizeRunContext } from "../../../src/run/request/normalize-run-context.ts";
 import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
-import { authenticateCaller, type Caller, RegionBoundary } from "../../host/auth/caller-authorization.ts";
+import { identifyPrincipal, RegionBoundary } from "../../host/auth/caller-authorization.ts";
 import { endCallsOnRevocation } from "../../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../../host/logging/log-call-error.ts";
 import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
@@ -106,30 +106,27 @@ function createAuthenticator(
   if (actions)
     ports.logger.log("warn", 'All users share the store routes, because Auth has no "store" handler', { actions });
   const boundary = new RegionBoundary(saver, enforcer);
-  const restrict = (caller: Caller) => boundary.restrictRuns(coordinator.runs, caller, ports.ids);
+  const sources = { access, resolveRegion: boundary.resolveRegion };
+  const restrict = (principal: Principal) => boundary.restrictRuns(coordinator.runs, principal, ports.ids);
   const resolveZone = createZoneResolver(saver);
   return async ({ url, method, headers }, needed) => {
-    const granted = access && (await authenticateCaller(access, withApiKeyAsBearer(headers), needed));
+    const granted = await identifyPrincipal(sources, withApiKeyAsBearer(headers), needed);
     const auth = handlers ? await authenticateUser(handlers, new Request(url, { method, headers })) : allowAll;
-    const region = headers.get(regionHeader);
-    const caller: Caller = {
-      ...granted,
-      resolvedRegion: region === null ? undefined : await boundary.resolveRegion(region),
-    };
-    const { tenant, reauthorize } = caller;
+    const principal: Principal = { ...granted, user: auth.user?.identity };
+    const { tenant, reauthorize } = principal;
     const context = normalizeRunContext({
       // An end user is never a tenant. Credentials with a tenant replace `caller` and `tenant`.
       ...(auth.user && { caller: auth.user.identity, user: auth.user.identity, tenant: "" }),
       ...(await contextOf?.(headers)),
     });
-    const rules = [context.residency?.regions, caller.residency].filter((names) => names !== undefined);
+    const rules = [context.residency?.regions, principal.residency].filter((names) => names !== undefined);
     const zone = await resolveZone(rules.flat());
-    const runs = restrict(caller);
+    const runs = restrict(principal);
     return {
       runs: endCallsOnRevocation(runs, reauthorize, ports.timers),
       data: dataApiOf(runs),
       records: new RecordStore(
-        dataApiOf(restrict({ ...caller, tenant: undefined })),
+        dataApiOf(restrict({ ...principal, tenant: undefined })),
         { tenant, zone: zone || undefined },
         context,
       ),

@@ -1,16 +1,16 @@
 /** Serves a coordinator's runs API as a fetch handler, inside an existing web server. */
 import type { Access } from "../../../src/auth/grant.ts";
-import { requiredActions } from "../../../src/auth/route-permissions.ts";
+import { requiredActions } from "../../../src/auth/permissions.ts";
+import { unauthenticatedError } from "../../../src/auth/principal.ts";
 import { checkNames, type OptionNames } from "../../../src/errors.ts";
 import { type CorsOptions, withCors } from "../../../src/http/cors.ts";
 import { createRunsApp, type RunsAppOptions } from "../../../src/http/create-runs-app.ts";
 import { toErrorResponse } from "../../../src/http/error-response.ts";
 import { withBasePath } from "../../../src/http/strip-base-path.ts";
-import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { rpcFetch } from "../../../src/rpc/fetch-handler.ts";
 import { runRoutes } from "../../../src/rpc/runs/routes.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
-import { authenticateCaller, RegionBoundary, unauthenticatedError } from "../../host/auth/caller-authorization.ts";
+import { identifyPrincipal, RegionBoundary } from "../../host/auth/caller-authorization.ts";
 import { endCallsOnRevocation } from "../../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../../host/logging/log-call-error.ts";
 import { isConsolePath, serveConsoleFile } from "../../host/server/web-console-files.ts";
@@ -61,15 +61,13 @@ export function runsFetch(
   const authorizeAndServe = async (request: Request) => {
     const { headers, method, url } = request;
     if (console && isConsolePath(new URL(url).pathname)) return await serveConsoleFile(request);
-    const region = headers.get(regionHeader);
     let handle = unrestricted;
     try {
       const needed = requiredActions(method, new URL(url).pathname, headers.get("accept"));
-      const caller = access && (await authenticateCaller(access, headers, needed));
-      const resolvedRegion = region === null ? undefined : await boundary.resolveRegion(region);
-      if (caller || resolvedRegion !== undefined) {
-        const allowed = boundary.restrictRuns(runs, { ...caller, resolvedRegion }, ports.ids);
-        handle = createHandlers(endCallsOnRevocation(allowed, caller?.reauthorize, ports.timers));
+      const principal = await identifyPrincipal({ access, resolveRegion: boundary.resolveRegion }, headers, needed);
+      if (access || principal.resolvedRegion !== undefined) {
+        const allowed = boundary.restrictRuns(runs, principal, ports.ids);
+        handle = createHandlers(endCallsOnRevocation(allowed, principal.reauthorize, ports.timers));
       }
     } catch (thrown) {
       handle = createHandlers(runs, thrown ?? unauthenticatedError());

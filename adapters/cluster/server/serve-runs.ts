@@ -88,7 +88,7 @@ export async function serveRuns(options: ServeRunsOptions): Promise<RunsServer> 
     mounts,
     console,
     ...createHandlers(runs),
-    handlersFor: (caller) => createHandlers(boundary.restrictRuns(runs, caller, ports.ids)),
+    handlersFor: (principal) => createHandlers(boundary.restrictRuns(runs, principal, ports.ids)),
     resolveRegion: boundary.resolveRegion,
     logger,
   });

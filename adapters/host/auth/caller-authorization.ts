@@ -1,15 +1,11 @@
 /** Authenticates callers and restricts the runs they see by tenant, permissions and region. */
 
-import { scopeRunsToCaller } from "../../../src/auth/caller-scope.ts";
-import { type Access, type Action, checkGrant, type Grant, isReadOnly } from "../../../src/auth/grant.ts";
-import { readOnlyRuns } from "../../../src/auth/read-only-runs.ts";
-import type { Reauthorize } from "../../../src/auth/watch-credential-revocation.ts";
-import { writeOnlyRuns } from "../../../src/auth/write-only-runs.ts";
+import type { Access, Action } from "../../../src/auth/grant.ts";
+import { authenticate, type Principal, restrictToPrincipal } from "../../../src/auth/principal.ts";
 import type { Saver, StoreIdentity } from "../../../src/checkpoint/saver.ts";
-import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ids } from "../../../src/ports.ts";
 import { filterRunsByRegion, type RuleLookup } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
-import { redactedRuns, storeAccessSuffix } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
+import { redactedRuns, regionHeader, storeAccessSuffix } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import type { RuledRuns, RunsApi } from "../../../src/run/api/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
 import type { ResidencyRule } from "../../../src/run/run-record.ts";
@@ -17,54 +13,23 @@ import { isSameRegion } from "../../../src/util/region-names.ts";
 
 const maxRegionChars = 64;
 
-export interface Caller {
-  readonly tenant?: string | undefined;
-  /** The zones or regions to which the caller's runs are restricted. */
-  readonly residency?: Grant["residency"] | undefined;
-  /** The caller's region, as returned by `RegionBoundary.resolveRegion`. */
-  readonly resolvedRegion?: string | undefined;
-  /** May read runs, but not start or control them. */
-  readonly readOnly?: boolean;
-  /** May start and control runs, but not read them. */
-  readonly writeOnly?: boolean;
-  /** Rechecks the current request's credentials. Absent if the port has no authentication. */
-  readonly reauthorize?: Reauthorize;
+/** How a server identifies its callers. */
+export interface PrincipalSources {
+  /** Authenticates each request. Without it, anyone who can reach the server has full access. */
+  readonly access?: Access | undefined;
+  /** Maps a request's region header to `Principal.resolvedRegion`. */
+  readonly resolveRegion?: (region: string) => Promise<string | undefined>;
 }
 
-/** Authenticates a request and checks that it has the needed permissions. Throws `Unauthenticated`, `PermissionDenied`. */
-export async function authenticateCaller(access: Access, headers: Headers, needed: readonly Action[]): Promise<Caller> {
-  const caller = await authorize(access, headers, needed);
-  const reauthorize = async () => {
-    if (restrictionsKey(await authorize(access, headers, needed)) === restrictionsKey(caller)) return;
-    throw new AgentmaticError(
-      "PermissionDenied",
-      "The caller's tenant, residency or permissions have changed. Reconnect to continue.",
-    );
-  };
-  return { ...caller, reauthorize };
-}
-
-/** Equal for callers who get the same view of the runs. */
-export function restrictionsKey({ tenant, residency, resolvedRegion, readOnly, writeOnly }: Caller): string {
-  return JSON.stringify([tenant, residency, resolvedRegion, readOnly, writeOnly]);
-}
-
-async function authorize(access: Access, headers: Headers, needed: readonly Action[]): Promise<Caller> {
-  const grant = await access(headers);
-  // A custom `Access` function may return nothing for an unknown caller.
-  if (!grant) throw unauthenticatedError();
-  checkGrant(grant, needed);
-  const { tenant, residency, actions } = grant;
-  return {
-    tenant,
-    residency,
-    readOnly: isReadOnly(needed) && !actions.includes("run"),
-    writeOnly: needed.includes("run") && !actions.includes("read"),
-  };
-}
-
-export function unauthenticatedError(): AgentmaticError {
-  return new AgentmaticError("Unauthenticated", "Authentication failed: the request has no valid credentials.");
+/** Builds a request's principal from its credentials and declared region. Throws `Unauthenticated`, `PermissionDenied`. */
+export async function identifyPrincipal(
+  { access, resolveRegion }: PrincipalSources,
+  headers: Headers,
+  needed: readonly Action[],
+): Promise<Principal> {
+  const granted = access && (await authenticate(access, headers, needed));
+  const region = headers.get(regionHeader);
+  return { ...granted, resolvedRegion: region === null ? undefined : await resolveRegion?.(region) };
 }
 
 /** Restricts the run data visible to applications that declare a region other than the store's. */
@@ -101,14 +66,8 @@ export class RegionBoundary {
   };
 
   /** Returns the runs API restricted to what this caller may see and do. */
-  restrictRuns(
-    runs: RunsApi | RuledRuns,
-    { resolvedRegion, readOnly, writeOnly, ...caller }: Caller,
-    ids: Ids,
-  ): RunsApi {
-    const scoped = scopeRunsToCaller(this.#filterByRegion(runs, resolvedRegion), caller, ids);
-    if (writeOnly) return writeOnlyRuns(scoped);
-    return readOnly ? readOnlyRuns(scoped) : scoped;
+  restrictRuns(runs: RunsApi | RuledRuns, principal: Principal, ids: Ids): RunsApi {
+    return restrictToPrincipal(this.#filterByRegion(runs, principal.resolvedRegion), principal, ids);
   }
 
   #filterByRegion(runs: RunsApi | RuledRuns, resolvedRegion: string | undefined): RunsApi | RuledRuns {

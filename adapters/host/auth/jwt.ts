@@ -8,8 +8,7 @@ import {
   type JWTPayload,
   jwtVerify,
 } from "jose";
-import { checkResidency } from "../../../src/auth/caller-scope.ts";
-import { type Access, type Action, actions, readBearerToken } from "../../../src/auth/grant.ts";
+import { type Access, type Action, actions, checkResidency, readBearerToken } from "../../../src/auth/grant.ts";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
 import { checkTenant } from "../../../src/run/owner.ts";
 

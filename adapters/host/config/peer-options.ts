@@ -1,11 +1,11 @@
 /** Options and validation for a worker that runs as a peer, in a cluster with no separate coordinator. */
 import type { ConnectRouter } from "@connectrpc/connect";
+import type { Principal } from "../../../src/auth/principal.ts";
 import type { QueueOptions } from "../../../src/coordinator/queue/limits.ts";
 import { type AgentmaticError, invalid } from "../../../src/errors.ts";
 import type { LoadBalancing, Strategy } from "../../../src/placement/strategies.ts";
 import type { ContextOf } from "../../../src/run/api/runs-api.ts";
 import type { WebhookSettings } from "../../../src/service/webhooks/webhook-settings.ts";
-import type { Caller } from "../auth/caller-authorization.ts";
 import type { JwtIssuer } from "../auth/jwt.ts";
 import type { TlsOptions } from "../auth/tls.ts";
 import { parseAddress } from "../network/address.ts";
@@ -77,7 +77,7 @@ export interface PeerServer {
   /** Serves the JSON runs API. */
   readonly fetch: Fallback;
   /** Builds handlers restricted to a caller's tenant, residency rule and region. */
-  readonly handlersFor: (caller: Caller) => Handlers;
+  readonly handlersFor: (principal: Principal) => Handlers;
   readonly resolveRegion: (region: string) => Promise<string | undefined>;
   /** The reason this peer is not ready, or undefined if it is ready. */
   readonly problem: string | undefined;

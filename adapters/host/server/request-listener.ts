@@ -11,8 +11,8 @@ import {
 } from "@connectrpc/connect";
 import type { Compression } from "@connectrpc/connect/protocol";
 import { universalRequestFromNodeRequest, universalResponseToNodeResponse } from "@connectrpc/connect-node";
-import type { Access } from "../../../src/auth/grant.ts";
-import { requiredActions } from "../../../src/auth/route-permissions.ts";
+import { requiredActions } from "../../../src/auth/permissions.ts";
+import { type Principal, restrictionsKey, unauthenticatedError } from "../../../src/auth/principal.ts";
 import { type Reauthorize, watchRevocation } from "../../../src/auth/watch-credential-revocation.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type CorsOptions, createCorsPolicy } from "../../../src/http/cors.ts";
@@ -23,12 +23,7 @@ import { toConnectError } from "../../../src/rpc/conversion/errors.ts";
 import { alwaysReady, healthRoutes, type Readiness } from "../../../src/rpc/health-service.ts";
 import { limitRequestValues } from "../../../src/rpc/limits/request-value-count-limit.ts";
 import { reflectionRoutes } from "../../../src/rpc/reflection-service.ts";
-import {
-  authenticateCaller,
-  type Caller,
-  restrictionsKey,
-  unauthenticatedError,
-} from "../auth/caller-authorization.ts";
+import { identifyPrincipal, type PrincipalSources } from "../auth/caller-authorization.ts";
 import { limitHttpBody, limitRpcBody } from "./body-quota-and-deadline.ts";
 import type { CallLimiter, LimitedCall, RequestListener } from "./call-limiter.ts";
 import { createFetchListener } from "./fetch-listener.ts";
@@ -57,16 +52,12 @@ export interface MountOptions {
   readonly mounts?: Readonly<Record<string, Fetch>> | undefined;
 }
 
-export interface HandlerOptions extends Handlers, CorsOptions, MountOptions {
-  /** Authenticates each request. Without it, anyone who can reach the port has full access. */
-  readonly access?: Access | undefined;
+export interface HandlerOptions extends Handlers, CorsOptions, MountOptions, PrincipalSources {
   /**
    * Builds handlers for a caller restricted by tenant, residency, region or permissions. Without it, tenant- and
    * region-bound callers are rejected.
    */
-  readonly handlersFor?: (caller: Caller) => Handlers;
-  /** Maps a request's region header to `Caller.resolvedRegion`. */
-  readonly resolveRegion?: (region: string) => Promise<string | undefined>;
+  readonly handlersFor?: (principal: Principal) => Handlers;
   /** The status reported through `grpc.health.v1`. Default: always ready. */
   readonly readiness?: Readiness;
   /** Larger messages are rejected with `ResourceExhausted` before they are fully buffered. */
@@ -140,18 +131,18 @@ function createAuthorizingListener(options: HandlerOptions): RequestListener {
   const unrestricted = createResponder(options, options, gzip);
   if (!access && !resolveRegion) return unrestricted;
   const callers = new Map<string, Responder>();
-  const responderFor = (caller: Caller): Responder => {
-    const { tenant, residency, resolvedRegion, readOnly, writeOnly } = caller;
+  const responderFor = (principal: Principal): Responder => {
+    const { tenant, residency, resolvedRegion, onlyPermission } = principal;
     const isRestricted = tenant !== undefined || residency !== undefined || resolvedRegion !== undefined;
     // A port that serves no runs needs no read-only or write-only view.
-    if (!isRestricted && !((readOnly || writeOnly) && handlersFor)) return unrestricted;
+    if (!isRestricted && !(onlyPermission && handlersFor)) return unrestricted;
     if (!handlersFor)
       throw new AgentmaticError(
         "PermissionDenied",
         "This endpoint is not available to callers restricted to a tenant or region.",
       );
-    const key = restrictionsKey(caller);
-    const responder = callers.get(key) ?? createResponder(handlersFor(caller), options, gzip);
+    const key = restrictionsKey(principal);
+    const responder = callers.get(key) ?? createResponder(handlersFor(principal), options, gzip);
     callers.delete(key);
     callers.set(key, responder);
     if (callers.size > maxCachedCallers) callers.delete(callers.keys().next().value!);
@@ -160,11 +151,9 @@ function createAuthorizingListener(options: HandlerOptions): RequestListener {
   const authorizeAndServe = async (...[request, response]: Parameters<RequestListener>): Promise<void> => {
     const needed = requiredActions(request.method ?? "", pathOf(request), request.headers.accept);
     if (needed.length === 0) return unrestricted(request, response);
-    const caller = access && (await authenticateCaller(access, headersOf(request), needed));
-    const region = request.headers[regionHeader];
-    const resolvedRegion = region === undefined ? undefined : await resolveRegion?.(String(region));
-    const revoked = caller?.reauthorize && watchCall(options.calls.get(request), caller.reauthorize);
-    responderFor({ ...caller, resolvedRegion })(request, response, { revoked });
+    const principal = await identifyPrincipal(options, headersOf(request), needed);
+    const revoked = principal.reauthorize && watchCall(options.calls.get(request), principal.reauthorize);
+    responderFor(principal)(request, response, { revoked });
   };
   return (request, response) => {
     if (!access && request.headers[regionHeader] === undefined) return unrestricted(request, response);

@@ -1,14 +1,13 @@
 import type { LongTermStore } from "../../long-term-store/long-term-store.ts";
 import { storeForRun } from "../../long-term-store/store-for-run.ts";
-import { dataMethods } from "../../run/api/intercept-data-api-calls.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 
 /** Creates `ctx.store`. A task that was stopped or has lost its lease starts no more writes. */
 export function createTaskStore(scope: RunScope, task: { readonly signal: AbortSignal }): LongTermStore {
-  return storeForRun(scope, async (call, method) => {
-    if (dataMethods[method] === "write") {
+  return storeForRun(scope, async (call, access) => {
+    if (access === "write") {
       await scope.checkLease();
       task.signal.throwIfAborted();
     }

@@ -3,8 +3,7 @@
  * application stores nothing and receives only redacted responses.
  */
 import { AgentmaticError } from "../../errors.ts";
-import { dataApiOf, interceptDataCalls } from "../../run/api/intercept-data-api-calls.ts";
-import { moveRun } from "../../run/api/move-run-to-version.ts";
+import { type Call, forward, forwardStream, interceptCalls, targetIdOf } from "../../run/api/middleware.ts";
 import type { RunsApi } from "../../run/api/runs-api.ts";
 import { checkZoneName, zoneOf } from "../../run/ids.ts";
 
@@ -52,40 +51,26 @@ export class GatewayRouter {
 
   /** Returns an API that routes each call to its zone's gateway, or to `local` if the zone has none. */
   route(local: RunsApi): Required<RunsApi> {
-    const runsFor = (id = ""): RunsApi => {
+    const runsFor = (call: Call): RunsApi => {
+      if (staysLocal(call)) return local;
+      const id = targetIdOf(call) ?? "";
       const gateway = this.#gatewayOf(id);
       if (gateway && this.#options.strict) throw wrongZoneError(id, `send the request to ${gateway.address}`, gateway);
       return gateway?.runs ?? local;
     };
-    return {
-      // Stored data never leaves its zone, so these calls are not forwarded.
-      ...interceptDataCalls(({ forward }) => forward(local)),
-      submit: async (request, signal) => await runsFor(request.threadId ?? request.runId).submit(request, signal),
-      wait: async (runId, options, signal) => await runsFor(runId).wait(runId, options, signal),
-      async *join(runId, options, signal) {
-        yield* runsFor(runId).join(runId, options, signal);
+    return interceptCalls({
+      unary: (call) => forward(runsFor(call), call),
+      async *stream(call) {
+        yield* forwardStream(runsFor(call), call);
       },
-      get: async (runId, signal) => await runsFor(runId).get(runId, signal),
-      list: async (request, signal) => {
-        return await (request?.threadId === undefined ? local : runsFor(request.threadId)).list(request, signal);
-      },
-      cancel: async (runId, signal) => await runsFor(runId).cancel(runId, signal),
-      move: async (runId, options, signal) => await moveRun(runsFor(runId), runId, options, signal),
-      retry: async (runId, signal) => await runsFor(runId).retry(runId, signal),
-      signal: async (request, signal) => await dataApiOf(runsFor(request.threadId)).signal(request, signal),
-      resume: async (request, signal) => await runsFor(request.threadId).resume(request, signal),
-      getState: async (request, signal) => await runsFor(request.threadId).getState(request, signal),
-      getHistory: async (request, signal) => await runsFor(request.threadId).getHistory(request, signal),
-      updateState: async (request, signal) => await runsFor(request.threadId).updateState(request, signal),
-      fork: async (request, signal) => await runsFor(request.threadId).fork(request, signal),
-      putSchedule: async (request, signal) => await runsFor(request.scheduleId).putSchedule(request, signal),
-      deleteSchedule: async (scheduleId, signal) => await runsFor(scheduleId).deleteSchedule(scheduleId, signal),
-      // These listings cover only the local zone.
-      threads: (request, signal) => local.threads(request, signal),
-      schedules: (signal) => local.schedules(signal),
-      workers: (signal) => local.workers(signal),
-    };
+    });
   }
+}
+
+/** Stored data never leaves its zone, and a listing that names no ID covers only the local one. */
+function staysLocal(call: Call): boolean {
+  const { residency, tenancy } = call.operation;
+  return residency === "service" || (tenancy !== "ids" && targetIdOf(call) === undefined);
 }
 
 function wrongZoneError(id: string, advice: string, { address }: Gateway): AgentmaticError {

@@ -5,9 +5,8 @@
  * Fields are allow-listed, so new ones are hidden by default.
  */
 import { AgentmaticError, type ErrorCode, type ErrorValue, invalid } from "../../errors.ts";
-import { dataApiOf, interceptDataCalls } from "../../run/api/intercept-data-api-calls.ts";
-import { moveRun } from "../../run/api/move-run-to-version.ts";
-import type { JoinFrame, NewRunOptions, RunResult, RunsApi, RunView, ScheduleView } from "../../run/api/runs-api.ts";
+import { type ResultMappers, runOptionsOf, withMiddleware } from "../../run/api/middleware.ts";
+import type { JoinFrame, RunResult, RunsApi, RunView, ScheduleView } from "../../run/api/runs-api.ts";
 import { copyRetryId } from "../../run/errors/idempotent-retry-advice.ts";
 import { normalizeScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
 
@@ -26,63 +25,46 @@ interface CallerSuppliedIds {
   readonly version?: string | undefined;
 }
 
+/** The results that may leave a zone. The others hold only state, or IDs that other callers chose. */
+const redactedResults: Partial<ResultMappers> = {
+  run: redactRun,
+  result: (result, { runId }) => redactResult(result, runId!),
+  frame: (frame, { runId }) => redactFrame(frame, runId!),
+  checkpoint: ({ threadId, checkpointId }) => ({ threadId, checkpointId }),
+  fleet: ({ coordinatorId, queueDepth }) => ({ coordinatorId, workers: [], problems: [], queueDepth }),
+  schedule: ({ nextMs }, request) => ({
+    ...request,
+    scheduleId: request.scheduleId!,
+    run: normalizeScheduledRun(request.run!),
+    nextMs,
+  }),
+  receipt: ({ duplicate }) => ({ duplicate }),
+  nothing: "keep",
+};
+
+/** The options of `wait` and `join` that do not concern content. */
+const followOptions: ReadonlySet<string> = new Set(["runId", "after", "events", "onDisconnect", "awaited", "follow"]);
+
 export function redactedRuns(runs: RunsApi): RunsApi {
-  return {
-    submit: (request, signal) =>
-      withRedactedErrors(async () => redactRun(await runs.submit(forbidWebhook(request), signal), request)),
-    resume: (request, signal) =>
-      withRedactedErrors(async () => redactRun(await runs.resume(forbidWebhook(request), signal), request)),
-    get: (runId, signal) => withRedactedErrors(async () => redactRun(await runs.get(runId, signal), { runId })),
-    cancel: (runId, signal) => withRedactedErrors(async () => redactRun(await runs.cancel(runId, signal), { runId })),
-    move: (runId, options, signal) =>
-      withRedactedErrors(async () => redactRun(await moveRun(runs, runId, options, signal), { runId })),
-    retry: (runId, signal) => withRedactedErrors(async () => redactRun(await runs.retry(runId, signal), {})),
-    wait: (runId, { onDisconnect } = {}, signal) =>
-      withRedactedErrors(async () =>
-        redactResult(await runs.wait(runId, disconnectOptions(onDisconnect), signal), runId),
-      ),
-    async *join(runId, { after, events, onDisconnect } = {}, signal) {
-      const options = {
-        ...disconnectOptions(onDisconnect),
-        ...(after === undefined ? {} : { after }),
-        ...(events ? { events } : {}),
-      };
-      try {
-        for await (const frame of runs.join(runId, options, signal)) yield redactFrame(frame, runId);
-      } catch (thrown) {
-        throw redactError(thrown);
+  return withMiddleware(runs, {
+    request(call) {
+      const { residency, returns } = call.operation;
+      if (residency === "service" || !redactedResults[returns]) {
+        const text = `${call.name}() is available only inside the residency zone. Send the request from there.`;
+        throw new AgentmaticError("ResidencyViolation", text);
       }
+      if (runOptionsOf(call)?.webhook !== undefined)
+        throw invalid(
+          "webhook",
+          "is only allowed for callers inside the residency zone, because it receives the run's result",
+        );
+      if (returns !== "result" && returns !== "frame") return call.request;
+      return Object.fromEntries(Object.entries(call.request).filter(([option]) => followOptions.has(option)));
     },
-    updateState: (request, signal) =>
-      withRedactedErrors(async () => {
-        const { checkpointId } = await runs.updateState(forbidWebhook(request), signal);
-        return { threadId: request.threadId, checkpointId };
-      }),
-    fork: (request, signal) =>
-      withRedactedErrors(async () => {
-        const { threadId, checkpointId } = await runs.fork(request, signal);
-        return { threadId, checkpointId };
-      }),
-    workers: (signal) =>
-      withRedactedErrors(async () => {
-        const { coordinatorId, queueDepth } = await runs.workers(signal);
-        return { coordinatorId, workers: [], problems: [], queueDepth };
-      }),
-    putSchedule: (request, signal) =>
-      withRedactedErrors(async () => {
-        const { nextMs } = await runs.putSchedule({ ...request, run: forbidWebhook(request.run) }, signal);
-        return { ...request, run: normalizeScheduledRun(request.run), nextMs };
-      }),
-    deleteSchedule: (scheduleId, signal) => withRedactedErrors(() => runs.deleteSchedule(scheduleId, signal)),
-    // These calls return only state, or IDs that other callers chose.
-    ...interceptDataCalls(() => denyOutsideZone("Thread records, search and the long-term store are available")),
-    signal: (request, signal) => withRedactedErrors(() => dataApiOf(runs).signal(request, signal)),
-    list: () => denyOutsideZone("Runs can be listed"),
-    threads: () => denyOutsideZone("Threads can be listed"),
-    schedules: () => denyOutsideZone("Schedules can be listed"),
-    getState: () => denyOutsideZone("Thread state can be read"),
-    getHistory: () => denyOutsideZone("Thread history can be read"),
-  };
+    results: redactedResults,
+    // The error keeps the new run's or thread's ID, which the caller needs to retry without creating a duplicate.
+    error: (thrown) => copyRetryId(redactError(thrown), thrown),
+  });
 }
 
 /** Returns the fields of a run that may leave its allowed regions. */
@@ -127,30 +109,6 @@ export function redactResult({ run }: RunResult, runId: string): RunResult {
   return { run: redactRun(run, { runId }), output: null, interrupts: [] };
 }
 
-/** Rejects webhooks, which could send the run's result out of the zone. */
-function forbidWebhook<Options extends NewRunOptions>(options: Options): Options {
-  if (options.webhook === undefined) return options;
-  throw invalid(
-    "webhook",
-    "is only allowed for callers inside the residency zone, because it receives the run's result",
-  );
-}
-
-function disconnectOptions(onDisconnect: "continue" | "cancel" | undefined): {
-  readonly onDisconnect?: "continue" | "cancel";
-} {
-  return onDisconnect ? { onDisconnect } : {};
-}
-
-async function withRedactedErrors<T>(call: () => Promise<T>): Promise<T> {
-  try {
-    return await call();
-  } catch (thrown) {
-    // The error keeps the new run's or thread's ID, which the caller needs to retry without creating a duplicate.
-    throw copyRetryId(redactError(thrown), thrown);
-  }
-}
-
 function redactError(thrown: unknown): AgentmaticError {
   const { code, retryAfterMs } = AgentmaticError.from(thrown);
   return new AgentmaticError(
@@ -162,9 +120,4 @@ function redactError(thrown: unknown): AgentmaticError {
 
 function redactedErrorValue(code: ErrorCode): ErrorValue {
   return { code, message: `${code}: details are only available inside the residency zone` };
-}
-
-async function denyOutsideZone(what: string): Promise<never> {
-  const text = `${what} only inside the residency zone. Send the request from there.`;
-  throw new AgentmaticError("ResidencyViolation", text);
 }

@@ -4,11 +4,10 @@
  */
 import { AgentmaticError, type ErrorCode } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
-import { dataApiOf, interceptDataCalls } from "../../run/api/intercept-data-api-calls.ts";
-import { moveRun } from "../../run/api/move-run-to-version.ts";
+import { forward, forwardStream, interceptCalls } from "../../run/api/middleware.ts";
+import { withRetryKey } from "../../run/api/retry-keys.ts";
 import type { RunsApi } from "../../run/api/runs-api.ts";
 import { withRetryRunId, withRetryThreadId } from "../../run/errors/idempotent-retry-advice.ts";
-import { newRunId, newThreadIdInSameZone } from "../../run/ids.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
 import { abortError } from "../conversion/errors.ts";
 
@@ -85,77 +84,39 @@ export function createFailoverRuns(
       throw tries > 1 || unknownOutcomeCodes.includes(thrown.code) ? addId(thrown) : thrown;
     }
   };
-  const startRun = <Request extends { readonly runId?: string; readonly threadId?: string }, T>(
-    request: Request,
-    signal: AbortSignal | undefined,
-    call: (runs: RunsApi, withId: Request) => Promise<T>,
-  ): Promise<T> => {
-    // An empty ID counts as absent on the wire, so each coordinator would generate a different one.
-    const runId = request.runId || newRunId(ids, request.threadId);
-    const withId = { ...request, runId };
-    return create(
-      signal,
-      (runs) => call(runs, withId),
-      (error) => withRetryRunId(error, runId),
-    );
-  };
 
-  return {
-    ...interceptDataCalls(({ forward, signal }) => withFailover(signal, forward)),
-    signal(request, signal) {
-      const withKey = { ...request, idempotencyKey: request.idempotencyKey ?? ids.next() };
-      return withFailover(signal, (runs) => dataApiOf(runs).signal(withKey, signal));
+  return interceptCalls({
+    unary(call) {
+      const { retry } = call.operation;
+      const creates = retry === "runId" || retry === "newThreadId";
+      // An empty ID counts as absent on the wire, so each coordinator would generate a different one.
+      const given = creates ? { ...call.request, [retry]: call.request[retry] || undefined } : call.request;
+      const request = withRetryKey({ ...call, request: given }, ids);
+      const send = (runs: RunsApi) => forward(runs, { ...call, request });
+      if (!creates) return retry === "never" ? once(call.signal, send) : withFailover(call.signal, send);
+      const addId = retry === "runId" ? withRetryRunId : withRetryThreadId;
+      return create(call.signal, send, (error) => addId(error, request[retry]!));
     },
-    createThread(request = {}, signal) {
-      const withId =
-        request.threadId === undefined ? { ...request, threadId: ids.next(), ifExists: "return" as const } : request;
-      return withFailover(signal, (runs) => dataApiOf(runs).createThread(withId, signal));
-    },
-    submit: (request, signal) => startRun(request, signal, (runs, withId) => runs.submit(withId, signal)),
-    resume: (request, signal) => startRun(request, signal, (runs, withId) => runs.resume(withId, signal)),
-    updateState: (request, signal) => startRun(request, signal, (runs, withId) => runs.updateState(withId, signal)),
-    async *join(runId, options = {}, signal) {
-      let { after } = options;
+    async *stream({ request, ...call }) {
+      const { signal } = call;
       for (let attempt: RetryState = { tries: 1 }; ; ) {
         const runs = current();
         try {
-          for await (const frame of runs.join(runId, after === undefined ? options : { ...options, after }, signal)) {
+          for await (const frame of forwardStream(runs, { ...call, request })) {
             attempt = { tries: 1 };
-            if (frame.type === "event" && frame.id !== "") after = frame.id;
+            if (frame.type === "event" && frame.id !== "") request = { ...request, after: frame.id };
             yield frame;
             if (frame.type === "end") return;
           }
           if (signal?.aborted) return;
           throw new AgentmaticError(
             "Unavailable",
-            `The event stream closed before run ${runId} ended. Join the run again.`,
+            `The event stream closed before run ${request.runId} ended. Join the run again.`,
           );
         } catch (thrown) {
           await failOver(runs, thrown, attempt, signal);
         }
       }
     },
-    wait: (runId, options, signal) => withFailover(signal, (runs) => runs.wait(runId, options, signal)),
-    get: (runId, signal) => withFailover(signal, (runs) => runs.get(runId, signal)),
-    list: (request, signal) => withFailover(signal, (runs) => runs.list(request, signal)),
-    cancel: (runId, signal) => withFailover(signal, (runs) => runs.cancel(runId, signal)),
-    move: (runId, options, signal) => withFailover(signal, (runs) => moveRun(runs, runId, options, signal)),
-    retry: (runId, signal) => withFailover(signal, (runs) => runs.retry(runId, signal)),
-    getState: (request, signal) => withFailover(signal, (runs) => runs.getState(request, signal)),
-    getHistory: (request, signal) => withFailover(signal, (runs) => runs.getHistory(request, signal)),
-    threads: (request, signal) => withFailover(signal, (runs) => runs.threads(request, signal)),
-    workers: (signal) => withFailover(signal, (runs) => runs.workers(signal)),
-    putSchedule: (request, signal) => withFailover(signal, (runs) => runs.putSchedule(request, signal)),
-    schedules: (signal) => withFailover(signal, (runs) => runs.schedules(signal)),
-    async fork(request, signal) {
-      const newThreadId = request.newThreadId || newThreadIdInSameZone(ids, request.threadId);
-      const withId = { ...request, newThreadId };
-      return await create(
-        signal,
-        (runs) => runs.fork(withId, signal),
-        (error) => withRetryThreadId(error, newThreadId),
-      );
-    },
-    deleteSchedule: (scheduleId, signal) => once(signal, (runs) => runs.deleteSchedule(scheduleId, signal)),
-  };
+  });
 }

@@ -58,6 +58,12 @@ export function chainCauses(causes: readonly ErrorCause[]): ErrorCause | undefin
   return causes.reduceRight<ErrorCause | undefined>((cause, outer) => (cause ? { ...outer, cause } : outer), undefined);
 }
 
+/** Removes the stack traces from a run's error. They show the server's files, so tenants and end users do not get them. */
+export function withoutStacks<Run extends { readonly error?: ErrorValue }>(run: Run): Run {
+  const cause = chainCauses(flattenCauses(run.error?.cause).map(({ stack: _stack, ...fields }) => fields));
+  return cause ? { ...run, error: { ...run.error, cause } } : run;
+}
+
 /** Copies a thrown value and its causes within fixed size limits. Never throws. */
 export function serializeCause(thrown: unknown): ErrorCause | undefined {
   const causes: ErrorCause[] = [];

@@ -1,31 +1,49 @@
 /**
  * Graphs trust `langgraph_auth_user` and its sibling keys, because only the LangGraph API sets them, after it has
- * authenticated the user. So remote callers of the runs API must not set them.
+ * authenticated the user. So remote callers of the runs API must not set them. Nor may they read the user, which often
+ * holds a bearer token for tools.
  */
 import { invalid } from "../../errors.ts";
-import { overrideMethods } from "../../util/override-methods.ts";
-import type { NewRunOptions, RunsApi } from "../api/runs-api.ts";
+import { runOptionsOf, withMiddleware } from "../api/middleware.ts";
+import type { RunsApi, ScheduleView } from "../api/runs-api.ts";
 import { hostedUpdateKey } from "../store/langgraph-thread-ids.ts";
-import { isObject } from "./field-validators.ts";
+import { isObject, isPlainObject } from "./field-validators.ts";
 import type { RunSettings } from "./run-settings.ts";
 
 const identityKeyPrefix = "langgraph_auth_";
+const authUserKey = "langgraph_auth_user";
 
-/** Applies `checkNoIdentity` to every call that takes run settings. The service checks encoded runs itself. */
+/** Keeps remote callers from setting or reading an identity in run settings. The service checks encoded runs itself. */
 export function rejectIdentityKeys(runs: RunsApi): RunsApi {
-  const checked = <Request extends NewRunOptions>(request: Request, values?: unknown): Request => {
-    checkNoIdentity(request.settings, values);
-    return request;
-  };
-  return overrideMethods<RunsApi>(runs, {
-    submit: async (request, signal) => await runs.submit(checked(request), signal),
-    resume: async (request, signal) => await runs.resume(checked(request), signal),
-    updateState: async (request, signal) => await runs.updateState(checked(request, request.values), signal),
-    putSchedule: async (request, signal) => {
-      checkNoIdentity(request.run?.settings);
-      return await runs.putSchedule(request, signal);
+  const guarded = withMiddleware(runs, {
+    request(call) {
+      const options = runOptionsOf(call);
+      if (options) checkNoIdentity(options.settings, call.request.values);
+      return call.request;
     },
+    results: { schedules: (schedules) => schedules.map(redactScheduledUser) },
   });
+  // Workers redact events themselves, so tokens need not pass through another generator.
+  return { ...guarded, join: (...args) => runs.join(...args) };
+}
+
+/** Reduces every `langgraph_auth_user` in plain data to its `identity`. Copies only the objects that contain one. */
+export function redactAuthUser<Value>(value: Value, ancestors: readonly unknown[] = []): Value {
+  if ((!Array.isArray(value) && !isPlainObject(value)) || ancestors.includes(value)) return value;
+  let copy: Record<string, unknown> | undefined;
+  for (const [key, child] of Object.entries(value)) {
+    if (typeof child !== "object" || child === null) continue;
+    const redacted = key === authUserKey ? { identity: child.identity } : redactAuthUser(child, [...ancestors, value]);
+    if (redacted === child) continue;
+    copy ??= (Array.isArray(value) ? [...value] : { ...value }) as Record<string, unknown>;
+    copy[key] = redacted;
+  }
+  return (copy ?? value) as Value;
+}
+
+function redactScheduledUser(schedule: ScheduleView): ScheduleView {
+  const { settings } = schedule.run;
+  return settings ? { ...schedule, run: { ...schedule.run, settings: redactAuthUser(settings) } } : schedule;
 }
 
 /** Throws `InvalidArgument` if a run's settings, or the config in a hosted state update, contain an identity key. */

@@ -1,4 +1,5 @@
 /** Every operation, over every transport, for every kind of caller. The snapshot was recorded with release 0.2's wrappers. */
+
 import type { Interceptor } from "@connectrpc/connect";
 import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-node";
 import { createConnectTransport } from "@connectrpc/connect-web";
@@ -8,6 +9,7 @@ import type { Grant } from "../../../src/auth/grant.ts";
 import { AgentmaticError, systemPorts } from "../../../src/mod.ts";
 import { runClient } from "../../../src/rpc/runs/client.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import { collect } from "../../support/collect.ts";
 import { residency, startCluster } from "../../unit/service/eu-cluster.ts";
 
 type Runs = Required<RunsApi>;
@@ -34,7 +36,7 @@ const callers: Record<string, Caller> = {
 const samples: Record<keyof Runs, Sample> = {
   get: [(runs) => runs.get("t"), "GET /runs/t"],
   wait: [(runs) => runs.wait("t"), "GET /runs/t/result"],
-  join: [(runs) => Array.fromAsync(runs.join("t")), "GET /runs/t/events"],
+  join: [(runs) => collect(runs.join("t")), "GET /runs/t/events"],
   list: [(runs) => runs.list(), "GET /runs"],
   searchRuns: [(runs) => runs.searchRuns({}), "POST /runs/search", {}],
   getTimeline: [(runs) => runs.getTimeline({ runId: "t" })],

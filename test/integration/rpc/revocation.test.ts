@@ -13,9 +13,9 @@ import {
   tokenAccess,
 } from "../../../adapters/cluster/mod.ts";
 import { connectRuns as connectOverFetch } from "../../../adapters/edge/mod.ts";
-import { authenticateCaller } from "../../../adapters/host/auth/caller-authorization.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
+import { authenticate } from "../../../src/auth/principal.ts";
 import {
   maxFailedChecks,
   reauthorizeIntervalMs,
@@ -134,7 +134,7 @@ it.concurrent.each(["one address", "a list", "one URL for fetch"])(
 it.each(["run", "read acme", "read * eu"])("rejects an open read when the token changes to %s", async (changed) => {
   let columns = "read";
   const access: Access = (headers) => tokenAccess(parseTokens(`a ${token("a")} ${columns}`))(headers);
-  const { reauthorize } = await authenticateCaller(access, bearer(token("a")), ["read"]);
+  const { reauthorize } = await authenticate(access, bearer(token("a")), ["read"]);
   await reauthorize!();
   columns = changed;
   await expect(reauthorize!()).rejects.toMatchObject({ code: "PermissionDenied" });
@@ -144,7 +144,7 @@ it("rejects an open call once its JWT has expired", async ({ onTestFinished }) =
   const { publicKey, privateKey } = await generateKeyPair("ES256");
   const access = jwtAccess({ keys: { keys: [await exportJWK(publicKey)] }, issuer: "i", audience: "a" });
   const jwt = new SignJWT({ iss: "i", aud: "a", scope: "agentmatic:read" }).setProtectedHeader({ alg: "ES256" });
-  const { reauthorize } = await authenticateCaller(access, bearer(await jwt.setExpirationTime("5m").sign(privateKey)), [
+  const { reauthorize } = await authenticate(access, bearer(await jwt.setExpirationTime("5m").sign(privateKey)), [
     "read",
   ]);
   onTestFinished(() => void vi.useRealTimers());

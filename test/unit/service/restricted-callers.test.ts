@@ -1,7 +1,7 @@
 /** Errors, metadata and schedule inputs must not reach a caller who may not read the thread's state. */
 import { inspect } from "node:util";
 import { expect, test } from "vitest";
-import { writeOnlyRuns } from "../../../src/auth/write-only-runs.ts";
+import { restrictToPermission } from "../../../src/auth/permissions.ts";
 import { AgentmaticError } from "../../../src/mod.ts";
 import { residency, startCluster } from "./eu-cluster.ts";
 
@@ -44,7 +44,7 @@ test("a reducer's error needs the read permission", async () => {
   await runs.wait("t");
   const update = { threadId: "t", values: { text: "again" } };
   expect(await outcomeOf(runs.updateState(update))).toContain(secret);
-  expect(await outcomeOf(writeOnlyRuns(runs).updateState(update))).not.toContain(secret);
+  expect(await outcomeOf(restrictToPermission(runs, "run").updateState(update))).not.toContain(secret);
 });
 
 test("an unclassified admission error keeps the run ID for a retry, also when redacted", async () => {
@@ -60,5 +60,5 @@ test("an unclassified admission error keeps the run ID for a retry, also when re
 test("a custom RunsApi without move() can still be restricted", async () => {
   await using stack = new AsyncDisposableStack();
   const { move: _move, ...custom } = (await startCluster(stack)).runs;
-  await expect(writeOnlyRuns(custom).move?.("r")).rejects.toMatchObject({ code: "Unsupported" });
+  await expect(restrictToPermission(custom, "run").move?.("r")).rejects.toMatchObject({ code: "Unsupported" });
 });
