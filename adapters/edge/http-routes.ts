@@ -1,14 +1,14 @@
 /** Authenticates an edge worker's requests and routes them to the runs API, worker API, probes and metrics. */
 import type { ConnectRouter } from "@connectrpc/connect";
-import { Hono } from "hono";
-import { cors } from "hono/cors";
+import { Hono, type HonoRequest } from "hono";
 import { requiredActions } from "../../src/auth/permissions.ts";
 import { type Principal, unauthenticatedError } from "../../src/auth/principal.ts";
 import { valueToJson } from "../../src/checkpoint/codec/to-lossy-json.ts";
 import { AgentmaticError } from "../../src/errors.ts";
-import { exposedHeaders, normalizeOrigin } from "../../src/http/cors.ts";
+import { type CorsRules, normalizeOrigin } from "../../src/http/cors.ts";
 import { createRunsApp } from "../../src/http/create-runs-app.ts";
 import { toErrorResponse } from "../../src/http/error-response.ts";
+import { withHttpGuard } from "../../src/http/http-guard.ts";
 import { createOperationsApp, type Health } from "../../src/http/routes/health-and-metrics-routes.ts";
 import { rpcFetch } from "../../src/rpc/fetch-handler.ts";
 import { runRoutes } from "../../src/rpc/runs/routes.ts";
@@ -30,37 +30,32 @@ interface Bindings {
 }
 
 export function createHttpRoutes(metrics: PrometheusTextMetrics): Hono<{ Bindings: Bindings }> {
-  const app = new Hono<{ Bindings: Bindings }>();
-  // `withCors` would let the origins of existing deployments send cookies, and fail every request on an invalid origin.
-  app.use(
-    cors({
-      origin: (origin, { env }) => (isOriginAllowed(env.options.origins, origin) ? origin : null),
-      exposeHeaders: [exposedHeaders],
-      maxAge: 3_600,
-    }),
-  );
-  app.all("*", async ({ req, env }) => {
-    const { options } = env;
-    const { path } = req;
-    if (path === "/healthz" || path === "/readyz") return await operationsApp(env, metrics).fetch(req.raw);
-    let principal: Principal = { resolvedRegion: "" };
-    let accessError: unknown;
-    try {
-      principal = await identifyCaller(req.raw, path, env);
-    } catch (thrown) {
-      accessError = thrown ?? unauthenticatedError();
-    }
-    const rpcResponse =
-      path.startsWith("/agentmatic.v1.") && rpcFetch(rpcRoutes(env, path, principal), accessError)(req.raw);
-    if (rpcResponse) return await rpcResponse;
-    if (accessError) return toErrorResponse(accessError);
-    if (path === "/metrics") return await operationsApp(env, metrics).fetch(req.raw);
-    const { ports = edgePorts } = options;
-    return createRunsApp(runsForCaller(env, principal), { ...serviceOptions(options), timers: ports.timers }).fetch(
-      req.raw,
-    );
+  return new Hono<{ Bindings: Bindings }>().all("*", ({ req, env }) => {
+    const { hosts, origins } = env.options;
+    return withHttpGuard({ hosts, cors: corsRules(origins) }, () => serve(req, env, metrics))(req.raw);
   });
-  return app;
+}
+
+async function serve(req: HonoRequest, env: Bindings, metrics: PrometheusTextMetrics): Promise<Response> {
+  const { options } = env;
+  const { path } = req;
+  if (path === "/healthz" || path === "/readyz") return await operationsApp(env, metrics).fetch(req.raw);
+  let principal: Principal = { resolvedRegion: "" };
+  let accessError: unknown;
+  try {
+    principal = await identifyCaller(req.raw, path, env);
+  } catch (thrown) {
+    accessError = thrown ?? unauthenticatedError();
+  }
+  const rpcResponse =
+    path.startsWith("/agentmatic.v1.") && rpcFetch(rpcRoutes(env, path, principal), accessError)(req.raw);
+  if (rpcResponse) return await rpcResponse;
+  if (accessError) return toErrorResponse(accessError);
+  if (path === "/metrics") return await operationsApp(env, metrics).fetch(req.raw);
+  const { ports = edgePorts } = options;
+  return createRunsApp(runsForCaller(env, principal), { ...serviceOptions(options), timers: ports.timers }).fetch(
+    req.raw,
+  );
 }
 
 /**
@@ -136,6 +131,9 @@ function errorLogger({ ports = edgePorts }: EdgeWorkerOptions, component: string
   return (thrown) => logCallError(ports.logger, component, thrown);
 }
 
-function isOriginAllowed(origins: EdgeWorkerOptions["origins"], origin: string): boolean {
-  return origins === "*" || [origins ?? []].flat().some((listed) => (normalizeOrigin(listed) ?? listed) === origin);
+/** Unlike other servers, an edge worker allows no cookies, and ignores an invalid origin instead of failing every request. */
+function corsRules(origins: EdgeWorkerOptions["origins"] = []): CorsRules {
+  const listed = [origins].flat().map((origin) => normalizeOrigin(origin) ?? origin);
+  const matchOrigin = (origin: string) => (origins === "*" || listed.includes(origin) ? origin : undefined);
+  return { matchOrigin, credentials: false, maxAgeSeconds: 3_600 };
 }

@@ -2,11 +2,12 @@
 
 import type { Access } from "../../src/auth/grant.ts";
 import type { OptionNames } from "../../src/errors.ts";
+import type { HttpGuardOptions } from "../../src/http/http-guard.ts";
 import type { ContextOf } from "../../src/run/api/runs-api.ts";
 import type { RequestScopeOptions } from "./request-scoped-cluster.ts";
 
 /** Options for `edgeWorker`. */
-export interface EdgeWorkerOptions extends RequestScopeOptions {
+export interface EdgeWorkerOptions extends RequestScopeOptions, Pick<HttpGuardOptions, "hosts"> {
   /**
    * Authenticates requests: `tokenAccess`, `jwtAccess` or a custom function. Without it, anyone can start and read
    * runs, and remote coordinators are rejected.
@@ -22,6 +23,7 @@ export const edgeWorkerOptionNames: OptionNames<EdgeWorkerOptions> = {
   access: true,
   contextOf: true,
   origins: true,
+  hosts: true,
   graphs: true,
   store: true,
   workers: true,

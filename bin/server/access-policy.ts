@@ -5,7 +5,6 @@ import type { LangGraphFetchOptions } from "../../adapters/cluster/server/langgr
 import { isLoopback, parseAddress } from "../../adapters/host/network/address.ts";
 import { type Access, actions, type Grant } from "../../src/auth/grant.ts";
 import { AgentmaticError } from "../../src/errors.ts";
-import { checkLoopbackHost } from "../../src/http/check-loopback-host.ts";
 import type { ProjectConfig } from "../langgraph-json/project-config.ts";
 
 export interface AccessSettings {
@@ -19,8 +18,8 @@ export interface AccessSettings {
 }
 
 export interface AccessPolicy {
-  readonly runsApi: Pick<ServeRunsOptions, "access" | "contextOf" | "origins">;
-  readonly langGraphApi: Pick<LangGraphFetchOptions, "access" | "contextOf" | "origins" | "cors">;
+  readonly runsApi: Pick<ServeRunsOptions, "access" | "hosts" | "origins">;
+  readonly langGraphApi: Pick<LangGraphFetchOptions, "access" | "hosts" | "origins" | "cors">;
 }
 
 /** Lets a front end's development server on this machine call the API without configuration. */
@@ -38,7 +37,7 @@ export function accessPolicy(settings: AccessSettings): AccessPolicy {
         "auth in langgraph.json. If a proxy authenticates every request, pass --allow-unauthenticated.",
     );
   }
-  const hostCheck = isLocalOnly && { contextOf: requireLocalHost };
+  const hostCheck = isLocalOnly && { hosts: "loopback" as const };
   // The runs API does not apply langgraph.json's rules, so leaving it open would be a way around them.
   const hasProjectRules = config !== undefined && (config.auth !== undefined || config.disabledRoutes.length > 0);
   const isBehindLocalProxy = isLocal && settings.allowUnauthenticated;
@@ -58,12 +57,6 @@ export function mayListenPublicly(settings: Omit<AccessSettings, "listen">): boo
 
 export function isLocalAddress(listen: string): boolean {
   return isLoopback(parseAddress("listen", listen).host);
-}
-
-/** A server without authentication checks the host name to block DNS rebinding by web pages. */
-function requireLocalHost(headers: Headers): object {
-  checkLoopbackHost(headers);
-  return {};
 }
 
 /** Without any `access`, a loopback port with the console rejects the public host name that a proxy forwards. */

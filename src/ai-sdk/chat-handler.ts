@@ -1,6 +1,7 @@
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../errors.ts";
-import { type CorsOptions, type FetchHandler, withCors } from "../http/cors.ts";
+import type { FetchHandler } from "../http/cors.ts";
 import { toErrorResponse } from "../http/error-response.ts";
+import { type HttpGuardOptions, withHttpGuard } from "../http/http-guard.ts";
 import { checkId } from "../run/ids.ts";
 import { checkCount, isObject, isPlainObject } from "../run/request/field-validators.ts";
 import { type ChatAction, type ChatRequest, readChatRequest } from "./chat-request.ts";
@@ -22,7 +23,7 @@ export interface ChatAccess {
 type Authorization = ChatConfig | boolean | null | undefined;
 
 /** Options for `chatHandler`. */
-export interface ChatHandlerOptions extends CorsOptions, Visibility {
+export interface ChatHandlerOptions extends HttpGuardOptions, Visibility {
   /**
    * Decides who owns a chat, on every request. Return `true` or run options to allow the request; the chat ID is the
    * default `threadId`. Anything else denies it with status 403.
@@ -49,6 +50,7 @@ const optionNames: OptionNames<ChatHandlerOptions> = {
   bodyMaxBytes: true,
   onError: true,
   origins: true,
+  hosts: true,
   sendReasoning: true,
   sendToolErrors: true,
 };
@@ -68,7 +70,10 @@ const defaultMaxBodyBytes = 16 * 1024 * 1024;
  * @example
  * ```ts
  * const chat = chatHandler(agent, {
- *   authorize: async ({ request, chatId }) => ({ threadId: `${await requireUserId(request)}/${chatId}` }),
+ *   authorize: async ({ request, chatId }) => {
+ *     const user = await requireUserId(request);
+ *     return { threadId: `${user}/${chatId}`, user };
+ *   },
  * });
  * export { chat as GET, chat as POST };
  * ```
@@ -77,11 +82,11 @@ export function chatHandler(agent: ChatAgent, options: ChatHandlerOptions): Fetc
   if (typeof options?.authorize !== "function")
     throw invalid("authorize", "must be a function that decides who may use a chat; () => true allows everyone");
   checkNames("", options, optionNames);
-  const { authorize, origins, onError = console.error, bodyMaxBytes = defaultMaxBodyBytes } = options;
+  const { authorize, origins, hosts, onError = console.error, bodyMaxBytes = defaultMaxBodyBytes } = options;
   checkCount("bodyMaxBytes", bodyMaxBytes, 1, Number.MAX_SAFE_INTEGER);
   const graph = graphOf(agent);
   const chats = new ChatService(options);
-  return withCors(origins, async (request) => {
+  return withHttpGuard({ origins, hosts }, async (request) => {
     try {
       const chatRequest = await readChatRequest(request, bodyMaxBytes);
       const config = requireAccess(await authorize({ request, ...chatRequest }));

@@ -1,6 +1,5 @@
 /** Routes a chat request by the end of its path, so that the handler works under any prefix. */
 import { AgentmaticError, invalid } from "../errors.ts";
-import { checkCsrf } from "../http/csrf.ts";
 import { parseJsonBody } from "../http/request-body.ts";
 import { inputTooLarge } from "../run/request/input-limits.ts";
 
@@ -14,7 +13,6 @@ export interface ChatRequest {
 
 /** Throws `NotFound` for an unknown route, `InvalidArgument`, or `ResourceExhausted` for a body above `maxBytes`. */
 export async function readChatRequest(request: Request, maxBytes: number): Promise<ChatRequest> {
-  checkCsrf(request);
   const { method } = request;
   const [, id = "", action] = /([^/]+)\/(\w+)\/?$/.exec(new URL(request.url).pathname) ?? [];
   if ((method === "GET" && (action === "messages" || action === "stream")) || (method === "POST" && action === "stop"))

@@ -11,17 +11,21 @@ export interface CorsOptions {
 
 export type FetchHandler = (request: Request) => Promise<Response>;
 
-export interface CorsDecision {
-  /** A preflight carries no credentials, so it must be answered with status 204 before authentication. */
-  readonly isPreflight: boolean;
-  readonly headers: Readonly<Record<string, string>>;
+export interface CorsRules {
+  /** Returns the `Access-Control-Allow-Origin` for an origin: itself, `*`, or undefined if it is not allowed. */
+  readonly matchOrigin: (origin: string) => string | undefined;
+  /** Allows cookies, except from origins that match only `*`. */
+  readonly credentials: boolean;
+  /** Default: all that the APIs use. */
+  readonly methods?: readonly string[] | undefined;
+  /** The request headers that pages may send. Default: all. */
+  readonly headers?: readonly string[] | undefined;
+  /** Response headers that pages may read, besides those of the APIs. */
+  readonly exposed?: readonly string[] | undefined;
+  readonly maxAgeSeconds: number;
 }
 
-type RequestHeaders = Pick<Headers, "get">;
-
-export type CorsPolicy = (method: string, headers: RequestHeaders) => CorsDecision;
-
-export const exposedHeaders: string = [
+const apiHeaders = [
   "location",
   "content-location",
   "retry-after",
@@ -31,44 +35,37 @@ export const exposedHeaders: string = [
   "grpc-status-details-bin",
   "agentmatic-retry-after-ms",
   "agentmatic-error-details",
-].join(",");
+];
 
 /** Throws `InvalidArgument` unless `origins` is `*` or a list of origins. */
-export function createCorsPolicy(origins: NonNullable<CorsOptions["origins"]>): CorsPolicy {
+export function rulesForOrigins(origins: NonNullable<CorsOptions["origins"]>): CorsRules {
   if (origins !== "*" && !Array.isArray(origins)) throw invalid("origins", 'must be a list of origins, or "*"');
   const allowed = new Set([origins].flat().map(parseOrigin));
-  return (method, request) => {
-    const origin = request.get("origin");
-    const isPreflight = method === "OPTIONS" && request.get("access-control-request-method") !== null;
-    const isListed = origin !== null && allowed.has(origin);
-    if (!isListed && !allowed.has("*")) return { isPreflight, headers: { vary: "origin" } };
-    const headers = {
-      vary: "origin",
-      "access-control-allow-origin": isListed ? origin : "*",
-      ...(isListed && { "access-control-allow-credentials": "true" }),
-      ...(isPreflight ? preflightHeaders(request) : { "access-control-expose-headers": exposedHeaders }),
-    };
-    return { isPreflight, headers };
-  };
+  const matchOrigin = (origin: string) => [origin, "*"].find((name) => allowed.has(name));
+  return { matchOrigin, credentials: true, maxAgeSeconds: 3_600 };
 }
 
-/** Answers preflight requests and adds CORS headers to the handler's responses. Does nothing without `origins`. */
-export function withCors(origins: CorsOptions["origins"], handler: FetchHandler): FetchHandler {
-  if (origins === undefined) return handler;
-  const policy = createCorsPolicy(origins);
-  return async (request) => {
-    const { isPreflight, headers } = policy(request.method, request.headers);
-    const response = isPreflight ? new Response(null, { status: 204 }) : await handler(request);
-    for (const [name, value] of Object.entries(headers)) response.headers.append(name, value);
-    return response;
+/** Returns the CORS headers of the response to a request. */
+export function corsHeaders(
+  rules: CorsRules,
+  request: Pick<Headers, "get">,
+  isPreflight: boolean,
+): Record<string, string> {
+  const origin = rules.matchOrigin(request.get("origin") ?? "");
+  if (!origin) return { vary: "origin" };
+  const common = {
+    vary: "origin",
+    "access-control-allow-origin": origin,
+    ...(rules.credentials && origin !== "*" && { "access-control-allow-credentials": "true" }),
   };
-}
-
-function preflightHeaders(request: RequestHeaders): Record<string, string> {
+  if (!isPreflight)
+    return { ...common, "access-control-expose-headers": apiHeaders.concat(rules.exposed ?? []).join() };
   return {
-    "access-control-allow-methods": "GET,HEAD,POST,PUT,PATCH,DELETE",
-    "access-control-allow-headers": request.get("access-control-request-headers") ?? "content-type",
-    "access-control-max-age": "3600",
+    ...common,
+    "access-control-allow-methods": rules.methods?.join() ?? "GET,HEAD,POST,PUT,PATCH,DELETE",
+    "access-control-allow-headers":
+      rules.headers?.join() ?? request.get("access-control-request-headers") ?? "content-type",
+    "access-control-max-age": String(rules.maxAgeSeconds),
   };
 }
 

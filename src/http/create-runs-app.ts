@@ -48,6 +48,7 @@ export function createRunsApp(api: PolledRuns, options: RunsAppOptions = {}): Ho
   };
   app.onError(errorResponse);
   app.use(async (c, next) => {
+    // Applications mount this app directly, without the HTTP guard.
     checkCsrf(c.req.raw);
     c.set("known", (await contextOf?.(c.req.raw.headers)) ?? {});
     await next();

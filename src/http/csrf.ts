@@ -4,6 +4,13 @@
  */
 import { AgentmaticError } from "../errors.ts";
 
+/** The part of a request that guards read, which node:http can supply without building a `Request`. */
+export interface RequestHead {
+  readonly method: string;
+  readonly url: string;
+  readonly headers: Pick<Headers, "get">;
+}
+
 /** Content types that need no preflight (https://fetch.spec.whatwg.org/#cors-safelisted-request-header). */
 const safelistedContentTypes: ReadonlySet<string> = new Set([
   "",
@@ -13,7 +20,7 @@ const safelistedContentTypes: ReadonlySet<string> = new Set([
 ]);
 
 /** Throws `PermissionDenied` for a cross-site POST that needed no preflight. */
-export function checkCsrf({ method, headers, url }: Request): void {
+export function checkCsrf({ method, headers, url }: RequestHead): void {
   if (method !== "POST" || hasExplicitCredentials(headers)) return;
   const [type = ""] = (headers.get("content-type") ?? "").split(";");
   if (!safelistedContentTypes.has(type.trim().toLowerCase()) || !isCrossSite(headers, url)) return;
@@ -22,12 +29,12 @@ export function checkCsrf({ method, headers, url }: Request): void {
 }
 
 /** A header that a script sets forces a preflight. Browsers attach these schemes on their own, like cookies. */
-function hasExplicitCredentials(headers: Headers): boolean {
+function hasExplicitCredentials(headers: RequestHead["headers"]): boolean {
   const authorization = headers.get("authorization");
   return authorization !== null && !/^(basic|digest|negotiate|ntlm) /i.test(authorization);
 }
 
-function isCrossSite(headers: Headers, url: string): boolean {
+function isCrossSite(headers: RequestHead["headers"], url: string): boolean {
   const site = headers.get("sec-fetch-site");
   if (site !== null) return site !== "same-origin" && site !== "none";
   // Browsers omit `Sec-Fetch-Site` over plain HTTP, and older ones never send it.

@@ -1,15 +1,12 @@
 /** The HTTP API of LangGraph's Agent Server, on top of the runs API. All durable state is in the store. */
 import { Hono } from "hono";
 import type { Action } from "../auth/grant.ts";
-import type { CorsOptions } from "../http/cors.ts";
 import { limitBodySize } from "../http/limit-body-size.ts";
 import { checkOneOf } from "../run/request/field-validators.ts";
 import { assistantRoutes } from "./assistants/assistant-routes.ts";
 import { cronRoutes } from "./cron-routes.ts";
 import type { ApiCall, ApiEnv, CallerScope } from "./request/api-call-context.ts";
 import { notFound } from "./request/api-errors.ts";
-import { corsMiddleware, type LangGraphCors } from "./request/cors.ts";
-import { csrfMiddleware } from "./request/csrf-middleware.ts";
 import { errorResponse } from "./request/error-responses.ts";
 import { runRoutes } from "./runs/run-routes.ts";
 import { storeRoutes } from "./store-routes.ts";
@@ -20,8 +17,7 @@ import { threadRoutes } from "./threads/thread-routes.ts";
 
 export type RouteGroup = "assistants" | "threads" | "runs" | "store" | "meta";
 
-export interface LangGraphAppOptions extends CorsOptions, Pick<ApiCall, "graphs" | "ports" | "storeIndex" | "onError"> {
-  readonly cors: LangGraphCors | undefined;
+export interface LangGraphAppOptions extends Pick<ApiCall, "graphs" | "ports" | "storeIndex" | "onError"> {
   readonly disable: readonly RouteGroup[];
   /** Throws unless the request has valid credentials with the needed permissions. */
   authenticate(request: Request, needed: readonly Action[]): Promise<CallerScope>;
@@ -37,6 +33,9 @@ const routeGroups: Readonly<Record<RouteGroup, readonly (() => Hono<ApiEnv>)[]>>
   meta: [],
 };
 
+/** The SDK sends these without a content type, so they look like forged requests. */
+export const bodylessPosts: RegExp = /^\/threads\/[^/]+\/(copy|runs\/[^/]+\/cancel)$/;
+
 /** Routes that use POST but only read. */
 const readOnlyPosts = [
   /^\/(assistants|threads|runs\/crons)\/(search|count)$/,
@@ -45,26 +44,18 @@ const readOnlyPosts = [
   /^\/store\/(items\/search|namespaces)$/,
 ];
 
-export function createLangGraphApp({
-  cors,
-  origins,
-  disable,
-  authenticate,
-  ...server
-}: LangGraphAppOptions): Hono<ApiEnv> {
+export function createLangGraphApp({ disable, authenticate, ...server }: LangGraphAppOptions): Hono<ApiEnv> {
   for (const group of disable) checkOneOf("disable", group, Object.keys(routeGroups));
   const notifier = new NewRunNotifier();
   const respondWithError = (thrown: unknown) => errorResponse(thrown, server.onError);
   const app = new Hono<ApiEnv>();
   app.onError(respondWithError);
   app.notFound((c) => respondWithError(notFound("Route", `${c.req.method} ${c.req.path}`)));
-  if (cors) app.use(corsMiddleware(cors));
   app.get("/ok", (c) => c.json({ ok: true }));
   if (!disable.includes("meta")) {
     const flags = { assistants: !disable.includes("assistants"), crons: !disable.includes("runs"), langsmith: false };
     app.get("/info", (c) => c.json({ context: "js", flags }));
   }
-  app.use(csrfMiddleware(cors, origins));
   app.use(async (c, next) => {
     c.set("call", {
       ...server,

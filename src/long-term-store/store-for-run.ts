@@ -43,7 +43,9 @@ export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => cal
     const { DocumentBackedStore } = await import("./document-backed-store.ts");
     return await guard(async () => {
       owner ??= { tenant: await findTenant(saver, run) };
-      return await call(new DocumentBackedStore(saver, { ports, allows, zones: run.zones, residency, ...ownerOf(run) }));
+      return await call(
+        new DocumentBackedStore(saver, { ports, allows, zones: run.zones, residency, ...ownerOf(run) }),
+      );
     }, access);
   };
   const items: ItemsApi = {

@@ -4,9 +4,9 @@ import type { Principal } from "../../../src/auth/principal.ts";
 import { TenantNamespace } from "../../../src/auth/tenant-isolation.ts";
 import { findCheckpointBeforeUpdate } from "../../../src/checkpoint/find-checkpoint-before-update.ts";
 import { checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
-import { type CorsOptions, withCors } from "../../../src/http/cors.ts";
+import { type HttpGuardOptions, withHttpGuard } from "../../../src/http/http-guard.ts";
 import { withBasePath } from "../../../src/http/strip-base-path.ts";
-import { createLangGraphApp, type RouteGroup } from "../../../src/langgraph-api/app.ts";
+import { bodylessPosts, createLangGraphApp, type RouteGroup } from "../../../src/langgraph-api/app.ts";
 import { indexGraphs, type ServedGraph } from "../../../src/langgraph-api/graphs/served-graph-inspector.ts";
 import { RecordStore } from "../../../src/langgraph-api/record-store.ts";
 import type { CallerScope } from "../../../src/langgraph-api/request/api-call-context.ts";
@@ -17,7 +17,8 @@ import {
   type LangGraphAuth,
   readAuthHandlers,
 } from "../../../src/langgraph-api/request/authorizer.ts";
-import type { LangGraphCors } from "../../../src/langgraph-api/request/cors.ts";
+import { type LangGraphCors, toCorsRules } from "../../../src/langgraph-api/request/cors.ts";
+import { errorResponse } from "../../../src/langgraph-api/request/error-responses.ts";
 import type { EmbeddingIndex } from "../../../src/long-term-store/long-term-store.ts";
 import { checkOutboundCall } from "../../../src/residency/check-outbound-call.ts";
 import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
@@ -31,7 +32,7 @@ import { logCallError } from "../../host/logging/log-call-error.ts";
 import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
 
 /** Options for `langGraphFetch`. */
-export interface LangGraphFetchOptions extends CorsOptions {
+export interface LangGraphFetchOptions extends HttpGuardOptions {
   /** Compiled graphs, agents and results of `fromLangGraph`, which workers must serve too. Names become `graph_id`s. */
   readonly graphs: readonly ServedGraph[];
   /** The path that the handler is served under, such as `/langgraph`. Default: the root. */
@@ -55,6 +56,7 @@ const optionNames: OptionNames<LangGraphFetchOptions> = {
   auth: true,
   access: true,
   origins: true,
+  hosts: true,
   cors: true,
   disable: true,
   storeIndex: true,
@@ -75,21 +77,22 @@ export function langGraphFetch(
   options: LangGraphFetchOptions,
 ): (request: Request) => Promise<Response> {
   checkNames("", options, optionNames);
-  const { basePath, origins, cors, disable = [], storeIndex } = options;
+  const { basePath, origins, hosts, cors, disable = [], storeIndex } = options;
   const { ports } = coordinator;
+  const onError = (thrown: unknown) => logCallError(ports.logger, "service", thrown);
   const app = createLangGraphApp({
     graphs: indexGraphs(options.graphs),
     ports,
-    cors,
-    origins,
     disable,
     storeIndex,
     authenticate: createAuthenticator(coordinator, options),
-    onError: (thrown) => logCallError(ports.logger, "service", thrown),
+    onError,
   });
-  const handler = withCors(
-    cors ? undefined : origins,
-    withBasePath(basePath, async (request) => await app.fetch(request)),
+  const toResponse = (thrown: unknown) => errorResponse(thrown, onError);
+  const guard = { origins, hosts, cors: cors && toCorsRules(cors), bodylessPosts, toResponse };
+  const handler = withBasePath(
+    basePath,
+    withHttpGuard(guard, async (request) => await app.fetch(request)),
   );
   startBackgroundJobs(coordinator);
   return handler;

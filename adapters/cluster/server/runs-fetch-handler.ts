@@ -3,9 +3,9 @@ import type { Access } from "../../../src/auth/grant.ts";
 import { requiredActions } from "../../../src/auth/permissions.ts";
 import { unauthenticatedError } from "../../../src/auth/principal.ts";
 import { checkNames, type OptionNames } from "../../../src/errors.ts";
-import { type CorsOptions, withCors } from "../../../src/http/cors.ts";
 import { createRunsApp, type RunsAppOptions } from "../../../src/http/create-runs-app.ts";
 import { toErrorResponse } from "../../../src/http/error-response.ts";
+import { type HttpGuardOptions, withHttpGuard } from "../../../src/http/http-guard.ts";
 import { withBasePath } from "../../../src/http/strip-base-path.ts";
 import { rpcFetch } from "../../../src/rpc/fetch-handler.ts";
 import { runRoutes } from "../../../src/rpc/runs/routes.ts";
@@ -16,7 +16,7 @@ import { logCallError } from "../../host/logging/log-call-error.ts";
 import { isConsolePath, serveConsoleFile } from "../../host/server/web-console-files.ts";
 import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
 
-export interface RunsFetchOptions extends CorsOptions, Pick<RunsAppOptions, "contextOf"> {
+export interface RunsFetchOptions extends HttpGuardOptions, Pick<RunsAppOptions, "contextOf"> {
   /** The path that the handler is served under, such as `/api/agents`. Default: the root. */
   readonly basePath?: string;
   /** Serves the web console at `/console` under `basePath`. Default: false. */
@@ -29,6 +29,7 @@ const fetchNames: OptionNames<RunsFetchOptions> = {
   basePath: true,
   console: true,
   origins: true,
+  hosts: true,
   access: true,
   contextOf: true,
 };
@@ -44,7 +45,7 @@ const fetchNames: OptionNames<RunsFetchOptions> = {
  */
 export function runsFetch(
   coordinator: ServedRuns,
-  { access, basePath, origins, console, ...options }: RunsFetchOptions = {},
+  { access, basePath, origins, hosts, console, ...options }: RunsFetchOptions = {},
 ): (request: Request) => Promise<Response> {
   checkNames("", options, fetchNames);
   const { runs, ports, saver, enforcer = coordinator.binder } = coordinator;
@@ -74,5 +75,5 @@ export function runsFetch(
     }
     return await handle(request);
   };
-  return withCors(origins, withBasePath(basePath, authorizeAndServe));
+  return withHttpGuard({ origins, hosts }, withBasePath(basePath, authorizeAndServe));
 }

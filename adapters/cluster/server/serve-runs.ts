@@ -2,8 +2,8 @@
 
 import type { Access } from "../../../src/auth/grant.ts";
 import { checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
-import type { CorsOptions } from "../../../src/http/cors.ts";
 import { createRunsApp, type RunsAppOptions } from "../../../src/http/create-runs-app.ts";
+import type { HttpGuardOptions } from "../../../src/http/http-guard.ts";
 import { runRoutes } from "../../../src/rpc/runs/routes.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { RegionBoundary } from "../../host/auth/caller-authorization.ts";
@@ -16,7 +16,7 @@ import { yieldToIo } from "../../host/server/yield-to-io.ts";
 import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
 
 /** Options for `serveRuns`. */
-export interface ServeRunsOptions extends CorsOptions, MountOptions, Pick<RunsAppOptions, "contextOf"> {
+export interface ServeRunsOptions extends HttpGuardOptions, MountOptions, Pick<RunsAppOptions, "contextOf"> {
   /** `HOST:PORT`; port 0 takes a free one. */
   readonly listen: string;
   /** With `ca`, clients must present a certificate from that CA. Default: plaintext. */
@@ -45,6 +45,7 @@ const serveNames: OptionNames<ServeRunsOptions> = {
   mounts: true,
   console: true,
   origins: true,
+  hosts: true,
   contextOf: true,
 };
 
@@ -66,7 +67,7 @@ export interface RunsServer {
  */
 export async function serveRuns(options: ServeRunsOptions): Promise<RunsServer> {
   checkNames("", options, serveNames);
-  const { listen: address, tls, access, coordinator, limits, origins, console, mounts, ...appOptions } = options;
+  const { listen: address, tls, access, coordinator, limits, origins, hosts, console, mounts, ...appOptions } = options;
   const badPath = Object.keys(mounts ?? {}).find((path) => !/^\/[\w.-]+$/.test(path));
   if (badPath !== undefined) throw invalid("mounts", `"${badPath}" must be a top-level path, such as "/langgraph"`);
   if (tls) checkTls(tls, "server");
@@ -85,6 +86,7 @@ export async function serveRuns(options: ServeRunsOptions): Promise<RunsServer> 
     tls,
     access,
     origins,
+    hosts,
     mounts,
     console,
     ...createHandlers(runs),

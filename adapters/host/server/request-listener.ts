@@ -15,8 +15,8 @@ import { requiredActions } from "../../../src/auth/permissions.ts";
 import { type Principal, restrictionsKey, unauthenticatedError } from "../../../src/auth/principal.ts";
 import { type Reauthorize, watchRevocation } from "../../../src/auth/watch-credential-revocation.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { type CorsOptions, createCorsPolicy } from "../../../src/http/cors.ts";
 import { toErrorResponse } from "../../../src/http/error-response.ts";
+import { createHttpGuard, type GuardSettings, type HttpGuardOptions } from "../../../src/http/http-guard.ts";
 import { type Logger, systemPorts } from "../../../src/ports.ts";
 import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { toConnectError } from "../../../src/rpc/conversion/errors.ts";
@@ -28,6 +28,7 @@ import { limitHttpBody, limitRpcBody } from "./body-quota-and-deadline.ts";
 import type { CallLimiter, LimitedCall, RequestListener } from "./call-limiter.ts";
 import { createFetchListener } from "./fetch-listener.ts";
 import { createLimitedGzip } from "./gunzip-concurrency-limit.ts";
+import { isConsolePath, serveConsoleFile } from "./web-console-files.ts";
 
 export type Fetch = (request: Request) => Response | Promise<Response>;
 
@@ -46,18 +47,20 @@ export interface Handlers {
 
 export interface MountOptions {
   /**
-   * Fetch handlers by top-level path, such as `/langgraph`. They share the port's TLS and limits, but `access` and
+   * Fetch handlers by top-level path, such as `/langgraph`. They share the port's TLS, limits and `hosts`, but `access` and
    * `origins` do not apply to them: each must authenticate its own requests. Default: none.
    */
   readonly mounts?: Readonly<Record<string, Fetch>> | undefined;
 }
 
-export interface HandlerOptions extends Handlers, CorsOptions, MountOptions, PrincipalSources {
+export interface HandlerOptions extends Handlers, HttpGuardOptions, MountOptions, PrincipalSources {
   /**
    * Builds handlers for a caller restricted by tenant, residency, region or permissions. Without it, tenant- and
    * region-bound callers are rejected.
    */
   readonly handlersFor?: (principal: Principal) => Handlers;
+  /** Serves the web console at `/console`. */
+  readonly console?: boolean | undefined;
   /** The status reported through `grpc.health.v1`. Default: always ready. */
   readonly readiness?: Readiness;
   /** Larger messages are rejected with `ResourceExhausted` before they are fully buffered. */
@@ -91,14 +94,15 @@ function throwAccessError({ values }: HandlerContext): void {
 }
 
 export function createRequestListener(options: HandlerOptions): RequestListener {
-  const listener = createCorsListener(options);
-  if (!options.mounts) return listener;
-  const mounts = new Map(
-    Object.entries(options.mounts).map(([path, fetch]) => [path, createLimitedListener(fetch, options.calls)]),
-  );
+  const { hosts, origins, calls } = options;
+  const api = guardListener({ hosts, origins }, createAuthorizingListener(options));
+  const files = options.console && guardListener({ hosts }, createFetchListener(serveConsoleFile));
+  const mount = (fetch: Fetch) => guardListener({ hosts, skipCsrf: true }, createLimitedListener(fetch, calls));
+  const mounts = new Map(Object.entries(options.mounts ?? {}).map(([path, fetch]) => [path, mount(fetch)]));
   return (request, response) => {
-    const [, segment] = pathOf(request).split("/", 2);
-    (mounts.get(`/${segment}`) ?? listener)(request, response);
+    const path = pathOf(request);
+    const [, segment] = path.split("/", 2);
+    (files && isConsolePath(path) ? files : (mounts.get(`/${segment}`) ?? api))(request, response);
   };
 }
 
@@ -110,18 +114,14 @@ function createLimitedListener(fetch: Fetch, calls: CallLimiter): RequestListene
   });
 }
 
-function createCorsListener(options: HandlerOptions): RequestListener {
-  const listener = createAuthorizingListener(options);
-  if (options.origins === undefined) return listener;
-  const cors = createCorsPolicy(options.origins);
+function guardListener(settings: GuardSettings, listener: RequestListener): RequestListener {
+  const guard = createHttpGuard(settings);
   return (request, response) => {
-    const { isPreflight, headers } = cors(request.method ?? "", {
-      get: (name) => request.headers[name]?.toString() ?? null,
-    });
+    const get = (name: string) => request.headers[name]?.toString() ?? null;
+    const url = `http://${get(":authority") ?? get("host")}${request.url}`;
+    const { headers, response: answer } = guard({ method: request.method ?? "", url, headers: { get } });
     for (const [name, value] of Object.entries(headers)) response.setHeader(name, value);
-    if (!isPreflight) return listener(request, response);
-    response.statusCode = 204;
-    response.end();
+    (answer ? createFetchListener(() => answer) : listener)(request, response);
   };
 }
 

@@ -16,6 +16,7 @@ import { maxMessageBytes } from "../../../src/rpc/limits/request-field-limits.ts
 import { createSocketServer, type TlsOptions } from "../auth/tls.ts";
 import { isPermitted } from "../deno-permissions.ts";
 import type { Address } from "../network/address.ts";
+import { isLoopback } from "../network/address.ts";
 import { bind } from "../network/bind.ts";
 import { closeWhenIdle } from "../network/http2-idle-timeout.ts";
 import { keepalive } from "../network/http2-keepalive.ts";
@@ -28,7 +29,6 @@ import { CallLimiter, type RequestListener } from "./call-limiter.ts";
 import { type ClientQuotaOptions, clientKey } from "./client-quota.ts";
 import { limitConnections } from "./connection-limit.ts";
 import { createRequestListener, type HandlerOptions } from "./request-listener.ts";
-import { withConsole } from "./web-console-listener.ts";
 
 /** Resource limits for a port. The defaults are well above what coordinators and browsers need. */
 export interface PortLimits {
@@ -62,8 +62,6 @@ export interface ListenOptions extends PortLimits, Omit<HandlerOptions, "shutdow
   readonly tls?: TlsOptions | undefined;
   /** In a child process of `--processes`, every connection must start with this secret from the parent. */
   readonly secret?: string | undefined;
-  /** Serves the web console at `/console`. */
-  readonly console?: boolean | undefined;
   /** Maximum message size. Default: 18 MiB. */
   readonly readMaxBytes?: number;
   /** Maximum concurrent streams per connection. Default: 1,000. */
@@ -131,8 +129,11 @@ export async function listen(options: ListenOptions): Promise<RpcListener> {
         ? clientKey(request.socket.remoteAddress)
         : proxiedClients.get(request.socket.remotePort ?? 0)) ?? "",
   });
-  const api = createRequestListener({ ...options, readMaxBytes, shutdown: shutdown.signal, calls });
-  const handler = calls.limit(options.console ? withConsole(api, options) : api);
+  // If only the loopback address protects a console, DNS rebinding would expose it.
+  const isOpenConsole = options.console && !options.access && !options.tls && isLoopback(options.address.host);
+  const { hosts = isOpenConsole ? "loopback" : undefined } = options;
+  const api = createRequestListener({ ...options, hosts, readMaxBytes, shutdown: shutdown.signal, calls });
+  const handler = calls.limit(api);
 
   const sessions = new Set<ServerHttp2Session>();
   const h2 = http2Server(handler, options.streamsMax ?? defaultMaxStreams, (session) => {

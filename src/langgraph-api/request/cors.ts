@@ -1,7 +1,6 @@
 /** CORS as configured by `http.cors` in langgraph.json. */
-import type { MiddlewareHandler } from "hono";
-import { cors } from "hono/cors";
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
+import type { CorsRules } from "../../http/cors.ts";
 import { RequestFields } from "./request-fields.ts";
 
 export interface LangGraphCors {
@@ -31,34 +30,22 @@ const optionNames: OptionNames<LangGraphCors> = {
   max_age: true,
 };
 
-export function corsMiddleware(options: LangGraphCors): MiddlewareHandler {
+export function toCorsRules(options: LangGraphCors): CorsRules {
   const fields = new RequestFields(options, "cors");
   checkNames("cors.", options, optionNames);
   const unlessWildcard = (name: string) => (fields.strings(name)?.includes("*") ? undefined : fields.strings(name));
   const headers = unlessWildcard("allow_headers");
-  return cors({
-    origin: originMatcher(options),
-    allowMethods: unlessWildcard("allow_methods") ?? ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"],
-    allowHeaders: headers?.length ? [...headers, "content-type", "last-event-id"] : [],
-    credentials: fields.boolean("allow_credentials") ?? false,
-    exposeHeaders: [
-      "location",
-      "content-location",
-      "retry-after",
-      "x-pagination-next",
-      ...(fields.strings("expose_headers") ?? []),
-    ],
-    maxAge: fields.integer("max_age") ?? 600,
-  });
-}
-
-/** Returns a function from a request's origin to its `Access-Control-Allow-Origin` header. */
-export function originMatcher(options: LangGraphCors): (origin: string) => string | undefined {
-  const fields = new RequestFields(options, "cors");
   const origins = fields.strings("allow_origins") ?? [];
   const pattern = compilePattern(fields.string("allow_origin_regex"));
-  return (origin) =>
-    origins.includes(origin) || pattern?.test(origin) ? origin : origins.find((name) => name === "*");
+  return {
+    matchOrigin: (origin) =>
+      origins.includes(origin) || pattern?.test(origin) ? origin : origins.find((name) => name === "*"),
+    credentials: fields.boolean("allow_credentials") ?? false,
+    methods: unlessWildcard("allow_methods"),
+    headers: headers?.length ? [...headers, "content-type", "last-event-id"] : undefined,
+    exposed: fields.strings("expose_headers"),
+    maxAgeSeconds: fields.integer("max_age") ?? 600,
+  };
 }
 
 function compilePattern(source: string | undefined): RegExp | undefined {

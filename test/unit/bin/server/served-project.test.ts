@@ -117,10 +117,7 @@ describe("the server's access policy", () => {
 
   it("accepts only local host names and origins on an open loopback port", () => {
     const { runsApi, langGraphApi } = accessPolicy({ listen: "127.0.0.1:9095", config: undefined });
-    for (const { contextOf } of [runsApi, langGraphApi])
-      expect(() => contextOf!(new Headers({ host: "app.example" }))).toThrow(
-        expect.objectContaining({ code: "PermissionDenied" }),
-      );
+    expect([runsApi.hosts, langGraphApi.hosts]).toEqual(["loopback", "loopback"]);
     const origins = ["http://localhost:3000", "http://localhost.example", "https://app.example"];
     expect(origins.filter((origin) => origin.match(langGraphApi.cors!.allow_origin_regex!))).toEqual([origins[0]]);
   });

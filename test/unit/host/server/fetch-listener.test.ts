@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
 import { createFetchListener } from "../../../../adapters/host/server/fetch-listener.ts";
-import { withCors } from "../../../../src/http/cors.ts";
+import { withHttpGuard } from "../../../../src/http/http-guard.ts";
 import { withBasePath } from "../../../../src/http/strip-base-path.ts";
 
 const echo = async (request: Request) => new Response(`${request.url} ${await request.text()}`);
@@ -24,8 +24,8 @@ it.each([
   [["https://APP.example:443/"], "https://app.example", "true"],
   ["*", "*", null],
 ] as const)("with origins %j, allows the origin %s", async (origins, allowed, credentials) => {
-  const { headers } = await withCors(
-    origins,
+  const { headers } = await withHttpGuard(
+    { origins },
     echo,
   )(new Request("http://host", { headers: { origin: "https://app.example" } }));
   expect(headers.get("access-control-allow-origin")).toBe(allowed);
@@ -35,6 +35,8 @@ it.each([
 it.each(["localhost:3000", "https://*.example", "https://app.example/chat", "null"])(
   "rejects the origin %s",
   (origin) => {
-    expect(() => withCors([origin], echo)).toThrow(expect.objectContaining({ details: { field: "origins" } }));
+    expect(() => withHttpGuard({ origins: [origin] }, echo)).toThrow(
+      expect.objectContaining({ details: { field: "origins" } }),
+    );
   },
 );
