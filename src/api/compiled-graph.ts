@@ -284,7 +284,8 @@ export class CompiledGraph<
     delivery?: SubscriptionOptions,
   ): Promise<RunHandle> {
     const subgraphs = (config as StreamConfig).subgraphs === true;
-    const parsed = parseRunSettings(this.plan, config, subgraphs);
+    const resumes = input === null || (isCommand(input) && input.answers);
+    const parsed = parseRunSettings(this.plan, config, subgraphs, resumes);
     // An unconditional await would let the caller change `input` before it is read.
     const checked = parsed instanceof Promise ? await parsed : parsed;
     const { tools } = this.plan;
@@ -487,12 +488,15 @@ export class CompiledGraph<
     const request: Mutable<BoundRequest> = {
       threadId: threadId ?? this.#ports.ids.next(),
       graph: graphRefOf(plan),
-      maxSteps: config.maxSteps ?? config.recursionLimit ?? plan.maxSteps,
       events,
       kind: encoded.kind,
       input: encoded.input,
       ...buildRunContext(config, plan, this.#location),
     };
+    // A resume without a limit of its own inherits the paused run's.
+    const maxSteps =
+      config.maxSteps ?? config.recursionLimit ?? (encoded.kind === "resume" ? undefined : plan.maxSteps);
+    if (maxSteps !== undefined) request.maxSteps = maxSteps;
     if (encoded.whole) request.whole = encoded.whole;
     if (config.runId !== undefined) request.runId = config.runId;
     if (checkpointId !== undefined) request.fromCheckpointId = checkpointId;

@@ -6,6 +6,7 @@ import { parseWithSchema } from "../graph/standard-schema.ts";
 import { checkOneOf, checkSignal, isObject } from "../run/request/field-validators.ts";
 import { checkSettings, type RunSettings } from "../run/request/run-settings.ts";
 import { whenBusyNames } from "../run/runner-interface.ts";
+import type { ResumeSettings } from "../waits/chain/inherit-context.ts";
 import { type Configurable, checkOptions, type InvokeConfig } from "./invoke-config.ts";
 
 const defaultSettings: RunSettings = {};
@@ -17,6 +18,7 @@ export function parseRunSettings(
   plan: Plan,
   config: InvokeConfig,
   subgraphs: boolean,
+  resumes = false,
 ): RunSettings | Promise<RunSettings> {
   checkOptions(config);
   checkOneOf("whenBusy", config.whenBusy, whenBusyNames);
@@ -43,7 +45,18 @@ export function parseRunSettings(
   };
   checkSettings(settings);
   checkBreakpointNodes(plan, settings);
-  return plan.contextSchema ? validateContext(plan, settings, extraKeys) : settings;
+  if (!plan.contextSchema) return settings;
+  return resumes && !mergedContext ? withDefaultContext(plan, settings) : validateContext(plan, settings, extraKeys);
+}
+
+/** A resume without a context inherits the paused run's, so the schema only supplies defaults. */
+async function withDefaultContext(plan: Plan, settings: RunSettings): Promise<ResumeSettings> {
+  try {
+    return { ...(await validateContext(plan, settings, undefined)), contextOverrides: {} };
+  } catch (thrown) {
+    if (AgentmaticError.is(thrown, "InvalidArgument")) return settings;
+    throw thrown;
+  }
 }
 
 /** Validates the context, then restores the `configurable` keys, which the schema may have stripped as unknown. */

@@ -3,18 +3,17 @@
 import { endInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
-import { type Ports, sleep } from "../ports.ts";
-import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
+import type { Ports } from "../ports.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import type { SignalReceipt } from "../run/request/signal-request.ts";
 import { currentGraph, isTerminal, type RunRecord } from "../run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner } from "../run/runner-interface.ts";
 import type { Timer } from "../run/store/timer-documents.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
-import { earliestWakeMs } from "../waits/pending-waits.ts";
+import { type FollowStep, RunChain } from "../waits/chain/run-chain.ts";
 import { readWaitStatus, type WaitStatus } from "../waits/read-wait-status.ts";
 import { type OutgoingSignal, sendSignal } from "../waits/send-signal.ts";
-import { TimerScheduler, virtualPollIntervalMs } from "../waits/timer-scheduler.ts";
+import { TimerScheduler } from "../waits/timer-scheduler.ts";
 import { buildWakeRequest } from "../waits/wake-run-request.ts";
 import type { InvokeConfig } from "./invoke-config.ts";
 
@@ -33,16 +32,10 @@ export interface WaitingRunResumerOptions {
 
 /** Timers pause while this many wake runs are executing. */
 const maxBackgroundRuns = 64;
-/** A waiting caller checks the store less often the longer it has waited, within these bounds. */
-const minCheckMs = 100;
-const maxCheckMs = 5_000;
-/** A waiting caller gets the error after this many checks in a row have failed. The wait itself continues. */
-const maxFailedChecks = 20;
 
 export class WaitingRunResumer {
   readonly #options: WaitingRunResumerOptions;
-  /** The waiting runs that a caller is following, each with a function that makes the caller check now. */
-  readonly #followed: Map<string, () => void> = new Map();
+  readonly chain: RunChain;
   /** The waiting runs whose wake runs are executing for a timer or signal. */
   readonly #waking: Map<string, Promise<void>> = new Map();
   #scheduler: TimerScheduler | undefined;
@@ -51,7 +44,15 @@ export class WaitingRunResumer {
   #lastWakeMs = 0;
 
   constructor(options: WaitingRunResumerOptions) {
+    const { saver, ports, runner, graph } = options;
     this.#options = options;
+    this.chain = new RunChain({
+      saver,
+      ports,
+      start: async (request) => void (await runner.start({ ...request, graph })).end.catch(() => undefined),
+      cancelRun: async (runId) => await runner.cancel?.(runId),
+      isInRegion: (threadId) => options.checkThread(threadId).then(() => true),
+    });
   }
 
   /** Implements `CompiledGraph.startTimers`. */
@@ -93,45 +94,16 @@ export class WaitingRunResumer {
    * @throws `Cancelled` if another run takes over the thread, or the thread is deleted.
    */
   async follow(runId: string, config: InvokeConfig, events: readonly EventKind[]): Promise<RunHandle | undefined> {
-    const { clock, timers } = this.#options.ports;
-    const startedMs = clock.monotonicMs();
-    try {
-      for (let wasWaiting = false, failures = 0; ; ) {
-        const check = new AbortController();
-        this.#followed.set(runId, () => check.abort());
-        let status: RunHandle | WaitStatus = { kind: "undecided" };
-        try {
-          status = await this.#tryWake(runId, config, events);
-          failures = 0;
-        } catch (thrown) {
-          if (!isTransient(thrown) || ++failures >= maxFailedChecks) throw thrown;
-        }
-        if (!("kind" in status)) return status;
-        if (status.kind === "none" && wasWaiting) throw takenOverError(runId);
-        if (status.kind === "none" || config.control?.stopsHere()) return undefined;
-        wasWaiting ||= status.kind === "waiting";
-        const delayMs = Math.min(
-          timers.virtual ? virtualPollIntervalMs : maxCheckMs,
-          minCheckMs + (clock.monotonicMs() - startedMs) / 10,
-          "waits" in status ? Math.max(0, earliestWakeMs(status.waits) - clock.wallMs()) : Number.POSITIVE_INFINITY,
-        );
-        const abort = config.signal?.aborted === false ? [config.signal] : [];
-        await sleep(timers, Math.ceil(delayMs), AbortSignal.any([check.signal, ...abort])).catch(() => undefined);
-      }
-    } finally {
-      this.#followed.delete(runId);
-    }
-  }
-
-  /** Returns the wake run if the wait is over, and otherwise the wait's status. */
-  async #tryWake(runId: string, config: InvokeConfig, events: readonly EventKind[]): Promise<RunHandle | WaitStatus> {
-    const { saver, ports, runner } = this.#options;
     const { signal, control } = config;
-    const run = await saver.getRun(runId);
-    if (!run) return { kind: "none" };
-    const status = await readWaitStatus(saver, run, ports);
-    const request = this.#wakeRequest(run, status, signal?.aborted);
-    return request ? await runner.start({ ...request, events, earlyUpdates: true }, signal, control) : status;
+    let wasWaiting = false;
+    const step: FollowStep<RunHandle | null> = async (run, status) => {
+      const request = run && this.#wakeRequest(run, status, signal?.aborted);
+      if (request) return await this.#options.runner.start({ ...request, events, earlyUpdates: true }, signal, control);
+      if (status.kind === "none" && wasWaiting) throw takenOverError(runId);
+      wasWaiting ||= status.kind === "waiting";
+      return status.kind === "none" || control?.stopsHere() ? null : undefined;
+    };
+    return (await this.chain.follow(runId, step, signal)) ?? undefined;
   }
 
   /** Returns the request that starts or joins the wake run, or undefined if it is not time yet. */
@@ -173,9 +145,9 @@ export class WaitingRunResumer {
     if (status.kind === "woken" && isTerminal(status.wakeRun.state.status)) return true;
     const request = this.#wakeRequest(run, status, cancel);
     if (!request) return status.kind !== "undecided";
-    const notifyCaller = this.#followed.get(runId);
-    if (cancel || !(notifyCaller || isStreamed(threadId))) await this.#startInBackground(runId, request);
-    notifyCaller?.();
+    if (cancel || !(this.chain.isFollowed(runId) || isStreamed(threadId)))
+      await this.#startInBackground(runId, request);
+    this.chain.notify(runId);
     return false;
   }
 
@@ -200,11 +172,6 @@ export class WaitingRunResumer {
     this.#waking.delete(runId);
     this.#scheduler?.pollNow();
   }
-}
-
-/** `AlreadyExists` means that a cancellation raced a wake-up, and `ResourceExhausted` that the queue is full. */
-function isTransient(thrown: unknown): boolean {
-  return isInfrastructureError(thrown) || AgentmaticError.is(thrown, "AlreadyExists", "ResourceExhausted");
 }
 
 function takenOverError(runId: string): AgentmaticError {

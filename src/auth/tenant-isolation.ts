@@ -137,6 +137,7 @@ export class TenantNamespace {
     ...view,
     runId: this.toTenantId(view.runId),
     ...(view.nextRunId === undefined ? {} : { nextRunId: this.toTenantId(view.nextRunId) }),
+    ...(view.submittedRunId === undefined ? {} : { submittedRunId: this.toTenantId(view.submittedRunId) }),
     threadId: this.toTenantId(view.threadId),
   });
 

@@ -26,9 +26,11 @@ import { anyone, isTerminal, keyOf, logNames, type RunRecord, type RunSpec } fro
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-interface.ts";
 import type { GraphCatalog } from "../run/store/graph-version-catalog.ts";
 import type { Admitted } from "../run/store/run-store-interface.ts";
+import { registerWebhook } from "../run/store/webhook-documents.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
 import { noMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { noSpans, type Spans } from "../telemetry/tracing/tracing-interface.ts";
+import { linkRun } from "../waits/chain/link-run.ts";
 import type { CoordinatorEvent } from "./cluster-event-types.ts";
 import { ConsensusClient } from "./dispatch/consensus-client.ts";
 import { Dispatcher } from "./dispatch/dispatcher.ts";
@@ -58,7 +60,7 @@ export class CoordinatorCore implements Runner {
   readonly #dispatcher: Dispatcher;
   readonly #consensus: ConsensusClient | undefined;
   readonly #listeners: Set<(event: CoordinatorEvent) => void> = new Set();
-  readonly #interruptListeners: Set<(end: RunEnd) => void> = new Set();
+  readonly #endListeners: Set<(end: RunEnd, spec: RunSpec) => void> = new Set();
   #starting: Promise<void> | undefined;
   readonly #queue: QueueOptions;
   readonly #spans: Spans;
@@ -141,8 +143,8 @@ export class CoordinatorCore implements Runner {
       enforcer: this.enforcer,
       spans: this.#spans,
       cancel: (runId) => this.cancel(runId),
-      onInterrupted: (end) => {
-        for (const listener of this.#interruptListeners) listener(end);
+      onEnded: (end, spec) => {
+        for (const listener of this.#endListeners) listener(end, spec);
       },
       onHandoff: (runId, workerId, reason) => {
         this.#emit({ type: "handoff", runId, workerId, reason, atMs: ports.clock.monotonicMs() });
@@ -211,7 +213,12 @@ export class CoordinatorCore implements Runner {
 
   /** Calls `listener` whenever a run that this coordinator follows ends as `interrupted`. */
   onInterrupted(listener: (end: RunEnd) => void): void {
-    this.#interruptListeners.add(listener);
+    this.onEnded((end) => end.status === "interrupted" && listener(end));
+  }
+
+  /** @internal Calls `listener` whenever a run that this coordinator follows ends. */
+  onEnded(listener: (end: RunEnd, spec: RunSpec) => void): void {
+    this.#endListeners.add(listener);
   }
 
   observe(listener: (event: CoordinatorEvent) => void): () => void {
@@ -276,7 +283,8 @@ export class CoordinatorCore implements Runner {
       : await this.#dispatcher.planner.catalogEntry(graph, threadId);
     const within = [...(request.within ?? []), ...this.#fleet.graphResidencyRules(graph)];
     if (deployed?.residency) within.push(deployed.residency);
-    const spec = await this.enforcer.bind(requestedSpec, within, accept);
+    const bound = await this.enforcer.bind(requestedSpec, within, accept);
+    const spec = bound.kind === "resume" ? await linkRun(this.saver, bound, request, this.ports) : bound;
     const { whenBusy = "enqueue" } = request;
     if (whenBusy === "interrupt" || whenBusy === "rollback") this.#dispatcher.requireSharedStore(whenBusy);
     accept(spec);
@@ -286,6 +294,7 @@ export class CoordinatorCore implements Runner {
     backlog.enter(key);
     const admit = () => admitRun(this.saver, { spec, coordinator, whenBusy });
     try {
+      if (spec.webhook) await registerWebhook(this.saver, spec, this.ports);
       return await this.enforcer.auditWriter.admit(spec, admit);
     } catch (thrown) {
       throw annotateAdmissionError(thrown, spec.runId);

@@ -5,7 +5,7 @@ import { type DeliveryOptions, pickDelivery } from "../run/events/delivery-optio
 import { ownerFields } from "../run/owner.ts";
 import { checkOneOf } from "../run/request/field-validators.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
-import type { RunSettings } from "../run/request/run-settings.ts";
+import { runOptionNames, runSettingNames } from "../run/request/run-options.ts";
 import { traceOf } from "../run/request/trace-context.ts";
 import type { RunContext } from "../run/worker-protocol-types.ts";
 import { checkNestedObject } from "./request-body.ts";
@@ -24,14 +24,8 @@ export const optionFields: readonly (keyof NewRunOptions)[] = [
   "version",
   "context",
   "whenBusy",
-  "key",
-  "priority",
-  "maxSteps",
-  "maxAttempts",
-  "deadlineMs",
   "settings",
-  "webhook",
-  "metadata",
+  ...runOptionNames,
 ];
 
 export const submitFields: readonly (keyof SubmitRequest)[] = [
@@ -47,15 +41,6 @@ const contextFields = [
   "residency",
   "trace",
 ] as const satisfies readonly (keyof RunContext)[];
-const settingFields = [
-  "context",
-  "durability",
-  "maxConcurrency",
-  "budget",
-  "interruptBefore",
-  "interruptAfter",
-  "subgraphs",
-] as const satisfies readonly (keyof RunSettings)[];
 
 export function parseDelivery(c: RunsContext): DeliveryOptions {
   const output = c.req.query("output");
@@ -73,7 +58,7 @@ export function isCompact({ req }: RunsContext): boolean {
 /** Rejects unknown fields, because a misspelled `residency` would silently leave the run unrestricted. */
 export function checkOptions({ context, settings }: Partial<NewRunOptions>, prefix = ""): void {
   checkNestedObject(`${prefix}context`, context, contextFields);
-  checkNestedObject(`${prefix}settings`, settings, settingFields);
+  checkNestedObject(`${prefix}settings`, settings, runSettingNames);
 }
 
 export function withContext<Body extends Partial<NewRunOptions>>(c: RunsContext, body: Body): Body {

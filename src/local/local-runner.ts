@@ -26,9 +26,11 @@ import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import { currentGraph, isTerminal, type ResidencyRule, type RunRecord, type RunState } from "../run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-interface.ts";
 import type { Admitted } from "../run/store/run-store-interface.ts";
+import { registerWebhook } from "../run/store/webhook-documents.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { installedMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { installedSpans } from "../telemetry/tracing/tracing-interface.ts";
+import { linkRun } from "../waits/chain/link-run.ts";
 import { EventBuffer } from "./event-buffer.ts";
 import { ThreadPoller } from "./thread-poller.ts";
 
@@ -107,7 +109,9 @@ export class LocalRunner implements Runner {
     const spans = installedSpans();
     const admitted = await spans.admit(spanInfo, async (trace) => {
       const unbound = buildRunSpec(trace ? { ...request, context: { ...context, trace } } : request, ports);
-      const spec = mayHaveResidency() ? await this.#enforcer.bind(unbound, within) : unbound;
+      const bound = mayHaveResidency() ? await this.#enforcer.bind(unbound, within) : unbound;
+      const spec = bound.kind === "resume" ? await linkRun(saver, bound, request, ports) : bound;
+      if (spec.webhook) await registerWebhook(saver, spec, ports);
       const admission = { spec, coordinator: null, whenBusy: request.whenBusy ?? "enqueue", claimer } as const;
       const admit = () => admitRun(saver, admission);
       try {

@@ -50,6 +50,35 @@ export type Priority = "high" | "normal" | "low";
 /** The run priorities, highest first. */
 export const priorities: readonly Priority[] = ["high", "normal", "low"];
 
+/**
+ * How a run continues another. `wake` ends or cancels a pause, and `retry` repeats a failure. A caller's resume is an
+ * `answer` after a pause, and `continue` after a failure or cancellation.
+ */
+export type LinkKind = "wake" | "retry" | "answer" | "continue";
+
+/** Who answered an interrupt or approval, as far as the request said, and when it was accepted. */
+export interface RunAnswer {
+  readonly caller?: string;
+  readonly user?: string;
+  readonly atMs: number;
+}
+
+/** Ties a run to the submission whose work it continues. See `chain-links.ts`. */
+export interface ChainLink {
+  /** The ID of the chain's first run, and the time of its admission. */
+  readonly id: string;
+  readonly startedAtMs: number;
+  /** The ID of the chain's latest run when this one was admitted. */
+  readonly after: string;
+  readonly link: LinkKind;
+  /** The chain's latest answer. */
+  readonly answer?: RunAnswer;
+  /** The IDs of the interrupts that this run answers. */
+  readonly questions?: readonly string[];
+  /** The ticket of the run that held the thread when this answer was admitted. */
+  readonly busyTicket?: number;
+}
+
 export interface RunSpec extends Owner {
   readonly runId: string;
   readonly threadId: string;
@@ -83,6 +112,10 @@ export interface RunSpec extends Owner {
   readonly terms?: string;
   /** The provisional event kinds that were requested at admission. Every attempt emits them, for readers that reconnect. */
   readonly streams?: readonly EventKind[];
+  /** The URL to notify when the run ends. */
+  readonly webhook?: string;
+  /** Absent for the first run of a chain, and in records of releases before 0.3. */
+  readonly chain?: ChainLink;
   /** The wall-clock time of admission, from which the deadline is measured. */
   readonly createdAtMs: number;
 }

@@ -4,7 +4,7 @@ import type { SubscriptionOptions } from "./events/delivery-options.ts";
 import type { EventKind, RunEvent } from "./events/run-event.ts";
 import type { RunControl } from "./lifecycle/graceful-stop-control.ts";
 import type { JsonObject } from "./request/json-types.ts";
-import type { Priority, ResidencyRule, RunKind } from "./run-record.ts";
+import type { ChainLink, Priority, ResidencyRule, RunKind } from "./run-record.ts";
 import type { GraphRef, RunContext, RunEnd } from "./worker-protocol-types.ts";
 
 /**
@@ -52,6 +52,12 @@ export interface BoundRequest extends RunRequest {
    * than these or the thread's rule. These may be wider than the thread's.
    */
   readonly within?: readonly ResidencyRule[];
+  /** A URL that the runs service has validated. */
+  readonly webhook?: string;
+  /** Set for wake runs and retries. Admission links a caller's resume by itself. */
+  readonly chain?: ChainLink;
+  /** See `RunSpec.streams`. */
+  readonly streams?: readonly EventKind[];
 }
 
 export interface RunHandle {

@@ -124,7 +124,12 @@ async function* scanRuns(
 
 function threadStatus(runs: readonly RunSummary[]): ThreadStatus {
   if (runs.some(({ status }) => !isTerminal(status))) return "busy";
-  const last = runs.findLast(({ isUpdate }) => !isUpdate)?.status;
+  return threadStatusAfter(runs.findLast(({ isUpdate }) => !isUpdate)?.status ?? "succeeded");
+}
+
+/** Returns the status of a thread whose latest run has this status. */
+export function threadStatusAfter(last: RunStatus): ThreadStatus {
+  if (!isTerminal(last)) return "busy";
   if (last === "failed" || last === "dead") return "error";
   return last === "interrupted" ? "interrupted" : "idle";
 }

@@ -36,7 +36,9 @@ export class RemoteRunner implements Runner {
   }
 
   async start(request: BoundRequest, signal?: AbortSignal): Promise<RunHandle> {
-    const { graph, kind, input, settings, fromCheckpointId, within = [], ...options } = request;
+    // The service gives a wake run its link and webhook again.
+    const { chain: _chain, webhook: _webhook, streams: _streams, ...remote } = request;
+    const { graph, kind, input, settings, fromCheckpointId, within = [], ...options } = remote;
     const residency = options.context?.residency ?? intersectAllRules(within);
     const { runs, ports } = this.#options;
     const { runId, correlationId } = await runs.submit({

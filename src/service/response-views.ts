@@ -13,6 +13,7 @@ import { sendTaskPath } from "../engine/tasks/plan-superstep-tasks.ts";
 import type { FeedEvent } from "../feed/feed-reader.ts";
 import { END, nodePath } from "../graph/execution-plan.ts";
 import type { InterruptView, JoinedEvent, RunResult, RunView, ThreadState } from "../run/api/runs-api.ts";
+import { linkKindOf, submittedRunId } from "../run/chain-links.ts";
 import { isObject } from "../run/request/field-validators.ts";
 import type { Json, JsonObject } from "../run/request/json-types.ts";
 import type { RunRecord } from "../run/run-record.ts";
@@ -32,6 +33,8 @@ export function runView({ spec, state, active }: RunRecord): RunView {
     createdAtMs: spec.createdAtMs,
     correlationId: spec.correlationId,
     history: state.history,
+    ...(linkKindOf(spec) && { submittedRunId: submittedRunId(spec) }),
+    ...(spec.chain?.answer && { answer: spec.chain.answer }),
     ...(spec.caller === undefined ? {} : { caller: spec.caller }),
     ...(spec.user === undefined ? {} : { user: spec.user }),
     ...(spec.metadata === undefined ? {} : { metadata: JSON.parse(spec.metadata) as JsonObject }),

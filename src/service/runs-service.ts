@@ -7,7 +7,7 @@
 import { encodeValue } from "../checkpoint/codec/state-codec.ts";
 import { loadRunResult } from "../checkpoint/load-run-result.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import type { AcceptedRun, CoordinatorCore } from "../coordinator/coordinator-core.ts";
+import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
 import { type ResumeValues, toResumeValues } from "../engine/interrupts/resume-values.ts";
 import { encodeRunRequest } from "../engine/persistence/encode-run-request.ts";
 import type { StateUpdateRequest } from "../engine/state/state-update-request.ts";
@@ -44,8 +44,9 @@ import type {
   UpdateStateRequest,
   WaitOptions,
 } from "../run/api/runs-api.ts";
+import { type GetOptions, toGetOptions } from "../run/api/runs-api.ts";
 import type { DataApi } from "../run/api/thread-search-and-store-api.ts";
-import { deriveRunId } from "../run/derive-run-id.ts";
+import { linkKindOf, retryRunId } from "../run/chain-links.ts";
 import {
   annotateAcceptedError,
   annotateForkError,
@@ -57,13 +58,17 @@ import type { EventKind } from "../run/events/run-event.ts";
 import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.ts";
 import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/request/field-validators.ts";
 import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
+import { pickRunOptions } from "../run/request/run-options.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
-import { currentGraph, isTerminal, type RunRecord } from "../run/run-record.ts";
+import { currentGraph, isTerminal, type RunRecord, type RunSpec } from "../run/run-record.ts";
 import { type BoundRequest, whenBusyNames } from "../run/runner-interface.ts";
 import { forkThreadRecord } from "../run/store/thread-record.ts";
+import type { Webhook } from "../run/store/webhook-documents.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { Poller } from "../util/poller.ts";
+import { readLatestRun } from "../waits/chain/read-chain.ts";
 import { type CallerRule, createCallerApi } from "./bind-caller-residency-rule.ts";
+import { ChainFollower, checkFollow } from "./chain-follower.ts";
 import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";
 import { DisconnectCanceller } from "./disconnect-canceller.ts";
 import { deleteTemporaryThreads } from "./operations/delete-temporary-threads.ts";
@@ -78,6 +83,7 @@ import { joinedEvent, runResult, runView, withOutcome } from "./response-views.t
 import { Schedules } from "./schedules.ts";
 import { DataService } from "./thread-search-and-store-service.ts";
 import { WaitingRuns } from "./waiting-run-operations.ts";
+import { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
 import type { WebhookSettings } from "./webhooks/webhook-settings.ts";
 import { type WebhookNetwork, Webhooks } from "./webhooks/webhooks.ts";
 
@@ -102,9 +108,11 @@ export class RunsService implements RunsApi {
   readonly #coordinator: CoordinatorCore;
   readonly #feeds: FeedRegistry;
   readonly #disconnectCanceller: DisconnectCanceller;
+  readonly #chainCanceller: DisconnectCanceller;
   readonly #cleanup: Poller;
   readonly #schedules: Schedules;
   readonly #waits: WaitingRuns;
+  readonly #follower: ChainFollower;
   readonly #webhooks: Webhooks | undefined;
   readonly #consensus: string | undefined;
   readonly #leader: RunsServiceOptions["leader"];
@@ -119,18 +127,26 @@ export class RunsService implements RunsApi {
     this.#coordinator = coordinator;
     this.#feeds = new FeedRegistry(coordinator);
     this.#disconnectCanceller = new DisconnectCanceller(coordinator);
+    this.#chainCanceller = new DisconnectCanceller({ ports, cancel: async (runId) => void (await this.cancel(runId)) });
     const poll = () => this.#cleanUp();
     this.#cleanup = new Poller({ ports, intervalMs: cleanupIntervalMs, subject: "expired items and threads", poll });
-    this.#waits = new WaitingRuns(coordinator);
+    const chainWebhooks = new ChainWebhooks(documents, ports);
+    this.#waits = new WaitingRuns(coordinator, chainWebhooks, (request) => this.#accept(request));
+    this.#follower = new ChainFollower({
+      saver: documents,
+      chain: this.#waits.chain,
+      runs: this,
+      cancel: (spec) => this.#chainCanceller.cancel(spec),
+    });
     this.#schedules = new Schedules({
       documents,
       runs: this,
       ports,
       beforePut: (view) => enforcer.checkSchedule(view),
     });
-    const onInterrupted = (runId: string, url: string) => this.#waits.carryWebhook(runId, url);
-    this.#webhooks =
-      webhooks && new Webhooks({ ...webhooks, onInterrupted, network, documents, runs: this, enforcer, ports });
+    const route = (webhook: Webhook) => chainWebhooks.route(webhook);
+    coordinator.onEnded((_end, spec) => this.#report(spec));
+    this.#webhooks = webhooks && new Webhooks({ ...webhooks, route, network, documents, runs: this, enforcer, ports });
   }
 
   /** Starts polling all stored timers, schedules and webhooks, including those that other coordinators created. */
@@ -149,7 +165,9 @@ export class RunsService implements RunsApi {
   /** Closes event streams and stops the pollers. Does not close the coordinator. */
   close(): void {
     this.#feeds.close();
+    this.#follower.close();
     this.#disconnectCanceller.close();
+    this.#chainCanceller.close();
     void this.#cleanup.close();
     void this.#waits.close();
     void this.#schedules.close();
@@ -185,6 +203,8 @@ export class RunsService implements RunsApi {
   async wait(runId: string, options: WaitOptions = {}, signal?: AbortSignal): Promise<RunResult> {
     const { onDisconnect } = options;
     checkId("runId", runId);
+    checkFollow(options.follow);
+    if (options.follow) return await this.#follower.wait(runId, options, signal);
     const { end, record } = await this.#coordinator.join(runId, [], undefined, pickDelivery(options));
     const disconnect = watchDisconnect(signal);
     try {
@@ -201,6 +221,8 @@ export class RunsService implements RunsApi {
     const { after, events = defaultEventKinds, onDisconnect, encoded = false, awaited } = options;
     checkId("runId", runId);
     checkKinds("events", events);
+    checkFollow(options.follow);
+    if (options.follow) return yield* this.#follower.join(runId, options, signal);
     const delivery = { ...pickDelivery(options), mergeTokens: options.mergeTokens };
     const cursor = after === undefined ? { position: undefined } : readCursor("after", after);
     const record = await this.#record(runId);
@@ -224,11 +246,14 @@ export class RunsService implements RunsApi {
     }
   }
 
-  async get(runId: string): Promise<RunView> {
+  async get(runId: string, options?: GetOptions | AbortSignal): Promise<RunView> {
+    const { follow } = toGetOptions(options);
     checkId("runId", runId);
-    const record = await this.#record(runId);
+    checkFollow(follow);
+    const record = await this.#follower.latest(await this.#record(runId), follow);
     // The run must stay readable when its checkpoint is not.
-    const wait = record.state.status === "interrupted" && (await this.#waits.describe(record).catch(() => undefined));
+    const wait =
+      record.state.status === "interrupted" && (await this.#waits.chain.describe(record).catch(() => undefined));
     return { ...(await this.#view(record)), ...wait };
   }
 
@@ -239,7 +264,9 @@ export class RunsService implements RunsApi {
   async cancel(runId: string): Promise<RunView> {
     checkId("runId", runId);
     await this.#coordinator.cancel(runId);
-    return await this.#view(await this.#waits.cancel(await this.#record(runId)));
+    const latest = await this.#waits.chain.cancel(await this.#record(runId));
+    if (isTerminal(latest.state.status)) this.#report(latest.spec);
+    return await this.#view(latest);
   }
 
   async move(runId: string, { version }: MoveOptions = {}): Promise<RunView> {
@@ -251,19 +278,21 @@ export class RunsService implements RunsApi {
 
   async retry(runId: string, _signal?: AbortSignal, callerRule?: CallerRule): Promise<RunView> {
     checkId("runId", runId);
-    const record = await this.#record(runId);
+    const named = await this.#record(runId);
+    const record = await readLatestRun(this.#saver, named);
     const { status } = record.state;
-    if (!isTerminal(status) || status === "succeeded" || status === "interrupted") {
+    const canRetry = isTerminal(status) && status !== "succeeded" && status !== "interrupted";
+    // Repeating the call returns the same retry, unless the work has failed again further along the chain.
+    const direct = await this.#saver.getRun(retryRunId(runId));
+    if (direct && (!canRetry || direct.ticket >= record.ticket)) return this.#view(direct);
+    if (!canRetry && record !== named && linkKindOf(record.spec) === "retry") return this.#view(record);
+    if (!canRetry) {
       throw new AgentmaticError(
         "FailedPrecondition",
         `Cannot retry: run ${runId} is ${status}. Only failed, cancelled or dead runs can be retried.`,
       );
     }
-    const retryRunId = deriveRunId(runId, "~retry");
-    // The derived ID makes the call idempotent: repeating it returns the same retry.
-    const existing = await this.#saver.getRun(retryRunId);
-    if (existing) return this.#view(existing);
-    const request = await prepareRetryRequest(this.#coordinator, record, retryRunId, callerRule);
+    const request = await prepareRetryRequest(this.#coordinator, record, callerRule);
     return await this.#accept(request).catch((thrown: unknown) => {
       // The caller repeats this call with the original run ID, so the error must report that ID.
       throw mapErrorRunId(thrown, () => runId);
@@ -440,7 +469,8 @@ export class RunsService implements RunsApi {
       version === undefined
         ? await resolveGraphVersion(this.#coordinator, name, runFields.threadId, last)
         : { name, version };
-    const { context, whenBusy, maxSteps, maxAttempts, deadlineMs, key, priority, webhook, events = [] } = options;
+    const { context, whenBusy, webhook, events = [] } = options;
+    if (webhook !== undefined) this.#requireWebhooks().checkUrl(webhook);
     checkKinds("events", events);
     const { runId } = options;
     const request: BoundRequest = {
@@ -452,43 +482,26 @@ export class RunsService implements RunsApi {
       ...(runId === undefined ? {} : { runId }),
       ...(context ? { context: normalizeRunContext(context) } : {}),
       ...(whenBusy ? { whenBusy } : {}),
-      ...(maxSteps === undefined ? {} : { maxSteps }),
-      ...(maxAttempts === undefined ? {} : { maxAttempts }),
-      ...(deadlineMs === undefined ? {} : { deadlineMs }),
-      ...(key === undefined ? {} : { key }),
-      ...(priority === undefined ? {} : { priority }),
-      ...(options.metadata === undefined ? {} : { metadata: options.metadata }),
+      ...pickRunOptions(options),
       ...(settings && Object.keys(settings).length > 0 ? { settings: encodeValue(settings, "settings") } : {}),
     };
-    return await (webhook === undefined ? this.#accept(request) : this.#acceptWithWebhook(request, webhook));
+    return await this.#accept(request);
   }
 
-  /** Stores the webhook before the run is accepted, so that a crash cannot lose it. */
-  async #acceptWithWebhook(request: BoundRequest, url: string): Promise<RunView> {
-    const webhooks = this.#webhooks;
-    if (!webhooks) {
-      throw new AgentmaticError(
-        "FailedPrecondition",
-        "webhook: webhooks are disabled. Set webhooks.secret on the coordinator.",
-      );
-    }
-    const runId = request.runId ?? newRunId(this.#coordinator.ports.ids, request.threadId);
-    checkId("runId", runId);
-    const created = await webhooks.add(runId, url);
-    const onEnd = () => webhooks.onRunEnded(runId);
-    try {
-      return await this.#accept({ ...request, runId }, async (run) => {
-        if (run.created && !created) await webhooks.replaceUrl(runId, url);
-        run.end.then(onEnd, onEnd);
-      });
-    } catch (thrown) {
-      if (created) await webhooks.withdraw(created, thrown);
-      onEnd();
-      throw thrown;
-    }
+  #requireWebhooks(): Webhooks {
+    if (this.#webhooks) return this.#webhooks;
+    throw new AgentmaticError(
+      "FailedPrecondition",
+      "webhook: webhooks are disabled. Set webhooks.secret on the coordinator.",
+    );
   }
 
-  async #accept(request: BoundRequest, onAccepted?: (run: AcceptedRun) => Promise<void>): Promise<RunView> {
+  /** Delivers the webhook of a run that has ended, without waiting for the next poll. */
+  #report({ runId, webhook }: RunSpec): void {
+    if (webhook !== undefined) this.#webhooks?.onRunEnded(runId, webhook);
+  }
+
+  async #accept(request: BoundRequest): Promise<RunView> {
     const handle = await this.#coordinator.start(request);
     handle.end.catch(() => undefined);
     const { record } = handle;
@@ -497,7 +510,8 @@ export class RunsService implements RunsApi {
       // This is a duplicate submission. Its unread subscription would block the run through backpressure.
       else await handle.events[Symbol.asyncIterator]().return?.();
     }
-    await onAccepted?.(handle);
+    const webhook = record.spec.webhook ?? request.webhook;
+    if (webhook !== undefined) this.#webhooks?.watch(record.spec.runId, webhook, handle.end);
     return runView(record);
   }
 

@@ -30,6 +30,7 @@ import {
   threadStatuses,
 } from "../run/api/thread-search-and-store-api.ts";
 import type { GraphDescription, Timeline, TimelineRequest } from "../run/api/timeline-and-graph-api.ts";
+import { isRejectedAnswer } from "../run/chain-links.ts";
 import { checkId, checkZone, zoned, zoneOf } from "../run/ids.ts";
 import { isPlaceholderRun } from "../run/lifecycle/claim-only-runs.ts";
 import { type Owner, ownerOf } from "../run/owner.ts";
@@ -52,6 +53,8 @@ import {
   threadRecordPrefix,
 } from "../run/store/thread-record.ts";
 import { executeSearch, searchIndexOf } from "../search/execute-search.ts";
+import { threadStatusAfter } from "../search/scanning-index.ts";
+import { readCurrentRun } from "../waits/chain/read-chain.ts";
 import { deleteInbox } from "../waits/signal-inbox.ts";
 import { listGraphs } from "./operations/list-graphs.ts";
 import { readTimeline } from "./operations/read-timeline.ts";
@@ -68,6 +71,13 @@ export interface DataServiceOptions {
 }
 
 const stoppedStatuses: readonly ThreadStatus[] = ["interrupted", "error"];
+/** The index goes by a thread's last run, which may be a rejected answer, and cannot tell what a state update did. */
+const indexedAs: Readonly<Record<ThreadStatus, readonly ThreadStatus[]>> = {
+  idle: ["idle", ...stoppedStatuses],
+  interrupted: stoppedStatuses,
+  error: ["error"],
+  busy: ["busy"],
+};
 
 type Writer = Owner & Pick<ItemAccess, "residency">;
 
@@ -100,11 +110,8 @@ export class DataService implements DataApi {
   async searchThreads(request: SearchThreadsRequest): Promise<ThreadsPage> {
     const { views, ...cursor } = await executeSearch(this.#saver, request, {
       statuses: threadStatuses,
-      // The index cannot tell that a state update has made a stopped thread idle.
       find: (index, query) =>
-        index.threads(
-          query.statuses?.includes("idle") ? { ...query, statuses: [...query.statuses, ...stoppedStatuses] } : query,
-        ),
+        index.threads({ ...query, statuses: query.statuses?.flatMap((status) => indexedAs[status]) }),
       load: async (hit, { terms, statuses = threadStatuses }) => {
         if (!this.#allows(request, await this.#enforcer.threadRule(hit.id))) return undefined;
         const thread = await this.#viewThread(hit);
@@ -296,9 +303,13 @@ export class DataService implements DataApi {
     throw new AgentmaticError("NotFound", `Thread ${threadId} was not found. Create it, or submit a run to it.`);
   }
 
-  async #viewThread({ id, status, createdAtMs, lastRunId }: ThreadHit): Promise<ThreadView> {
+  async #viewThread({ id, status: indexed, createdAtMs, lastRunId }: ThreadHit): Promise<ThreadView> {
     const record = await loadThreadRecord(this.#saver, id);
-    const last = lastRunId === undefined ? undefined : (await this.#loadRun(lastRunId))?.spec;
+    const lastRun = lastRunId === undefined ? undefined : await this.#loadRun(lastRunId);
+    const last = lastRun?.spec;
+    const mayBeRejected = indexed === "error" && lastRun && (last?.kind === "update" || isRejectedAnswer(lastRun));
+    const current = mayBeRejected && (await readCurrentRun(this.#saver, id));
+    const status = current ? threadStatusAfter(current.state.status) : indexed;
     const isResolved = last?.kind === "update" && stoppedStatuses.includes(status) && (await this.#isComplete(id));
     return {
       threadId: id,

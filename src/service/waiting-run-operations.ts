@@ -1,33 +1,60 @@
-/** Wakes, signals, cancels and describes the runs that are in a durable wait. */
+/** Connects run chains to a coordinator: fires their timers, and delivers their signals. */
 import { endInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
-import { AgentmaticError } from "../errors.ts";
-import type { RunView, RunWait } from "../run/api/runs-api.ts";
 import { checkId } from "../run/ids.ts";
 import { checkContext } from "../run/request/field-validators.ts";
 import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
-import type { RunRecord } from "../run/run-record.ts";
-import { writeDocument } from "../run/store/collections.ts";
-import { encodeTimer, type Timer } from "../run/store/timer-documents.ts";
-import { earliestWakeMs, type WaitInterrupt } from "../waits/pending-waits.ts";
+import type { BoundRequest } from "../run/runner-interface.ts";
+import type { Timer } from "../run/store/timer-documents.ts";
+import { readNextRun } from "../waits/chain/read-chain.ts";
+import { RunChain } from "../waits/chain/run-chain.ts";
 import { readWaitStatus } from "../waits/read-wait-status.ts";
 import { sendSignal } from "../waits/send-signal.ts";
 import { TimerScheduler } from "../waits/timer-scheduler.ts";
-import { buildWakeRequest, wakeRunId } from "../waits/wake-run-request.ts";
 import type { CallerRule } from "./bind-caller-residency-rule.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
-import { WaitingRunWebhooks } from "./webhooks/waiting-run-webhooks.ts";
+import type { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
 
 export class WaitingRuns {
   readonly #coordinator: CoordinatorCore;
   readonly #scheduler: TimerScheduler;
-  readonly #webhooks: WaitingRunWebhooks;
+  readonly #webhooks: ChainWebhooks;
+  readonly chain: RunChain;
 
-  constructor(coordinator: CoordinatorCore) {
+  /** `accept` starts a run and buffers its events. */
+  constructor(
+    coordinator: CoordinatorCore,
+    webhooks: ChainWebhooks,
+    accept: (request: BoundRequest) => Promise<unknown>,
+  ) {
     const { saver, ports } = coordinator;
     this.#coordinator = coordinator;
-    this.#webhooks = new WaitingRunWebhooks(saver, ports);
+    this.#webhooks = webhooks;
+    this.chain = new RunChain({
+      saver,
+      ports,
+      isInRegion: (threadId) => this.#isInRegion(threadId),
+      cancelRun: (runId) => coordinator.cancel(runId),
+      async start(request, { spec: { streams = [] } }, cancel) {
+        await coordinator.connect();
+        const graph = await resolveGraphVersion(
+          coordinator,
+          request.graph.name,
+          request.threadId,
+          request.graph.version,
+        );
+        // A cancellation is not dispatched, because an older worker might take it for a resume.
+        if (cancel) await coordinator.accept({ ...request, graph });
+        else
+          await accept({
+            ...request,
+            graph,
+            events: streams.length > 0 ? [...streams, "updates"] : [],
+            earlyUpdates: true,
+          });
+      },
+    });
     this.#scheduler = new TimerScheduler({
       saver,
       ports,
@@ -37,6 +64,8 @@ export class WaitingRuns {
     });
     coordinator.onInterrupted((end) => {
       if (endInterrupts(end).some(({ wait }) => wait)) this.#scheduler.pollNow();
+      // If this fails, the record still shows the cancellation, so answers are rejected and a timer ends the wait.
+      this.#completeCancellation(end.runId).catch(() => undefined);
     });
   }
 
@@ -70,49 +99,11 @@ export class WaitingRuns {
     return { duplicate };
   }
 
-  /** Cancels the wait or wake run that continues this run, if there is one. Returns the last run of that chain. */
-  async cancel(run: RunRecord): Promise<RunRecord> {
-    if (run.state.status !== "interrupted" || !(await this.#cancelWait(run))) return run;
-    const nextRunId = wakeRunId(run.spec.runId);
-    await this.#coordinator.cancel(nextRunId);
-    const wakeRun = await this.#coordinator.get(nextRunId);
-    return wakeRun ? await this.cancel(wakeRun) : run;
-  }
-
-  /** Returns whether the run now has a wake run. */
-  async #cancelWait(run: RunRecord): Promise<boolean> {
-    const { saver, ports } = this.#coordinator;
-    const { runId, threadId } = run.spec;
-    if (await this.#isInRegion(threadId)) {
-      const { kind } = await readWaitStatus(saver, run, ports);
-      if (kind === "none") return false;
-      if (kind !== "undecided") {
-        if (kind !== "woken") await this.#startWakeRun(run, true);
-        await this.#webhooks.passOn(run.spec);
-        return true;
-      }
-    } else if ((await saver.getRun(wakeRunId(runId)))?.spec.threadId === threadId) return true;
-    // This process may not read the checkpoint, or an answer is being validated. A timer completes the cancellation.
-    await writeDocument(saver, encodeTimer({ dueMs: ports.clock.wallMs(), runId, threadId, cancel: true }, ports.ids));
-    return false;
-  }
-
-  /** Says what an interrupted run is waiting for, or which run continued it. */
-  async describe(run: RunRecord): Promise<Pick<RunView, "waiting" | "nextRunId">> {
-    const { saver, ports } = this.#coordinator;
-    if (!(await this.#isInRegion(run.spec.threadId))) return {};
-    const status = await readWaitStatus(saver, run, ports);
-    if (status.kind === "woken") return { nextRunId: status.wakeRun.spec.runId };
-    return "waits" in status ? { waiting: describeWaits(status.waits) } : {};
-  }
-
-  /** Arranges for the run's wake run, if it gets one, to be reported to the same URL. */
-  async carryWebhook(runId: string, url: string): Promise<void> {
-    const { saver, ports } = this.#coordinator;
+  /** Ends the pause of a run whose cancellation arrived just as it paused. */
+  async #completeCancellation(runId: string): Promise<void> {
+    const { saver } = this.#coordinator;
     const run = await saver.getRun(runId);
-    if (!run || (await readWaitStatus(saver, run, ports)).kind === "none") return;
-    await this.#webhooks.hold(run.spec, url);
-    if ((await readWaitStatus(saver, run, ports)).kind === "woken") await this.#webhooks.passOn(run.spec);
+    if (run?.state.cancelRequested && !(await readNextRun(saver, run))) await this.chain.cancel(run);
   }
 
   /** Unlike `checkThread`, this does not count as a residency violation in the metrics. */
@@ -125,42 +116,14 @@ export class WaitingRuns {
     const { saver, ports } = this.#coordinator;
     const run = await saver.getRun(runId);
     // The thread is a copy, or it was deleted and the run's ID has been reused.
-    if (run && run.spec.threadId !== threadId) return true;
-    const kind = run ? (await readWaitStatus(saver, run, ports)).kind : "none";
-    if (kind === "undecided") return false;
-    if (!run || kind === "none") await this.#webhooks.discard(runId);
-    else if (cancel) await this.cancel(run);
-    else if (kind !== "waiting") {
-      if (kind === "due") await this.#startWakeRun(run);
-      await this.#webhooks.passOn(run.spec);
+    if (run?.spec.threadId !== threadId) return true;
+    if (cancel) await this.chain.cancel(run);
+    else {
+      const { kind } = await readWaitStatus(saver, run, ports);
+      if (kind === "undecided" || kind === "waiting") return kind === "waiting";
+      if (kind === "due") await this.chain.wake(run);
     }
+    await this.#webhooks.passOn(run);
     return true;
   }
-
-  async #startWakeRun(run: RunRecord, cancel?: boolean): Promise<void> {
-    const coordinator = this.#coordinator;
-    const request = buildWakeRequest(run, cancel);
-    await coordinator.connect();
-    const graph = await resolveGraphVersion(coordinator, request.graph.name, request.threadId, request.graph.version);
-    try {
-      const { end } = await coordinator.start({ ...request, graph });
-      end.catch(() => undefined);
-    } catch (thrown) {
-      // A wake-up and a cancellation share an ID, and the first to be admitted wins.
-      const winner = AgentmaticError.is(thrown, "AlreadyExists") ? await coordinator.get(request.runId!) : undefined;
-      if (winner?.spec.threadId !== request.threadId) throw thrown;
-    }
-  }
-}
-
-/** Describes the wait that runs out first. */
-function describeWaits(waits: readonly WaitInterrupt[]): RunWait {
-  const earliestMs = earliestWakeMs(waits);
-  const { wait, node } = waits.find((candidate) => candidate.wait.untilMs === earliestMs) ?? waits[0]!;
-  const { kind, signal, untilMs } = wait;
-  const activity = { sleep: "sleeps", signal: `waits for signal "${signal}"`, deadline: "waits for an answer" }[kind];
-  const until = untilMs === undefined ? "" : ` until ${new Date(untilMs).toISOString()}`;
-  const others = waits.length > 1 ? ` (first of ${waits.length} waits)` : "";
-  const message = `Node "${node}" ${activity}${until}${others}.`;
-  return { reason: kind, message, ...(untilMs === undefined ? {} : { untilMs }) };
 }

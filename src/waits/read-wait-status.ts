@@ -1,11 +1,11 @@
 /** Reads from the store whether a run is waiting. The result may be stale, so a wake run checks again under its claim. */
 import type { Saver, StoredCheckpoint } from "../checkpoint/saver.ts";
 import type { Ports } from "../ports.ts";
+import { wakeRunId } from "../run/chain-links.ts";
 import { isTerminal, type RunRecord } from "../run/run-record.ts";
 import { activeRun, type RunStore } from "../run/store/run-store-interface.ts";
 import { awaitsSignal, pendingWaits, raisedWaits, selectEndedWaits, type WaitInterrupt } from "./pending-waits.ts";
 import { SignalInbox } from "./signal-inbox.ts";
-import { wakeRunId } from "./wake-run-request.ts";
 
 export type WaitStatus =
   /** `due` means that the wake run should start now. */

@@ -3,12 +3,11 @@
  * only one however many timers, signals and cancellations race to start it.
  */
 import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
-import { deriveRunId } from "../run/derive-run-id.ts";
+import { wakeRunId } from "../run/chain-links.ts";
 import { toolFingerprint } from "../run/graph-version.ts";
-import { ownerOf } from "../run/owner.ts";
-import type { JsonObject } from "../run/request/json-types.ts";
 import { currentGraph, type RunRecord, type RunSpec } from "../run/run-record.ts";
 import type { BoundRequest } from "../run/runner-interface.ts";
+import { inheritOptions } from "./chain/inherit-options.ts";
 
 /** The part of a resume run's input that makes it a wake run. */
 export interface WakeInput {
@@ -20,13 +19,13 @@ export interface WakeInput {
   readonly submittedVersion?: string;
 }
 
-/** Longer IDs are shortened, to leave room for the suffix within the ID limit. */
-const maxBaseBytes = 200;
-
-/** Returns `order~wake1` for `order`, `order~wake2` for `order~wake1`, and so on. */
-export function wakeRunId(runId: string): string {
-  const [, base = runId, count = "0"] = /^(.*)~wake([1-9]\d{0,11})$/s.exec(runId) ?? [];
-  return deriveRunId(base, `~wake${Number(count) + 1}`, maxBaseBytes);
+/** Returns undefined for any other run. The retry of a wake run has the same input but another ID. */
+export function wakeInputOf({ runId, kind, input }: RunSpec): WakeInput | undefined {
+  if (kind !== "resume" || !runId.includes("~wake")) return undefined;
+  const { wake, answers } = (decodeValue(input) ?? {}) as { wake?: WakeInput; answers?: { kind?: string } };
+  return answers?.kind === "none" && typeof wake?.after === "string" && wakeRunId(wake.after) === runId
+    ? wake
+    : undefined;
 }
 
 /** Returns the graph version that the caller submitted. A wake run itself may name a later one. */
@@ -41,8 +40,7 @@ export function submittedGraph({ runId, kind, input, graph }: RunSpec): RunSpec[
  * A cancellation that arrived just as the run began to wait is carried over.
  */
 export function buildWakeRequest(waiting: RunRecord, cancel: boolean = waiting.state.cancelRequested): BoundRequest {
-  const { runId, threadId, correlationId, metadata, settings } = waiting.spec;
-  const { maxSteps, maxAttempts, deadlineMs, key, priority } = waiting.spec;
+  const { runId, threadId } = waiting.spec;
   const { version } = submittedGraph(waiting.spec);
   const wake: WakeInput = { after: runId, cancel, ...(toolFingerprint(version) && { submittedVersion: version }) };
   return {
@@ -51,14 +49,7 @@ export function buildWakeRequest(waiting: RunRecord, cancel: boolean = waiting.s
     graph: currentGraph(waiting),
     kind: "resume",
     input: encodeValue({ answers: { kind: "none" }, wake }),
-    context: { correlationId, ...ownerOf(waiting.spec) },
     events: [],
-    maxAttempts,
-    ...(maxSteps === 0 ? {} : { maxSteps }),
-    ...(deadlineMs === undefined ? {} : { deadlineMs }),
-    ...(key === undefined ? {} : { key }),
-    ...(priority === undefined ? {} : { priority }),
-    ...(settings ? { settings } : {}),
-    ...(metadata === undefined ? {} : { metadata: JSON.parse(metadata) as JsonObject }),
+    ...inheritOptions(waiting.spec, "wake"),
   };
 }

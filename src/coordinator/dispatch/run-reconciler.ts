@@ -29,7 +29,7 @@ export interface RunReconcilerOptions extends Omit<PlacerOptions, "unplaced"> {
   readonly runs: TrackedRunIndex;
   readonly backlog: BacklogStats;
   readonly sweepers: PerZoneInstances<RecoverySweeper>;
-  readonly onInterrupted: (end: RunEnd) => void;
+  readonly onEnded: (end: RunEnd, spec: RunRecord["spec"]) => void;
   readonly activity: ThroughputHistory;
   readonly onHandoff: (runId: string, workerId: string, reason: HandoffReason) => void;
 }
@@ -304,7 +304,7 @@ export class RunReconciler implements UnplacedRunHandler {
     this.#options.backlog.recordCompletion(tracked.key, this.#options.ports.clock.monotonicMs());
     this.#untrack(tracked);
     tracked.finish(end);
-    if (end.status === "interrupted") this.#options.onInterrupted(end);
+    this.#options.onEnded(end, tracked.record.spec);
     if (!tracked.hadEnded) {
       this.#options.activity.recordEnd(end.status);
       this.#options.metrics.add(metricNames.runs, 1, { status: end.status });

@@ -21,7 +21,8 @@ import { type Metrics, noMetrics } from "../../telemetry/metrics/metrics-interfa
 import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-id-attributes.ts";
 import { noSpan, noSpans, type Span, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
-import { submittedGraph } from "../../waits/wake-run-request.ts";
+import { findStaleAnswer } from "../../waits/chain/answer-binding.ts";
+import { submittedGraph, wakeInputOf } from "../../waits/wake-run-request.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { runAttributes, runIdAttributes } from "../events/tracing-span-attributes.ts";
 import { openJournal } from "../persistence/buffered-journals.ts";
@@ -170,7 +171,7 @@ class RunAttempt {
       runSubgraph: new SubgraphRunner().run,
     };
     this.#runtime = this.#createRuntime();
-    if (state.cancelRequested) cancellation.cancel();
+    if (state.cancelRequested || wakeInputOf(spec)?.cancel) cancellation.cancel();
   }
 
   run(): Promise<RunEnd> {
@@ -182,6 +183,7 @@ class RunAttempt {
       this.#cancellation.throwIfStopped();
       if (this.#span.recording) await this.#linkInterruptedRun();
       const { plan, claim } = this.#options;
+      if (claim.record.spec.chain?.questions) await this.#checkAnswer();
       const submitted = submittedGraph(claim.record.spec);
       if (toolsDiffer(plan, submitted, this.#settings.tools)) await this.#loadCallerTools(submitted);
       const result = await this.#runtime.run();
@@ -215,6 +217,12 @@ class RunAttempt {
     const { residency, content } = this.#scope;
     const trace = sanitizeTraceContext(before?.spec.trace, isRestricted(residency, content));
     if (trace) this.#span.link(trace);
+  }
+
+  async #checkAnswer(): Promise<void> {
+    const { saver, claim, ports } = this.#options;
+    const error = await asInfrastructureCall(retryStoreCall(ports, () => findStaleAnswer(saver, claim)));
+    if (error) throw error;
   }
 
   async #loadCallerTools(submitted: GraphRef): Promise<void> {

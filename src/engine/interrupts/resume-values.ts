@@ -132,7 +132,7 @@ export function buildForkWrites(
  */
 function nestedInterruptError(id: string): AgentmaticError {
   const text = `resume.${id}: cannot resume this interrupt in a fork, because a fork restarts its subgraphs and durable calls. Call invoke(null, config) on the checkpoint first, then resume the new interrupt.`;
-  return new AgentmaticError("FailedPrecondition", text);
+  return new AgentmaticError("FailedPrecondition", text, { details: { field: `resume.${id}` } });
 }
 
 export function earlierResumeValues(stored: StoredCheckpoint, taskId: string): readonly StoredResumeValue[] {
@@ -187,7 +187,7 @@ function assignSingleValue(
   if (open.length === 0) {
     const text =
       "Cannot resume: the thread has no pending interrupt. To continue after a breakpoint, a failure or updateState(), call invoke(null, config). To update the state and resume together, pass new Command({ update, resume }).";
-    throw new AgentmaticError("FailedPrecondition", text);
+    throw new AgentmaticError("FailedPrecondition", text, { details: { field: "resume" } });
   }
   const ids = open.map(({ id }) => id).join(", ");
   throw invalid(

@@ -13,6 +13,7 @@ import {
 import type { Saver, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
+import { wakeRunId } from "../../run/chain-links.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import { writeDocument } from "../../run/store/collections.ts";
 import { encodeTimer } from "../../run/store/timer-documents.ts";
@@ -26,7 +27,7 @@ import {
 } from "../../waits/pending-waits.ts";
 import { readActiveWaits } from "../../waits/read-wait-status.ts";
 import { SignalInbox } from "../../waits/signal-inbox.ts";
-import { type WakeInput, wakeRunId } from "../../waits/wake-run-request.ts";
+import type { WakeInput } from "../../waits/wake-run-request.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import { earlierResumeValues } from "../interrupts/resume-values.ts";
 import { isApprovalRequest } from "../interrupts/tool-approval-positions.ts";

@@ -5,6 +5,7 @@ import type { Timers } from "../../ports.ts";
 import { moveRun } from "../../run/api/move-run-to-version.ts";
 import type { JoinOptions, MoveOptions, OnDisconnect, RunsApi, SubmitRequest } from "../../run/api/runs-api.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
+import { checkOneOf } from "../../run/request/field-validators.ts";
 import type { RunStatus } from "../../run/run-record.ts";
 import { keepAliveJsonResponse } from "../keep-alive-json-response.ts";
 import {
@@ -64,7 +65,7 @@ export function addRunRoutes(
       ),
     );
   });
-  app.get("/runs/:id", async (c) => c.json(await runs.get(c.req.param("id"))));
+  app.get("/runs/:id", async (c) => c.json(await runs.get(c.req.param("id"), parseFollow(c))));
   app.delete("/runs/:id", async (c) => c.json(await runs.cancel(c.req.param("id"))));
   app.post("/runs/:id/move", async (c) => {
     const options = await readBody<MoveOptions>(c.req.raw, ["version"]);
@@ -72,8 +73,8 @@ export function addRunRoutes(
   });
   app.post("/runs/:id/retry", async (c) => c.json(await runs.retry(c.req.param("id")), 201));
   app.get("/runs/:id/result", async (c) => {
-    const { onDisconnect, output } = parseJoinOptions(c);
-    const result = runs.wait(c.req.param("id"), omitUndefined({ onDisconnect, output }), requestSignal(c));
+    const { onDisconnect, output, follow } = parseJoinOptions(c);
+    const result = runs.wait(c.req.param("id"), omitUndefined({ onDisconnect, output, follow }), requestSignal(c));
     const response = await keepAliveJsonResponse(result, timers, errorResponse);
     // Keeps the headers that the application's middleware has set.
     return c.newResponse(response.body, response);
@@ -137,5 +138,12 @@ function parseJoinOptions(c: RunsContext, defaultKinds = defaultEventKinds): Joi
     events: events ? (events.split(",") as EventKind[]) : defaultKinds,
     ...(onDisconnect ? { onDisconnect: onDisconnect satisfies OnDisconnect } : {}),
     ...parseDelivery(c),
+    ...parseFollow(c),
   };
+}
+
+function parseFollow({ req }: RunsContext): Pick<JoinOptions, "follow"> | undefined {
+  const follow = req.query("follow") ?? "false";
+  checkOneOf("follow", follow, ["true", "false", "waits"]);
+  return follow === "false" ? undefined : { follow: follow === "waits" ? follow : true };
 }

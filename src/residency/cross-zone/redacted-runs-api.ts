@@ -85,6 +85,7 @@ export function redactRun(run: RunView, supplied: CallerSuppliedIds): RunView {
     ...(checkpointId === undefined ? {} : { checkpointId }),
     ...(error ? { error: redactedErrorValue(error.code) } : {}),
     ...(run.nextRunId === undefined ? {} : { nextRunId: run.nextRunId }),
+    ...(run.submittedRunId === undefined ? {} : { submittedRunId: run.submittedRunId }),
     history: [],
     ...(run.waiting
       ? { waiting: { reason: run.waiting.reason, message: "Details are only available inside the residency zone." } }

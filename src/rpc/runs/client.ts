@@ -2,6 +2,7 @@
 import { createClient, type Transport } from "@connectrpc/connect";
 import { AgentmaticError } from "../../errors.ts";
 import type { RunResult, RunsApi } from "../../run/api/runs-api.ts";
+import { toGetOptions } from "../../run/api/runs-api.ts";
 import { kindsToWire } from "../conversion/common-proto-messages.ts";
 import { statusToWire } from "../conversion/enums.ts";
 import { fromConnectError } from "../conversion/errors.ts";
@@ -13,6 +14,7 @@ import { MultiplexClient, type MultiplexOptions } from "./multiplex-client.ts";
 import {
   deliveryToWire,
   fleetFromWire,
+  followToWire,
   frameFromWire,
   onDisconnectToWire,
   optionalString,
@@ -60,10 +62,16 @@ export function runClient(transport: Transport, multiplex?: MultiplexOptions): R
         const multiplexed = small && (await multiplexer?.call({ case: "submit", value }, signal));
         return runFromWire("run", (multiplexed || (await client.submit(value, options))).run);
       }),
-    wait: (runId, { onDisconnect, encoded = false, output } = {}, signal) =>
+    wait: (runId, { onDisconnect, encoded = false, output, follow } = {}, signal) =>
       unaryCall(signal, async (options) => {
         const { omitOutput } = deliveryToWire({ output });
-        const value = { runId, encoded, omitOutput, onDisconnect: onDisconnectToWire(onDisconnect) };
+        const value = {
+          runId,
+          encoded,
+          omitOutput,
+          ...followToWire(follow),
+          onDisconnect: onDisconnectToWire(onDisconnect),
+        };
         // Only encoded results are multiplexed, because their size is limited.
         const multiplexed = encoded && (await multiplexer?.call({ case: "wait", value }, signal));
         if (multiplexed) return resultFromWire("result", multiplexed.result);
@@ -71,7 +79,7 @@ export function runClient(transport: Transport, multiplex?: MultiplexOptions): R
         const request = { ...value, resultOnly: true, events: kindsToWire(["custom"]) };
         return await readResult(runId, client.join(request, options));
       }),
-    async *join(runId, { after = "", events = [], encoded = false, onDisconnect, ...delivery } = {}, signal) {
+    async *join(runId, { after = "", events = [], encoded = false, onDisconnect, follow, ...delivery } = {}, signal) {
       const stopped = new AbortController();
       const combined = signal ? AbortSignal.any([signal, stopped.signal]) : stopped.signal;
       const request = {
@@ -79,6 +87,7 @@ export function runClient(transport: Transport, multiplex?: MultiplexOptions): R
         after,
         encoded,
         ...deliveryToWire(delivery),
+        ...followToWire(follow),
         events: kindsToWire(events),
         onDisconnect: onDisconnectToWire(onDisconnect),
       };
@@ -93,8 +102,11 @@ export function runClient(transport: Transport, multiplex?: MultiplexOptions): R
         stopped.abort();
       }
     },
-    get: (runId, signal) =>
-      unaryCall(signal, async (options) => runFromWire("run", (await client.get({ runId }, options)).run)),
+    get(runId, given) {
+      const { follow, signal } = toGetOptions(given);
+      const request = { runId, ...followToWire(follow) };
+      return unaryCall(signal, async (options) => runFromWire("run", (await client.get(request, options)).run));
+    },
     list: (request = {}, signal) =>
       unaryCall(signal, async (options) => {
         const { statuses = [], ...others } = request;

@@ -4,6 +4,7 @@ import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf
 import type {
   EncodedRun,
   FleetStatus,
+  Follow,
   InterruptView,
   JoinedEvent,
   JoinFrame,
@@ -23,7 +24,7 @@ import { checkOneOf } from "../../run/request/field-validators.ts";
 import { type CallerContext, normalizeRunContext } from "../../run/request/normalize-run-context.ts";
 import { normalizeScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
 import type { Durability, RunSettings } from "../../run/request/run-settings.ts";
-import type { HandoffReason, Priority } from "../../run/run-record.ts";
+import type { HandoffReason, Priority, RunAnswer } from "../../run/run-record.ts";
 import {
   contextFromWire,
   contextToWire,
@@ -91,6 +92,8 @@ export function runToWire(run: RunView): wire.Run {
     error: run.error && errorToWire(run.error),
     waiting: run.waiting,
     nextRunId: run.nextRunId ?? "",
+    submittedRunId: run.submittedRunId ?? "",
+    answer: run.answer && { ...run.answer, at: timestampFromMs(run.answer.atMs) },
     metadata: run.metadata && objectToWire("metadata", run.metadata),
     history: run.history.map(({ attempt, worker, reason, atMs, nextVersion = "" }) => ({
       attempt,
@@ -122,6 +125,8 @@ export function runFromWire(path: string, message: wire.Run | undefined): RunVie
     ...(run.error ? { error: errorFromWire(run.error) } : {}),
     ...(run.waiting ? { waiting: waitFromWire(run.waiting) } : {}),
     ...optionalString("nextRunId", run.nextRunId),
+    ...optionalString("submittedRunId", run.submittedRunId),
+    ...(run.answer ? { answer: answerFromWire(run.answer) } : {}),
     history: run.history.map(({ attempt, workerId, reason, at, nextVersion }) => ({
       attempt,
       worker: workerId,
@@ -160,6 +165,20 @@ export function resultFromWire(path: string, message: wire.RunResult | undefined
 function interruptToWire(interrupt: InterruptView, budget: ValueBudget): wire.Interrupt {
   const [value, valueJson] = encodeResponseJson("value", interrupt.value, budget);
   return create(wire.InterruptSchema, { id: interrupt.id, value, valueJson });
+}
+
+function answerFromWire({ caller, user, at }: wire.RunAnswer): RunAnswer {
+  return { ...optionalString("caller", caller), ...optionalString("user", user), atMs: msOf(at) };
+}
+
+type WireFollow = Pick<wire.GetRequest, "follow" | "followOnlyWaits">;
+
+export function followToWire(follow: Follow | undefined): WireFollow {
+  return { follow: Boolean(follow), followOnlyWaits: follow === "waits" };
+}
+
+export function followFromWire({ follow, followOnlyWaits }: WireFollow): { readonly follow: Follow } | undefined {
+  return follow ? { follow: followOnlyWaits ? "waits" : true } : undefined;
 }
 
 function waitFromWire({ reason, message, untilMs }: wire.RunWait): RunWait {

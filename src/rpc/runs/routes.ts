@@ -27,6 +27,7 @@ import { serveMultiplexedCalls } from "./multiplex-server.ts";
 import {
   deliveryFromWire,
   fleetToWire,
+  followFromWire,
   frameToWire,
   listedScheduleToWire,
   onDisconnectFromWire,
@@ -67,11 +68,13 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     const run = await runs.submit({ ...submissionFromWire(message), ...resolveRunOptions(caller, message.options) });
     return { run: runToWire(run) };
   };
-  const wait = async ({ runId, onDisconnect, encoded, omitOutput }: WaitRequest, { signal }: Caller) => {
+  const wait = async (request: WaitRequest, { signal }: Caller) => {
+    const { runId, onDisconnect, encoded, omitOutput } = request;
     const waitOptions = {
       encoded,
       onDisconnect: onDisconnectFromWire(onDisconnect),
       ...deliveryFromWire({ omitOutput }),
+      ...followFromWire(request),
     };
     const result = await runs.wait(runId, waitOptions, signal);
     return { result: resultToWire(result) };
@@ -123,13 +126,14 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
           onDisconnect: onDisconnectFromWire(onDisconnect),
           encoded,
           ...deliveryFromWire(request),
+          ...followFromWire(request),
         };
         const frames = request.resultOnly
           ? resultFrame(runs, runId, joinOptions, signal)
           : runs.join(runId, joinOptions, signal);
         for await (const frame of withHeartbeats(frames, undefined, timers)) yield frame ? frameToWire(frame) : {};
       }, mapError),
-    get: unary(async ({ runId }) => ({ run: runToWire(await runs.get(runId)) })),
+    get: unary(async (request) => ({ run: runToWire(await runs.get(request.runId, followFromWire(request))) })),
     list: unary(async ({ statuses, threadId, graph, caller, user, after, limit }) => {
       const page = await runs.list({
         statuses: statuses.map((status, index) => statusFromWire(`statuses[${index}]`, status)),

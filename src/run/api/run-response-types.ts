@@ -1,7 +1,7 @@
 /** A run as the API reports it. */
 import type { ErrorValue } from "../../errors.ts";
 import type { JsonObject } from "../request/json-types.ts";
-import type { AttemptRecord, RunStatus } from "../run-record.ts";
+import type { AttemptRecord, RunAnswer, RunStatus } from "../run-record.ts";
 import type { GraphRef } from "../worker-protocol-types.ts";
 
 export interface RunView {
@@ -33,6 +33,10 @@ export interface RunView {
   readonly waiting?: RunWait;
   /** The wake run that continued the thread after this run's durable wait. Set by `get`. */
   readonly nextRunId?: string;
+  /** The first run of the chain, if this run continues one after a wait, an answer or a failure. */
+  readonly submittedRunId?: string;
+  /** Who gave the chain's latest answer up to this run, and when. */
+  readonly answer?: RunAnswer;
 }
 
 /**

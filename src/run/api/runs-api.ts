@@ -101,7 +101,25 @@ export interface UpdateStateRequest extends NewRunOptions {
 
 export type OnDisconnect = "continue" | "cancel";
 
+/** `true` follows a run through its waits, answers and retries. `"waits"` stops where a caller resumed the thread. */
+export type Follow = boolean | "waits";
+
+export interface GetOptions {
+  /** Reports the latest run of the chain instead of the named one. Default: false. */
+  readonly follow?: Follow | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+export function toGetOptions(options: GetOptions | AbortSignal | undefined): GetOptions {
+  return options && "aborted" in options ? { signal: options } : (options ?? {});
+}
+
 export interface WaitOptions extends Pick<DeliveryOptions, "output"> {
+  /**
+   * Stays with the work through sleeps and signal waits, and through the answers and retries that were already given. The
+   * call ends when the work ends or needs an answer. Default: false, which covers one run record.
+   */
+  readonly follow?: Follow | undefined;
   /**
    * What happens to the run if the caller disconnects before it ends. A broken connection counts as a disconnect even
    * if the caller reconnects elsewhere; a server shutdown does not. Default: `continue`.
@@ -300,15 +318,15 @@ export interface RunsApi extends Partial<DataApi> {
   /** Streams the run's events from the start or from `options.after`. The last frame is the result. */
   join(runId: string, options?: JoinOptions, signal?: AbortSignal): AsyncIterable<JoinFrame>;
   /** Returns a run's current status. Throws `NotFound` if it does not exist. */
-  get(runId: string, signal?: AbortSignal): Promise<RunView>;
+  get(runId: string, options?: GetOptions | AbortSignal): Promise<RunView>;
   list(request?: ListRunsRequest, signal?: AbortSignal): Promise<RunsPage>;
   /**
-   * Requests cancellation. For a run that stopped at a durable wait, it cancels the wait or the latest wake run, and returns
-   * that wake run. Does nothing if the run has ended in any other way.
+   * Cancels the work wherever it has got to, including a wait or an unanswered interrupt, and returns its latest run. Does
+   * nothing if the work has ended.
    */
   cancel(runId: string, signal?: AbortSignal): Promise<RunView>;
   /**
-   * Continues a failed, cancelled or dead-lettered run as a new run, whose ID is derived from the old one.
+   * Continues failed, cancelled or dead-lettered work from the latest run of its chain, as a new run with a derived ID.
    *
    * @throws `ThreadBusy` if the thread has an unfinished run, unless the old run never applied its input.
    * `FailedPrecondition` if there is nothing to retry or the thread has advanced since.

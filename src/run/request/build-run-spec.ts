@@ -6,7 +6,7 @@ import type { Mutable } from "../../util/mutable-type.ts";
 import { type EventKind, provisionalKinds } from "../events/run-event.ts";
 import { checkId, newRunId, zoneOf } from "../ids.ts";
 import { ownerOf } from "../owner.ts";
-import { type Priority, priorities, type RunKind, type RunSpec } from "../run-record.ts";
+import { type ChainLink, type Priority, priorities, type RunKind, type RunSpec } from "../run-record.ts";
 import type { GraphRef, RunContext } from "../worker-protocol-types.ts";
 import { checkContext, checkCount, checkLength, checkOneOf } from "./field-validators.ts";
 import { hashRunInput } from "./hash-run-input.ts";
@@ -34,7 +34,11 @@ export interface SpecFields {
   readonly key?: string;
   readonly priority?: Priority;
   readonly metadata?: JsonObject;
+  readonly webhook?: string;
   readonly events?: readonly EventKind[];
+  /** The kinds that earlier runs of the chain emitted, and its readers still expect. */
+  readonly streams?: readonly EventKind[];
+  readonly chain?: ChainLink;
 }
 
 /** Settings are limited in size because every claim reads them. */
@@ -96,8 +100,12 @@ export function buildRunSpec(fields: SpecFields, ports: Ports): RunSpec {
   if (context.residency) spec.residency = { regions: [...context.residency.regions] };
   if (fields.key !== undefined) spec.key = fields.key;
   if (fields.priority !== undefined) spec.priority = fields.priority;
-  const streams = fields.events?.filter((kind) => provisionalKinds.includes(kind));
-  if (streams?.length) spec.streams = [...new Set(streams)];
+  const streams = [...(fields.streams ?? []), ...(fields.events ?? [])].filter((kind) =>
+    provisionalKinds.includes(kind),
+  );
+  if (streams.length > 0) spec.streams = [...new Set(streams)];
+  if (fields.webhook !== undefined) spec.webhook = fields.webhook;
+  if (fields.chain) spec.chain = fields.chain;
   if (trace) spec.trace = trace;
   if (fields.metadata !== undefined) {
     checkMetadata(fields.metadata);

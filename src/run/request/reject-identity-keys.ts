@@ -10,7 +10,7 @@ import { hostedUpdateKey } from "../store/langgraph-thread-ids.ts";
 import { isObject, isPlainObject } from "./field-validators.ts";
 import type { RunSettings } from "./run-settings.ts";
 
-const identityKeyPrefix = "langgraph_auth_";
+export const identityKeyPrefix = "langgraph_auth_";
 const authUserKey = "langgraph_auth_user";
 
 /** Keeps remote callers from setting or reading an identity in run settings. The service checks encoded runs itself. */
@@ -48,6 +48,8 @@ function redactScheduledUser(schedule: ScheduleView): ScheduleView {
 
 /** Throws `InvalidArgument` if a run's settings, or the config in a hosted state update, contain an identity key. */
 export function checkNoIdentity(settings: RunSettings | undefined, updateValues?: unknown): void {
+  const overrides = (settings as { readonly contextOverrides?: unknown } | undefined)?.contextOverrides;
+  if (isObject(overrides)) checkNoIdentity({ context: overrides });
   const client = settings?.context?.langgraph;
   const serialized = isObject(client) && client.modes ? [client.configurable, client.context, client.options] : [];
   if (isObject(updateValues)) serialized.push(updateValues[hostedUpdateKey]);

@@ -88,6 +88,8 @@ class Encryption implements ContentTransform {
       tenant: _tenant,
       key: _key,
       metadata: _metadata,
+      webhook: _webhook,
+      chain: _chain,
       terms,
       trace,
       ...plainFields
@@ -119,6 +121,8 @@ class Encryption implements ContentTransform {
       settings,
       key,
       metadata,
+      webhook,
+      chain,
       terms = "",
       tracestate,
       baggage,
@@ -134,6 +138,8 @@ class Encryption implements ContentTransform {
       ...ownerOf(owner),
       ...(key === undefined ? {} : { key }),
       ...(metadata === undefined ? {} : { metadata, terms }),
+      ...(webhook === undefined ? {} : { webhook }),
+      ...(chain && { chain }),
       ...(fullTrace && { trace: fullTrace }),
     };
     return { spec, isEndSealed: end !== undefined };
@@ -223,7 +229,7 @@ function decodeCiphertext(base64: string | undefined, { title }: ValueLocation):
 }
 
 /** The confidential fields of a run spec, which are encrypted together and stored in its `settings`. */
-interface PrivateFields extends Owner {
+interface PrivateFields extends Owner, Pick<RunSpec, "webhook" | "chain"> {
   /** The original, unkeyed hash. */
   readonly inputHash: string;
   readonly settings?: Uint8Array;
@@ -240,13 +246,15 @@ interface PrivateFields extends Owner {
 }
 
 function packPrivate(spec: RunSpec): Uint8Array {
-  const { inputHash, settings, key, metadata, terms, trace } = spec;
+  const { inputHash, settings, key, metadata, terms, webhook, chain, trace } = spec;
   const texts = {
     inputHash,
     ...ownerOf(spec),
     key,
     metadata,
     terms,
+    webhook,
+    chain,
     tracestate: trace?.tracestate,
     baggage: trace?.baggage,
     end: "sealed",

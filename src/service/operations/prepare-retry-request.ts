@@ -5,10 +5,12 @@ import { readPublishedDetails } from "../../checkpoint/langgraph/hosted-graph-ch
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { ResumeValues } from "../../engine/interrupts/resume-values.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { ownerOf } from "../../run/owner.ts";
-import type { JsonObject } from "../../run/request/json-types.ts";
-import { currentGraph, type RunRecord } from "../../run/run-record.ts";
+import { retryRunId } from "../../run/chain-links.ts";
+import { currentGraph, isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
+import { hasDelivered } from "../../waits/chain/answer-binding.ts";
+import { inheritOptions } from "../../waits/chain/inherit-options.ts";
+import { readCurrentRun } from "../../waits/chain/read-chain.ts";
 import type { CallerRule } from "../bind-caller-residency-rule.ts";
 import { resolveGraphVersion } from "./resolve-graph-version.ts";
 
@@ -16,12 +18,11 @@ import { resolveGraphVersion } from "./resolve-graph-version.ts";
 export async function prepareRetryRequest(
   coordinator: CoordinatorCore,
   record: RunRecord,
-  retryRunId: string,
   callerRule: CallerRule | undefined,
 ): Promise<BoundRequest> {
   const { saver } = coordinator;
   const { spec } = record;
-  const { runId, threadId, graph, kind, input, fromCheckpointId, correlationId, key, priority } = spec;
+  const { runId, threadId, graph, kind, input, fromCheckpointId } = spec;
   const [newest] = await saver.list({ threadId, runId, limit: 1 });
   // An adopted LangGraph.js checkpoint is older than the run, and does not contain its input.
   const last = newest && readPublishedDetails(newest.checkpoint)?.adopted ? undefined : newest;
@@ -29,23 +30,25 @@ export async function prepareRetryRequest(
     const text = `Cannot retry run ${runId}: its thread has newer checkpoints. Instead, fork it from checkpoint ${last.checkpoint.checkpointId}.`;
     throw new AgentmaticError("FailedPrecondition", text);
   }
+  const resumesHead = !last && kind === "resume" && fromCheckpointId === undefined;
+  const current = resumesHead ? await readCurrentRun(saver, threadId) : undefined;
+  if (current && current.ticket > record.ticket && isTerminal(current.state.status)) {
+    const text = `Cannot retry run ${runId}: run ${current.spec.runId} has continued its thread since.`;
+    throw new AgentmaticError("FailedPrecondition", text);
+  }
   await coordinator.connect();
-  const start = last
+  if (resumesHead) await coordinator.enforcer.checkThread(threadId);
+  // An answer that was sent twice would also reach the next question.
+  const isApplied = last !== undefined || (resumesHead && hasDelivered(await saver.get(threadId, ""), runId));
+  const start = isApplied
     ? { kind: "resume" as const, input: encodeValue({ kind: "none" } satisfies ResumeValues) }
     : { kind, input, ...(fromCheckpointId === undefined ? {} : { fromCheckpointId }) };
   return {
-    runId: retryRunId,
+    runId: retryRunId(runId),
     threadId,
     graph: await resolveGraphVersion(coordinator, graph.name, threadId, currentGraph(record).version),
-    context: { correlationId, ...ownerOf(spec) },
+    ...inheritOptions(spec, "retry"),
     ...(callerRule ? { within: [callerRule] } : {}),
-    ...(spec.maxSteps === 0 ? {} : { maxSteps: spec.maxSteps }),
-    maxAttempts: spec.maxAttempts,
-    ...(spec.deadlineMs === undefined ? {} : { deadlineMs: spec.deadlineMs }),
-    ...(key === undefined ? {} : { key }),
-    ...(priority === undefined ? {} : { priority }),
-    ...(spec.settings ? { settings: spec.settings } : {}),
-    ...(spec.metadata === undefined ? {} : { metadata: JSON.parse(spec.metadata) as JsonObject }),
     events: [],
     // A queued resume would continue from the preceding run's state, not the failed run's. Only fresh input can wait.
     whenBusy: start.kind === "input" ? "enqueue" : "reject",

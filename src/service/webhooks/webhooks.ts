@@ -6,7 +6,7 @@
  * lets receivers deduplicate.
  */
 import { toBase64 } from "../../checkpoint/codec/base64.ts";
-import { AgentmaticError, type ErrorCode, invalid } from "../../errors.ts";
+import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { DueDocuments } from "../../records/due-documents.ts";
 import { IndexRepair } from "../../records/index-repair.ts";
@@ -14,8 +14,7 @@ import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { allowsRegion } from "../../residency/rule.ts";
 import type { RunResult, RunsApi, RunView } from "../../run/api/runs-api.ts";
 import { logNames, terminalStatuses } from "../../run/run-record.ts";
-import { retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
-import { type DocumentStore, documentConflict } from "../../run/store/document-store-interface.ts";
+import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { type Webhook, webhookPrefix } from "../../run/store/webhook-documents.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 import { raceAbort } from "../../util/race-abort.ts";
@@ -38,9 +37,12 @@ export interface WebhookNetwork {
   post(url: URL, addresses: readonly string[], request: WebhookRequest): Promise<number>;
 }
 
+/** Where to send a report, and the run whose report goes first. */
+export type WebhookRoute = { readonly url: string; readonly after?: string | undefined } | "later" | "drop";
+
 export interface WebhooksOptions extends WebhookSettings {
-  /** Called before each attempt to report an interrupted run. If it fails, the attempt is repeated later. */
-  readonly onInterrupted?: (runId: string, url: string) => Promise<void>;
+  /** Called before each attempt. Default: the stored URL. */
+  readonly route?: (webhook: Webhook) => Promise<WebhookRoute>;
   readonly network?: WebhookNetwork | undefined;
   readonly documents: DocumentStore;
   readonly runs: Pick<RunsApi, "get" | "wait">;
@@ -54,18 +56,7 @@ const pollIntervalMs = 10_000;
 const maxAttempts = 18;
 const deliveryBackoff: BackoffPolicy = { initialMs: 5_000, maxMs: 4 * 60 * 60 * 1_000, jitter: [0.75, 1.25] };
 const responseTimeoutMs = 15_000;
-/** A webhook whose run was never accepted is deleted after this long. */
-const orphanMs = 60 * 60 * 1_000;
 const maxBodyBytes = 1_048_576;
-/** After any other error, the store may still admit the run. */
-const rejectionCodes: readonly ErrorCode[] = [
-  "InvalidArgument",
-  "AlreadyExists",
-  "ThreadBusy",
-  "ResourceExhausted",
-  "ResidencyViolation",
-  "FailedPrecondition",
-];
 const encoder = new TextEncoder();
 
 export class Webhooks {
@@ -75,8 +66,9 @@ export class Webhooks {
   readonly #secret: Uint8Array<ArrayBuffer>;
   readonly #deliveries: DeliveryQueue;
   readonly #closing: AbortController = new AbortController();
-  /** Maps unfinished runs whose webhooks this process registered to their receivers' hosts. */
-  readonly #localRuns: Map<string, string> = new Map();
+  readonly #localRuns: Set<string> = new Set();
+  /** The deliveries in progress, by run ID. */
+  readonly #inFlight: Map<string, Promise<void>> = new Map();
 
   /** Throws `InvalidArgument`, naming the option. */
   constructor(options: WebhooksOptions) {
@@ -87,7 +79,11 @@ export class Webhooks {
       isValid: ({ runId, url }) => typeof runId === "string" && typeof url === "string",
       logger: options.ports.logger,
     });
-    this.#deliveries = new DeliveryQueue((runId) => this.#deliverIfDue(runId));
+    this.#deliveries = new DeliveryQueue((runId) => {
+      const delivery = this.#deliverIfDue(runId).finally(() => this.#inFlight.delete(runId));
+      this.#inFlight.set(runId, delivery);
+      return delivery;
+    });
     this.#due = new DueDocuments({
       documents: options.documents,
       collection: "webhook",
@@ -110,49 +106,18 @@ export class Webhooks {
     await this.#due.close();
   }
 
-  /**
-   * Registers a webhook. Call it before accepting the run, so that a crash cannot lose it. Throws `InvalidArgument`.
-   * Returns the entry if this call created it. An existing entry keeps its URL, because its submission may still win.
-   */
-  async add(runId: string, url: string): Promise<DocumentEntry<Webhook> | undefined> {
-    this.checkUrl(url);
-    const nextMs = this.#options.ports.clock.wallMs() + orphanMs;
-    const created = await this.#store({ runId, url, tries: 0, nextMs });
-    this.#localRuns.set(runId, hostOf(url));
+  /** Delivers the webhook of a run that has ended, without waiting for the next poll. */
+  onRunEnded(runId: string, url: string): void {
+    this.#deliveries.add(hostOf(url), runId);
     this.#due.onWritten();
-    return created;
   }
 
-  /** Replaces a URL that another submission left. Only the submission that created the run may call it. Never rejects. */
-  async replaceUrl(runId: string, url: string): Promise<void> {
-    try {
-      await retryOnConflict(async () => {
-        const entry = await this.#collection.get(runId);
-        if (!entry || entry.value.url === url) return;
-        if (!(await this.#collection.put(runId, { ...entry.value, url }, entry)))
-          throw documentConflict(entry.document.key);
-      });
-    } catch (thrown) {
-      const { code } = AgentmaticError.from(thrown);
-      this.#options.ports.logger.log("warn", "Failed to replace an earlier submission's webhook URL", { runId, code });
-    }
-  }
-
-  /** Deletes the webhook of a rejected submission, so that no other run with its ID reports to that URL. Never rejects. */
-  async withdraw(created: DocumentEntry<Webhook>, rejection: unknown): Promise<void> {
-    if (!AgentmaticError.is(rejection, ...rejectionCodes)) return;
-    const { runId } = created.value;
-    try {
-      if (rejection.code === "AlreadyExists" || !(await this.#findRun(runId))) await this.#collection.remove(created);
-    } catch (thrown) {
-      this.#logFailure(runId, thrown);
-    }
-  }
-
-  /** Handles the webhook of a run that has ended or was rejected, without waiting for the next poll. */
-  onRunEnded(runId: string): void {
-    const host = this.#localRuns.get(runId);
-    if (host !== undefined && this.#localRuns.delete(runId)) this.#deliveries.add(host, runId);
+  /** Reports a run that this process accepted when it ends. Polls skip it until then. */
+  watch(runId: string, url: string, end: Promise<unknown>): void {
+    const report = () => this.#localRuns.delete(runId) && this.onRunEnded(runId, url);
+    this.#localRuns.add(runId);
+    this.#due.onWritten();
+    end.then(report, report);
   }
 
   /** Returns the undelivered webhooks. */
@@ -175,19 +140,6 @@ export class Webhooks {
         `${parsed.host} is a link-local or metadata address; list it in webhooks.hosts to allow it`,
       );
     }
-  }
-
-  async #store(webhook: Webhook): Promise<DocumentEntry<Webhook> | undefined> {
-    const { runId } = webhook;
-    return await retryOnConflict(async () => {
-      const created = await this.#collection.put(runId, webhook, null);
-      if (created || (await this.#findRun(runId))) return created;
-      // The new version stops a concurrent submission from withdrawing the entry.
-      const existing = await this.#collection.getVersion(runId);
-      const url = existing?.value?.url ?? webhook.url;
-      if (existing && (await this.#collection.put(runId, { ...webhook, url }, existing))) return undefined;
-      throw documentConflict(`webhook/${runId}`);
-    });
   }
 
   async #enqueueIfDue(entry: DocumentEntry<Webhook>): Promise<void> {
@@ -223,16 +175,20 @@ export class Webhooks {
 
   async #deliver(entry: DocumentEntry<Webhook>): Promise<void> {
     const { ports, runs, enforcer, regions = {} } = this.#options;
-    const { runId, url, tries } = entry.value;
+    const { runId, tries } = entry.value;
     const residency = await enforcer.ruleOf(runId);
     // This process may not read the result, so a coordinator in an allowed region delivers it.
     if (!enforcer.isInside(residency)) return;
+    const route: WebhookRoute = (await this.#options.route?.(entry.value)) ?? { url: entry.value.url };
+    if (route === "drop") await this.#collection.remove(entry);
+    if (typeof route === "string") return;
+    const { url, after = "" } = route;
+    await this.#inFlight.get(after);
     // Recording the attempt first acts as a lease: only one coordinator sends, and others retry if it crashes.
     const waitMs = Math.ceil(backoffDelayMs(deliveryBackoff, tries, ports.random));
     const tried: Webhook = { runId, url, tries: tries + 1, nextMs: ports.clock.wallMs() + responseTimeoutMs + waitMs };
     if (!(await this.#collection.put(runId, tried, entry))) return;
     const result = await runs.wait(runId);
-    if (result.run.status === "interrupted") await this.#options.onInterrupted?.(runId, url);
     const isInside = !residency || allowsRegion(residency, regions[hostOf(url)] ?? "");
     const problem = await this.#send(url, result, isInside);
     if (this.#closing.signal.aborted && problem !== undefined) return;
@@ -329,7 +285,8 @@ function hostOf(url: string): string {
 }
 
 /** Omits a result that exceeds the body limit. The receiver can fetch it through the API. */
-function buildPayload({ run, output, interrupts }: RunResult, timestamp: number, isInside: boolean): string {
+function buildPayload({ run: view, output, interrupts }: RunResult, timestamp: number, isInside: boolean): string {
+  const run = { ...view, submittedRunId: view.submittedRunId ?? view.runId };
   const envelope = { type: `run.${run.status}`, timestamp: new Date(timestamp * 1_000).toISOString() };
   if (!isInside) return JSON.stringify({ ...envelope, data: { run: redactedOutcome(run) } });
   const whole = JSON.stringify({ ...envelope, data: { run, output, interrupts } });
@@ -337,6 +294,6 @@ function buildPayload({ run, output, interrupts }: RunResult, timestamp: number,
 }
 
 /** Returns the fields that may leave a residency zone, which exclude text from callers and nodes. */
-function redactedOutcome({ runId, status, attempt, createdAtMs, error }: RunView): object {
-  return { runId, status, attempt, createdAtMs, ...(error ? { error: { code: error.code } } : {}) };
+function redactedOutcome({ runId, submittedRunId, status, attempt, createdAtMs, error }: RunView): object {
+  return { runId, submittedRunId, status, attempt, createdAtMs, ...(error ? { error: { code: error.code } } : {}) };
 }

@@ -9,10 +9,12 @@ import { annotateAdmissionError } from "../../run/errors/idempotent-retry-advice
 import { graphRefOf } from "../../run/graph-version.ts";
 import { StallDetector } from "../../run/lifecycle/heartbeat-stall-detector.ts";
 import { deadState, end as endState, handOff, isPoison } from "../../run/lifecycle/state-transitions.ts";
-import { buildRunSpec } from "../../run/request/build-run-spec.ts";
+import { buildRunSpec, type SpecFields } from "../../run/request/build-run-spec.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { Admitted } from "../../run/store/run-store-interface.ts";
+import { registerWebhook } from "../../run/store/webhook-documents.ts";
 import type { Dispatch, NewRun, RunEnd } from "../../run/worker-protocol-types.ts";
+import { linkRun } from "../../waits/chain/link-run.ts";
 import type { RunSubscriber } from "../execution/run-event-publisher.ts";
 import type { ActiveRun, RunExecutionSlots } from "../run-execution-slots.ts";
 
@@ -62,19 +64,19 @@ async function storeRun(worker: RunExecutionSlots, run: NewRun): Promise<Admitte
   }
   const resumes = run.resume !== undefined;
   if (resumes && run.input !== undefined) throw invalid("resume", "cannot be combined with input");
-  const spec = buildRunSpec(
-    {
-      ...(run.runId === "" ? {} : { runId: run.runId }),
-      threadId: run.threadId === "" ? worker.ports.ids.next() : run.threadId,
-      graph: graphRefOf(plan),
-      kind: resumes ? "resume" : "input",
-      input: encodeValue(resumes ? toResumeValues(run.resume) : (run.input ?? {}), "input"),
-      context: run.context,
-      maxSteps: run.maxSteps || plan.maxSteps,
-    },
-    worker.ports,
-  );
-  const bound = await worker.enforcer.bind(spec, plan.residency ? [plan.residency] : []);
+  const fields: SpecFields = {
+    ...(run.runId === "" ? {} : { runId: run.runId }),
+    threadId: run.threadId === "" ? worker.ports.ids.next() : run.threadId,
+    graph: graphRefOf(plan),
+    kind: resumes ? "resume" : "input",
+    input: encodeValue(resumes ? toResumeValues(run.resume) : (run.input ?? {}), "input"),
+    context: run.context,
+    ...((run.maxSteps > 0 || !resumes) && { maxSteps: run.maxSteps || plan.maxSteps }),
+  };
+  const { saver, ports, enforcer } = worker;
+  const spec = await enforcer.bind(buildRunSpec(fields, ports), plan.residency ? [plan.residency] : []);
+  const bound = await linkRun(saver, spec, fields, ports);
+  await registerWebhook(saver, bound, ports);
   const admission = { spec: bound, coordinator: null, whenBusy: "reject" } as const;
   try {
     return await worker.enforcer.auditWriter.admit(bound, () => worker.saver.admit(admission));

@@ -14,10 +14,10 @@ import {
   type Tool,
   tool,
 } from "../../../src/mod.ts";
+import { wakeRunId } from "../../../src/run/chain-links.ts";
 import { checkCrashes, scriptedModel, virtualPorts } from "../../../src/testing/mod.ts";
 import { copyThread } from "../../../src/transfer/mod.ts";
 import { maxPendingSignals } from "../../../src/waits/signal-inbox.ts";
-import { wakeRunId } from "../../../src/waits/wake-run-request.ts";
 import { collect } from "../../support/collect.ts";
 
 const hour = 3_600_000;

@@ -2,8 +2,9 @@
 import { expect, test, vi } from "vitest";
 import { MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
+import { readHeldWebhook } from "../../../src/run/store/webhook-documents.ts";
+import { DocumentCollection } from "../../../src/service/document-collection.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
-import { WaitingRunWebhooks } from "../../../src/service/webhooks/waiting-run-webhooks.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 
 const release = (version: string) =>
@@ -63,9 +64,9 @@ test("a coordinator outside the region cancels a wait without reading its checkp
 
 test("a run that reuses the ID of a deleted one does not inherit its held webhook", async () => {
   const saver = new MemorySaver();
-  const webhooks = new WaitingRunWebhooks(saver, systemPorts);
   const spec = buildRunSpec(new TestCluster(release("1")).request(), systemPorts);
-  await webhooks.hold(spec, "http://127.0.0.1/hook");
-  await webhooks.passOn({ ...spec, createdAtMs: spec.createdAtMs + 1 });
-  expect(await saver.getDocument("webhook/r~wake1")).toBeUndefined();
+  const held = { url: "http://127.0.0.1/hook", createdAtMs: spec.createdAtMs };
+  await new DocumentCollection(saver, systemPorts, "heldwebhook").put(spec.runId, held, null);
+  expect(await readHeldWebhook(saver, spec)).toBe(held.url);
+  expect(await readHeldWebhook(saver, { ...spec, createdAtMs: spec.createdAtMs + 1 })).toBeUndefined();
 });

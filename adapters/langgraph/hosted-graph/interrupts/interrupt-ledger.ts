@@ -82,7 +82,7 @@ export function addAnswers(
   if (openIds.length === 0) {
     const text =
       "Cannot resume: the thread has no pending interrupt. To continue after a failure, call invoke(null, config).";
-    throw new AgentmaticError("FailedPrecondition", text);
+    throw new AgentmaticError("FailedPrecondition", text, { details: { field: "resume" } });
   }
   const byId = given.kind === "byId" ? given.values : keyByInterruptId(given.value, openIds);
   const answers = Object.entries(byId).map(([key, value]) => {

@@ -39,6 +39,8 @@ export interface ClientSettings extends StreamSettings {
   readonly configurable?: WireValue;
   /** `metadata`, `tags`, `runName` and `outputKeys`. Release 0.1 never sends this, and later releases always do. */
   readonly options?: WireValue;
+  /** Set if the run inherited these settings, and its own caller expects the event kinds of native graphs. */
+  readonly hasNativeEvents?: boolean;
   /** Identifies the options that stayed in the calling process. */
   readonly localId?: string;
 }
@@ -94,7 +96,7 @@ async function readClientSettings(client: ClientSettings): Promise<HostedSetting
   const { metadata, tags, runName, outputKeys } = (await decode(client.options)) ?? {};
   const values = { context: await decode(client.context), configurable: (await decode(client.configurable)) ?? {} };
   const config = { ...values, recursionLimit, interruptBefore, interruptAfter, metadata, tags, runName, outputKeys };
-  return { config, stream: client, client };
+  return client.hasNativeEvents ? { config, stream: {} } : { config, stream: client, client };
 }
 
 function readPlainSettings({ scope: { settings }, claim }: RuntimeContext): HostedSettings {

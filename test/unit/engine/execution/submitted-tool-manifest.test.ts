@@ -2,7 +2,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { createConversationChannel } from "../../../../src/agent/messages.ts";
 import { createReactAgent, MemorySaver, START, StateGraph, tool } from "../../../../src/mod.ts";
-import { wakeRunId } from "../../../../src/waits/wake-run-request.ts";
+import { wakeRunId } from "../../../../src/run/chain-links.ts";
 import { scripted, toolCallPart } from "../../agent/model-helpers.ts";
 
 test("keeps a run's approval settings when another release wakes it", async () => {

@@ -8,7 +8,9 @@ import { webhookNetwork } from "../../../../adapters/cluster/transport/dns-pinne
 import { AgentmaticError, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import type { RunResult, RunView } from "../../../../src/run/api/runs-api.ts";
+import { storeWebhook } from "../../../../src/run/store/webhook-documents.ts";
 import { RunsService } from "../../../../src/service/runs-service.ts";
+import { ChainWebhooks } from "../../../../src/service/webhooks/chain-webhooks.ts";
 import { Webhooks, type WebhooksOptions } from "../../../../src/service/webhooks/webhooks.ts";
 import { VirtualClock } from "../../../../src/testing/virtual-clock.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
@@ -48,7 +50,7 @@ function createWebhooks(
   ended: FakeRun,
   clock: VirtualClock,
   options: Partial<WebhooksOptions> = {},
-): Webhooks {
+): Webhooks & { add(runId: string, url: string): Promise<void> } {
   const ports = { ...systemPorts, clock, timers: clock };
   const runs = {
     get: async () => {
@@ -60,7 +62,8 @@ function createWebhooks(
     },
   };
   const enforcer = { isInside: () => true, ruleOf: async () => undefined };
-  return new Webhooks({ documents: saver, runs, enforcer, ports, secret, ...options });
+  const add = (runId: string, target: string) => storeWebhook(saver, { runId, url: target }, options.ports ?? ports);
+  return Object.assign(new Webhooks({ documents: saver, runs, enforcer, ports, secret, ...options }), { add });
 }
 
 const run = (state: string): RunView => ({ runId: "r1", threadId: "t1", status: state }) as RunView;
@@ -107,7 +110,7 @@ test.each([503, 302])("retries status %i with backoff for about a day, then give
   const webhooks = createWebhooks(saver, { run: run("failed") }, clock, { ports });
   status = statusCode;
   await webhooks.add("r1", url);
-  webhooks.onRunEnded("r1");
+  webhooks.onRunEnded("r1", url);
   await until(
     async () => {
       const [pending] = await webhooks.list();
@@ -142,8 +145,8 @@ test("an unresponsive receiver does not delay deliveries to others", async () =>
   });
   for (let i = 0; i < 20; i++) await webhooks.add(`a${i}`, silent);
   await webhooks.add("r1", url);
-  for (let i = 0; i < 20; i++) webhooks.onRunEnded(`a${i}`);
-  webhooks.onRunEnded("r1");
+  for (let i = 0; i < 20; i++) webhooks.onRunEnded(`a${i}`, silent);
+  webhooks.onRunEnded("r1", url);
   // Virtual time is stopped, so the hung requests never time out.
   await until(() => received.length === 1, { what: "the delivery to the responsive receiver" });
   expect(hungRequests).toBeLessThan(20);
@@ -162,13 +165,13 @@ test("keeps the URL of an unreachable receiver out of logs and status", async ()
     },
   });
   await webhooks.add("r1", "https://hooks.example/T0/secret-token");
-  webhooks.onRunEnded("r1");
+  webhooks.onRunEnded("r1", url);
   await until(async () => (await webhooks.list())[0]?.problem?.includes("ECONNREFUSED"), { what: "the first attempt" });
   expect(JSON.stringify([logged, (await webhooks.list())[0]?.problem])).not.toContain("secret-token");
   await webhooks.close();
 });
 
-test("validates the URL before storing anything", async () => {
+test("validates the URL and the secret", () => {
   const [saver, clock] = [new MemorySaver(), new VirtualClock()];
   const webhooks = createWebhooks(saver, {}, clock, { hosts: ["hooks.example.com"] });
   for (const invalid of [
@@ -177,9 +180,8 @@ test("validates the URL before storing anything", async () => {
     "https://user:secret@hooks.example.com",
     "https://other.example",
   ]) {
-    await expect(webhooks.add("r1", invalid)).rejects.toMatchObject({ code: "InvalidArgument" });
+    expect(() => webhooks.checkUrl(invalid)).toThrow(invalidField("webhook"));
   }
-  expect(await webhooks.list()).toEqual([]);
   expect(() => createWebhooks(saver, {}, clock, { secret: "short" })).toThrow(invalidField("webhooks.secret"));
 });
 
@@ -236,7 +238,7 @@ test("a host name is resolved once and keeps its Host header", async () => {
   });
   const named = new URL(url.replace("127.0.0.1", "localhost"));
   await webhooks.add("r1", named.href);
-  webhooks.onRunEnded("r1");
+  webhooks.onRunEnded("r1", url);
   await until(async () => (await webhooks.list()).length === 0, { what: "the delivery" });
   expect(lookups).toEqual(["localhost"]);
   expect(received).toMatchObject([{ headers: { host: named.host, "webhook-id": "r1" } }]);
@@ -247,7 +249,7 @@ test("percent-encodes a run ID that a header cannot hold", async () => {
   const [runId, clock] = ["注文-1", new VirtualClock()];
   const webhooks = createWebhooks(new MemorySaver(), { run: { ...run("succeeded"), runId } }, clock);
   await webhooks.add(runId, url);
-  webhooks.onRunEnded(runId);
+  webhooks.onRunEnded(runId, url);
   await until(() => received.length > 0, { what: "the delivery" });
   await webhooks.close();
   const { headers, body } = received[0]!;
@@ -302,6 +304,7 @@ test("does not call a host that was removed from `hosts` after the webhook was s
 
 test.each([
   { code: "InvalidArgument", maxSteps: -1 },
+  { code: "InvalidArgument", webhook: "nowhere" },
   { code: "ResidencyViolation", context: { residency: "us" } },
   { code: "AlreadyExists", runId: "taken", input: { text: "other" } },
 ])("a submission that is rejected with $code leaves no webhook", async ({ code, ...fields }) => {
@@ -312,17 +315,13 @@ test.each([
   expect(await saver.listDocuments({ prefix: "webhook/", limit: 1 })).toEqual([]);
 });
 
-test("a rejection keeps a webhook that an accepted run may need", async () => {
-  const ended: FakeRun = {};
-  const webhooks = createWebhooks(new MemorySaver(), ended, new VirtualClock());
-  const busy = new AgentmaticError("ThreadBusy", "busy");
-  const concurrent = [await webhooks.add("concurrent", url), await webhooks.add("concurrent", url)];
-  for (const entry of concurrent) if (entry) await webhooks.withdraw(entry, busy);
-  await webhooks.withdraw((await webhooks.add("unknown", url))!, new AgentmaticError("Unavailable", "timeout"));
-  ended.run = run("queued");
-  await webhooks.withdraw((await webhooks.add("stored", url))!, busy);
-  expect(await webhooks.list()).toHaveLength(3);
-  await webhooks.close();
+test("a run does not report to the URL that another submission left under its ID", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { runs, saver } = await startCluster(stack, { webhooks: { secret } });
+  await storeWebhook(saver, { runId: "r1", url, createdAtMs: 1 }, systemPorts);
+  await runs.wait((await runs.submit({ graph: "g", runId: "r1" })).runId);
+  const [entry] = await createWebhooks(saver, {}, new VirtualClock()).list();
+  expect(await new ChainWebhooks(saver, systemPorts).route(entry!)).toBe("drop");
 });
 
 test.each(["first", "second"])("of two racing submissions, the accepted one gets the result: %s", async (winner) => {
@@ -365,7 +364,6 @@ test("stops retrying when every write of a webhook conflicts", async () => {
   let writes = 0;
   // The second code ends an unbounded loop, so that the test fails instead of hanging.
   saver.putDocument = () => Promise.reject(new AgentmaticError(++writes < 1_000 ? "Conflict" : "Internal", "injected"));
-  await webhooks.replaceUrl("r1", `${url}?other`);
   await expect(webhooks.add("r1", url)).rejects.toMatchObject({ code: "Conflict" });
   await webhooks.close();
 });

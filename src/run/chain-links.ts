@@ -1,0 +1,79 @@
+/**
+ * A wait, an answer or a retry continues work as a new run record. The records of one submission form a chain. These
+ * functions decide from the records alone which of them belong to it.
+ */
+import { deriveRunId } from "./derive-run-id.ts";
+import { isTerminal, type LinkKind, type RunRecord, type RunSpec } from "./run-record.ts";
+
+/** Longer IDs are shortened, to leave room for the suffix within the ID limit. */
+const maxBaseBytes = 200;
+const wakeIdPattern = /^(.*)~wake([1-9]\d{0,11})$/s;
+const retrySuffix = "~retry";
+
+/** Returns `order~wake1` for `order`, `order~wake2` for `order~wake1`, and so on. */
+export function wakeRunId(runId: string): string {
+  const [, base = runId, count = "0"] = wakeIdPattern.exec(runId) ?? [];
+  return deriveRunId(base, `~wake${Number(count) + 1}`, maxBaseBytes);
+}
+
+export function retryRunId(runId: string): string {
+  return deriveRunId(runId, retrySuffix);
+}
+
+/** Removes the suffixes of wake runs and retries, which leaves the ID of the submission or answer that they follow. */
+export function baseRunId(runId: string): string {
+  return runId.replace(/(~wake[1-9]\d*|~retry)+$/, "");
+}
+
+/** Returns the ID of the chain's first run. Releases before 0.3 linked runs only by their IDs. */
+export function submittedRunId(spec: RunSpec): string {
+  return spec.chain?.id ?? (linkKindOf(spec) ? baseRunId(spec.runId) : spec.runId);
+}
+
+/** Returns how a run continues its chain, or undefined for a first run. */
+export function linkKindOf({ chain, runId, kind }: RunSpec): LinkKind | undefined {
+  if (chain) return chain.link;
+  if (runId.endsWith(retrySuffix)) return "retry";
+  return kind === "resume" && wakeIdPattern.test(runId) ? "wake" : undefined;
+}
+
+/** Whether a caller started the run by resuming the thread. */
+export function isResumedByCaller({ chain }: RunSpec): boolean {
+  return chain?.link === "answer" || chain?.link === "continue";
+}
+
+/** Whether the run failed because its answer or Command was invalid or late. It then left the thread as it was. */
+export function isRejectedAnswer({ spec, state }: RunRecord): boolean {
+  const error = state.outcome?.error;
+  if (spec.kind !== "resume" || (error?.code !== "InvalidArgument" && error?.code !== "FailedPrecondition"))
+    return false;
+  return /^(resume|input)\b/.test(String(error.details?.field));
+}
+
+/**
+ * Groups a thread's runs into chains, each in admission order. State updates, rejected answers and wake runs that lost a
+ * race belong to none. Runs may be missing, because retention deletes them.
+ */
+export function groupIntoChains(runs: readonly RunRecord[]): RunRecord[][] {
+  const chains = new Map<string, RunRecord[]>();
+  for (const run of runs.toSorted((a, b) => a.ticket - b.ticket)) {
+    if (run.spec.kind === "update" || isRejectedAnswer(run)) continue;
+    const { runId } = run.spec;
+    const firstId = submittedRunId(run.spec);
+    const chain = chains.get(runId) ?? chains.get(firstId) ?? [];
+    const last = chain.at(-1);
+    if (last && !continues(run, last)) continue;
+    chain.push(run);
+    for (const id of [firstId, runId, wakeRunId(runId), retryRunId(runId)]) chains.set(id, chain);
+  }
+  return [...new Set(chains.values())];
+}
+
+function continues({ spec, state }: RunRecord, last: RunRecord): boolean {
+  if (last.state.status === "succeeded") return false;
+  if (linkKindOf(spec) !== "wake") return true;
+  if (!isTerminal(last.state.status)) return false;
+  // A wake run that an answer overtook finds its waits gone, and ends as cancelled.
+  const isOvertaken = baseRunId(spec.runId) !== baseRunId(wakeRunId(last.spec.runId)) && isResumedByCaller(last.spec);
+  return !isOvertaken || (state.status !== "cancelled" && state.status !== "queued");
+}

@@ -1,0 +1,176 @@
+/** Implements `follow`: turns the views, results and event streams of single runs into those of their chain. */
+import { needsAnswer, pendingInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import { runNotFound } from "../checkpoint/store-errors.ts";
+import { AgentmaticError, invalid } from "../errors.ts";
+import type { Follow, JoinFrame, JoinOptions, RunResult, RunsApi, WaitOptions } from "../run/api/runs-api.ts";
+import { isResumedByCaller } from "../run/chain-links.ts";
+import type { RunRecord, RunSpec } from "../run/run-record.ts";
+import { readChain, readLatestRun, readNextRun } from "../waits/chain/read-chain.ts";
+import type { FollowStep, RunChain } from "../waits/chain/run-chain.ts";
+import { isServerShutdown } from "./detect-disconnect-or-shutdown.ts";
+
+export interface ChainFollowerOptions {
+  readonly saver: Saver;
+  readonly chain: RunChain;
+  /** Observes one run. */
+  readonly runs: Pick<RunsApi, "wait" | "join">;
+  readonly cancel: (spec: RunSpec) => Promise<void>;
+}
+
+/** Throws `InvalidArgument`. */
+export function checkFollow(follow: unknown): void {
+  if (follow !== undefined && typeof follow !== "boolean" && follow !== "waits")
+    throw invalid("follow", 'must be true, false or "waits"');
+}
+
+/** Splits an event ID into the ticket of its run and that run's cursor. The first run's IDs have no ticket. */
+export function parseChainCursor(id: string): { readonly ticket?: number; readonly cursor: string } {
+  const [, ticket, cursor = id] = /^(\d{1,15}):(.+)$/.exec(id) ?? [];
+  return ticket === undefined ? { cursor } : { ticket: Number(ticket), cursor };
+}
+
+export class ChainFollower {
+  readonly #options: ChainFollowerOptions;
+  readonly #closing: AbortController = new AbortController();
+
+  constructor(options: ChainFollowerOptions) {
+    this.#options = options;
+  }
+
+  close(): void {
+    const text = "The coordinator is closed. The run continues; follow it through another coordinator.";
+    this.#closing.abort(new AgentmaticError("Unavailable", text));
+  }
+
+  async latest(run: RunRecord, follow: Follow | undefined): Promise<RunRecord> {
+    const { saver } = this.#options;
+    const latest = follow ? await readLatestRun(saver, run) : run;
+    if (follow !== "waits" || latest.ticket === run.ticket) return latest;
+    const later = (await readChain(saver, run)).filter(({ ticket }) => ticket > run.ticket);
+    const end = later.findIndex(({ spec }) => isResumedByCaller(spec));
+    return (end < 0 ? later.at(-1) : later[end - 1]) ?? run;
+  }
+
+  async wait(
+    runId: string,
+    { follow, onDisconnect, ...options }: WaitOptions,
+    signal?: AbortSignal,
+  ): Promise<RunResult> {
+    const first = await this.#read(runId);
+    try {
+      for (let run = await this.latest(first, follow); ; ) {
+        const result = await this.#options.runs.wait(run.spec.runId, options, signal);
+        const next = await this.#next(runId, result, follow, signal);
+        if (!next) return result;
+        run = next;
+      }
+    } catch (thrown) {
+      if (onDisconnect === "cancel" && signal?.aborted && !isServerShutdown(signal))
+        await this.#options.cancel(first.spec);
+      throw thrown;
+    }
+  }
+
+  async *join(runId: string, options: JoinOptions, signal?: AbortSignal): AsyncGenerator<JoinFrame, void> {
+    const first = await this.#read(runId);
+    let isDisconnect = true;
+    try {
+      const result = yield* this.#streamEvents(first, options, signal);
+      isDisconnect = result === undefined;
+      if (result) yield { ...result, type: "end" };
+    } catch (thrown) {
+      isDisconnect = signal?.aborted === true && AgentmaticError.is(thrown, "Cancelled");
+      if (!isDisconnect) throw thrown;
+    } finally {
+      if (isDisconnect && options.onDisconnect === "cancel" && !isServerShutdown(signal))
+        await this.#options.cancel(first.spec);
+    }
+  }
+
+  /** Returns the last run's result, or undefined if the caller disconnected. */
+  async *#streamEvents(
+    first: RunRecord,
+    { follow, onDisconnect: _handled, after, ...options }: JoinOptions,
+    signal: AbortSignal | undefined,
+  ): AsyncGenerator<JoinFrame, RunResult | undefined> {
+    const { runs } = this.#options;
+    let { run, ...position } = await this.#locate(first, after);
+    for (let streamedTicket = 0; ; position = {}) {
+      const { runId } = run.spec;
+      const prefix = run.ticket === first.ticket ? "" : `${run.ticket}:`;
+      let result: RunResult | undefined;
+      // After a rejected answer, the work is back at a run whose events were already sent.
+      if (run.ticket <= streamedTicket) result = await runs.wait(runId, options, signal);
+      else {
+        streamedTicket = run.ticket;
+        for await (const frame of runs.join(runId, { ...options, ...position }, signal)) {
+          if (frame.type === "end") result = frame;
+          else yield prefix && frame.id ? { ...frame, id: prefix + frame.id } : frame;
+        }
+      }
+      const next = result && (await this.#next(first.spec.runId, result, follow, signal));
+      if (!next) return result;
+      run = next;
+    }
+  }
+
+  async #locate(first: RunRecord, after: string | undefined): Promise<{ run: RunRecord; after?: string }> {
+    if (after === undefined) return { run: first };
+    const { ticket, cursor } = parseChainCursor(after);
+    if (ticket === undefined) return { run: first, after };
+    const run = (await readChain(this.#options.saver, first)).find((member) => member.ticket >= ticket);
+    if (!run) throw invalid("after", `is not the ID of an event of run ${first.spec.runId}; join it from the start`);
+    return run.ticket === ticket ? { run, after: cursor } : { run };
+  }
+
+  /** Waits for the run that continues an ended one. Returns null if the work has ended or needs a person. */
+  async #next(
+    firstId: string,
+    { run: { runId, status } }: RunResult,
+    follow: Follow | undefined,
+    signal: AbortSignal | undefined,
+  ): Promise<RunRecord | null> {
+    const { saver, chain } = this.#options;
+    if (status === "succeeded") return null;
+    const ended = await this.#read(runId);
+    const known = await readNextRun(saver, ended);
+    const inScope = (run: RunRecord | undefined) =>
+      run && !(follow === "waits" && isResumedByCaller(run.spec)) ? run : null;
+    if (known) return inScope(known);
+    if (status !== "interrupted") return runId === firstId ? null : await this.#replacement(firstId, ended, inScope);
+    const { threadId } = ended.spec;
+    const head = ended.state.outcome?.checkpointId ? await saver.get(threadId, "") : undefined;
+    const needsPerson = head && pendingInterrupts(head).some(needsAnswer);
+    const stop = signal ? AbortSignal.any([signal, this.#closing.signal]) : this.#closing.signal;
+    const step: FollowStep<RunRecord | null> = async (run, { kind }) => {
+      if (!run) throw runNotFound(runId);
+      if (stop.aborted) return null;
+      if (kind === "due") await chain.wake(run);
+      else if (run.state.cancelRequested) await chain.cancel(run);
+      else if ((kind === "waiting" || kind === "undecided") && !needsPerson) return undefined;
+      return inScope(await readNextRun(saver, run));
+    };
+    const next = await chain.follow(runId, step, stop);
+    if (!stop.aborted) return next;
+    if (isServerShutdown(stop)) throw stop.reason;
+    throw new AgentmaticError("Cancelled", "The caller disconnected before the run ended.", { cause: stop.reason });
+  }
+
+  /** A followed answer or wake run leaves the chain if it is rejected. Returns the run that holds the work instead. */
+  async #replacement(
+    firstId: string,
+    ended: RunRecord,
+    inScope: (run: RunRecord | undefined) => RunRecord | null,
+  ): Promise<RunRecord | null> {
+    const chain = await readChain(this.#options.saver, await this.#read(firstId));
+    const run = inScope(chain.find(({ ticket }) => ticket > ended.ticket) ?? chain.at(-1));
+    return run?.ticket === ended.ticket ? null : run;
+  }
+
+  async #read(runId: string): Promise<RunRecord> {
+    const record = await this.#options.saver.getRun(runId);
+    if (!record) throw runNotFound(runId);
+    return record;
+  }
+}

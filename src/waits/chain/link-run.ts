@@ -1,0 +1,135 @@
+/** Links a run into the chain that it continues. Every entry point admits runs through this, so all inherit alike. */
+import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
+import type { Ports } from "../../ports.ts";
+import { zoneOf } from "../../run/ids.ts";
+import { ownerOf } from "../../run/owner.ts";
+import { buildRunSpec, type SpecFields } from "../../run/request/build-run-spec.ts";
+import { isTerminal, type LinkKind, type RunRecord, type RunSpec } from "../../run/run-record.ts";
+import { activeRun } from "../../run/store/run-store-interface.ts";
+import { decodeTimer, timerPrefix } from "../../run/store/timer-documents.ts";
+import { readHeldWebhook } from "../../run/store/webhook-documents.ts";
+import { wakeInputOf } from "../wake-run-request.ts";
+import { cancelledError, closesQuestions, findQuestions } from "./answer-binding.ts";
+import { inheritOptions } from "./inherit-options.ts";
+import { readCurrentRun } from "./read-chain.ts";
+
+/** What admission needs to know of a resume's input. The engine validates it. */
+interface Resume {
+  readonly answer?: { readonly value?: unknown; readonly values?: unknown };
+  /** Whether it has a Command's `update` or `goto`. */
+  readonly redirects: boolean;
+}
+
+type Continuation = Partial<SpecFields>;
+
+/** A deferred cancellation is due at once, so it is among the first timers. */
+const maxCheckedTimers = 100;
+
+/**
+ * Returns the spec of a resume with its link and inherited options. Call it after the residency check, because it reads the
+ * thread.
+ *
+ * @param request The fields that `spec` was built from, which show what the caller set.
+ * @throws `FailedPrecondition` if the resume answers work that was cancelled.
+ */
+export async function linkRun(saver: Saver, spec: RunSpec, request: SpecFields, ports: Ports): Promise<RunSpec> {
+  const wake = wakeInputOf(spec);
+  if (!wake && (spec.chain || spec.kind !== "resume")) return spec;
+  const continuation = wake ? await continueWait(saver, spec, wake.after) : await continueThread(saver, spec, request);
+  if (!continuation) return spec;
+  const { runId, inputHash, createdAtMs, residency, trace } = spec;
+  const linked = buildRunSpec({ ...request, ...continuation, runId }, ports);
+  return { ...linked, inputHash, createdAtMs, ...(residency && { residency }), ...(trace && { trace }) };
+}
+
+/** A wake run that a remote application submits arrives without its link. */
+async function continueWait(saver: Saver, spec: RunSpec, waitingRunId: string): Promise<Continuation | undefined> {
+  const waiting = await saver.getRun(waitingRunId);
+  if (waiting?.spec.threadId !== spec.threadId) return undefined;
+  return await inherit(saver, waiting.spec, "wake", {});
+}
+
+async function continueThread(saver: Saver, spec: RunSpec, request: SpecFields): Promise<Continuation | undefined> {
+  const { threadId, fromCheckpointId } = spec;
+  const resume = readResume(spec);
+  const previous = await readCurrentRun(saver, threadId);
+  if (!previous || !mayContinue(previous.spec, spec, resume)) return undefined;
+  // The runs are read before the checkpoint. In the other order, an answer that ends in between would go unnoticed.
+  const busyTicket = isTerminal(previous.state.status)
+    ? undefined
+    : ((await activeRun(saver, threadId)) ?? previous).ticket;
+  const head = await saver.get(threadId, "");
+  if (fromCheckpointId !== undefined && fromCheckpointId !== head?.checkpoint.checkpointId)
+    return resume.answer && (await continueFork(saver, spec, request));
+  if (previous.state.status === "succeeded") return undefined;
+  const isCancelledPause = wakeInputOf(previous.spec)?.cancel || (await isCancelDeferred(saver, previous, spec));
+  // At a breakpoint, continuing is the answer.
+  const isAtBreakpoint = !resume.redirects && head !== undefined && pendingInterrupts(head).length === 0;
+  const isClosed = resume.answer ? isCancelledPause || closesQuestions(previous) : isCancelledPause && isAtBreakpoint;
+  // A repeated request still gets its run.
+  if (isClosed && !(await saver.getRun(spec.runId))) throw cancelledError(previous.spec);
+
+  const link = busyTicket || previous.state.status === "interrupted" ? "answer" : "continue";
+  const options = await inherit(saver, previous.spec, link, request);
+  if (!resume.answer && !(isAtBreakpoint && previous.state.status === "interrupted")) return options;
+  const { tenant: _tenant, ...approver } = ownerOf(spec);
+  const questions = resume.answer && findQuestions(head, resume.answer.values ?? resume.answer.value);
+  const binding = questions && { questions, ...(busyTicket && { busyTicket }) };
+  return { ...options, chain: { ...options.chain, answer: { ...approver, atMs: spec.createdAtMs }, ...binding } };
+}
+
+/** An answer at an earlier checkpoint starts a chain of its own, with the options of the run that paused there. */
+async function continueFork(saver: Saver, spec: RunSpec, request: SpecFields): Promise<Continuation | undefined> {
+  const stored = await saver.get(spec.threadId, "", spec.fromCheckpointId);
+  const paused = stored && (await saver.getRun(stored.checkpoint.runId));
+  if (paused?.spec.threadId !== spec.threadId || !isSameOwner(paused.spec, spec)) return undefined;
+  const { webhook: _reported, ...previous } = paused.spec;
+  const { chain: _chain, ...options } = inheritOptions(previous, "continue", request);
+  return options;
+}
+
+async function inherit(
+  saver: Saver,
+  previous: RunSpec,
+  link: LinkKind,
+  own: Continuation,
+): Promise<ReturnType<typeof inheritOptions>> {
+  const webhook = previous.webhook ?? (await readHeldWebhook(saver, previous));
+  return inheritOptions({ ...previous, ...(webhook !== undefined && { webhook }) }, link, own);
+}
+
+/** A Command without an answer is new input, which must not run with another person's identity and credentials. */
+function mayContinue(previous: RunSpec, spec: RunSpec, { answer, redirects }: Resume): boolean {
+  return previous.graph.name === spec.graph.name && (answer !== undefined || !redirects || isSameOwner(previous, spec));
+}
+
+/** A request that names nobody comes from the application or an operator, and acts for the owner. */
+function isSameOwner(previous: RunSpec, { caller = previous.caller, user = previous.user }: RunSpec): boolean {
+  return caller === previous.caller && user === previous.user;
+}
+
+function readResume({ input }: RunSpec): Resume {
+  type Answers = Resume["answer"] & { readonly kind?: string };
+  const request = (decodeValue(input) ?? {}) as Answers & { answers?: Answers; update?: unknown; goto?: unknown[] };
+  const answer = request.answers ?? request;
+  const redirects = request.update !== undefined || Boolean(request.goto?.length);
+  return answer.kind === "none" ? { redirects } : { answer, redirects };
+}
+
+/** A coordinator outside the thread's regions acknowledges a cancellation once it has stored a timer for it. */
+async function isCancelDeferred(saver: Saver, paused: RunRecord, { threadId, residency }: RunSpec): Promise<boolean> {
+  if (!residency || paused.state.status !== "interrupted") return false;
+  const store = saver.zones?.get(zoneOf(threadId)) ?? saver;
+  const timers = await store.listDocuments({ prefix: timerPrefix, limit: maxCheckedTimers, strict: false });
+  return timers.some((document) => {
+    try {
+      const timer = decodeTimer(document);
+      return timer.runId === paused.spec.runId && timer.cancel;
+    } catch {
+      // The scheduler reports corrupt timers.
+      return false;
+    }
+  });
+}
