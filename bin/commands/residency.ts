@@ -120,10 +120,11 @@ async function withStoreAndAuditKey(
   await withConfiguredStore(options, (store) => work(store, key));
 }
 
-function formatFinding({ runId, status, regions, handoffs, refusals }: AuditFinding): string {
+function formatFinding({ runId, status, regions, hosts, handoffs, refusals }: AuditFinding): string {
   const more = [
     ...(handoffs > 0 ? [`${handoffs} hand-offs`] : []),
     ...(refusals > 0 ? [`${refusals} rejections`] : []),
+    ...(hosts ? [`contacted ${hosts.join(", ")}`] : []),
   ];
   return [runId, status, regions.join(", ") || "on no worker", ...more].join("  ");
 }

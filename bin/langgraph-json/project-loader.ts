@@ -2,6 +2,7 @@
 import { existsSync } from "node:fs";
 import { extname, isAbsolute } from "node:path";
 import { codeUrl } from "../../adapters/host/package-info.ts";
+import { installOutboundGuard } from "../../src/residency/outbound/outbound-guard.ts";
 import { applyProjectEnv } from "../loader/env-files.ts";
 import { importModule } from "../loader/import-module.ts";
 import { adapterModule, type ModuleLoader } from "./host-graphs.ts";
@@ -12,6 +13,8 @@ export const adapterUrl: string = `${codeUrl}adapters/langgraph/mod${extname(imp
 /** A missing env file is not an error, because images leave it out and get their variables from the platform. */
 export function loadProjectEnv({ env }: ProjectConfig): void {
   if (typeof env !== "string" || existsSync(env)) applyProjectEnv(env);
+  // The variables may turn the guard on, and the project's HTTP clients may keep the `fetch` they find.
+  installOutboundGuard();
 }
 
 export function createProjectLoader({ path }: ProjectConfig, importFile: ModuleLoader = importModule): ModuleLoader {

@@ -16,6 +16,7 @@ import { serveWorker, type WorkerServer } from "../../adapters/host/serve-worker
 import type { PortLimits } from "../../adapters/host/server/rpc-server.ts";
 import type { Access } from "../../src/auth/grant.ts";
 import { AgentmaticError } from "../../src/errors.ts";
+import { installOutboundGuard } from "../../src/residency/outbound/outbound-guard.ts";
 import { handleClosedPipes } from "../closed-pipes.ts";
 import { isProjectConfig, readProjectConfig } from "../langgraph-json/project-config.ts";
 import { loadProjectEnv } from "../langgraph-json/project-loader.ts";
@@ -131,6 +132,8 @@ async function buildWorkerOptions(
   hasParent: boolean,
   parentAccess: Access | undefined,
 ) {
+  // The graph module may create HTTP clients that keep the `fetch` they find.
+  installOutboundGuard();
   const { graphs, store } = await resolveGraphsAndStore(flags, runtime.env, runtime.folder(), embeddedGraphs);
   const { label, threadTtl, runTtl, telemetryContent: content, ...rest } = flags;
   const expiry = { threadTtlMs: threadTtl, runTtlMs: runTtl };

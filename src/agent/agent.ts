@@ -13,6 +13,7 @@ import type { RemoveMessage } from "../graph/state/messages-channel.ts";
 import { type BreakerPolicy, checkBreaker } from "../policy/circuit-breaker.ts";
 import type { RetryPolicy } from "../policy/retry.ts";
 import type { TimeoutPolicy } from "../policy/timeout.ts";
+import { parseRuleNames } from "../residency/rule.ts";
 import { type ContextWindowOptions, readContextWindow } from "./context/context-window-options.ts";
 import type { Download } from "./context/resolve-files.ts";
 import {
@@ -212,10 +213,7 @@ export class AgentBuilder<Output = undefined> {
 
   /** Keeps every run inside these zones or regions, such as `"eu"`. A call's own `residency` can only narrow them. */
   residency(rule: string | readonly string[]): this {
-    const names = [rule].flat();
-    if (names.length === 0 || names.some((name) => typeof name !== "string" || name.trim() === ""))
-      throw invalid("residency", 'must name zones or regions, such as "eu"');
-    this.#options.residency = names;
+    this.#options.residency = parseRuleNames(rule, "residency").regions;
     return this;
   }
 

@@ -22,6 +22,7 @@ import { ambientRun, outsideRun } from "../residency/ambient-run.ts";
 import { checkStoreRegion } from "../residency/enforcement-points.ts";
 import { readDefaultRule, regionFromEnvironment, zonesFromEnvironment } from "../residency/environment-settings.ts";
 import { withInheritedOwner } from "../residency/inherit-owner.ts";
+import { installOutboundGuard } from "../residency/outbound/outbound-guard.ts";
 import { checkReader, ThreadRuleStore } from "../residency/thread-rule-store.ts";
 import { Zones, type ZoneTable } from "../residency/zones.ts";
 import { pickDelivery, type SubscriptionOptions } from "../run/events/delivery-options.ts";
@@ -135,6 +136,8 @@ export class CompiledGraph<
     this.plan = plan;
     this.#ports = options.ports ?? systemPorts;
     this.#cluster = options.cluster;
+    // Invalid settings should fail at startup, and HTTP clients created from now on should get the guarded `fetch`.
+    installOutboundGuard();
     this.#knownLocation = {
       region: options.region || (options.cluster?.region ?? options.region ?? regionFromEnvironment()),
       zones: options.zones ?? options.cluster?.zones ?? zonesFromEnvironment(),

@@ -1,3 +1,4 @@
+import { findClientRegion } from "../residency/outbound/client-endpoint.ts";
 import type { EmbeddingIndex } from "./long-term-store.ts";
 
 /** The part of LangChain's `Embeddings` that the store calls. */
@@ -13,7 +14,8 @@ export interface LangChainIndex extends Omit<EmbeddingIndex, "embed"> {
 export function toEmbeddingIndex({ embeddings, fields, region }: LangChainIndex): EmbeddingIndex {
   return {
     fields,
-    region,
+    // "" is outside every rule. LangChain's classes, which have a `caller`, may use transports that the guard cannot see.
+    region: region ?? findClientRegion(embeddings) ?? ("caller" in embeddings ? "" : undefined),
     embed: (texts, purpose) =>
       purpose === "query"
         ? Promise.all(texts.map((text) => embeddings.embedQuery(text)))

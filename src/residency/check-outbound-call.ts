@@ -19,5 +19,5 @@ export function checkOutboundCall(
   metrics.add(metricNames.residencyRefusals, 1, { gate: "call" });
   const where = region ? `in ${region}` : "in no known region";
   const text = `${target} is ${where}, outside of the run's residency rule (${formatRegions(rule.regions)}): it was not called`;
-  throw new AgentmaticError("ResidencyViolation", text, { details: { filter: "residency" } });
+  throw new AgentmaticError("ResidencyViolation", text, { details: { filter: "residency", reason: "outbound-call" } });
 }

@@ -1,8 +1,7 @@
 /** The residency settings that a process reads from its environment when no option sets them. */
-import { invalid } from "../errors.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
 import { readEnvironmentVariable } from "../util/optional-runtime-apis.ts";
-import { isRegionName } from "../util/region-names.ts";
+import { parseRuleNames } from "./rule.ts";
 import { parseZones, type ZoneTable } from "./zones.ts";
 
 /** Returns "" if the region is unknown. */
@@ -18,12 +17,7 @@ export function zonesFromEnvironment(): ZoneTable | undefined {
 /** Returns the rule for all of a process's runs: the option, or else `AGENTMATIC_RESIDENCY`. Throws `InvalidArgument`. */
 export function readDefaultRule(option?: string | readonly string[]): ResidencyRule | undefined {
   const setting = option ?? readEnvironmentVariable("AGENTMATIC_RESIDENCY");
-  if (setting === undefined) return undefined;
-  const regions = typeof setting === "string" ? setting.split(",").map((name) => name.trim()) : setting;
-  const isName = (name: unknown) => typeof name === "string" && isRegionName(name);
-  if (Array.isArray(regions) && regions.length > 0 && regions.every(isName)) return { regions };
-  throw invalid(
-    option === undefined ? "AGENTMATIC_RESIDENCY" : "residency",
-    'must name zones or regions, such as "eu"',
-  );
+  return setting === undefined
+    ? undefined
+    : parseRuleNames(setting, option === undefined ? "AGENTMATIC_RESIDENCY" : "residency");
 }

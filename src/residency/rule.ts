@@ -2,7 +2,7 @@
 import { AgentmaticError, invalid } from "../errors.ts";
 import { isObject } from "../run/request/field-validators.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
-import { normalizeRegion } from "../util/region-names.ts";
+import { isRegionName, normalizeRegion } from "../util/region-names.ts";
 import { impliedEuRegions, includesRegion, newerEuRegions, Zones } from "./zones.ts";
 
 /**
@@ -31,6 +31,14 @@ export function expandRule(requested: Residency, zones: Zones, field = "residenc
   if (regions.length === 0) throw invalid(`${field}.regions`, "is empty, which allows no region at all");
   if (regions.length > maxRegions) throw invalid(`${field}.regions`, `names more than ${maxRegions} regions`);
   return { regions };
+}
+
+/** Reads a list of zones or regions, or comma-separated text, without expanding it. Throws `InvalidArgument`. */
+export function parseRuleNames(setting: unknown, field: string): ResidencyRule {
+  const names = typeof setting === "string" ? setting.split(",").map((name) => name.trim()) : setting;
+  const isName = (name: unknown) => typeof name === "string" && isRegionName(name);
+  if (Array.isArray(names) && names.length > 0 && names.every(isName)) return { regions: [...names] };
+  throw invalid(field, 'must name zones or regions, such as "eu"');
 }
 
 /** An unknown region ("") is outside of every rule. */

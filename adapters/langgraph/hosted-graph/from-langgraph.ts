@@ -11,6 +11,7 @@ import {
   requireThreadId,
   type ThreadConfig,
 } from "../../../src/api/invoke-config.ts";
+import { warnAboutRuleInContext } from "../../../src/api/resolve-run-residency.ts";
 import { wrapperOutput } from "../../../src/checkpoint/langgraph/legacy-wrapper-state.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { HostedPlan } from "../../../src/engine/execution/graph-runtime-interface.ts";
@@ -24,6 +25,7 @@ import {
 } from "../../../src/errors.ts";
 import { END, INTERRUPT, type Plan } from "../../../src/graph/execution-plan.ts";
 import type { GraphInspector } from "../../../src/langgraph-api/graphs/served-graph-inspector.ts";
+import { parseRuleNames } from "../../../src/residency/rule.ts";
 import { checkOneOf, isObject } from "../../../src/run/request/field-validators.ts";
 import { hostedUpdateKey, langgraphFeed } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { deleteThreadRecord } from "../../../src/run/store/thread-record.ts";
@@ -57,6 +59,8 @@ export interface FromLangGraphOptions extends Omit<CompiledGraphOptions, "checkp
   readonly checkpointer?: Saver;
   /** Configures the long-term store that nodes get as `config.store`. Default: no semantic search and no expiry. */
   readonly store?: AgentmaticStoreOptions;
+  /** The zones or regions that every run of the graph must stay in, such as `"eu"`. Default: no rule. */
+  readonly residency?: string | readonly string[];
 }
 
 const optionNames: OptionNames<FromLangGraphOptions> = {
@@ -64,6 +68,7 @@ const optionNames: OptionNames<FromLangGraphOptions> = {
   version: true,
   checkpointer: true,
   store: true,
+  residency: true,
   region: true,
   zones: true,
   cluster: true,
@@ -110,7 +115,7 @@ export class LangGraphGraph {
 
   constructor(compiled: CompiledLangGraph | object, given: FromLangGraphOptions) {
     const source = toGraphSource(compiled);
-    const { name = source.graph?.getName(), version, store, ...options } = given;
+    const { name = source.graph?.getName(), version, store, residency, ...options } = given;
     if (name === undefined) throw invalid("name", "is required if the graph is a factory or a promise");
     this.#source = source;
     this.#store = options.checkpointer;
@@ -118,6 +123,7 @@ export class LangGraphGraph {
     this.#cluster = options.cluster;
     const plan: HostedPlan = {
       ...toExecutionPlan(source.graph, name, graphVersion(source.graph, name, version)),
+      ...(residency !== undefined && { residency: parseRuleNames(residency, "residency") }),
       createRuntime: (run) =>
         new LangGraphAttemptExecutor(run, { source, localOptions: this.#localOptions, storeOptions: store }),
     };
@@ -286,6 +292,7 @@ export class LangGraphGraph {
 
   /** Encodes a call's options. Until it is disposed, a run in this process also gets the unserializable ones. */
   async #prepareCall(config: LangGraphConfig, stream: StreamSettings): Promise<Disposable & { config: InvokeConfig }> {
+    warnAboutRuleInContext(config, this.plan);
     const { run, settings, local, ignored } = await encodeCallConfig(config, stream, !this.#cluster);
     for (const option of ignored) this.#reportIgnored(option);
     const localId = crypto.randomUUID();

@@ -23,9 +23,11 @@ import { decodeRunRequest } from "./invocation/decode-run-request.ts";
 import { decodeRunSettings, type HostedSettings } from "./invocation/decode-run-settings.ts";
 import { type InvocationResult, invokeHostedGraph } from "./invocation/invoke-hosted-graph.ts";
 import { type PreparedInvocation, prepareInvocation } from "./invocation/prepare-invocation.ts";
+import { ModelRegionCheck } from "./model-region-check.ts";
 import { CompanionThreadSync } from "./persistence/companion-thread-sync.ts";
 import { toWrapperResult } from "./persistence/legacy-wrapper-threads.ts";
 import { parseCheckpointMap } from "./persistence/subgraph-checkpoint-map.ts";
+import { scopeCachesToRuns } from "./run-scoped-cache.ts";
 import { readUntrackedOutput, trackStructuredResponse } from "./state/untracked-output.ts";
 import { readClientUpdate, updateHostedState } from "./state/update-hosted-state.ts";
 import { emitChunk } from "./streaming/emit-chunk.ts";
@@ -53,6 +55,7 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
   readonly #run: RuntimeContext;
   readonly #options: AttemptExecutorOptions;
   #opened: OpenedGraph | undefined;
+  #modelCheck: ModelRegionCheck | undefined;
   #hasInvoked = false;
   #untrackedOutput: Values = {};
 
@@ -72,10 +75,12 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
 
   run(): Promise<LoopResult> {
     const context = createAmbientContext(this.#run);
-    const execute = async () => {
+    this.#modelCheck = context.residency && new ModelRegionCheck(context.checkRegion);
+    const openAndExecute = async () => {
       this.#opened = await this.#unlessCancelled(this.#open(context));
       return await this.#executeWithRetries(this.#opened);
     };
+    const execute = () => this.#modelCheck?.around(openAndExecute) ?? openAndExecute();
     // If a LangGraph node started this run in its own process, LangGraph would treat the graph as that node's subgraph.
     const langchainContext = AsyncLocalStorageProviderSingleton.getInstance();
     return langchainContext.run(undefined, () => asyncContext()?.run(context, execute) ?? execute());
@@ -102,6 +107,7 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       .resolve({ store, ...config })
       .catch((thrown) => Promise.reject(this.#graphError(thrown)));
     const { graph, resetChannels } = await trackStructuredResponse(resolved);
+    scopeCachesToRuns(graph);
     // The graph's own `AgentmaticStore` knows neither the run's tenant nor its residency rule.
     const own =
       graph.store instanceof AgentmaticStore ? new AgentmaticStore(context.store, graph.store.options) : graph.store;
@@ -174,6 +180,12 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       ...(forkFrom && { checkpoint_id: forkFrom }),
       ...(checkpointMap && { checkpoint_map: checkpointMap }),
     };
+    const config = {
+      ...(scope.timeline && { callbacks: [timelineCallbacks(scope.timeline)] }),
+      ...settings.config,
+      configurable: { ...configurable, ...start },
+      signal: scope.cancellation.signal,
+    };
     await scope.checkLease();
     this.#hasInvoked = true;
     return await invokeHostedGraph({
@@ -183,12 +195,7 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       resetChannels,
       isInputApplied,
       invoke: { ...thread.invoke, isFork: forkFrom !== undefined },
-      config: {
-        ...(scope.timeline && { callbacks: [timelineCallbacks(scope.timeline)] }),
-        ...settings.config,
-        configurable: { ...configurable, ...start },
-        signal: scope.cancellation.signal,
-      },
+      config: this.#modelCheck?.addTo(config) ?? config,
       stream: settings.stream,
       draining: () => scope.draining() || scope.control?.stopsHere() === true,
       onChunk: (chunk) => emitChunk(scope, settings, chunk),

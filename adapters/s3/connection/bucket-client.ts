@@ -3,6 +3,7 @@ import type { ListObjectsV2CommandInput, ListObjectsV2CommandOutput, S3Client } 
 import { defaultMaxCommitBytes } from "../../../src/checkpoint/size-limits.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
+import { outsideRun } from "../../../src/residency/ambient-run.ts";
 import { type BackoffPolicy, backoffDelayMs, withJitter } from "../../../src/util/backoff.ts";
 import { Semaphore } from "../../../src/util/semaphore.ts";
 import {
@@ -282,7 +283,7 @@ export class BucketClient {
       if (this.#lastTimeoutMs - Math.max(sinceMs, this.#lastResponseMs) >= timeoutMs)
         throw timeoutError(operation, timeoutMs);
       return this.#withTimeout(operation, bytes, (signal, extendTimeout) =>
-        request(client, sdk, signal, extendTimeout),
+        outsideRun(() => request(client, sdk, signal, extendTimeout)),
       );
     });
   }

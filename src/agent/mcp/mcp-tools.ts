@@ -4,6 +4,7 @@
  */
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { isThenable, type JsonSchema } from "../../graph/standard-schema.ts";
+import { findClientRegion } from "../../residency/outbound/client-endpoint.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import {
   policyNames,
@@ -66,8 +67,8 @@ export interface McpToolsOptions extends ToolPolicies {
   /** The timeout per attempt in milliseconds. On expiry the request is cancelled on the server. Default 60,000. */
   readonly timeoutMs?: number;
   /**
-   * The region that hosts the server. If it is omitted, a run with a residency rule fails with `ResidencyViolation`
-   * before calling the tool.
+   * The region that hosts the server. Default: the region of its host in `AGENTMATIC_HOST_REGIONS`. Without either, a
+   * run with a residency rule fails with `ResidencyViolation` before calling the tool.
    */
   readonly region?: string;
   /** A prefix such as `github_` that keeps tool names unique across servers. */
@@ -138,7 +139,7 @@ export async function mcpTools(
   }
   const needsApproval = typeof approval === "function" ? approval : undefined;
   return [...named].map(([name, mcpTool]) => ({
-    region: "",
+    region: findClientRegion(client) ?? "",
     ...policies,
     ...(needsApproval
       ? { approval: (input: unknown, context: ToolContext) => needsApproval(input, context, mcpTool) }

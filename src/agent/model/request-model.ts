@@ -6,6 +6,9 @@ import type {
 } from "@ai-sdk/provider";
 import { AgentmaticError } from "../../errors.ts";
 import type { CallSpan, NodeContext } from "../../graph/nodes/node-context.ts";
+import { unwrapBlockedRequest } from "../../residency/outbound/check-request.ts";
+import { findClientEndpoint, findClientRegion } from "../../residency/outbound/client-endpoint.ts";
+import { describeHostDeclaration } from "../../residency/outbound/outbound-settings.ts";
 import { genAi, genAiProviderName } from "../../telemetry/tracing/gen-ai-attributes.ts";
 import { toGenAiMessages } from "../../telemetry/tracing/gen-ai-messages.ts";
 import { noSpan } from "../../telemetry/tracing/tracing-interface.ts";
@@ -22,7 +25,7 @@ import { RequestRetries, type RequestRetryOptions } from "./retry/request-retrie
 
 export interface ModelRequestOptions extends RequestRetryOptions {
   readonly model: LanguageModel;
-  /** The region that hosts the model. Without it, runs with a residency rule cannot use the model. */
+  /** The region that hosts the model. Default: the region of its host in the host table. */
   readonly region?: string | undefined;
   readonly price?: Price | undefined;
   readonly settings?: CallSettings;
@@ -84,14 +87,17 @@ export async function requestModel(
       return { message, usage, result };
     } catch (thrown) {
       stream.retract();
-      await retries.waitOrThrow(thrown);
+      await retries.waitOrThrow(unwrapBlockedRequest(thrown));
     }
   }
 }
 
-function checkRegion({ modelId }: LanguageModel, region: string | undefined, context: NodeContext): void {
-  const hint = region === undefined ? " (set its region with llmRegion, or llm(model, { region }))" : "";
-  context.checkRegion(region, `model "${modelId}"${hint}`);
+function checkRegion(model: LanguageModel, declared: string | undefined, context: NodeContext): void {
+  const region = declared ?? findClientRegion(model);
+  const url = region === undefined && findClientEndpoint(model);
+  const alternative = url ? `, or ${describeHostDeclaration(url)}` : "";
+  const hint = region === undefined ? ` (set its region with llmRegion, or llm(model, { region })${alternative})` : "";
+  context.checkRegion(region, `model "${model.modelId}"${hint}`);
 }
 
 function startModelSpan({ modelId, provider }: LanguageModel, streams: boolean, context: NodeContext): CallSpan {

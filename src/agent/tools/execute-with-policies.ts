@@ -5,6 +5,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { asyncContext, type CallSpan, isGraphInterrupt, type NodeContext } from "../../graph/nodes/node-context.ts";
 import { withRetry } from "../../policy/retry.ts";
 import { withTimeout } from "../../policy/timeout.ts";
+import { unwrapBlockedRequest } from "../../residency/outbound/check-request.ts";
 import { genAi } from "../../telemetry/tracing/gen-ai-attributes.ts";
 import { isSessionLostError } from "../mcp/mcp-connection.ts";
 import { acquirePermit } from "../shared-rate-limit.ts";
@@ -66,7 +67,8 @@ function executeWithRetries(
       // Stop this attempt's remaining work, so that it cannot overlap with a retry or the next model turn.
       if (!signal.aborted && !isRunLevelError(thrown)) await part.fail(thrown);
       // The same applies to a failed run that is resumed later, for example with a larger budget.
-      else if (AgentmaticError.is(thrown, "BudgetExceeded", "ResidencyViolation")) await part.abandon(thrown);
+      else if (AgentmaticError.is(unwrapBlockedRequest(thrown), "BudgetExceeded", "ResidencyViolation"))
+        await part.abandon(thrown);
       throw thrown;
     }
   };
@@ -83,7 +85,11 @@ function executeWithRetries(
 
 /** Returns true for errors and interrupts that must reach the run's caller instead of the model. */
 export function isRunLevelError(thrown: unknown): boolean {
-  if (isGraphInterrupt(thrown) || AgentmaticError.is(thrown, "BudgetExceeded", "ResidencyViolation")) return true;
+  if (
+    isGraphInterrupt(thrown) ||
+    AgentmaticError.is(unwrapBlockedRequest(thrown), "BudgetExceeded", "ResidencyViolation")
+  )
+    return true;
   if (thrown instanceof ResultConversionError || isSessionLostError(thrown)) return true;
   // The resume value failed the interrupt's schema, so the engine must reopen the interrupt.
   return thrown instanceof Error && thrown.name === "RefusedAnswer";

@@ -138,7 +138,7 @@ async function needsApproval(
 
 /** Names a tool in residency errors. Only MCP tools can have an unknown (empty) region. */
 function describeTool({ name, region }: Tool): string {
-  return `tool "${name}"${region === "" ? " (mcpTools was given no region)" : ""}`;
+  return `tool "${name}"${region === "" ? " (mcpTools was given no region, and its host is not in AGENTMATIC_HOST_REGIONS)" : ""}`;
 }
 
 /** String input is raw model output that did not parse to an object. Parsing it again recovers the syntax error. */

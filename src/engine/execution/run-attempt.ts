@@ -9,6 +9,7 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { Documents } from "../../policy/rate-limit/shared-limit.ts";
 import type { Ports } from "../../ports.ts";
+import { exemptFromGuard, installOutboundGuard } from "../../residency/outbound/outbound-guard.ts";
 import type { Zones } from "../../residency/zones.ts";
 import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
@@ -93,7 +94,14 @@ export interface RunAttemptOptions extends AmbientRunOptions {
  * attempt: `FencedOut` if it has a new owner, or `Unavailable` if the worker is draining or the store is unreachable.
  */
 export function executeRun(options: RunAttemptOptions): Promise<RunEnd> {
-  return new RunAttempt(options).run();
+  if (!options.residency || !installOutboundGuard()) return new RunAttempt(options).run();
+  const { saver, documents, lease } = options;
+  const exempt = {
+    saver: exemptFromGuard(saver),
+    documents: exemptFromGuard(documents),
+    lease: exemptFromGuard(lease),
+  };
+  return new RunAttempt({ ...options, ...exempt }).run();
 }
 
 const defaultSettings: RunSettings = Object.freeze({});

@@ -3,6 +3,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Command, CommandFields } from "../../graph/command.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { isGraphInterrupt } from "../../graph/nodes/node-context.ts";
+import { unwrapBlockedRequest } from "../../residency/outbound/check-request.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import { unresumableInterruptError } from "../interrupts/interrupt.ts";
 import { InvalidResumeValue } from "../interrupts/resume-validation.ts";
@@ -28,7 +29,7 @@ export function isControlFlowException(thrown: unknown): boolean {
 
 /** Whether a retry cannot help. Such errors also do not count against a circuit breaker. */
 export function isNonRetryable(thrown: unknown): boolean {
-  return isControlFlowException(thrown) || AgentmaticError.is(thrown, "ResidencyViolation");
+  return isControlFlowException(thrown) || AgentmaticError.is(unwrapBlockedRequest(thrown), "ResidencyViolation");
 }
 
 /** Converts what the root graph threw, including control-flow exceptions that nothing could handle. */

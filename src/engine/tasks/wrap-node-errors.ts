@@ -1,6 +1,7 @@
 /** Adds the graph, node and task names to the errors that nodes throw. */
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
+import { unwrapBlockedRequest } from "../../residency/outbound/check-request.ts";
 import { pointStackAtCause } from "../../run/errors/serialize-error-cause.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { isControlFlowException } from "./control-flow-exceptions.ts";
@@ -36,7 +37,8 @@ export function wrapPolicyError(plan: Plan, node: string, thrown: unknown): unkn
 }
 
 /** Wraps every node error, so that an error code thrown by user code is never mistaken for a store error. */
-export function wrapNodeError(plan: Plan, node: string, thrown: unknown): AgentmaticError {
+export function wrapNodeError(plan: Plan, node: string, caught: unknown): AgentmaticError {
+  const thrown = unwrapBlockedRequest(caught);
   const isFromSubgraph = AgentmaticError.is(thrown) && subgraphErrors.has(thrown);
   const task = isObject(thrown) ? callNamesByError.get(thrown) : undefined;
   const location = `graph "${plan.name}", node "${node}"${task === undefined ? "" : `, task "${task}"`}`;

@@ -24,7 +24,8 @@ export type AuditReason =
   | "status-missing"
   | "handoff-missing"
   | "rule-changed"
-  | "outside-regions";
+  | "outside-regions"
+  | "outside-host";
 
 interface AuditProblem {
   readonly reason: AuditReason;
@@ -37,6 +38,8 @@ export interface AuditFinding {
   readonly status: RunStatus | "gone";
   /** The regions that executed the run, in order of first use. */
   readonly regions: readonly string[];
+  /** The hosts that the run sent requests to while the outbound guard was on. Absent if there were none. */
+  readonly hosts?: readonly string[];
   readonly handoffs: number;
   readonly refusals: number;
   readonly entries: readonly AuditEntry[];
@@ -152,10 +155,21 @@ function buildFinding(
   const entries = auditRecord?.entries ?? [];
   const all = (wanted: AuditEntry["event"]) => entries.filter(({ event }) => event === wanted);
   const regions = [...new Set(all("claimed").map(({ region }) => region))];
-  const [handoffs, refusals] = [all("handed-off").length, all("refused").length];
+  const [handoffs, refusals] = [all("handed-off").length, all("refused").length + all("blocked").length];
+  const hosts = [...new Set([...all("contacted"), ...all("reported")].map(({ reason }) => reason))];
   const problems = found.map(({ message }) => message);
   const reasons = found.map(({ reason }) => reason);
-  return { runId, status: record?.state.status ?? "gone", regions, handoffs, refusals, entries, problems, reasons };
+  return {
+    runId,
+    status: record?.state.status ?? "gone",
+    regions,
+    ...(hosts.length > 0 && { hosts }),
+    handoffs,
+    refusals,
+    entries,
+    problems,
+    reasons,
+  };
 }
 
 function findProblems(
@@ -216,7 +230,11 @@ function findRegionViolations(record: RunRecord | undefined, entries: readonly A
       message: `was admitted under ${formatRegions(regions)}, but its residency rule has since changed`,
     });
   }
-  for (const { seq, event, region, store } of entries) {
+  for (const { seq, event, region, store, reason } of entries) {
+    if (event === "reported") {
+      const message = `entry ${seq}: it sent a request to ${reason} in ${region || "no known region"}, outside of its rule`;
+      problems.push({ reason: "outside-host", message });
+    }
     if (event !== "admitted" && event !== "dispatched" && event !== "claimed") continue;
     for (const [what, where] of [
       ["was", region],

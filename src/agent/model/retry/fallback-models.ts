@@ -1,6 +1,7 @@
 /** Sends a request to an agent's other models when its first one fails, within the run's residency rule. */
 import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
 import type { NodeContext } from "../../../graph/nodes/node-context.ts";
+import { findClientRegion } from "../../../residency/outbound/client-endpoint.ts";
 import { allowsRegion } from "../../../residency/rule.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import { checkRegionName } from "../../tools/tool.ts";
@@ -14,7 +15,7 @@ import { isPromptRejection, toLogFields } from "./classify-model-errors.ts";
 /** A model to use instead of the agent's own. It inherits the agent's call settings, except for `headers`. */
 export interface AlternativeModel extends ProviderSettings {
   model: LanguageModel;
-  /** The region that hosts the model. Without it, runs with a residency rule do not use the model. */
+  /** The region that hosts the model. Default: the region of its host in `AGENTMATIC_HOST_REGIONS`. */
   region?: string;
   /** The model's token prices. Defaults to the agent's `price`. */
   price?: Price;
@@ -43,7 +44,9 @@ export async function requestWithFallbacks(
   context: NodeContext,
 ): Promise<ModelResponse> {
   const { residency, runId } = context;
-  const allowed = residency ? models.filter(({ region = "" }) => allowsRegion(residency, region)) : models;
+  const allowed = residency
+    ? models.filter(({ model, region = findClientRegion(model) }) => allowsRegion(residency, region ?? ""))
+    : models;
   if (allowed.length <= 1) return await requestModel(allowed[0] ?? models[0], request, stream, context);
   const errors: unknown[] = [];
   for (const options of allowed) {

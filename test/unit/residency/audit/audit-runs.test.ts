@@ -132,6 +132,18 @@ test("reports execution outside the rule, and a rule that was altered", async ()
   expect((await auditRun(saver, "r"))?.reasons).toEqual(["rule-changed", "outside-regions"]);
 });
 
+test.each(["us-east-1", ""])(
+  "reports a run that an allowed worker kept in a store in region %j",
+  async (storeRegion) => {
+    const { saver, graph } = setUp();
+    await graph.invoke({ n: 1 }, { threadId: "t", runId: "r", residency });
+    const stores = new StoreLocator({ identity: async () => ({ id: "other", region: storeRegion }) });
+    const writer = new AuditWriter({ store: saver, stores, ports: systemPorts, metrics: noMetrics, region });
+    await writer.record((await saver.getRun("r"))!, { event: "claimed", worker: "w" });
+    expect((await auditRun(saver, "r"))?.reasons).toEqual(["outside-regions"]);
+  },
+);
+
 test("keeps the entries of all concurrent writers in one valid chain", async () => {
   const { saver, graph, auditWriter } = setUp();
   await graph.invoke({ n: 1 }, { threadId: "t", runId: "r", residency });

@@ -1,0 +1,79 @@
+/** Keeps the `cachePolicy` results of hosted graphs apart by tenant and residency rule, as the native engine does. */
+import { BaseCache, type CacheFullKey, type CacheNamespace } from "@langchain/langgraph-checkpoint";
+import { type AmbientRun, ambientRun } from "../../../src/residency/ambient-run.ts";
+import { allowsRegion } from "../../../src/residency/rule.ts";
+import { hashJson } from "../../../src/run/request/metadata.ts";
+import { readProperty } from "../../../src/util/read-property.ts";
+import { wrapMethodOnce } from "../../../src/util/wrap-method-once.ts";
+import type { CompiledLangGraph } from "./definition/compiled-graph-helpers.ts";
+
+interface PregelPrototype {
+  /** Resolves the options of one invocation, including its cache. */
+  _defaults(this: CompiledLangGraph, config: { readonly cache?: BaseCache }): unknown[];
+}
+
+const scopeHashDigits = 32;
+
+/**
+ * Makes every LangGraph.js graph that a run invokes use its cache through `RunScopedCache`. Passing `cache` to the root
+ * graph would not do: each subgraph has its own, and those that a node calls cannot be listed. Outside runs nothing changes.
+ */
+export function scopeCachesToRuns(graph: CompiledLangGraph): void {
+  let prototype: PregelPrototype = Object.getPrototypeOf(graph);
+  while (prototype && !Object.hasOwn(prototype, "_defaults")) prototype = Object.getPrototypeOf(prototype);
+  wrapMethodOnce(
+    prototype,
+    "_defaults",
+    (resolveOptions) =>
+      function (config) {
+        const options = resolveOptions.call(this, config);
+        const cache = config.cache ?? this.cache;
+        const run = ambientRun();
+        if (!cache || !run) return options;
+        const scoped = mayUseCache(run, cache) ? new RunScopedCache(cache, run) : undefined;
+        return options.map((option) => (option === cache ? scoped : option));
+      },
+  );
+}
+
+/** A run with a rule bypasses a cache outside this process, unless the cache has a `region` that the rule allows. */
+function mayUseCache({ residency }: AmbientRun, cache: BaseCache): boolean {
+  const region = readProperty(cache, "region");
+  if (!residency || region === null) return true;
+  return typeof region === "string" ? allowsRegion(residency, region) : cache.constructor.name === "InMemoryCache";
+}
+
+class RunScopedCache extends BaseCache {
+  readonly #cache: BaseCache;
+  readonly #run: AmbientRun;
+
+  constructor(cache: BaseCache, run: AmbientRun) {
+    super(cache.serde);
+    this.#cache = cache;
+    this.#run = run;
+  }
+
+  async get(keys: CacheFullKey[]): ReturnType<BaseCache["get"]> {
+    const prefix = await this.#keyPrefix();
+    const found = await this.#cache.get(keys.map(([namespace, key]) => [namespace, prefix + key]));
+    return found.map(({ key: [namespace, key], value }) => ({ key: [namespace, key.slice(prefix.length)], value }));
+  }
+
+  async set(entries: Parameters<BaseCache["set"]>[0]): Promise<void> {
+    const prefix = await this.#keyPrefix();
+    await this.#cache.set(
+      entries.map(({ key: [namespace, key], ...entry }) => ({ ...entry, key: [namespace, prefix + key] })),
+    );
+  }
+
+  clear(namespaces: CacheNamespace[]): Promise<void> {
+    return this.#cache.clear(namespaces);
+  }
+
+  /** Namespaces stay as they are, so that the application can still clear them. */
+  async #keyPrefix(): Promise<string> {
+    const { tenant = "" } = await this.#run.resolveOwner();
+    const regions = this.#run.residency?.regions.toSorted() ?? [];
+    return tenant === "" && regions.length === 0 ? "" : `${hashJson([tenant, regions], scopeHashDigits)}:`;
+  }
+}
