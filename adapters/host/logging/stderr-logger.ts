@@ -4,6 +4,7 @@ import { trace } from "@opentelemetry/api";
 import { currentContextOrNone } from "../../../src/graph/nodes/node-context.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { logNames } from "../../../src/run/run-record.ts";
+import { registeredContext } from "../../../src/telemetry/tracing/registered-api.ts";
 import { formatLogLine, type LogFormat } from "./format-log-line.ts";
 import { type Level, levels } from "./log-settings.ts";
 
@@ -36,6 +37,6 @@ export function stderrLogger(minLevel: Level, format: LogFormat): Logger {
 /** Returns the current run, node and span as fields, so that log lines can be correlated with them. */
 function contextFields(): Readonly<Record<string, unknown>> {
   const context = currentContextOrNone();
-  const { traceId, spanId } = trace.getActiveSpan()?.spanContext() ?? {};
+  const { traceId, spanId } = trace.getSpan(registeredContext().active())?.spanContext() ?? {};
   return { ...(context ? logNames(context) : {}), node: context?.node, traceId, spanId };
 }

@@ -5,7 +5,6 @@
 
 import {
   type Context,
-  context,
   type Attributes as OtelAttributes,
   type Span as OtelSpan,
   SpanKind,
@@ -19,6 +18,7 @@ import { scopeName } from "../metrics/metric-definitions.ts";
 import { admitTraced } from "./admission-span.ts";
 import type { ContentRecorder } from "./content-recorder.ts";
 import { genAi } from "./gen-ai-attributes.ts";
+import { registeredContext, registeredTracer } from "./registered-api.ts";
 import type { Attributes, Span, SpanName, Spans } from "./tracing-interface.ts";
 import {
   extractSpanContext,
@@ -39,14 +39,17 @@ const kinds: Readonly<Record<SpanName, SpanKind>> = {
 };
 
 /** Creates spans with `tracer`, which defaults to the globally registered tracer. */
-export function otelSpans(content?: ContentRecorder, tracer: Tracer = trace.getTracer(scopeName)): Spans {
+export function otelSpans(
+  content?: ContentRecorder,
+  tracer: Pick<Tracer, "startSpan"> = registeredTracer(scopeName),
+): Spans {
   const spans: Spans = {
     content,
     admit: (request, admit) => admitTraced(spans, request, admit),
     start(name, attributes, parent, recorder) {
       // Follow the sampling decision made at admission, so that a run is traced completely or not at all.
       if (parent && name !== "agentmatic.run.admit" && isUnsampled(parent)) return new UnsampledSpan(parent);
-      const parentContext = parent ? remoteContext(parent) : context.active();
+      const parentContext = parent ? remoteContext(parent) : registeredContext().active();
       const all = { ...attributes, ...genAiAttributes(name, attributes) } as OtelAttributes;
       const span = tracer.startSpan(name, { kind: kinds[name], attributes: all }, parentContext);
       return new TracedSpan(span, parentContext, parent ? parent.baggage : formatBaggage(parentContext), recorder);
@@ -84,7 +87,7 @@ class UnsampledSpan implements Span {
   end(): void {}
 
   around<T>(body: () => T): T {
-    return context.with(remoteContext(this.trace), body);
+    return registeredContext().with(remoteContext(this.trace), body);
   }
 }
 
@@ -155,7 +158,7 @@ class TracedSpan implements Span {
   }
 
   around<T>(body: () => T): T {
-    return context.with(trace.setSpan(this.#parentContext, this.#span), body);
+    return registeredContext().with(trace.setSpan(this.#parentContext, this.#span), body);
   }
 }
 

@@ -1,13 +1,12 @@
 /** The commands of docs/tutorial/installation.md, with real package managers. They need the npm registry. */
 
-import { globSync } from "node:fs";
 import { beforeAll, describe, expect, it } from "vitest";
 import { buildIfNeeded } from "../../../scripts/build.ts";
 import { pack } from "../../../scripts/package.ts";
 import { root } from "../../support/imports.ts";
 import { createProject } from "../../support/project.ts";
 import type { RuntimeName } from "../../support/runtimes.ts";
-import { isLong, sampled } from "../../support/seed.ts";
+import { isLong } from "../../support/seed.ts";
 import { expectRefundToSurviveKill, shell } from "./starter-project.ts";
 
 const yarn = "npx --yes yarn@1";
@@ -37,13 +36,18 @@ describe.runIf(isLong)("installs and runs a cluster from an empty folder", { tim
   });
 });
 
-it.each(sampled(["@opentelemetry/api@1.9.0", ""]))(
-  "Yarn 1 installs one OpenTelemetry API beside %j",
-  async (own) => {
-    const cwd = createProject({ "package.json": "{}" });
-    const add = `${yarn} add --cache-folder .cache --registry "$(npm config get registry)"`;
-    await shell(cwd, `${add} "agentmatic@file:${await pack(cwd)}" ${own} && node_modules/.bin/agentmatic serve --help`);
-    expect(globSync("node_modules/**/@opentelemetry/api/package.json", { cwd })).toHaveLength(1);
-  },
-  300_000,
-);
+it("under Yarn 1, the CLI starts and spans reach an application that pins an older OpenTelemetry API", async () => {
+  const cwd = createProject({
+    "package.json": "{}",
+    "app.mjs": `import { trace, ProxyTracerProvider } from "@opentelemetry/api";
+      import { entrypoint } from "agentmatic";
+      import { startTelemetry } from "agentmatic/node";
+      const startSpan = (name) => (console.log(name), new ProxyTracerProvider().getTracer("none").startSpan(name));
+      trace.setGlobalTracerProvider({ getTracer: () => ({ startSpan }) });
+      await startTelemetry();
+      await entrypoint({ name: "one" }, async () => 1).invoke({});`,
+  });
+  const add = `${yarn} add --cache-folder .cache --registry "$(npm config get registry)"`;
+  await shell(cwd, `${add} "agentmatic@file:${await pack(cwd)}" && node_modules/.bin/agentmatic serve --help`);
+  expect(await shell(cwd, `${add} @opentelemetry/api@1.9.0 && node app.mjs`)).toContain("agentmatic.graph.run");
+}, 300_000);

@@ -101,7 +101,7 @@ describe.each(runtimes().filter(({ name }) => name !== "node"))(
           await child.line(/listening on/, { timeoutMs });
           if (line.includes(" serve ")) {
             await post("runs", { graph: "shout", input: "hello", runId: "r1" });
-            expect(await (await fetch(`http://127.0.0.1:${port}/runs/r1/wait`)).text()).toContain("HELLO");
+            expect(await (await fetch(`http://127.0.0.1:${port}/runs/r1/result`)).text()).toContain("HELLO");
           } else {
             expect(await post("agentmatic.v1.WorkerService/Describe", {})).toContain("shout");
           }
