@@ -124,10 +124,11 @@ function formatChunk({ isMultiMode, subgraphs }: StreamFormat, ns: string, mode:
 function decodeEventData(
   { threadId }: StreamFormat,
   root: Plan,
-  { kind, node, taskId, ns, runId, data }: RunEvent,
+  { kind, node, taskId, ns, runId, data, cached }: RunEvent,
 ): unknown {
   const value = decodeValue(data);
-  if (kind === "updates") return taskId === "" ? { [node]: formatNodeUpdate(value) } : formatCallUpdate(node, value);
+  if (kind === "updates")
+    return taskId === "" ? formatUpdate(node, formatNodeUpdate(value), cached) : formatCallUpdate(node, value);
   const plan = findPlanByNamespace(root, ns);
   // An event rebuilt from the store has every channel, so it must be narrowed to the output channels.
   if (kind === "values") return plan ? visibleOutput(plan, value as CheckpointEventData["values"]) : value;
@@ -148,9 +149,14 @@ function formatNodeUpdate(update: unknown): unknown {
   return isObject(update) && Object.hasOwn(update, END) ? update[END] : update;
 }
 
-/** Formats a durable call's result. As in LangGraph.js, a replayed result is marked as cached. */
+/** Formats a durable call's result. */
 function formatCallUpdate(name: string, value: unknown): unknown {
   const { result, cached } = value as { readonly result: unknown; readonly cached?: boolean };
+  return formatUpdate(name, result, cached);
+}
+
+/** As in LangGraph.js, a replayed result is marked as cached. */
+function formatUpdate(name: string, result: unknown, cached: boolean | undefined): unknown {
   return cached ? { [name]: result, __metadata__: { cached } } : { [name]: result };
 }
 

@@ -24,7 +24,8 @@ export type CheckpointSource = "input" | "loop" | "fork" | "update";
  * One task's writes, stored without repeating values that the checkpoint already contains. `last` names the channels
  * whose checkpoint value equals the write. `folded` holds updates that went through a reducer. `all` replaces both, in
  * write order, if the task wrote a channel more than once. `items` references updates by their `[start, end)` range in
- * the channel's list; `[start]` alone means a single item that was not wrapped in an array.
+ * the channel's list; `[start]` alone means a single item that was not wrapped in an array. `cached` means that an
+ * earlier run has already streamed the update.
  */
 export type StoredUpdate = readonly [
   node: string,
@@ -32,6 +33,7 @@ export type StoredUpdate = readonly [
   folded: Readonly<Record<string, unknown>>,
   all?: readonly (readonly [channel: string, value: unknown])[] | null,
   items?: Readonly<Record<string, readonly [start: number, end?: number]>>,
+  cached?: true,
 ];
 
 /** Reconstructs a task's writes from its checkpoint's values. Throws `DataLoss` if the two are inconsistent. */

@@ -33,8 +33,8 @@ export function checkpointEvents(
   }
   const { updates, source, next, sends } = body;
   if (kinds.includes("updates")) {
-    for (const [node, data] of updatesOf(updates, values)) {
-      events.push({ ...origin, kind: "updates", node, data: encodeEventPayload(data) });
+    for (const [node, data, cached] of updatesOf(updates, values)) {
+      events.push({ ...origin, kind: "updates", node, data: encodeEventPayload(data), ...(cached && { cached }) });
     }
   }
   const wrote = updates === null || updates.some((update) => restoreWrites(update, values).length > 0);
@@ -65,14 +65,14 @@ function isFunctionalInput({ source, output }: CheckpointBody): boolean {
 function updatesOf(
   updates: readonly StoredUpdate[] | null,
   values: Readonly<Record<string, unknown>>,
-): [node: string, data: unknown][] {
+): [node: string, data: unknown, cached?: true | undefined][] {
   if (updates === null) {
     const message = "An update in this superstep was not serializable and cannot be replayed.";
     return [["", { error: { code: "StateNotSerializable", message } }]];
   }
   return updates.map((update) => {
-    const [node, , , all] = update;
+    const [node, , , all, , cached] = update;
     const writes = restoreWrites(update, values);
-    return [node, all ? writes.map(([channel, value]) => ({ [channel]: value })) : Object.fromEntries(writes)];
+    return [node, all ? writes.map(([channel, value]) => ({ [channel]: value })) : Object.fromEntries(writes), cached];
   });
 }

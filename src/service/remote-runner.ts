@@ -135,7 +135,7 @@ async function* trackBacklog(events: AsyncQueue<RunEvent>, backlog: EventBacklog
 }
 
 function toRunEvent(runId: string, event: JoinedEvent): RunEvent {
-  const { kind, attempt, seq, ns, node, taskId, durable, encoded = new Uint8Array() } = event;
-  const runEvent = { runId, kind, epoch: 0, attempt, seq, ns, node, taskId, data: encoded };
+  const { kind, attempt, seq, ns, node, taskId, durable, cached, encoded = new Uint8Array() } = event;
+  const runEvent = { runId, kind, epoch: 0, attempt, seq, ns, node, taskId, data: encoded, ...(cached && { cached }) };
   return durable === false ? { ...runEvent, durable } : runEvent;
 }

@@ -52,8 +52,19 @@ export function withOutcome(record: RunRecord, { status, attempt, checkpointId, 
 
 /** If `encoded` is true, the payload stays in the state codec instead of becoming JSON. */
 export function joinedEvent({ event, id }: FeedEvent, correlationId: string, encoded: boolean): JoinedEvent {
-  const { kind, attempt, seq, ns, node, taskId, durable, data: bytes } = event;
-  const source = { type: "event", id, kind, attempt, seq, ns, node, taskId, correlationId } as const;
+  const { kind, attempt, seq, ns, node, taskId, durable, cached, data: bytes } = event;
+  const source = {
+    type: "event",
+    id,
+    kind,
+    attempt,
+    seq,
+    ns,
+    node,
+    taskId,
+    correlationId,
+    ...(cached && { cached }),
+  } as const;
   const header = durable === false ? { ...source, durable } : source;
   if (encoded) return { ...header, data: null, encoded: bytes };
   const value = decodeValue(bytes);

@@ -30,8 +30,15 @@ export function emitCommitEvents(
   const { wants, emit } = scope;
   // Without a checkpointer, parallel tasks have already reported their updates.
   if (wants("updates") && (scope.journal.persists || outcomes.length === 1)) {
-    for (const { task, result } of outcomes) {
-      emit(createEvent(scope, ns, "updates", { node: task.node.name, data: formatUpdate(result.updates) }, seq));
+    for (const { task, result, cached } of outcomes) {
+      const event = createEvent(
+        scope,
+        ns,
+        "updates",
+        { node: task.node.name, data: formatUpdate(result.updates) },
+        seq,
+      );
+      emit(cached ? { ...event, cached } : event);
     }
   }
   // Skip the event if the visible state is unchanged: after a superstep without writes, or after an entrypoint's input.
@@ -51,7 +58,7 @@ export function emitCommitEvents(
 
 /** Reports the `nth` task of a parallel superstep before the commit. Its writes must be durable, if they are stored at all. */
 export function emitEarlyUpdate(scope: RunScope, ns: string, { task, result }: TaskOutcome, nth: number): void {
-  if (!isStreamed(scope, { ns }) || scope.cancellation.stopped) return;
+  if (!isStreamed(scope, { ns })) return;
   const taskId = scope.journal.persists ? earlyUpdateId({ baseSeq: scope.journal.seq, nth }) : "";
   scope.emit(createEvent(scope, ns, "updates", { node: task.node.name, taskId, data: formatUpdate(result.updates) }));
 }

@@ -270,7 +270,7 @@ export class GraphLoop implements Waiter {
 
   #completeSuperstep(result: SuperstepResult): Promise<LoopResult | undefined> {
     if (result.isPaused)
-      return this.#stop("interrupted", result.interrupts, [...result.unsaved, ...result.interruptWrites]);
+      return this.#stop("interrupted", result.interrupts, [...result.unsaved(), ...result.interruptWrites]);
     let transition: StateTransition;
     try {
       transition = applySuperstep(this.#plan, this.#snapshot, result.outcomes, this.#checkpointPrefix);

@@ -16,6 +16,7 @@ import {
   buildInterruptWrite,
   buildResultWrite,
   completedWritesByTask,
+  mergePendingWrites,
   readResultWrite,
 } from "../persistence/pending-writes.ts";
 import { interruptSerializationError } from "../persistence/serialization-errors.ts";
@@ -43,8 +44,8 @@ export interface SuperstepOptions {
 
 export interface SuperstepResult {
   readonly outcomes: readonly CompletedTask[];
-  /** Task results that were not stored separately and must be included in the commit. */
-  readonly unsaved: readonly TaskWrites[];
+  /** Returns the task results that must still be stored if the superstep does not commit. */
+  readonly unsaved: () => readonly TaskWrites[];
   /** The writes that record the interrupts. */
   readonly interruptWrites: readonly TaskWrites[];
   readonly interrupts: readonly Interrupt[];
@@ -76,6 +77,8 @@ export class Superstep implements DurableCalls {
   #positions: ReadonlyMap<Task, number> | undefined;
   /** How many of the outcomes have been reported before the commit. */
   #reportedCount = 0;
+  /** The outcomes whose writes say that this run streams them, and that it has not streamed yet. */
+  #unstreamed: Set<CompletedTask> | undefined;
   #running = 0;
   #failing = false;
   #saved: Promise<void> | undefined;
@@ -87,7 +90,13 @@ export class Superstep implements DurableCalls {
 
   /** The results, interrupts and errors that must still be stored if the superstep fails. */
   get unsaved(): readonly TaskWrites[] {
-    return [...this.#saving, ...this.#unsaved, ...this.#interruptWrites, ...this.#errors];
+    return [...this.#unsavedResults(), ...this.#interruptWrites, ...this.#errors];
+  }
+
+  /** A result that was not streamed after all is stored without its mark, so that the next run streams it as new. */
+  #unsavedResults(): readonly TaskWrites[] {
+    const unmarked = [...(this.#unstreamed ?? [])].map((outcome) => this.#encodeResult(outcome));
+    return mergePendingWrites([...this.#saving, ...this.#unsaved], unmarked);
   }
 
   /** Runs the tasks that have no stored result. Rejects with the first error, without cancelling the other tasks. */
@@ -106,7 +115,7 @@ export class Superstep implements DurableCalls {
   get result(): SuperstepResult {
     return {
       outcomes: this.#outcomes,
-      unsaved: this.#unsaved,
+      unsaved: () => this.#unsavedResults(),
       interruptWrites: this.#interruptWrites,
       interrupts: sortInterruptsByTask(this.#interruptsByTask),
       isPaused: this.#isPaused,
@@ -158,7 +167,9 @@ export class Superstep implements DurableCalls {
   #restore(task: Task): boolean {
     const done = this.#done.get(task.id);
     if (!done) return false;
-    this.#outcomes.push({ task, result: readResultWrite(this.#options.location.plan, done) });
+    const { scope, location } = this.#options;
+    const { streamedBy = scope.runId, ...result } = readResultWrite(location.plan, done);
+    this.#outcomes.push({ task, result, cached: streamedBy !== scope.runId });
     return true;
   }
 
@@ -224,7 +235,11 @@ export class Superstep implements DurableCalls {
     const { scope, location } = this.#options;
     const outcomes = scope.wants("updates") ? this.#outcomes.slice(this.#reportedCount, upTo) : [];
     this.#reportedCount = upTo;
-    for (const outcome of outcomes) emitEarlyUpdate(scope, location.ns, outcome, this.#positionOf(outcome));
+    if (scope.cancellation.stopped) return;
+    for (const outcome of outcomes) {
+      emitEarlyUpdate(scope, location.ns, outcome, this.#positionOf(outcome));
+      this.#unstreamed?.delete(outcome);
+    }
   }
 
   #positionOf({ task }: CompletedTask): number {
@@ -288,12 +303,23 @@ export class Superstep implements DurableCalls {
     scope.cancellation.throwIfStopped();
     const outcome = preview && tasks.length === 1 ? { task, result, preview } : { task, result };
     this.#outcomes.push(outcome);
-    if (tasks.length > 1 && scope.journal.persists)
-      this.#unsaved.push(
-        buildResultWrite(this.#options.location.plan, this.#writeLocation(task), task.node.name, result),
-      );
+    if (tasks.length > 1 && scope.journal.persists) this.#queueResult(outcome);
     if (emitsEvents) this.#emitTaskEvent(task, { result: visibleResult(result.updates), interrupts: [], error: null });
     if (tasks.length > 1 && !scope.journal.persists) this.#reportOutcomes(this.#outcomes.length);
+  }
+
+  #queueResult(outcome: CompletedTask): void {
+    const { scope, location } = this.#options;
+    const streamsEarly =
+      this.#running > 0 && scope.journal.durable && scope.wants("updates") && isStreamed(scope, location);
+    this.#unsaved.push(this.#encodeResult(outcome, streamsEarly ? scope.runId : undefined));
+    if (!streamsEarly) return;
+    this.#unstreamed ??= new Set();
+    this.#unstreamed.add(outcome);
+  }
+
+  #encodeResult({ task, result }: CompletedTask, streamedBy?: string): TaskWrites {
+    return buildResultWrite(this.#options.location.plan, this.#writeLocation(task), task.node.name, result, streamedBy);
   }
 
   #handleFailure(task: Task, thrown: unknown, span: Span, emitsEvents: boolean): void {

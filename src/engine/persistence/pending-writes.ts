@@ -11,17 +11,28 @@ import type { TaskOutcome, TaskResult } from "../tasks/task-result.ts";
 import { omitUntrackedFromResult } from "./omit-untracked-channels.ts";
 import { resultSerializationError } from "./serialization-errors.ts";
 
-type StoredResult = [TaskResult["updates"], TaskResult["goto"], TaskResult["sends"], boolean?];
+type StoredResult = [
+  updates: TaskResult["updates"],
+  goto: TaskResult["goto"],
+  sends: TaskResult["sends"],
+  handled?: boolean,
+  streamedBy?: string,
+];
 
-/** Encodes a completed task's result. Throws `StateNotSerializable` with the node's name. */
+/**
+ * Encodes a completed task's result. `streamedBy` is the run that streams its update before the superstep commits. Throws
+ * `StateNotSerializable` with the node's name.
+ */
 export function buildResultWrite(
   plan: Plan,
   location: Omit<TaskWrites, "kind" | "data">,
   node: string,
   result: TaskResult,
+  streamedBy?: string,
 ): TaskWrites {
-  const { updates, goto, sends, handled } = omitUntrackedFromResult(plan, result);
-  const data: StoredResult = handled ? [updates, goto, sends, true] : [updates, goto, sends];
+  const { updates, goto, sends, handled = false } = omitUntrackedFromResult(plan, result);
+  const data: StoredResult = handled || streamedBy ? [updates, goto, sends, handled] : [updates, goto, sends];
+  if (streamedBy) data.push(streamedBy);
   try {
     return { ...location, kind: "done", data: encodeValue(data, node) };
   } catch (thrown) {
@@ -34,9 +45,10 @@ export function buildRetractionWrite(location: Omit<TaskWrites, "kind" | "data">
   return { ...location, kind: "done", data: new Uint8Array() };
 }
 
-export function readResultWrite(plan: Plan, write: TaskWrites): TaskResult {
-  const [updates, goto, sends, handled = false] = decodeValue(write.data) as StoredResult;
-  return holdUnknownWrites(plan, { updates, goto, sends, ...(handled ? { handled } : {}) });
+export function readResultWrite(plan: Plan, write: TaskWrites): TaskResult & { readonly streamedBy?: string } {
+  const [updates, goto, sends, handled = false, streamedBy] = decodeValue(write.data) as StoredResult;
+  const result = holdUnknownWrites(plan, { updates, goto, sends, ...(handled ? { handled } : {}) });
+  return streamedBy ? { ...result, streamedBy } : result;
 }
 
 /** Returns the stored results of completed tasks by task ID. */

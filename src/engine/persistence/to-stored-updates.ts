@@ -17,8 +17,12 @@ export function toStoredUpdates(
   values: Snapshot["values"],
   outcomes: readonly TaskOutcome[],
 ): readonly StoredUpdate[] {
-  if (outcomes.length === 1) return [toStoredUpdate(plan, values, outcomes[0]!)];
-  return outcomes.map((outcome) => toStoredUpdate(plan, values, outcome));
+  return outcomes.map((outcome) => {
+    const update = toStoredUpdate(plan, values, outcome);
+    if (!outcome.cached) return update;
+    const [node, last, folded, all = null, items = {}] = update;
+    return [node, last, folded, all, items, true];
+  });
 }
 
 /** Values that the checkpoint already contains are stored as references, and the others inline. */

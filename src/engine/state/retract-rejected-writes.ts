@@ -17,7 +17,7 @@ export interface CompletedTask extends TaskOutcome {
 
 interface FailedSuperstep {
   readonly outcomes: readonly CompletedTask[];
-  readonly unsaved: readonly TaskWrites[];
+  readonly unsaved: () => readonly TaskWrites[];
   /** The failure counts of tasks that have run subgraphs. */
   readonly failureTracker: FailureTracker | undefined;
 }
@@ -41,7 +41,7 @@ export function retractRejectedWrites(
     // The only task of a superstep has no stored result to retract, unless the result is in the node cache.
     return outcomes.length > 1 || task.node.cache ? [buildRetractionWrite(location), ...counts] : counts;
   });
-  return mergePendingWrites(unsaved, writes);
+  return mergePendingWrites(unsaved(), writes);
 }
 
 /** Returns the outcomes whose writes the channels accept. */

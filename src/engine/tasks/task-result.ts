@@ -18,6 +18,8 @@ export interface TaskResult {
 export interface TaskOutcome {
   readonly task: Pick<Task, "node" | "path">;
   readonly result: TaskResult;
+  /** True if an earlier run has already streamed the task's update. */
+  readonly cached?: boolean;
   /** The state with only this task's writes applied, if it was already computed for conditional edges. */
   readonly preview?: ChannelWriter;
 }

@@ -27,7 +27,7 @@ export class ChunkDecoder {
   }
 
   decode(event: JoinedEvent): DecodedChunk | undefined {
-    const { kind, ns, node, data } = event;
+    const { kind, ns, node, data, cached } = event;
     const path = ns === "" ? [] : ns.split("|");
     if (this.isHosted && kind === "custom" && isObject(data) && Array.isArray(data.langgraph))
       return unwrapHostedChunk(data.langgraph);
@@ -35,7 +35,11 @@ export class ChunkDecoder {
       case "values":
         return { path, mode: kind, data: toClientValues(this.#graph, data) };
       case "updates":
-        return { path, mode: kind, data: { [node]: toClientValues(this.#graph, data) } };
+        return {
+          path,
+          mode: kind,
+          data: { [node]: toClientValues(this.#graph, data), ...(cached && { __metadata__: { cached } }) },
+        };
       case "checkpoints": {
         const checkpoint = data as JsonObject;
         return {

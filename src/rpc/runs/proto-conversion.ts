@@ -203,6 +203,7 @@ export function frameToWire(frame: JoinFrame): wire.JoinResponse {
     taskId: frame.taskId,
     correlationId: frame.correlationId,
     ...(frame.encoded ? { encoded: frame.encoded } : { data, dataJson }),
+    cached: frame.cached ?? false,
     notDurable: frame.durable === false,
   });
   return create(wire.JoinResponseSchema, { frame: { case: frame.kind === "gap" ? "gap" : "event", value: event } });
@@ -225,6 +226,7 @@ function eventFromWire(event: wire.JoinedEvent): JoinedEvent {
     node: event.node,
     taskId: event.taskId,
     correlationId: event.correlationId,
+    ...(event.cached ? { cached: true as const } : {}),
     ...(event.notDurable ? { durable: false as const } : {}),
     data: decodeResponseJson("event.data", event.data, event.dataJson),
     ...optionalBytes("encoded", event.encoded),

@@ -153,6 +153,8 @@ export interface JoinedEvent {
   readonly correlationId: string;
   /** False for a committed event whose commit may still be lost (durability `async` and `exit`). */
   readonly durable?: false;
+  /** True for an update that an earlier run streamed before a parallel task interrupted or failed. */
+  readonly cached?: true;
   readonly data: Json;
   /** Replaces `data` if `encoded` was requested. */
   readonly encoded?: Uint8Array;

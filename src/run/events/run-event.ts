@@ -52,6 +52,8 @@ export interface RunEvent {
   readonly taskId: string;
   /** False for a committed event whose commit may still be lost (durability `async` and `exit`). */
   readonly durable?: false;
+  /** True for an update that an earlier run streamed before a parallel task interrupted or failed. */
+  readonly cached?: true;
   /** The payload, encoded by the state codec. */
   readonly data: Uint8Array;
   /** Set only between a worker and a coordinator. `data` is then a template: see `packed-model-tokens.ts`. */

@@ -1,5 +1,5 @@
-import { expect, it, onTestFinished } from "vitest";
-import { Annotation, CompiledGraph, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
+import { describe, expect, it, onTestFinished } from "vitest";
+import { Annotation, Command, CompiledGraph, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
 import type { JoinedEvent } from "../../../src/run/api/runs-api.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
@@ -81,4 +81,60 @@ it("does not mistake durable calls for early updates because of their run's ID",
   const chunks: unknown[] = [];
   for await (const chunk of graph.stream({}, { runId: "early:shift" })) chunks.push(chunk);
   expect(chunks).toEqual([{ a: 1 }, { b: 2 }, { sum: { n: 3 } }]);
+});
+
+describe.each(["interrupts", "fails"] as const)("when a sibling %s", (how) => {
+  const update = { charge: { n: 5 } };
+  const resume = how === "fails" ? null : new Command({ resume: true });
+
+  /** With `isSlow`, the sibling waits until the other task's update has been read. */
+  async function setUpSiblings(where: "local" | "workers" | "peers", isSlow: boolean) {
+    const seen = Promise.withResolvers<void>();
+    let attempts = 0;
+    const local = new StateGraph({ n: Annotation<number> })
+      .addNode("charge", () => update.charge)
+      .addNode("sibling", async (_state, ctx) => {
+        if (isSlow) await seen.promise;
+        if (how === "interrupts") ctx.interrupt("ok?");
+        else if (attempts++ === 0) throw new Error("not now");
+        return {};
+      })
+      .addEdge(START, "charge")
+      .addEdge(START, "sibling")
+      .compile({ name: "siblings", checkpointer: new MemorySaver() });
+    const cluster = await InProcessCluster.start([local.plan]);
+    onTestFinished(() => cluster[Symbol.asyncDispose]());
+    const graph = { local, workers: cluster.bind(local), peers: cluster.asClient(local) }[where];
+    const charges: unknown[] = [];
+    const read = async (input: Parameters<typeof graph.stream>[0], runId: string) => {
+      for await (const chunk of graph.stream(input, { threadId: "t", runId })) {
+        if ("charge" in chunk) charges.push(chunk);
+        seen.resolve();
+      }
+    };
+    await read({}, "first").catch((thrown) => expect(thrown).toMatchObject({ code: "NodeFailed" }));
+    await read(resume, "second");
+    return { cluster, charges };
+  }
+
+  it.each(["local", "workers", "peers"] as const)("%s: the next run marks the repeated update", async (where) => {
+    const { charges } = await setUpSiblings(where, true);
+    expect(charges).toEqual([update, { ...update, __metadata__: { cached: true } }]);
+  });
+
+  it("does not mark an update that the first run had no time to stream", async () => {
+    expect((await setUpSiblings("local", false)).charges).toEqual([update]);
+  });
+
+  it("keeps the mark in a replay from the store", async () => {
+    const service = new RunsService((await setUpSiblings("workers", true)).cluster.coordinator);
+    onTestFinished(() => service.close());
+    const marks: unknown[] = [];
+    for await (const frame of service.join("second", { events: ["updates"] }))
+      if (frame.type === "event") marks.push([frame.node, frame.cached]);
+    expect(marks).toEqual([
+      ["charge", true],
+      ["sibling", undefined],
+    ]);
+  });
 });

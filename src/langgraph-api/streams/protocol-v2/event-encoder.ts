@@ -111,7 +111,7 @@ export class V2EventEncoder {
       }
       case "updates":
         return Object.entries(data as object).flatMap(([node, values]) =>
-          this.#convertUpdate({ ...source, node }, values),
+          node === "__metadata__" ? [] : this.#convertUpdate({ ...source, node }, values),
         );
       case "values":
         if (event.seq === 0) return [{ ...source, method: mode, data }];
