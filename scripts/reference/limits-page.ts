@@ -21,6 +21,11 @@ import { defaultPageSize, maxPageSize } from "../../src/service/operations/list-
 import { maxContentChars } from "../../src/telemetry/tracing/content-recorder.ts";
 import { heartbeatIntervalMs } from "../../src/util/stream-keepalive.ts";
 import { maxPendingBytes, maxPendingSignals } from "../../src/waits/signal-inbox.ts";
+import {
+  maxRunReplayBytes,
+  maxWorkerReplayBytes,
+  replayRetentionMs,
+} from "../../src/worker/execution/event-log-registry.ts";
 import { defaultHeartbeatMs, defaultWorkerLeaseMs } from "../../src/worker/options.ts";
 import { maxTunedSlots } from "../../src/worker/slot-tuner.ts";
 import { page, table } from "./markdown.ts";
@@ -52,6 +57,9 @@ and the [limits that protect a server](../internals/security.md).`,
       ["Runs per page", count(defaultPageSize), "`limit`"],
       ["Largest `limit`", count(maxPageSize)],
       ["Unread events per run or worker link", size(maxUnreadBytes)],
+      ["Tokens and custom events that a worker keeps for replay, in total", size(maxWorkerReplayBytes)],
+      ["The same, per run", size(maxRunReplayBytes)],
+      ["How long it keeps them after the run", time(replayRetentionMs)],
       ["Heartbeat interval of idle streams", time(heartbeatIntervalMs)],
       ["Reauthorization interval of open calls", time(reauthorizeIntervalMs)],
     ]),

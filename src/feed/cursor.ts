@@ -1,9 +1,9 @@
 /**
  * A cursor is a reader's position in a run's events, sent to clients as the event ID. Any coordinator can resume after
- * a committed event. Only the coordinator that buffered a provisional event can resume after it.
+ * it, except after a provisional event of an older worker, which only the coordinator that buffered it can identify.
  */
 import { invalid } from "../errors.ts";
-import type { EventKind, RunEvent } from "../run/events/run-event.ts";
+import type { EventKind, EventNumber, RunEvent } from "../run/events/run-event.ts";
 
 /** Identifies a committed event by its commit number and its position within that commit. */
 export interface Position {
@@ -17,7 +17,9 @@ export interface Cursor {
   /** The last committed event; undefined before the first. */
   readonly position: Position | undefined;
   /** The feed that buffered the last event, and the event's number in that feed. */
-  readonly buffered?: { readonly feed: string; readonly number: number };
+  readonly buffered?: { readonly feed: string; readonly number: number } | undefined;
+  /** The last provisional event, if its worker numbered it. */
+  readonly last?: EventNumber | undefined;
   /** True if the reader received provisional events after `position`. */
   readonly open?: boolean;
   /** A bit for each task of the root graph whose update the reader received ahead of its commit. */
@@ -71,6 +73,7 @@ export class ProvisionalTracker {
   }
 
   observe({ ns, seq, kind, durable }: RunEvent): void {
+    if (kind === "gap") return;
     if (kind === "retract") this.#open.clear();
     else if (seq === 0) this.#open.add(ns);
     else if (durable !== false) {
@@ -80,26 +83,28 @@ export class ProvisionalTracker {
   }
 }
 
-export function writeCursor({ position, buffered, open, early }: Cursor): string {
+export function writeCursor({ position, buffered, open, early, last }: Cursor): string {
   const committed = position ? `${position.seq}.${position.kind[0]}${position.nth}` : "0";
-  if (!buffered && !early) return committed;
+  if (!buffered && !early && !last) return committed;
   const { feed, number } = buffered ?? { feed: "none", number: 0 };
-  // The bits extend the feed's ID, where older coordinators ignore them.
-  return `${committed}${open ? "~" : "@"}${feed}${early ? `-early-${early.toString(16)}` : ""}.${number}`;
+  // These extend the feed's ID, where older coordinators ignore them.
+  const suffix = (last ? `-at-${last.epoch}-${last.index}` : "") + (early ? `-early-${early.toString(16)}` : "");
+  return `${committed}${open ? "~" : "@"}${feed}${suffix}.${number}`;
 }
 
 const cursorPattern =
-  /^(?:0|(\d{1,15})\.([uvc])(\d{1,9}))(?:([~@])([\w-]{1,64}?)(?:-early-([\da-f]{1,128}))?\.(\d{1,15}))?$/;
+  /^(?:\d{1,15}:)?(?:0|(\d{1,15})\.([uvc])(\d{1,9}))(?:([~@])([\w-]{1,64}?)(?:-at-(\d{1,15})-(\d{1,15}))?(?:-early-([\da-f]{1,128}))?\.(\d{1,15}))?$/;
 
-/** Throws `InvalidArgument` if the event ID is malformed. */
+/** Ignores the prefix that names a later run of a chain. Throws `InvalidArgument` if the event ID is malformed. */
 export function readCursor(field: string, id: string): Cursor {
   const match = cursorPattern.exec(id);
   if (!match) throw invalid(field, "is not a valid event ID; pass the ID of the last event received");
-  const [, seq, letter, nth, mark, feed, early, number] = match;
+  const [, seq, letter, nth, mark, feed, epoch, index, early, number] = match;
   const kind = committedKinds.find((name) => name[0] === letter);
   return {
     position: kind ? { seq: Number(seq), kind, nth: Number(nth) } : undefined,
     ...(feed === undefined ? {} : { buffered: { feed, number: Number(number) }, open: mark === "~" }),
+    ...(epoch === undefined ? {} : { last: { epoch: Number(epoch), index: Number(index) } }),
     ...(early === undefined ? {} : { early: BigInt(`0x${early}`) }),
   };
 }

@@ -1,7 +1,15 @@
 /** One reader's progress through a run's feed: which events it gets, their IDs, and whether it has missed any. */
 
 import { type EarlyUpdate, readEarlyUpdate, toPlainUpdate } from "../run/events/early-task-updates.ts";
-import { type EventKind, hasProvisionalKind, isNotice, type RunEvent } from "../run/events/run-event.ts";
+import { eventAfter, unpackTokens } from "../run/events/packed-model-tokens.ts";
+import {
+  type EventKind,
+  type EventNumber,
+  type EventStamp,
+  hasProvisionalKind,
+  isLater,
+  type RunEvent,
+} from "../run/events/run-event.ts";
 import {
   type Cursor,
   isAfter,
@@ -11,7 +19,8 @@ import {
   ProvisionalTracker,
   writeCursor,
 } from "./cursor.ts";
-import type { ReplayBuffer } from "./replay-buffer.ts";
+import { createNotice, gapAffects } from "./notices.ts";
+import type { BufferedEvent, ReplayBuffer } from "./replay-buffer.ts";
 
 /** An event and the ID to resume after it; "" if the event may be repeated. */
 export interface FeedEvent {
@@ -40,13 +49,23 @@ export class FeedReader {
   #lastWasGap: boolean;
   /** A bit for each task whose update the reader received ahead of its commit. */
   #early: bigint;
+  /** The last numbered event that it received. */
+  #last: EventNumber | undefined;
+  /** Below this number, the reader may have received the buffer's retractions from another feed. */
+  readonly #joinedAt: number;
+  /** True if provisional events were dropped before the reader got them. */
+  #fellBehind = false;
+  readonly #mergeTokens: boolean;
 
   constructor(
     feedId: string,
     buffer: ReplayBuffer,
     kinds: readonly EventKind[],
-    { position, buffered, open, early = 0n }: Cursor,
+    { position, buffered, open, early = 0n, last }: Cursor,
+    mergeTokens: boolean,
   ) {
+    this.#mergeTokens = mergeTokens;
+    this.#last = last;
     this.#early = early;
     this.#feedId = feedId;
     this.#buffer = buffer;
@@ -55,35 +74,50 @@ export class FeedReader {
     this.position = position;
     const resumes = buffered?.feed === feedId && buffered.number + 1 >= buffer.first && buffered.number < buffer.next;
     if (resumes) this.next = buffered.number + 1;
-    this.#provisional = new ProvisionalTracker(resumes && open === true);
-    this.#lastWasGap = buffered?.feed === afterGap.feed && !open;
+    this.#joinedAt = !resumes && (last || position) ? buffer.next : 0;
+    this.#provisional = new ProvisionalTracker((resumes || last !== undefined) && open === true);
+    this.#lastWasGap = buffered?.feed === afterGap.feed && (!open || last !== undefined);
   }
 
   /** Moves a reader that is behind the buffer to its oldest event. */
   skipDropped(): void {
-    const { first, lastLost, lastCommitted } = this.#buffer;
-    this.#missed ||= lastLost >= this.next;
+    const { first, lastLost, lastLostStamp, lastCommitted } = this.#buffer;
+    if (this.next >= first) return;
+    this.#fellBehind = lastLost >= this.next && !(lastLostStamp && this.#hasPassed(lastLostStamp));
+    this.#missed ||= this.#fellBehind;
     this.next = first;
     if (this.#kinds.some(isCommitted)) this.#skipBelow = lastCommitted;
   }
 
-  /** Advances to the next buffered event that the reader should get. */
-  skipUnwanted(): void {
+  /** Advances to the next buffered event that the reader should get. Returns false if none precedes commit `beforeSeq`. */
+  skipUnwanted(beforeSeq?: number): boolean {
     for (let entry = this.#buffer.get(this.next); entry; entry = this.#buffer.get(++this.next)) {
-      const { event, position } = entry;
-      const early = readEarlyUpdate(event);
-      if (early) {
-        if (this.#wantsEarly(event, early)) return;
-      } else if (position) {
-        // What precedes the reader's cursor was delivered, or reported missing, on an earlier connection.
-        if (!isAfter(position, this.#start)) this.#missed = false;
-        const isWanted = this.#kinds.includes(event.kind) && isAfter(position, this.position);
-        if (isWanted && !this.skipIfSentEarly(event, position)) return;
-      } else if (isNotice(event.kind) || this.#kinds.includes(event.kind)) {
-        if (event.kind !== "gap" && this.next >= this.#skipBelow) return;
-        this.#missed = true;
-      }
+      if (beforeSeq !== undefined && (this.#missed || !precedesCommit(entry.event, beforeSeq))) return false;
+      if (this.#wants(entry)) return true;
     }
+    return false;
+  }
+
+  #wants({ event, position }: BufferedEvent): boolean {
+    const { kind, stamp } = event;
+    // What precedes the reader's cursor was delivered, or reported missing, on an earlier connection.
+    if (position ? !isAfter(position, this.#start) : stamp && !isLater(stamp, this.#last)) this.#missed = false;
+    if (stamp && this.#hasPassed(stamp)) return false;
+    const early = readEarlyUpdate(event);
+    if (early) return this.#wantsEarly(event, early);
+    if (position)
+      return this.#kinds.includes(kind) && isAfter(position, this.position) && !this.skipIfSentEarly(event, position);
+    if (kind === "retract")
+      return event.epoch >= (this.#last?.epoch ?? 0) && (this.#provisional.open || this.next >= this.#joinedAt);
+    if (!(kind === "gap" ? gapAffects(event, this.#kinds) : this.#kinds.includes(kind))) return false;
+    const isSuperseded = this.next < this.#skipBelow && (this.#fellBehind || !stamp);
+    if (!isSuperseded && (kind !== "gap" || stamp)) return true;
+    this.#missed = true;
+    return false;
+  }
+
+  #hasPassed(stamp: EventStamp): boolean {
+    return !isLater(stamp, this.#last) || stamp.afterSeq < (this.position?.seq ?? 0);
   }
 
   /** Moves past a committed update that the reader has already received. Returns whether it was one. */
@@ -99,35 +133,55 @@ export class FeedReader {
     return early.baseSeq >= (this.position?.seq ?? 0) && !(this.#early & bitOf(early));
   }
 
+  markMissed(): void {
+    this.#missed = true;
+  }
+
   /** Returns the ID of the gap event that is due, if any. Consecutive gaps are reported as one. */
   takeGap(): string | undefined {
     const isDue = this.#missed && !this.#lastWasGap && hasProvisionalKind(this.#kinds);
     this.#missed = false;
     if (!isDue) return undefined;
     this.#lastWasGap = true;
-    return writeCursor({
-      position: this.position,
-      buffered: afterGap,
-      open: this.#provisional.open,
-      early: this.#early,
-    });
+    return this.#cursor(afterGap);
   }
 
-  takeBuffered(): FeedEvent | undefined {
-    const entry = this.#buffer.get(this.next);
-    if (!entry) return undefined;
-    const { event, position = this.position } = entry;
-    const early = readEarlyUpdate(event);
-    if (early) this.#early |= bitOf(early);
-    else this.#advance(event, position);
-    const cursor = { position, buffered: { feed: this.#feedId, number: this.next++ }, open: this.#provisional.open };
-    const id = event.durable === false ? "" : writeCursor({ ...cursor, early: this.#early });
-    return { event: early ? toPlainUpdate(event, early) : event, id };
+  /** Takes the event that `skipUnwanted` has found. A packed event gives one for each token. */
+  takeBuffered(): FeedEvent[] {
+    const number = this.next++;
+    const { event: whole, position = this.position } = this.#buffer.get(number)!;
+    const taken = this.#takeRetraction(whole);
+    const events = unpackTokens(eventAfter(whole, this.#last)!, this.#mergeTokens);
+    for (const event of events) {
+      const early = readEarlyUpdate(event);
+      if (early) this.#early |= bitOf(early);
+      else this.#advance(event, position);
+      if (event.seq === 0 && event.kind !== "retract") this.#last = event.stamp;
+      const buffered = { feed: this.#feedId, number: event === events.at(-1) ? number : number - 1 };
+      const id = event.durable === false ? "" : this.#cursor(buffered);
+      taken.push({ event: early ? toPlainUpdate(event, early) : event, id });
+    }
+    return taken;
   }
 
-  takeStored(event: RunEvent, position: Position): FeedEvent {
+  takeStored(event: RunEvent, position: Position): FeedEvent[] {
+    const taken = this.#takeRetraction(event);
     this.#advance(event, position);
-    return { event, id: writeCursor({ position, early: this.#early }) };
+    return [...taken, { event, id: this.#cursor() }];
+  }
+
+  /** A feed that began after a hand-off has no `retract` for the tokens that the reader got from another one. */
+  #takeRetraction({ runId, kind, attempt, epoch, stamp }: RunEvent): FeedEvent[] {
+    const isNewOwner = this.#last !== undefined && (stamp?.epoch ?? epoch) > this.#last.epoch;
+    if (!isNewOwner || !this.#provisional.open || kind === "retract") return [];
+    const event = createNotice("retract", runId, epoch, { attempt: Math.max(1, attempt - 1) });
+    this.#advance(event, this.position);
+    return [{ event, id: this.#cursor() }];
+  }
+
+  #cursor(buffered?: Cursor["buffered"]): string {
+    const { position } = this;
+    return writeCursor({ position, buffered, open: this.#provisional.open, early: this.#early, last: this.#last });
   }
 
   #advance(event: RunEvent, position: Position | undefined): void {
@@ -139,4 +193,8 @@ export class FeedReader {
 
 function bitOf({ nth }: { readonly nth: number }): bigint {
   return 1n << BigInt(nth - 1);
+}
+
+function precedesCommit({ kind, seq, stamp }: RunEvent, commit: number): boolean {
+  return stamp ? stamp.afterSeq < commit : kind === "retract" || (seq > 0 && seq < commit);
 }

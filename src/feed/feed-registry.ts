@@ -16,7 +16,7 @@ const lingerMs = 30_000;
 /** A feed with a larger result is not kept once it has been read, or each turn of a long thread would leave a copy. */
 const maxLingeringResultBytes = 128 * 1024;
 const maxTotalBytes = 128 * 1024 * 1024;
-/** The limit on one run's buffered events, which is about 20,000 tokens. */
+/** The limit on one run's buffered events, which is at least 20,000 tokens. */
 const maxFeedBytes = 16 * 1024 * 1024;
 /** Each feed's limit while connected readers alone exceed the total. */
 const reducedFeedBytes = 64 * 1024;
@@ -69,7 +69,10 @@ export class FeedRegistry {
     entry.cancelExpiry?.();
     try {
       const waitBudgetMs = setsPace ? Number.POSITIVE_INFINITY : maxReaderWaitMs;
-      for await (const event of entry.feed.read({ kinds, cursor, waitBudgetMs }, signal)) {
+      for await (const event of entry.feed.read(
+        { kinds, cursor, waitBudgetMs, mergeTokens: delivery?.mergeTokens },
+        signal,
+      )) {
         yield convert(event);
       }
       if (AgentmaticError.is(signal?.reason, "Unavailable")) throw signal?.reason;
@@ -96,7 +99,7 @@ export class FeedRegistry {
     for (const entry of this.#entries) this.#remove(entry);
   }
 
-  /** A reader of tokens also shares a feed with more kinds, because a new feed would not have the earlier tokens. */
+  /** A reader of tokens also shares a feed with more kinds, which may have tokens that the worker has dropped. */
   #find(run: FeedRun, wanted: readonly EventKind[]): Entry | undefined {
     const matches = ({ kinds, feed }: Entry) =>
       feed.belongsTo(run) && isSubset(wanted, kinds) && (hasProvisionalKind(wanted) || isSubset(kinds, wanted));

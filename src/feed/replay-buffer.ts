@@ -1,7 +1,7 @@
 /** A run's most recent events, numbered from 1, with their size in bytes. */
 
 import { readEarlyUpdate } from "../run/events/early-task-updates.ts";
-import type { RunEvent } from "../run/events/run-event.ts";
+import type { EventStamp, RunEvent } from "../run/events/run-event.ts";
 import type { Position } from "./cursor.ts";
 
 export interface BufferedEvent {
@@ -15,8 +15,8 @@ export interface BufferedEvent {
 /** Heap used by an entry apart from its data; about 550 bytes when measured on Node 24. */
 const entryOverheadBytes = 600;
 
-export function retainedBytes({ data }: RunEvent): number {
-  return data.length + entryOverheadBytes;
+export function retainedBytes({ data, tokens }: RunEvent): number {
+  return data.length + (tokens?.text.length ?? 0) + entryOverheadBytes;
 }
 
 export class ReplayBuffer {
@@ -26,6 +26,8 @@ export class ReplayBuffer {
   lastCommitted = 0;
   /** Number of the newest dropped event that the store cannot rebuild; -1 if there was none. */
   lastLost = -1;
+  /** That event's stamp, if it had one. */
+  lastLostStamp: EventStamp | undefined;
   /** Events of commits up to this one may be missing, and must be read from the store. */
   floorSeq = 0;
   readonly #events: Map<number, BufferedEvent> = new Map();
@@ -60,7 +62,10 @@ export class ReplayBuffer {
     for (; this.first < number; this.first++) {
       const { event, position } = this.#events.get(this.first)!;
       this.#events.delete(this.first);
-      if (!position && !readEarlyUpdate(event)) this.lastLost = this.first;
+      if (!position && !readEarlyUpdate(event)) {
+        this.lastLost = this.first;
+        this.lastLostStamp = event.stamp;
+      }
       this.floorSeq = Math.max(this.floorSeq, event.seq);
     }
   }

@@ -2,20 +2,37 @@
  * Merges a run's live and replayed events into one ordered stream without duplicates, across attempts and reconnections,
  * and fans it out to local subscribers (docs/internals/protocol.md, P16).
  */
-import { encodeValue } from "../checkpoint/codec/state-codec.ts";
+
 import type { AgentmaticError } from "../errors.ts";
 import type { SubscriptionOptions } from "../run/events/delivery-options.ts";
 import { readEarlyUpdate } from "../run/events/early-task-updates.ts";
 import { eventBytes } from "../run/events/event-backpressure.ts";
 import {
   type EventKind,
-  hasProvisionalKind,
+  type EventNumber,
+  isLater,
   isNotice,
   maxUnreadBytes,
   provisionalKinds,
   type RunEvent,
 } from "../run/events/run-event.ts";
+import type { RunHandle } from "../run/runner-interface.ts";
+import { createNotice, gapAffects, type NoticeData } from "./notices.ts";
 import { maxUnreadEvents, SubscriberEventBuffer, slowSubscriberError } from "./subscriber-event-buffer.ts";
+
+/** What a catch-up has found. */
+export interface MissedEvents {
+  /** Rebuilt from the store. */
+  readonly committed?: readonly RunEvent[];
+  /** The gap for subscribers that did not follow the run's earlier attempts. */
+  readonly earlierAttempts?: RunEvent | undefined;
+  /** Absent if the run is between workers. Without `replayed`, the attempt's earlier provisional events are lost. */
+  readonly worker?: {
+    readonly attempt: number;
+    readonly hasEnded: boolean;
+    readonly replayed?: readonly RunEvent[] | undefined;
+  };
+}
 
 export class RunEventStream {
   readonly #runId: string;
@@ -27,10 +44,12 @@ export class RunEventStream {
   #behind = false;
   #receivedEpoch = 0;
   #deliveredEpoch = 0;
-  /** Live events that wait for the pending replays to finish. */
+  /** Live events that wait for a catch-up to finish. */
   #buffer: RunEvent[] = [];
   #bufferBytes = 0;
-  #pendingReplays = 0;
+  #catchUp: Promise<void> | undefined;
+  #readMissed: (() => Promise<MissedEvents>) | undefined;
+  #isReadOutdated = false;
   /** The last commit replayed from the store. Live events up to it are duplicates. */
   #replayedSeq = 0;
   /** The last commit delivered for each event kind. */
@@ -53,7 +72,7 @@ export class RunEventStream {
 
   /** The event kinds that have a subscriber. */
   get kinds(): readonly EventKind[] {
-    return [...new Set([...this.#subscribers].flatMap(({ kinds }) => [...kinds]))];
+    return [...new Set([...this.#subscribers].flatMap(({ kinds }) => kinds))];
   }
 
   /** The subscribed kinds that can be rebuilt from the store. */
@@ -80,7 +99,22 @@ export class RunEventStream {
   }
 
   get isReplaying(): boolean {
-    return this.#pendingReplays > 0;
+    return this.#catchUp !== undefined;
+  }
+
+  /** True if the catch-up in progress will read again, because something has changed since it began. */
+  get isReadOutdated(): boolean {
+    return this.#isReadOutdated;
+  }
+
+  get hasLateSubscribers(): boolean {
+    return [...this.#subscribers].some(({ isLate }) => isLate);
+  }
+
+  /** The last numbered event that every subscriber of provisional events has. */
+  get deliveredNumber(): EventNumber | undefined {
+    const numbers = [...this.#subscribers].filter((each) => each.takesProvisional).map((each) => each.lastNumber);
+    return numbers.reduce((a, b) => (a && isLater(a, b) ? b : a), numbers[0]);
   }
 
   /** True if commits may have been missed, so the store must be read before the next live event is delivered. */
@@ -100,21 +134,36 @@ export class RunEventStream {
     }
   }
 
-  /** Adds a subscriber. If an attempt has already started, a subscriber of provisional events first gets a `gap`. */
-  subscribe(
-    kinds: readonly EventKind[],
-    startedAttempt: number | undefined,
-    options: SubscriptionOptions = {},
-  ): AsyncIterable<RunEvent> {
+  /** Adds a subscriber. Its provisional events start with the next dispatch or catch-up. */
+  subscribe(kinds: readonly EventKind[], options: SubscriptionOptions = {}): Pick<RunHandle, "events" | "backlog"> {
     const subscriber = new SubscriberEventBuffer(kinds, options);
-    if (startedAttempt !== undefined && hasProvisionalKind(kinds))
-      subscriber.push(this.#notice("gap", { attempt: startedAttempt }));
-    if (kinds.length > 0 && !this.#closed) this.#subscribers.add(subscriber);
-    else subscriber.close();
-    return subscriber.events((hasLeft) => {
+    if (kinds.length > 0 && !this.#closed) {
+      this.#subscribers.add(subscriber);
+      this.#isReadOutdated = true;
+    } else subscriber.close();
+    const events = subscriber.events((hasLeft) => {
       if (hasLeft) this.#subscribers.delete(subscriber);
       this.#updateBackpressure();
     });
+    return { events, backlog: subscriber.backlog };
+  }
+
+  /** Records that the subscribers will get a new attempt from its start. */
+  markDispatched(isFirstAttempt: boolean): void {
+    for (const subscriber of this.#subscribers) {
+      subscriber.needsReplay = false;
+      subscriber.isLate &&= !isFirstAttempt;
+    }
+  }
+
+  /** Records that the run executed while this coordinator was not receiving its events. */
+  markDisconnected(): void {
+    for (const subscriber of this.#subscribers) subscriber.needsReplay = subscriber.takesProvisional;
+  }
+
+  /** Tells the subscribers that no more events from before their subscription are on the way. */
+  endBacklog(): void {
+    for (const subscriber of this.#subscribers) subscriber.endBacklog();
   }
 
   /** Repeats a pause request for a worker that has just been dispatched or attached to. */
@@ -125,13 +174,7 @@ export class RunEventStream {
   /** Accepts a live event. Events from a fenced-out owner are dropped. */
   push(event: RunEvent): void {
     if (event.epoch < this.#receivedEpoch) return;
-    if (isProvisional(event)) {
-      // A new owner invalidates its predecessor's provisional events, even within the same attempt.
-      const previous = this.#lastProvisional;
-      if (previous && previous.epoch < event.epoch) this.#pushRetraction(previous.attempt);
-      this.#lastProvisional = event;
-    }
-    this.#receivedEpoch = event.epoch;
+    this.#trackEpoch(event);
     if (!this.isReplaying) {
       this.#deliverLive(event);
       return;
@@ -155,40 +198,86 @@ export class RunEventStream {
     if (unconfirmed.seq <= seq) return;
     for (const [kind, delivered] of this.#deliveredSeqs) if (delivered > seq) this.#deliveredSeqs.set(kind, seq);
     if (this.#deliveredUpdates.seq > seq) this.#deliveredUpdates = { seq: 0, count: 0 };
-    this.#deliver(this.#notice("retract", { attempt: unconfirmed.attempt, after: seq }));
+    this.#deliver(this.#retraction({ attempt: unconfirmed.attempt, after: seq }));
   }
 
-  /** Notifies subscribers that the run executed while this coordinator was not receiving its events. */
-  reportGap(attempt: number): void {
-    this.push(this.#notice("gap", { attempt }));
+  /** Holds live events back, and delivers them together with those that `read` finds. Overlapping calls share a result. */
+  catchUp(read: () => Promise<MissedEvents>): Promise<void> {
+    this.#readMissed = read;
+    this.#isReadOutdated = true;
+    this.#catchUp ??= this.#readUntilCurrent();
+    return this.#catchUp;
   }
 
-  /** Buffers live events until the matching call of `finishReplay`. Replays may overlap. */
-  startReplay(): void {
-    this.#pendingReplays++;
+  async #readUntilCurrent(): Promise<void> {
+    let missed: MissedEvents = {};
+    while (this.#isReadOutdated) {
+      this.#isReadOutdated = false;
+      missed = await this.#readMissed!();
+    }
+    this.flush(missed);
   }
 
-  /** Delivers the events rebuilt from the store, and then the buffered ones if no other replay is pending. */
-  finishReplay(events: readonly RunEvent[]): void {
-    // Compare with a snapshot, or a commit's first `updates` event would make its others look like duplicates.
-    const deliveredBefore = new Map(this.#deliveredSeqs);
+  /** Delivers the missed events and those that were held back, in the order in which the run emitted them. */
+  flush({ committed = [], earlierAttempts, worker: answered }: MissedEvents): void {
+    // The run may have been handed off while its worker was being asked.
+    const worker = answered && (answered.hasEnded || answered.attempt > this.#retractedAttempt) ? answered : undefined;
+    const replayed = worker?.replayed ?? [];
+    for (const event of replayed) if (event.epoch >= this.#receivedEpoch) this.#trackEpoch(event);
+    const held = mergeReplayed(this.#buffer.splice(0), replayed);
+    this.#catchUp = undefined;
+    this.#bufferBytes = 0;
+    const unsent = this.#omitDelivered(committed).reverse();
+    const hasLostEvents = worker
+      ? !worker.replayed
+      : unsent.some(({ kind }) => kind === "updates" || this.#replayedSeq > 0);
+    const withGap = hasLostEvents ? [...this.#subscribers].filter((each) => each.needsReplay) : [];
+    for (const subscriber of this.#subscribers) {
+      subscriber.reserve(held.length + committed.length);
+      if (!worker) continue;
+      if (subscriber.isLate && earlierAttempts && worker.replayed)
+        subscriber.push({ ...earlierAttempts, epoch: this.#deliveredEpoch });
+      subscriber.isLate = false;
+      subscriber.needsReplay = false;
+    }
+    this.#replayedSeq = Math.max(this.#replayedSeq, committed.at(-1)?.seq ?? 0);
+    if (withGap.length > 0) {
+      const { attempt } = worker ?? unsent[0]!;
+      // A gap in a running attempt also concerns the step in progress, so it follows the commits.
+      if (worker?.hasEnded === false) this.#deliverCommits(unsent, Number.POSITIVE_INFINITY);
+      const gap = createNotice("gap", this.#runId, this.#deliveredEpoch, { attempt });
+      for (const subscriber of withGap) subscriber.push(gap);
+    }
+    for (const event of held) {
+      this.#deliverCommits(unsent, lastCommitBefore(event));
+      this.#deliverLive(event);
+    }
+    this.#deliverCommits(unsent, Number.POSITIVE_INFINITY);
+    this.endBacklog();
+  }
+
+  #omitDelivered(committed: readonly RunEvent[]): RunEvent[] {
     const { seq, count } = this.#deliveredUpdates;
     let updatesSeen = 0;
-    for (const event of events) {
-      const delivered = deliveredBefore.get(event.kind) ?? 0;
+    return committed.filter((event) => {
+      const delivered = this.#deliveredSeqs.get(event.kind) ?? 0;
       const isInPartialCommit = event.kind === "updates" && event.seq === delivered && event.seq === seq;
-      if (event.seq > delivered || (isInPartialCommit && ++updatesSeen > count)) this.#deliver(event);
-    }
-    this.#replayedSeq = Math.max(this.#replayedSeq, events.at(-1)?.seq ?? 0);
-    this.#pendingReplays = Math.max(0, this.#pendingReplays - 1);
-    if (!this.isReplaying) this.flush();
+      return event.seq > delivered || (isInPartialCommit && ++updatesSeen > count);
+    });
   }
 
-  /** Delivers the buffered events without waiting for pending replays. */
-  flush(): void {
-    this.#pendingReplays = 0;
-    this.#bufferBytes = 0;
-    for (const event of this.#buffer.splice(0)) this.#deliverLive(event);
+  #deliverCommits(newestFirst: RunEvent[], upToSeq: number): void {
+    while (newestFirst.length > 0 && newestFirst.at(-1)!.seq <= upToSeq) this.#deliver(newestFirst.pop()!);
+  }
+
+  #trackEpoch(event: RunEvent): void {
+    if (isProvisional(event)) {
+      // A new owner invalidates its predecessor's provisional events, even within the same attempt.
+      const previous = this.#lastProvisional;
+      if (previous && previous.epoch < event.epoch) this.#pushRetraction(previous.attempt);
+      this.#lastProvisional = event;
+    }
+    this.#receivedEpoch = event.epoch;
   }
 
   /** Ends the current subscriptions because events are missing. New subscribers are still accepted. */
@@ -212,7 +301,7 @@ export class RunEventStream {
   #pushRetraction(attempt: number): void {
     this.#lastProvisional = undefined;
     this.#retractedAttempt = attempt;
-    this.push(this.#notice("retract", { attempt }));
+    this.push(this.#retraction({ attempt }));
   }
 
   #deliverLive(event: RunEvent): void {
@@ -247,11 +336,12 @@ export class RunEventStream {
     return true;
   }
 
-  #isWanted(event: RunEvent, { kinds, takesEarlyUpdates }: SubscriberEventBuffer): boolean {
+  #isWanted(event: RunEvent, { kinds, takesEarlyUpdates, needsReplay }: SubscriberEventBuffer): boolean {
     const { kind } = event;
-    if (kind === "gap") return hasProvisionalKind([...kinds]);
-    if (kind === "retract") return [...kinds].some((wanted) => this.#retractableKinds.has(wanted));
-    return kinds.has(kind) && (takesEarlyUpdates || !readEarlyUpdate(event));
+    if (kind === "retract") return kinds.some((wanted) => this.#retractableKinds.has(wanted));
+    if (needsReplay && event.seq === 0) return false;
+    if (kind === "gap") return gapAffects(event, kinds);
+    return kinds.includes(kind) && (takesEarlyUpdates || !readEarlyUpdate(event));
   }
 
   /** Pauses the run when any subscriber is full, and resumes it once all have room. */
@@ -265,10 +355,34 @@ export class RunEventStream {
     this.#sendFlowControl(open);
   }
 
-  #notice(kind: "retract" | "gap", payload: { readonly attempt: number; readonly after?: number }): RunEvent {
-    const source = { runId: this.#runId, epoch: this.#receivedEpoch, attempt: payload.attempt };
-    return { ...source, kind, seq: 0, ns: "", node: "", taskId: "", data: encodeValue(payload) };
+  #retraction(data: NoticeData): RunEvent {
+    return createNotice("retract", this.#runId, this.#receivedEpoch, data);
   }
+}
+
+/** Inserts a worker's replay among the live events. Subscribers drop the second copy of a numbered event. */
+function mergeReplayed(live: readonly RunEvent[], replayed: readonly RunEvent[]): RunEvent[] {
+  const merged: RunEvent[] = [];
+  let next = 0;
+  for (const event of live) {
+    while (next < replayed.length && precedes(replayed[next]!, event)) merged.push(replayed[next++]!);
+    // The replay covers its epoch without holes, whereas the live events may have started in mid-message.
+    const isCovered = next < replayed.length && event.stamp?.epoch === replayed[next]!.epoch;
+    if (!isCovered) merged.push(event);
+  }
+  return merged.concat(replayed.slice(next));
+}
+
+function precedes({ stamp }: RunEvent, live: RunEvent): boolean {
+  if (!stamp || live.kind === "retract") return false;
+  if (live.stamp) return !isLater(stamp, live.stamp);
+  return stamp.epoch === live.epoch ? stamp.afterSeq < live.seq : stamp.epoch < live.epoch;
+}
+
+/** An older worker's provisional events are not numbered, and follow all stored commits. */
+function lastCommitBefore({ kind, seq, stamp }: RunEvent): number {
+  if (kind === "retract") return 0;
+  return stamp?.afterSeq ?? (seq || Number.POSITIVE_INFINITY);
 }
 
 function isProvisional(event: RunEvent): boolean {

@@ -3,17 +3,18 @@
  * from the store, and a `gap` event in place of the others.
  */
 
-import { encodeValue } from "../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import type { DeliveryOptions, SubscriptionOptions } from "../run/events/delivery-options.ts";
+import { unpackTokens } from "../run/events/packed-model-tokens.ts";
 import type { EventKind, NoticeKind, RunEvent } from "../run/events/run-event.ts";
 import type { RunSpec } from "../run/run-record.ts";
 import type { RunHandle, Runner } from "../run/runner-interface.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { type Cursor, PositionCounter, writeCursor } from "./cursor.ts";
 import { type FeedEvent, FeedReader } from "./feed-reader.ts";
+import { createNotice } from "./notices.ts";
 import { rebuildEventsFromCheckpoints } from "./rebuild-events-from-checkpoints.ts";
 import { ReplayBuffer, retainedBytes } from "./replay-buffer.ts";
 
@@ -27,7 +28,7 @@ export const maxReaderWaitMs = 1_000;
 const recheckIntervalMs = 60_000;
 
 /** How a feed subscribes to a run. */
-export const feedDelivery: SubscriptionOptions = { earlyUpdates: true };
+export const feedDelivery: SubscriptionOptions = { earlyUpdates: true, packedTokens: true };
 
 /** Where feeds get their events: a coordinator, or any other runner together with its store. */
 export interface FeedSource extends Required<Pick<Runner, "join">> {
@@ -46,7 +47,7 @@ export interface FeedOptions {
   readonly subgraphs: boolean;
   /** Set for a newly accepted run, so that the feed has its events from the start. */
   readonly handle?: RunHandle;
-  /** Applies to the subscription that the feed makes if it has no `handle`. */
+  /** Applies to the subscription that the feed makes if it has no `handle`, and is the readers' default. */
   readonly delivery?: DeliveryOptions | undefined;
   /** The buffer's current limit. The newest event is buffered whatever its size. */
   maxBytes(): number;
@@ -60,6 +61,7 @@ export interface FeedReadOptions {
   readonly cursor: Cursor;
   /** How long the run waits in total before the reader misses events. With `Infinity` the reader sets the run's pace. */
   readonly waitBudgetMs: number;
+  readonly mergeTokens?: boolean | undefined;
 }
 
 type Reader = Pick<FeedReader, "next" | "waitBudgetMs">;
@@ -74,10 +76,14 @@ export class RunFeed {
   /** A placeholder that retains events from the start of the run until the first reader joins. */
   #placeholderReader: Reader | undefined;
   #feedChanged: PromiseWithResolvers<void> = Promise.withResolvers();
-  #readerAdvanced: PromiseWithResolvers<void> = Promise.withResolvers();
+  #readerAdvanced: PromiseWithResolvers<void> | undefined;
   readonly #closing = new AbortController();
   readonly #reject: (error: unknown) => void;
   #ended = false;
+  /** How many events from before the subscription have yet to be buffered. Readers merge them with the stored ones. */
+  #backlog = 0;
+  /** True while no worker has accounted for the provisional events between the stored commits. */
+  #lacksReplay = false;
   /** Resolves once the feed is subscribed and the buffer's `floorSeq` is set. */
   readonly #subscription: Promise<AsyncIterator<RunEvent>>;
   readonly end: Promise<RunEnd>;
@@ -157,12 +163,15 @@ export class RunFeed {
       return handle.events[Symbol.asyncIterator]();
     }
     const before = (await this.#saver.head(threadId))?.seq ?? 0;
-    const { events, end } = await source.join(runId, kinds, before, { ...delivery, ...feedDelivery });
+    const { events, end, backlog } = await source.join(runId, kinds, before, { ...delivery, ...feedDelivery });
     end.then(resolve, reject);
     const iterator = events[Symbol.asyncIterator]();
     try {
       // Commits between the two head reads may have reached only earlier subscribers, so they are read from the store.
       this.#buffer.floorSeq = (await this.#saver.head(threadId))?.seq ?? 0;
+      const count = backlog ? await backlog : 0;
+      this.#backlog = count ?? 0;
+      this.#lacksReplay = count === undefined;
     } catch (thrown) {
       // An unread subscription would block the run through backpressure.
       void iterator.return?.();
@@ -178,10 +187,14 @@ export class RunFeed {
     if (signal.aborted) void events.return?.();
     try {
       for (let next = await events.next(); !next.done; next = await events.next()) {
-        const event = next.value;
-        const position = positions.next(event);
-        await this.#makeRoom(retainedBytes(event));
-        this.#buffer.append(event, position);
+        // A cursor can point into a packed event only if its tokens are numbered.
+        const { value } = next;
+        for (const event of value.stamp ? [value] : unpackTokens(value, this.#options.delivery?.mergeTokens)) {
+          if (this.#backlog <= 0) await this.#makeRoom(retainedBytes(event));
+          this.#buffer.append(event, positions.next(event));
+        }
+        this.#backlog--;
+        if (value.stamp) this.#lacksReplay = false;
         this.#options.onGrowth();
         this.#wake();
       }
@@ -224,6 +237,7 @@ export class RunFeed {
       const cancel = timers.after(Math.min(recheckIntervalMs, ...late.map((reader) => reader.waitBudgetMs)), () =>
         this.#notifyReaderAdvanced(),
       );
+      this.#readerAdvanced = Promise.withResolvers();
       await this.#readerAdvanced.promise;
       cancel();
       const waitedMs = clock.monotonicMs() - sinceMs;
@@ -232,16 +246,16 @@ export class RunFeed {
   }
 
   #notifyReaderAdvanced(): void {
-    this.#readerAdvanced.resolve();
-    this.#readerAdvanced = Promise.withResolvers();
+    this.#readerAdvanced?.resolve();
+    this.#readerAdvanced = undefined;
   }
 
   /** Yields the events after `cursor`, each committed one once, until the feed ends or `signal` aborts. */
   async *read(
-    { kinds, cursor, waitBudgetMs }: FeedReadOptions,
+    { kinds, cursor, waitBudgetMs, mergeTokens = this.#options.delivery?.mergeTokens ?? false }: FeedReadOptions,
     signal: AbortSignal | undefined,
   ): AsyncGenerator<FeedEvent, void> {
-    const reader = new FeedReader(this.#id, this.#buffer, kinds, cursor);
+    const reader = new FeedReader(this.#id, this.#buffer, kinds, cursor, mergeTokens);
     if (!Number.isFinite(waitBudgetMs)) reader.waitBudgetMs = waitBudgetMs;
     this.#placeholderReader = undefined;
     const wake = () => this.#wake();
@@ -249,24 +263,25 @@ export class RunFeed {
     this.#readers.add(reader);
     try {
       await this.#subscription;
+      while (this.#backlog > 0 && !this.#ended && !signal?.aborted) await this.#feedChanged.promise;
       if (reader.next === 0) {
-        const { position, open, early } = cursor;
-        // This feed cannot tell which tokens followed the reader's last commit, so they start over.
-        if (open) yield await this.#notice("retract", writeCursor({ position, early }));
-        else if (!position && this.#options.handle) reader.next = 1;
+        const { position, open, early, last } = cursor;
+        // Without a number, this feed cannot tell which tokens followed the reader's last commit, so they start over.
+        if (open && !last) yield await this.#notice("retract", writeCursor({ position, early }));
+        else if (!position && !last && this.#options.handle) reader.next = 1;
       }
+      yield* this.#catchUp(reader, kinds, signal);
       while (!signal?.aborted) {
         if (reader.next < this.#buffer.first) {
           yield* this.#catchUp(reader, kinds, signal);
           continue;
         }
-        reader.skipUnwanted();
+        const hasEvent = reader.skipUnwanted();
         // A gap is sent directly before the event or the end that follows it.
-        const hasMore = reader.next < this.#buffer.next || (this.#ended && !this.#closing.signal.aborted);
-        const gapId = hasMore ? reader.takeGap() : undefined;
-        const next = gapId === undefined ? reader.takeBuffered() : await this.#notice("gap", gapId);
+        const gapId = hasEvent || (this.#ended && !this.#closing.signal.aborted) ? reader.takeGap() : undefined;
+        const events = gapId === undefined ? hasEvent && reader.takeBuffered() : [await this.#notice("gap", gapId)];
         this.#notifyReaderAdvanced();
-        if (next) yield next;
+        if (events) for (const event of events) yield event;
         else if (this.#ended) break;
         else {
           reader.waitBudgetMs = waitBudgetMs;
@@ -280,7 +295,7 @@ export class RunFeed {
     }
   }
 
-  /** Reads from the store the committed events that precede the buffer. */
+  /** Reads from the store the commits that the buffer lacks, and places the buffered tokens between them. */
   async *#catchUp(
     reader: FeedReader,
     kinds: readonly EventKind[],
@@ -290,7 +305,15 @@ export class RunFeed {
     const range = { kinds, subgraphs, after: reader.position, upTo: this.#buffer.floorSeq };
     reader.skipDropped();
     for await (const { event, position } of rebuildEventsFromCheckpoints(this.#saver, run, range)) {
-      if (!reader.skipIfSentEarly(event, position)) yield reader.takeStored(event, position);
+      while (reader.skipUnwanted(event.seq)) yield* reader.takeBuffered();
+      // A run's first commit is usually its input, which no token precedes.
+      const endsStep = reader.position ? event.seq > reader.position.seq : event.kind === "updates";
+      if (this.#lacksReplay && endsStep) {
+        reader.markMissed();
+        const gapId = reader.takeGap();
+        if (gapId !== undefined) yield await this.#notice("gap", gapId);
+      }
+      if (!reader.skipIfSentEarly(event, position)) yield* reader.takeStored(event, position);
       if (signal?.aborted) return;
     }
   }
@@ -299,7 +322,6 @@ export class RunFeed {
     const { runId } = this.#options.run;
     // The run may have been handed off since this feed began.
     const attempt = (await this.#saver.getRun(runId))?.state.attempt ?? 1;
-    const source = { runId, attempt, epoch: 0, seq: 0, ns: "", node: "", taskId: "" };
-    return { event: { ...source, kind, data: encodeValue({ attempt }) }, id };
+    return { event: createNotice(kind, runId, 0, { attempt }), id };
   }
 }

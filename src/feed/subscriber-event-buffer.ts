@@ -3,8 +3,14 @@ import { AgentmaticError } from "../errors.ts";
 import { AsyncQueue } from "../run/events/async-queue.ts";
 import type { SubscriptionOptions } from "../run/events/delivery-options.ts";
 import { backlogHighBytes, backlogLowBytes, eventBytes } from "../run/events/event-backpressure.ts";
-import { unpackTokens } from "../run/events/packed-model-tokens.ts";
-import { type EventKind, maxUnreadBytes, type RunEvent } from "../run/events/run-event.ts";
+import { eventAfter, unpackTokens } from "../run/events/packed-model-tokens.ts";
+import {
+  type EventKind,
+  type EventNumber,
+  hasProvisionalKind,
+  maxUnreadBytes,
+  type RunEvent,
+} from "../run/events/run-event.ts";
 
 /** The run pauses at the high watermark of unread events and resumes at the low one. */
 const highWatermark = 1_024;
@@ -13,26 +19,62 @@ const lowWatermark = 256;
 export const maxUnreadEvents = 4_096;
 
 export class SubscriberEventBuffer {
-  readonly kinds: ReadonlySet<EventKind>;
+  readonly kinds: readonly EventKind[];
   readonly takesEarlyUpdates: boolean;
-  readonly #queue: AsyncQueue<RunEvent> = new AsyncQueue(maxUnreadEvents);
+  readonly takesProvisional: boolean;
+  /** True while it may have missed provisional events of the current attempt. It gets none until they are replayed. */
+  needsReplay: boolean;
+  /** True until it is known whether it has missed the provisional events of earlier attempts. */
+  isLate: boolean;
+  /** The last numbered event that it received. */
+  lastNumber: EventNumber | undefined;
+  readonly #queue: AsyncQueue<RunEvent> = new AsyncQueue(Number.MAX_SAFE_INTEGER);
   readonly #mergeTokens: boolean;
+  readonly #packedTokens: boolean;
+  readonly #backlog: PromiseWithResolvers<number | undefined> | undefined;
+  #maxEvents = maxUnreadEvents;
+  #pushedCount = 0;
   #bytes = 0;
 
-  constructor(kinds: readonly EventKind[], { mergeTokens = false, earlyUpdates = false }: SubscriptionOptions = {}) {
-    this.takesEarlyUpdates = earlyUpdates;
-    this.#mergeTokens = mergeTokens;
-    this.kinds = new Set(kinds);
+  constructor(kinds: readonly EventKind[], options: SubscriptionOptions = {}) {
+    this.kinds = kinds;
+    this.takesEarlyUpdates = options.earlyUpdates ?? false;
+    this.#mergeTokens = options.mergeTokens ?? false;
+    this.#packedTokens = options.packedTokens ?? false;
+    this.takesProvisional = hasProvisionalKind(kinds);
+    this.needsReplay = this.takesProvisional;
+    this.isLate = this.takesProvisional;
+    if (this.#packedTokens && this.takesProvisional) this.#backlog = Promise.withResolvers();
   }
 
-  /** Returns false if the buffer is full or the subscriber has left. */
-  push(event: RunEvent): boolean {
-    if (this.#bytes + eventBytes(event) > maxUnreadBytes || !this.#queue.push(event)) return false;
+  /** See `RunHandle.backlog`. */
+  get backlog(): Promise<number | undefined> | undefined {
+    return this.#backlog?.promise;
+  }
+
+  endBacklog(): void {
+    this.#backlog?.resolve(this.needsReplay ? undefined : this.#pushedCount);
+  }
+
+  /** Makes room for a replay, which arrives all at once. The byte limit still applies. */
+  reserve(count: number): void {
+    this.#maxEvents = Math.max(this.#maxEvents, maxUnreadEvents + count);
+  }
+
+  /** Ignores what the subscriber already has. Returns false if the buffer is full or the subscriber has left. */
+  push(offered: RunEvent): boolean {
+    const event = eventAfter(offered, this.lastNumber);
+    if (!event) return true;
+    const isFull = this.#queue.size >= this.#maxEvents || this.#bytes + eventBytes(event) > maxUnreadBytes;
+    if (isFull || !this.#queue.push(event)) return false;
+    this.lastNumber = event.stamp ?? this.lastNumber;
     this.#bytes += eventBytes(event);
+    this.#pushedCount++;
     return true;
   }
 
   close(error?: AgentmaticError): void {
+    this.endBacklog();
     this.#queue.close(error);
   }
 
@@ -60,12 +102,13 @@ export class SubscriberEventBuffer {
               if (next.done) return next;
               this.#bytes -= eventBytes(next.value);
               changed(false);
+              if (this.#packedTokens) return next;
               unpacked = unpackTokens(next.value, this.#mergeTokens).values();
             }
           },
           return: async () => {
             unpacked = undefined;
-            this.#queue.close();
+            this.close();
             changed(true);
             return (await events.return?.()) ?? { done: true, value: undefined };
           },

@@ -66,6 +66,11 @@ export interface RunHandle {
   readonly events: AsyncIterable<RunEvent>;
   /** Resolves when the run ends. Rejects if this process can no longer observe the run. */
   readonly end: Promise<RunEnd>;
+  /**
+   * With `packedTokens`, resolves with how many of `events` were emitted before the subscription, or with undefined if no
+   * worker could be asked.
+   */
+  readonly backlog?: Promise<number | undefined> | undefined;
 }
 
 export interface Runner {

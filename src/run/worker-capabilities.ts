@@ -15,9 +15,11 @@ interface CapabilityDefinition {
 }
 
 /** The names are sent between releases, so never rename or remove one. */
-export type Capability = "tool-fingerprint";
+export type Capability = "event-replay" | "tool-fingerprint";
 
 const definitions: Record<Capability, CapabilityDefinition> = {
+  /** Answers `replay` frames. Without it, a subscriber that missed provisional events gets a `gap`. */
+  "event-replay": {},
   /** Reads a dispatch's tool fingerprint from its own field, as well as from the version's suffix. */
   "tool-fingerprint": {},
 };

@@ -3,7 +3,7 @@
  * state travel through the shared store.
  */
 import type { ErrorValue } from "../errors.ts";
-import type { EventKind, RunEvent } from "./events/run-event.ts";
+import type { EventKind, EventNumber, RunEvent } from "./events/run-event.ts";
 import type { Owner } from "./owner.ts";
 import type { ResidencyRule, RunKind, RunStatus, TraceContext } from "./run-record.ts";
 
@@ -103,11 +103,31 @@ export type ToWorker =
       readonly attempt: number;
       readonly events: readonly EventKind[];
     }
+  | ({ readonly type: "replay"; readonly requestId: number } & ReplayRequest)
   /** Backpressure: pauses the run at its next superstep, or resumes it if `open`. */
   | { readonly type: "flow"; readonly runId: string; readonly open: boolean }
   /** Sent whenever the list changes. A draining worker finishes the runs that no other worker could continue. */
   | { readonly type: "replacements"; readonly replacements: readonly Replacement[] }
   | Heartbeat;
+
+/** Asks for the provisional events of an attempt that is executing or has recently ended. */
+export interface ReplayRequest {
+  readonly runId: string;
+  readonly attempt: number;
+  readonly events: readonly EventKind[];
+  /** The last event that is not needed. */
+  readonly after?: EventNumber | undefined;
+}
+
+/** One part of the response to a `replay` frame. A `gap` event stands for those that the worker no longer has. */
+export interface Replayed {
+  readonly type: "replayed";
+  readonly requestId: number;
+  readonly events: readonly RunEvent[];
+  /** False if the worker does not know the attempt. */
+  readonly found: boolean;
+  readonly hasMore: boolean;
+}
 
 /** A region in which another worker accepts runs for the same version of one of the receiver's graphs. */
 export interface Replacement {
@@ -159,6 +179,7 @@ export type ToCoordinator =
   /** The worker rejected the run without changing its record, so it must be placed again. */
   | { readonly type: "refusal"; readonly runId: string; readonly attempt: number; readonly error: ErrorValue }
   | { readonly type: "events"; readonly events: readonly RunEvent[] }
+  | Replayed
   | RunEnd
   | Heartbeat
   | { readonly type: "draining" };

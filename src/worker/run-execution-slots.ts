@@ -17,6 +17,7 @@ import { type Metrics, noMetrics } from "../telemetry/metrics/metrics-interface.
 import { DrainPolicy } from "./drain-policy.ts";
 import { AttemptExecutor } from "./execution/attempt-executor.ts";
 import { CrashQuarantine } from "./execution/crash-quarantine.ts";
+import { EventLogRegistry } from "./execution/event-log-registry.ts";
 import { RunEventPublisher, type RunSubscriber } from "./execution/run-event-publisher.ts";
 import {
   checkWorkerOptions,
@@ -50,6 +51,7 @@ export class RunExecutionSlots {
   readonly leaseMs: number;
   readonly plans: ReadonlyMap<string, Plan>;
   readonly drainPolicy: DrainPolicy;
+  readonly eventLogs: EventLogRegistry;
   /** Set by the worker's server to supply the `WorkerInfo` fields that only it knows. */
   served: () => Pick<WorkerInfo, "runtime" | "pulsePort" | "process" | "regionToken"> = () => ({});
   readonly #options: WorkerOptions;
@@ -92,6 +94,7 @@ export class RunExecutionSlots {
       processLabel: "this worker",
     });
     this.leaseMs = leaseMs ?? defaultWorkerLeaseMs;
+    this.eventLogs = new EventLogRegistry(ports.timers);
     this.drainPolicy = new DrainPolicy(ports.clock);
     this.#quarantine = new CrashQuarantine({ saver: store, ports, worker: this, onChange: () => this.#notifyChange() });
     this.#executor = new AttemptExecutor(this, this.#quarantine, options);
@@ -204,7 +207,7 @@ export class RunExecutionSlots {
   take(dispatch: Dispatch, subscriber?: RunSubscriber): ActiveRun {
     this.#checkDispatch(dispatch);
     this.recordDemand();
-    const publisher = new RunEventPublisher();
+    const publisher = new RunEventPublisher(this.eventLogs.open(dispatch));
     if (subscriber) publisher.subscribe(subscriber, dispatch.events);
     const cancellation = new CancellationScope();
     const end = this.#executor.execute(dispatch, publisher, cancellation);
@@ -215,6 +218,8 @@ export class RunExecutionSlots {
       this.#active.delete(dispatch.runId);
       this.#quarantine.release(dispatch.runId);
       if (isTerminal(frame.status)) this.#metrics.add(metricNames.runs, 1, { status: frame.status });
+      if (publisher.isLogging) this.eventLogs.finish(publisher.log);
+      else this.eventLogs.remove(publisher.log);
       publisher.end(frame);
       this.#notifyChange();
     });
@@ -243,6 +248,7 @@ export class RunExecutionSlots {
     this.drainPolicy.start(0);
     this.#tuner?.close();
     this.#executor.close();
+    this.eventLogs.close();
     this.#quarantine.close();
     await this.enforcer.auditWriter.flush();
   }

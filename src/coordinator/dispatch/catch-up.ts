@@ -1,16 +1,20 @@
 /**
- * Delivers missed events to subscribers before newer ones. Live events are lost with a connection or worker, but can be
- * rebuilt from commits.
+ * Delivers missed events to subscribers before newer ones. Live events are lost with a connection or worker, but the
+ * store has the committed ones, and the run's worker the provisional ones.
  */
 
+import { decodeBody } from "../../checkpoint/checkpoint-body.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
+import { createNotice } from "../../feed/notices.ts";
 import { rebuildEventsFromCheckpoints } from "../../feed/rebuild-events-from-checkpoints.ts";
+import type { MissedEvents } from "../../feed/run-event-stream.ts";
 import type { Ports } from "../../ports.ts";
 import { eventBytes } from "../../run/events/event-backpressure.ts";
-import { maxUnreadBytes, type RunEvent } from "../../run/events/run-event.ts";
+import { hasProvisionalKind, maxUnreadBytes, type RunEvent } from "../../run/events/run-event.ts";
 import { logNames } from "../../run/run-record.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
+import type { Fleet } from "../workers/fleet.ts";
 import type { RetrySleeper } from "./retry-sleeper.ts";
 import type { TrackedRun } from "./tracked-run.ts";
 
@@ -18,31 +22,57 @@ export interface CatchUpOptions {
   readonly saver: Saver;
   readonly ports: Ports;
   readonly sleeper: RetrySleeper;
+  readonly fleet: Fleet;
 }
 
 /** Read attempts before subscribers get an error about the missing events. */
 const maxAttempts = 6;
 const retryBackoff: BackoffPolicy = { initialMs: 50, maxMs: 800 };
 
-/**
- * Replays missed committed events from the store. `hasEnded` means that the run is terminal and no live events will
- * follow.
- */
+/** `hasEnded` means that the run's record is terminal and no live events will follow. Never rejects. */
 export async function catchUp(tracked: TrackedRun, hasEnded: boolean, options: CatchUpOptions): Promise<void> {
-  const { events, runId, record } = tracked;
-  const kinds = events.replayableKinds;
+  const { events } = tracked;
   events.setBehind(false);
-  if (kinds.length === 0) return;
-  events.startReplay();
+  if (events.kinds.length === 0) return;
+  await events.catchUp(async () => {
+    // The worker is asked last, so that no commit can overtake the tokens that precede it.
+    const stored = await readStore(tracked, hasEnded, options);
+    return { ...stored, ...(await readWorker(tracked, hasEnded, options)) };
+  });
+}
+
+async function readWorker(
+  tracked: TrackedRun,
+  hasEnded: boolean,
+  { fleet, sleeper }: CatchUpOptions,
+): Promise<MissedEvents> {
+  const { events, runId, phase, record } = tracked;
+  const { attempt, owner, claimSeq } = record.state;
+  const hasWorker = hasEnded ? claimSeq !== null : phase === "placed";
+  if (!hasWorker || !hasProvisionalKind(events.kinds) || events.isReadOutdated) return {};
+  const link = hasEnded ? fleet.healthyLink(owner ?? "") : tracked.link;
+  const replayed = await link?.replay({ runId, attempt, events: events.kinds, after: events.deliveredNumber });
+  if (!replayed && !hasEnded) {
+    // After a broken connection, the run is soon either attached to again or handed off.
+    const isOnWorker = () => tracked.phase === "placed" && tracked.record.state.attempt === attempt;
+    while (isOnWorker() && !link?.view?.healthy && !events.isReadOutdated && !sleeper.closed)
+      await sleeper.sleep(retryBackoff.initialMs);
+    if (!isOnWorker()) return {};
+  }
+  return { worker: { attempt, replayed, hasEnded } };
+}
+
+async function readStore(tracked: TrackedRun, hasEnded: boolean, options: CatchUpOptions): Promise<MissedEvents> {
+  const { events, runId, record } = tracked;
   const { saver, ports, sleeper } = options;
-  const { durability } = tracked.settings;
   // With `exit` durability there is nothing in the store to replay until the run ends.
-  const canReplay = durability !== "exit" || hasEnded;
+  const canReplay = tracked.settings.durability !== "exit" || hasEnded;
   for (let tries = 1; ; tries++) {
     try {
+      const earlierAttempts = await findEarlierAttemptsGap(tracked, saver);
+      if (events.replayableKinds.length === 0) return { earlierAttempts };
       await reconcileUnconfirmedCommits(tracked, hasEnded, saver);
-      events.finishReplay(canReplay ? await readMissedCommits(tracked, saver) : []);
-      return;
+      return { earlierAttempts, committed: canReplay ? await readMissedCommits(tracked, saver) : [] };
     } catch (thrown) {
       const { code } = AgentmaticError.from(thrown);
       ports.logger.log("warn", "Failed to read missed events from the store", { ...logNames(record.spec), code });
@@ -52,10 +82,24 @@ export async function catchUp(tracked: TrackedRun, hasEnded: boolean, options: C
       }
       const text = `Missed events of run ${runId} could not be read from the store. The run continues; join it again.`;
       events.failSubscribers(new AgentmaticError("Unavailable", text, { cause: thrown }));
-      events.finishReplay([]);
-      return;
+      return {};
     }
   }
+}
+
+/** Returns a gap if earlier attempts finished a step. Its provisional events were lost with their worker. */
+async function findEarlierAttemptsGap(
+  { events, runId, record }: TrackedRun,
+  saver: Saver,
+): Promise<RunEvent | undefined> {
+  if (record.state.attempt === 1 || !events.hasLateSubscribers) return undefined;
+  const { spec, state, headSeq } = (await saver.getRun(runId)) ?? record;
+  const seq = state.status === "queued" ? headSeq : state.claimSeq;
+  const [last] = seq ? await saver.commits({ threadId: spec.threadId, afterSeq: seq - 1, limit: 1 }) : [];
+  if (last?.checkpoint.runId !== runId) return undefined;
+  if (!last.hollow && last.checkpoint.ns === "" && decodeBody(last.checkpoint).source === "input") return undefined;
+  const stamp = { epoch: last.epoch, index: 2 ** 32, afterSeq: last.seq - 1 };
+  return { ...createNotice("gap", runId, last.epoch, { attempt: state.attempt - 1 }), stamp };
 }
 
 /** Throws `ResourceExhausted` if the events would not fit a subscriber's buffer. */

@@ -8,7 +8,7 @@ import { AgentmaticError, errorCodes } from "../../errors.ts";
 import { unplaceableError } from "../../placement/worker-filters.ts";
 import { transientCodes } from "../../run/errors/transient-store-errors.ts";
 import type { SubscriptionOptions } from "../../run/events/delivery-options.ts";
-import type { EventKind } from "../../run/events/run-event.ts";
+import { type EventKind, hasProvisionalKind } from "../../run/events/run-event.ts";
 import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
 import { type HandoffReason, isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
@@ -235,7 +235,9 @@ export class Dispatcher {
     const before = new Set(tracked.events.kinds);
     if (afterSeq !== undefined) tracked.events.startAfter(kinds, afterSeq);
     const handle = this.#residencyGuard.guardEvents(tracked.record.spec, tracked.subscribe(kinds, delivery));
-    if (tracked.phase === "placed" && kinds.some((kind) => !before.has(kind))) tracked.requestEvents();
+    if (tracked.phase !== "placed") return handle;
+    if (kinds.some((kind) => !before.has(kind))) tracked.requestEvents();
+    if (hasProvisionalKind(kinds)) this.#catchUpNow(tracked);
     return handle;
   }
 
@@ -299,17 +301,20 @@ export class Dispatcher {
     const tracked = this.#runs.get(frame.runId);
     if (tracked?.link !== link || tracked.phase !== "placed") return;
     if (frame.type === "accepted") {
-      if (!tracked.attachedMidRun) return;
-      // The worker now sends every requested kind, and earlier events are in the store. A pending catch-up stays
-      // pending, because a previous owner may commit until this worker claims the thread.
-      const { isBehind } = tracked.events;
-      void this.reconciler.catchUp(tracked);
-      tracked.events.setBehind(isBehind);
+      // The worker now sends every requested kind, and earlier commits are in the store.
+      if (tracked.attachedMidRun) this.#catchUpNow(tracked);
       return;
     }
     if (frame.type === "end" && isTerminal(frame.status)) void this.reconciler.completeFromWorker(tracked, link, frame);
     else if (frame.type === "end") this.#onAttemptStopped(tracked, link, frame);
     else this.#onRejected(tracked, link, frame.error.code);
+  }
+
+  /** A pending catch-up stays pending, because a previous owner may commit until this worker claims the thread. */
+  #catchUpNow(tracked: TrackedRun): void {
+    const { isBehind } = tracked.events;
+    void this.reconciler.catchUp(tracked);
+    tracked.events.setBehind(isBehind);
   }
 
   /** Handles an attempt that ended without ending its run. */

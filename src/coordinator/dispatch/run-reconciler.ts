@@ -129,7 +129,7 @@ export class RunReconciler implements UnplacedRunHandler {
   #waitForOwner(tracked: TrackedRun): void {
     tracked.waitForOwner();
     this.placer.remove(tracked);
-    if (tracked.record.state.status === "running") void this.catchUp(tracked);
+    if (tracked.record.state.status === "running" && !tracked.events.isReplaying) void this.catchUp(tracked);
   }
 
   async #handOff(tracked: TrackedRun, record: RunRecord, reason: HandoffReason): Promise<void> {
@@ -167,8 +167,8 @@ export class RunReconciler implements UnplacedRunHandler {
       const text = `Missed events of run ${tracked.runId} cannot be replayed with durability "exit". The run continues; wait for its result.`;
       tracked.events.failSubscribers(new AgentmaticError("Unavailable", text));
     }
+    tracked.events.markDisconnected();
     const caughtUp = this.catchUp(tracked);
-    tracked.events.reportGap(tracked.record.state.attempt);
     // Commits made between that read and the worker's receipt of the attach are replayed at the next event or when the
     // run ends.
     tracked.events.setBehind(true);
@@ -213,7 +213,8 @@ export class RunReconciler implements UnplacedRunHandler {
     const { runId, threadId } = record.spec;
     this.placer.remove(tracked);
     const end = await loadRunResult(this.#options.saver, runId, threadId, record.state);
-    if (record.state.claimSeq !== null) tracked.events.reportGap(tracked.record.state.attempt);
+    tracked.updateRecord(record);
+    tracked.events.markDisconnected();
     await this.catchUp(tracked, true);
     this.#complete(tracked, end);
   }

@@ -26,6 +26,8 @@ import type { WorkerLink } from "../workers/worker-link.ts";
 export type TrackedPhase = "waiting" | "queued" | "proposed" | "placed" | "checking" | "ended";
 
 const backlogPhases: ReadonlySet<TrackedPhase> = new Set(["waiting", "queued", "proposed", "checking"]);
+/** In these phases, no worker can be asked for earlier events. */
+const workerlessPhases: ReadonlySet<TrackedPhase> = new Set(["waiting", "queued", "proposed"]);
 
 export interface DispatchLatency {
   readonly queuedMs: number;
@@ -131,15 +133,11 @@ export class TrackedRun {
     return Math.min(Number.MAX_SAFE_INTEGER, createdAtMs + deadlineMs - clock.wallMs());
   }
 
-  subscribe(
-    kinds: readonly EventKind[],
-    { output = true, mergeTokens, earlyUpdates }: SubscriptionOptions = {},
-  ): RunHandle {
-    this.#wantsOutput ||= output;
-    const { attempt, claimSeq } = this.#record.state;
-    const hasStarted = this.#dispatchedAttempt > 0 || claimSeq !== null;
-    const events = this.events.subscribe(kinds, hasStarted ? attempt : undefined, { mergeTokens, earlyUpdates });
-    return { runId: this.runId, events, end: this.end };
+  subscribe(kinds: readonly EventKind[], options: SubscriptionOptions = {}): RunHandle {
+    this.#wantsOutput ||= options.output ?? true;
+    const subscription = this.events.subscribe(kinds, options);
+    if (workerlessPhases.has(this.#phase)) this.events.endBacklog();
+    return { runId: this.runId, ...subscription, end: this.end };
   }
 
   /** Asks the run's worker for every event kind that has a subscriber. Returns false if the link cannot send. */
@@ -166,6 +164,7 @@ export class TrackedRun {
 
   /** Enters `waiting` because another coordinator or an unreachable worker is handling the run. */
   waitForOwner(): void {
+    this.events.markDisconnected();
     this.#enter("waiting");
   }
 
@@ -197,6 +196,7 @@ export class TrackedRun {
     this.#placeOn(link);
     // An earlier attempt may have made commits whose events never arrived.
     this.events.setBehind(claimSeq !== null);
+    this.events.markDispatched(claimSeq === null);
     this.events.resendBackpressure();
     return latency;
   }
@@ -232,7 +232,7 @@ export class TrackedRun {
 
   /** Enters `ended` with the run's result. */
   finish(end: RunEnd): void {
-    this.events.flush();
+    this.events.flush(this.#phase === "placed" ? { worker: { attempt: end.attempt, hasEnded: true } } : {});
     this.#result.resolve(end);
     this.#close();
   }
@@ -262,6 +262,7 @@ export class TrackedRun {
     if (wasInBacklog && !isInBacklog) this.#backlog.leave(this.key);
     if (isInBacklog && !wasInBacklog) this.#backlog.enter(this.key);
     this.#phase = phase;
+    if (workerlessPhases.has(phase)) this.events.endBacklog();
   }
 }
 

@@ -5,16 +5,20 @@
  * worker that sends nothing for `heartbeatTimeoutMs`, across reconnections, counts as `silent`, unless its liveness signal shows
  * a blocked event loop. Fencing makes a wrong verdict harmless.
  */
+
 import { AgentmaticError } from "../../errors.ts";
 import type { WorkerView } from "../../placement/placement-input-types.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import { AsyncQueue } from "../../run/events/async-queue.ts";
+import type { RunEvent } from "../../run/events/run-event.ts";
+import { hasCapability } from "../../run/worker-capabilities.ts";
 import type {
   Dialer,
   Dispatch,
   GraphRef,
   RemoteWorker,
   Replacement,
+  ReplayRequest,
   StoreRef,
   ToCoordinator,
   ToWorker,
@@ -23,6 +27,7 @@ import type {
 import { type BackoffPolicy, exponentialDelayMs, withJitter } from "../../util/backoff.ts";
 import { raceAbort } from "../../util/race-abort.ts";
 import { BlockedWorkerMonitor } from "./blocked-worker-monitor.ts";
+import { ReplayClient } from "./replay-client.ts";
 
 export interface LinkOptions {
   readonly address: string;
@@ -73,6 +78,7 @@ export class WorkerLink {
   readonly #options: LinkOptions;
   readonly #endpoint: RemoteWorker;
   readonly #liveness: BlockedWorkerMonitor;
+  readonly #replays: ReplayClient;
   readonly #closed: AbortController = new AbortController();
   #outbound: AsyncQueue<ToWorker> | undefined;
   #connection: AbortController | undefined;
@@ -111,6 +117,7 @@ export class WorkerLink {
       heartbeatTimeoutMs: options.heartbeatTimeoutMs,
       onBlocked: () => options.listener.blocked(this),
     });
+    this.#replays = new ReplayClient(options.ports.timers, (frame) => this.#send(frame));
     void this.#connectLoop();
   }
 
@@ -166,6 +173,11 @@ export class WorkerLink {
     if (!this.#send({ type: "attach", runId, attempt, events })) return false;
     this.active.add(runId);
     return true;
+  }
+
+  /** Resolves with an attempt's provisional events, or with undefined if the worker cannot supply them. */
+  async replay(request: ReplayRequest): Promise<RunEvent[] | undefined> {
+    return this.#info && hasCapability(this.#info, "event-replay") ? await this.#replays.request(request) : undefined;
   }
 
   /** Applies backpressure: the worker pauses the run at its next superstep, or resumes it if `open`. */
@@ -296,6 +308,7 @@ export class WorkerLink {
       this.#lastError = AgentmaticError.from(thrown, "Unavailable");
     }
     stopWatch();
+    this.#replays.disconnected();
     this.#connected = false;
     connection.abort(new AgentmaticError("Cancelled", "The worker connection was closed."));
     out.close();
@@ -338,6 +351,8 @@ export class WorkerLink {
     } else if (frame.type === "heartbeat") {
       this.#loopDelayMs = frame.loopDelayMs;
       listener.frame(this, frame);
+    } else if (frame.type === "replayed") {
+      this.#replays.receive(frame);
     } else if (frame.type === "accepted") {
       this.unacknowledged.delete(frame.runId);
       listener.frame(this, frame);

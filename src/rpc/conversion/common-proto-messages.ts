@@ -1,8 +1,9 @@
 /** Converts shared domain values to and from protobuf messages. `path` is the field path to report in errors. */
+
 import { create } from "@bufbuild/protobuf";
 import { type ErrorCause, type ErrorValue, invalid, isErrorCode } from "../../errors.ts";
 import { chainCauses, flattenCauses, maxCauses } from "../../run/errors/serialize-error-cause.ts";
-import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
+import type { EventKind, EventStamp, RunEvent } from "../../run/events/run-event.ts";
 import { baseVersion, toolFingerprint, withFingerprint } from "../../run/graph-version.ts";
 import { ownerOf } from "../../run/owner.ts";
 import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
@@ -167,6 +168,8 @@ export function eventToWire(event: RunEvent): run.RunEvent {
     notDurable: event.durable === false,
     tokens: event.tokens?.text ?? "",
     tokenOffset: event.tokens?.offset ?? 0,
+    index: BigInt(event.stamp?.index ?? 0),
+    afterSeq: BigInt(event.stamp?.afterSeq ?? 0),
   });
 }
 
@@ -186,6 +189,15 @@ export function eventFromWire(path: string, event: run.RunEvent): RunEvent {
     ...(event.notDurable ? { durable: false as const } : {}),
     data: event.data,
     ...(event.tokens === "" ? {} : { tokens: { offset: event.tokenOffset, text: event.tokens } }),
+    ...(event.index === 0n ? {} : { stamp: stampFromWire(path, event) }),
+  };
+}
+
+function stampFromWire(path: string, { epoch, index, afterSeq }: run.RunEvent): EventStamp {
+  return {
+    epoch: Number(epoch),
+    index: toSafeInteger(`${path}.index`, index),
+    afterSeq: toSafeInteger(`${path}.after_seq`, afterSeq),
   };
 }
 

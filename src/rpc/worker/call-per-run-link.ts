@@ -139,6 +139,8 @@ class Connection {
         call.wanted = new Set(events);
         void this.#send({ type: "accepted", runId, attempt });
       } else this.#reportLost(runId, attempt);
+    } else if (frame.type === "replay") {
+      void this.#send({ type: "replayed", requestId: frame.requestId, events: [], found: false, hasMore: false });
     } else if (frame.type === "flow") {
       const call = this.#calls.get(frame.runId);
       if (!call || frame.open === (call.paused === undefined)) return;

@@ -2,8 +2,10 @@
  * Converts the events of one link to and from protobuf. Both ends remember each run's latest packed event, so a
  * message's IDs and metadata cross the link once and its later tokens carry only their text.
  */
+
 import { create } from "@bufbuild/protobuf";
 import { invalid } from "../../errors.ts";
+import { continuesTokens, countTokens } from "../../run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
 import { eventFromWire, eventToWire } from "../conversion/common-proto-messages.ts";
 import { type EventBatch, EventBatchSchema } from "../gen/agentmatic/v1/worker_pb.ts";
@@ -16,15 +18,16 @@ export class EventBatchCodec {
     // Continuations are decoded first, so a run can have none after a full event.
     const runsWithFullEvent = new Set<string>();
     for (const event of events) {
-      const { runId, tokens, data } = event;
-      if (tokens && this.#lastPacked.get(runId)?.data === data && !runsWithFullEvent.has(runId)) {
+      const { runId, tokens } = event;
+      const last = this.#lastPacked.get(runId);
+      if (tokens && last && continuesTokens(last, event) && !runsWithFullEvent.has(runId)) {
         batch.continuedRunIds.push(runId);
         batch.continuedTokens.push(tokens.text);
       } else {
         batch.events.push(eventToWire(event));
         runsWithFullEvent.add(runId);
-        if (tokens) this.#lastPacked.set(runId, event);
       }
+      if (tokens) this.#lastPacked.set(runId, event);
     }
     return batch;
   }
@@ -35,7 +38,10 @@ export class EventBatchCodec {
       const last = this.#lastPacked.get(runId);
       const text = batch.continuedTokens[index];
       if (!last?.tokens || !text) throw invalid(`continued_tokens[${index}]`, "must continue an earlier packed event");
-      return { ...last, tokens: { offset: last.tokens.offset, text } };
+      const event = { ...last, tokens: { offset: last.tokens.offset, text } };
+      if (last.stamp) event.stamp = { ...last.stamp, index: last.stamp.index + countTokens(text) };
+      this.#lastPacked.set(runId, event);
+      return event;
     });
     for (const [index, message] of batch.events.entries()) {
       const event = eventFromWire(`events[${index}]`, message);

@@ -62,6 +62,15 @@ function linkRequestFrame(frame: ToWorker): MessageInitShape<typeof wire.LinkReq
         case: "attach",
         value: { runId: frame.runId, attempt: frame.attempt, events: kindsToWire(frame.events) },
       };
+    case "replay": {
+      const { requestId, runId, attempt, events, after = { epoch: 0, index: 0 } } = frame;
+      const numbers = {
+        requestId: BigInt(requestId),
+        afterEpoch: BigInt(after.epoch),
+        afterIndex: BigInt(after.index),
+      };
+      return { case: "replay", value: { runId, attempt, events: kindsToWire(events), ...numbers } };
+    }
     case "replacements":
       return { case: "replacements", value: { entries: [...frame.replacements] } };
     case "flow":
@@ -97,6 +106,8 @@ export function decodeLinkRequest(message: wire.LinkRequest): ToWorker {
       checkId("attach.run_id", runId);
       return { type: "attach", runId, attempt, events: kindsFromWire("attach.events", events) };
     }
+    case "replay":
+      return replayFromWire(frame.value);
     case "flow":
       checkId("flow.run_id", frame.value.runId);
       return { type: "flow", runId: frame.value.runId, open: frame.value.open };
@@ -111,6 +122,21 @@ export function decodeLinkRequest(message: wire.LinkRequest): ToWorker {
     case undefined:
       throw unknownFrame("LinkRequest");
   }
+}
+
+function replayFromWire({ requestId, runId, attempt, events, afterEpoch, afterIndex }: wire.ReplayEvents): ToWorker {
+  checkId("replay.run_id", runId);
+  return {
+    type: "replay",
+    requestId: toSafeInteger("replay.request_id", requestId),
+    runId,
+    attempt,
+    events: kindsFromWire("replay.events", events),
+    after: {
+      epoch: toSafeInteger("replay.after_epoch", afterEpoch),
+      index: toSafeInteger("replay.after_index", afterIndex),
+    },
+  };
 }
 
 export function encodeLinkResponse(
@@ -138,6 +164,13 @@ function linkResponseFrame(
       };
     case "events":
       return { case: "events", value: codec.encode(frame.events) };
+    case "replayed": {
+      const { requestId, events, found, hasMore } = frame;
+      return {
+        case: "replayed",
+        value: { requestId: BigInt(requestId), events: events.map(eventToWire), found, hasMore },
+      };
+    }
     case "end":
       codec.forget(frame.runId);
       return { case: "end", value: endToWire(frame) };
@@ -167,6 +200,11 @@ export function decodeLinkResponse(
     }
     case "events":
       return { type: "events", events: codec.decode(frame.value) };
+    case "replayed": {
+      const { requestId, found, hasMore } = frame.value;
+      const events = frame.value.events.map((event, index) => eventFromWire(`replayed.events[${index}]`, event));
+      return { type: "replayed", requestId: toSafeInteger("replayed.request_id", requestId), events, found, hasMore };
+    }
     case "end":
       codec.forget(frame.value.runId);
       return endFromWire("end", frame.value);
@@ -226,7 +264,8 @@ export function encodeLinkResponses(
 
 /** Estimates a frame's size from its large fields. */
 export function estimateFrameBytes(frame: ToWorker | ToCoordinator): number {
-  if (frame.type === "events") return frame.events.reduce((sum, event) => sum + eventBytes(event), 0);
+  if (frame.type === "events" || frame.type === "replayed")
+    return frame.events.reduce((sum, event) => sum + eventBytes(event), 0);
   if (frame.type === "end") return (frame.values?.length ?? 0) + (frame.interrupts?.length ?? 0);
   if (frame.type !== "dispatch") return 0;
   const { inline, context } = frame;

@@ -8,8 +8,8 @@ export interface DeliveryOptions {
    */
   readonly output?: boolean | undefined;
   /**
-   * Lets tokens of one message that arrive together become a single `messages` event with a longer `delta`. Readers of
-   * a run at one coordinator share their events, so the submission or the first `join` decides. Default: false.
+   * Lets tokens of one message that arrive together become a single `messages` event with a longer `delta`. Default:
+   * false, unless the run was submitted or first joined with it at the same coordinator.
    */
   readonly mergeTokens?: boolean | undefined;
 }
@@ -17,6 +17,8 @@ export interface DeliveryOptions {
 export interface SubscriptionOptions extends DeliveryOptions {
   /** Also delivers early updates, which the subscriber must deduplicate. See `UpdateDeduplicator`. Default: false. */
   readonly earlyUpdates?: boolean | undefined;
+  /** Leaves tokens packed, for a subscriber that unpacks them for several readers. Default: false. */
+  readonly packedTokens?: boolean | undefined;
 }
 
 /** Returns the delivery options that differ from the defaults. Throws `InvalidArgument`. */

@@ -56,8 +56,26 @@ export interface RunEvent {
   readonly cached?: true;
   /** The payload, encoded by the state codec. */
   readonly data: Uint8Array;
-  /** Set only between a worker and a coordinator. `data` is then a template: see `packed-model-tokens.ts`. */
+  /** Set only between a worker and a feed. `data` is then a template: see `packed-model-tokens.ts`. */
   readonly tokens?: PackedTokens;
+  /** Set on the provisional events that a worker can replay. A packed event has the stamp of its last token. */
+  readonly stamp?: EventStamp;
+}
+
+/** Identifies a provisional event in the same way at every coordinator. */
+export interface EventNumber {
+  readonly epoch: number;
+  /** Increases within an epoch, starting at 1. */
+  readonly index: number;
+}
+
+export interface EventStamp extends EventNumber {
+  /** The last commit before the event, which orders it among events that are rebuilt from the store. */
+  readonly afterSeq: number;
+}
+
+export function isLater(a: EventNumber, b: EventNumber | undefined): boolean {
+  return !b || (a.epoch === b.epoch ? a.index > b.index : a.epoch > b.epoch);
 }
 
 export interface PackedTokens {

@@ -76,6 +76,7 @@ export class CoordinatorSession {
 
   #handleHello(store: StoreRef): void {
     checkSameStore(store, this.#worker.info.store);
+    if (!this.#worker.draining) this.#worker.eventLogs.keepsFinished = true;
     this.#send({ type: "welcome", worker: this.#worker.info });
     this.#cancelDrainWatch ??= this.#worker.onChange(() => this.#watchDrain());
     this.#watchDrain();
@@ -141,6 +142,8 @@ export class CoordinatorSession {
       this.#handleDispatch(frame);
     } else if (frame.type === "attach") {
       this.#handleAttach(frame);
+    } else if (frame.type === "replay") {
+      this.#handleReplay(frame);
     } else if (frame.type === "cancel") {
       this.#worker.find(frame.runId)?.cancellation.cancel();
     } else if (frame.type === "replacements") {
@@ -180,6 +183,24 @@ export class CoordinatorSession {
     active.publisher.subscribe(subscriber, frame.events);
     this.#track(active, subscriber);
     this.#send({ type: "accepted", runId: frame.runId, attempt: frame.attempt });
+  }
+
+  #handleReplay({ requestId, ...request }: ToWorker & { readonly type: "replay" }): void {
+    // The coordinator needs the commits that were emitted between the replayed events first.
+    this.#tokenBatcher.flush(request.runId);
+    this.#flush();
+    const logged = this.#worker.eventLogs.read(request);
+    const header = { type: "replayed", requestId, found: logged !== undefined } as const;
+    const events: RunEvent[] = [];
+    let bytes = 0;
+    for (const event of logged ?? []) {
+      events.push(event);
+      bytes += eventBytes(event);
+      if (bytes < maxBatchBytes) continue;
+      this.#send({ ...header, events: events.splice(0), hasMore: true });
+      bytes = 0;
+    }
+    this.#send({ ...header, events, hasMore: false });
   }
 
   #resumeRun(runId: string): void {

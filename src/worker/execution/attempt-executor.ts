@@ -124,6 +124,7 @@ export class AttemptExecutor {
     const audited = residencyAuditedSaver(saver, claim, enforcer.auditWriter, id);
     const { config } = this.#options;
     const { workerId, name: workerName, region } = this.#worker.info;
+    publisher.log.start(claim.fence.epoch, claim.head.seq);
     return executeRun({
       plan,
       // A memory store needs no cache.
@@ -135,6 +136,7 @@ export class AttemptExecutor {
       wants: (kind) => publisher.wants(kind),
       emit: (event) => publisher.emit(event),
       packsTokens: true,
+      onCommit: (seq) => publisher.log.markCommit(seq),
       timeline: new TimelineRecorder(ports.clock, { attempt: dispatch.attempt, workerId, workerName, region }),
       omitOutput: dispatch.omitOutput,
       backpressure: () => publisher.waitForCapacity(),

@@ -1,6 +1,8 @@
-/** Fans out one run's events to its subscribers. */
-import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
+/** Fans out one run's events to its subscribers, and logs the provisional ones for subscribers that come later. */
+
+import { type EventKind, provisionalKinds, type RunEvent } from "../../run/events/run-event.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
+import type { AttemptEventLog } from "./attempt-event-log.ts";
 
 export interface RunSubscriber {
   event(event: RunEvent): void;
@@ -11,21 +13,37 @@ export interface RunSubscriber {
 
 export class RunEventPublisher {
   readonly #subscribers: Map<RunSubscriber, ReadonlySet<EventKind>> = new Map();
+  /** The provisional kinds that were ever requested. They stay wanted while a client moves between coordinators. */
+  readonly #loggedKinds: Set<EventKind> = new Set();
+  readonly log: AttemptEventLog;
+
+  constructor(log: AttemptEventLog) {
+    this.log = log;
+  }
+
+  get isLogging(): boolean {
+    return this.#loggedKinds.size > 0;
+  }
 
   subscribe(subscriber: RunSubscriber, kinds: readonly EventKind[]): void {
     this.#subscribers.set(subscriber, new Set(kinds));
+    for (const kind of kinds) if (provisionalKinds.includes(kind)) this.#loggedKinds.add(kind);
   }
 
   unsubscribe(subscriber: RunSubscriber): void {
     this.#subscribers.delete(subscriber);
   }
 
+  /** The engine asks before it creates an event, so a refusal is logged as a gap. */
   wants(kind: EventKind): boolean {
+    if (this.#loggedKinds.has(kind)) return true;
+    if (provisionalKinds.includes(kind)) this.log.markSkipped(kind);
     for (const kinds of this.#subscribers.values()) if (kinds.has(kind)) return true;
     return false;
   }
 
-  emit(event: RunEvent): void {
+  emit(emitted: RunEvent): void {
+    const event = emitted.seq === 0 && this.isLogging ? this.log.append(emitted) : emitted;
     for (const [subscriber, kinds] of this.#subscribers) if (kinds.has(event.kind)) subscriber.event(event);
   }
 
@@ -42,5 +60,6 @@ export class RunEventPublisher {
   end(end: RunEnd): void {
     for (const subscriber of this.#subscribers.keys()) subscriber.end(end);
     this.#subscribers.clear();
+    this.#loggedKinds.clear();
   }
 }

@@ -178,11 +178,11 @@ it("continues the v1 message beside a retracted one", async () => {
   expect(texts).toEqual(["Wrong", "Hello", "Right", "Hello world"]);
 });
 
-it.each(["chat", "repeating"])("replays only the answer of an earlier run of %s from the store", async (graph) => {
+it.each(["chat", "repeating"])("replays only the answer of an earlier run of %s", async (graph) => {
   const { runs, threads } = api.client();
   const { thread_id: id } = await threads.create();
   const live = await collect(runs.stream(id, graph, { input: inputWithAnswer, streamMode: "messages-tuple" }));
   await runs.wait(id, graph, { input });
   const replayed = await collect(cluster.replica().client().runs.joinStream(id, live[0].data.run_id));
-  expect(tokensOf(replayed)).toEqual([tokensOf(live).join("")]);
+  expect(tokensOf(replayed)).toEqual(tokensOf(live));
 });

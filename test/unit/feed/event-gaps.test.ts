@@ -1,7 +1,9 @@
 /** A reader gets every token, or a `gap` event where some are missing (virtual time). */
-import { expect, test } from "vitest";
+
+import { expect, test, vi } from "vitest";
 import type { JoinOptions } from "../../../src/run/api/runs-api.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
+import { maxWorkerReplayBytes, replayRetentionMs } from "../../../src/worker/execution/event-log-registry.ts";
 import { stepsGraph, TestCluster } from "../cluster/test-cluster.ts";
 
 const events = ["custom", "updates"] as const;
@@ -17,10 +19,10 @@ async function serve(count: number, { tokenBytes = 0, pauseMs = 1 } = {}) {
       }
     }),
   );
-  await cluster.addWorker("w0", { slots: 64 });
+  const { worker } = await cluster.addWorker("w0", { slots: 64 });
   const runs = new RunsService(cluster.addCoordinator().coordinator);
   const submit = (runId: string) => cluster.settle(runs.submit({ graph: "steps", runId, events }));
-  return { cluster, runs, submit };
+  return { cluster, runs, submit, worker };
 }
 
 async function readTokens(runs: RunsService, runId: string, options: JoinOptions = {}): Promise<(number | string)[]> {
@@ -30,15 +32,6 @@ async function readTokens(runs: RunsService, runId: string, options: JoinOptions
       tokens.push(frame.kind === "custom" ? Number(frame.data) : frame.kind);
   }
   return tokens;
-}
-
-function expectGapsMarked(tokens: readonly (number | string)[], count: number): void {
-  const bounded = [-1, ...tokens.slice(tokens.lastIndexOf("retract") + 1), count];
-  const unmarked = bounded.filter((token, index) => {
-    const previous = bounded[index - 1];
-    return typeof token === "number" && typeof previous === "number" && token !== previous + 1;
-  });
-  expect(unmarked, tokens.join()).toEqual([]);
 }
 
 test("a burst of 500 runs keeps every token", async () => {
@@ -72,7 +65,7 @@ test("over the total budget, feeds that were read are evicted before the oldest 
     await cluster.settle<unknown>(index === 5 ? readTokens(runs, "r5") : runs.wait(`r${index}`));
   }
   expect(await cluster.settle(readTokens(runs, "r1"))).toEqual(range(7));
-  for (const runId of ["r0", "r5"]) expect(await cluster.settle(readTokens(runs, runId))).toEqual(["gap"]);
+  for (const runId of ["r0", "r5"]) expect((await cluster.settle(readTokens(runs, runId)))[0]).toBe("gap");
 });
 
 test("an expired buffer is a gap, except to readers of committed events only", async () => {
@@ -83,8 +76,7 @@ test("an expired buffer is a gap, except to readers of committed events only", a
   expect(await cluster.settle(readTokens(runs, "r", { events: ["updates"] }))).toEqual([]);
 });
 
-test.each(["a broken worker link", "joining another coordinator"])("tokens lost by %s are marked", async (cause) => {
-  let gaps = 0;
+test.each(["a broken worker link", "joining another coordinator"])("no token is lost by %s", async (cause) => {
   for (let atMs = 0; atMs < 500; atMs += 17) {
     const { cluster, runs, submit } = await serve(40, { pauseMs: 10 });
     await submit("r");
@@ -94,8 +86,40 @@ test.each(["a broken worker link", "joining another coordinator"])("tokens lost 
     const tokens = await cluster.settle(
       readTokens(breaks ? runs : new RunsService(cluster.addCoordinator().coordinator), "r"),
     );
-    expectGapsMarked(tokens, 40);
-    if (tokens.includes("gap")) gaps++;
+    // If the dispatch itself is lost, the empty first attempt is retracted.
+    expect(tokens[0] === "retract" ? tokens.slice(1) : tokens, `after ${atMs} ms`).toEqual(range(40));
   }
-  expect(gaps).toBeGreaterThan(10);
+});
+
+test("a kind that nobody asked for is a gap only if the run would have emitted it", async () => {
+  const { cluster, runs } = await serve(40, { pauseMs: 10 });
+  await cluster.settle(runs.submit({ graph: "steps", runId: "r" }));
+  await cluster.settle(cluster.sim.sleep(200));
+  const [[first, ...rest], messages] = await cluster.settle(
+    Promise.all([readTokens(runs, "r"), readTokens(runs, "r", { events: ["messages"] })]),
+  );
+  expect([first, rest]).toEqual(["gap", range(40).slice(-rest.length)]);
+  expect(messages).toEqual([]);
+});
+
+test("a worker that cannot replay leaves a gap", async () => {
+  const { cluster, submit, worker } = await serve(40, { pauseMs: 10 });
+  vi.spyOn(worker, "info", "get").mockReturnValue({ ...worker.info, capabilities: [] });
+  await submit("r");
+  await cluster.settle(cluster.sim.sleep(200));
+  const [first, ...rest] = await cluster.settle(readTokens(new RunsService(cluster.addCoordinator().coordinator), "r"));
+  expect([first, rest]).toEqual(["gap", range(40).slice(-rest.length)]);
+});
+
+test("a worker's logs stay within their total limit, and are freed after the runs", async () => {
+  const { cluster, submit, worker } = await serve(7, { tokenBytes: 1_000_000, pauseMs: 100 });
+  for (const index of range(12)) await submit(`r${index}`);
+  let peakBytes = 0;
+  await cluster.until(() => {
+    peakBytes = Math.max(peakBytes, worker.eventLogs.bytes);
+    return worker.active === 0;
+  });
+  expect(peakBytes / maxWorkerReplayBytes).toSatisfy((used: number) => used > 0.9 && used <= 1);
+  await cluster.advance(replayRetentionMs + 1);
+  expect(worker.eventLogs.bytes).toBe(0);
 });

@@ -203,7 +203,7 @@ test("delivers all updates of a superstep that spans several frames, whenever th
   }
 });
 
-describe("a client that switches coordinators during a superstep gets a retraction", () => {
+describe("a client that switches coordinators with the cursor of an older release gets a retraction", () => {
   /** Reads up to the first event that matches `isLast`, and disconnects. */
   async function readTo(runs: RunsService, isLast: (event: JoinedEvent) => boolean): Promise<JoinedEvent> {
     for await (const frame of runs.join("r", { events: kinds })) {
@@ -211,7 +211,8 @@ describe("a client that switches coordinators during a superstep gets a retracti
     }
     throw new Error("The run ended before the expected event");
   }
-  const firstAfter = async (runs: RunsService, { id: after }: JoinedEvent) => {
+  const firstAfter = async (runs: RunsService, { id }: JoinedEvent) => {
+    const after = id.replace(/-at-\d+-\d+/, "");
     for await (const frame of runs.join("r", { events: kinds, after })) return frame;
     return undefined;
   };

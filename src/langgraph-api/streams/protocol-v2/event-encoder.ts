@@ -3,7 +3,7 @@
  * depend only on the store.
  */
 import type { CheckpointEventData } from "../../../checkpoint/checkpoint-body.ts";
-import { readCursor } from "../../../feed/cursor.ts";
+import { type Cursor, readCursor } from "../../../feed/cursor.ts";
 import type { JoinedEvent, RunResult } from "../../../run/api/runs-api.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
@@ -184,7 +184,8 @@ export class V2EventEncoder {
   }
 
   #keyOf({ id, seq, attempt, taskId, data }: JoinedEvent, mode: string): string {
-    const buffered = mode === "messages" && id !== "" && readCursor("id", id).buffered;
+    const { buffered, last }: Partial<Cursor> = mode === "messages" && id !== "" ? readCursor("id", id) : {};
+    if (last) return `${last.epoch}.${last.index}`;
     // Replicas may have missed different tokens, so a client that changes replica gets the message from a new start.
     if (buffered) return `${buffered.feed}.${buffered.number}`;
     const name = `${mode}.${seq > 0 ? seq : hashJson([attempt, taskId, data], 16)}`;

@@ -14,7 +14,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file agentmatic/v1/worker.proto.
  */
 export const file_agentmatic_v1_worker: GenFile = /*@__PURE__*/
-  fileDesc("ChphZ2VudG1hdGljL3YxL3dvcmtlci5wcm90bxINYWdlbnRtYXRpYy52MSLcAwoKV29ya2VySW5mbxIRCgl3b3JrZXJfaWQYASABKAkSDAoEbmFtZRgCIAEoCRIOCgZyZWdpb24YAyABKAkSNQoGbGFiZWxzGAQgAygLMiUuYWdlbnRtYXRpYy52MS5Xb3JrZXJJbmZvLkxhYmVsc0VudHJ5Eg0KBXNsb3RzGAUgASgNEicKBmdyYXBocxgGIAMoCzIXLmFnZW50bWF0aWMudjEuR3JhcGhSZWYSJgoFc3RvcmUYByABKAsyFy5hZ2VudG1hdGljLnYxLlN0b3JlUmVmEhcKD3BhY2thZ2VfdmVyc2lvbhgIIAEoCRIUCgxoZWFydGJlYXRfbXMYCSABKA0SEgoKcHVsc2VfcG9ydBgKIAEoDRIVCg1wcm9jZXNzX2NvdW50GAsgASgNEhUKDXByb2Nlc3NfaW5kZXgYDCABKA0SFQoNdGFrZXNfYmF0Y2hlcxgNIAEoCBIUCgxyZWdpb25fdG9rZW4YDiABKAkSDwoHcnVudGltZRgPIAEoCRISCgphdXRvX3Nsb3RzGBAgASgIEhQKDGNhcGFiaWxpdGllcxgRIAMoCRotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIlIKCFN0b3JlUmVmEgoKAmlkGAEgASgJEgwKBGtpbmQYAiABKAkSDAoEem9uZRgDIAEoCRIOCgZyZWdpb24YBCABKAkSDgoGc2hhcmVkGAUgASgIIhEKD0Rlc2NyaWJlUmVxdWVzdCJPChBEZXNjcmliZVJlc3BvbnNlEikKBndvcmtlchgBIAEoCzIZLmFnZW50bWF0aWMudjEuV29ya2VySW5mbxIQCghkcmFpbmluZxgCIAEoCCKAAwoLTGlua1JlcXVlc3QSKQoFaGVsbG8YASABKAsyGC5hZ2VudG1hdGljLnYxLkxpbmtIZWxsb0gAEisKCGRpc3BhdGNoGAIgASgLMhcuYWdlbnRtYXRpYy52MS5EaXNwYXRjaEgAEioKBmNhbmNlbBgDIAEoCzIYLmFnZW50bWF0aWMudjEuQ2FuY2VsUnVuSAASKgoGYXR0YWNoGAQgASgLMhguYWdlbnRtYXRpYy52MS5BdHRhY2hSdW5IABItCgloZWFydGJlYXQYBSABKAsyGC5hZ2VudG1hdGljLnYxLkhlYXJ0YmVhdEgAEiYKBGZsb3cYBiABKAsyFi5hZ2VudG1hdGljLnYxLkZsb3dSdW5IABIsCgViYXRjaBgHIAEoCzIbLmFnZW50bWF0aWMudjEuTGlua1JlcXVlc3RzSAASMwoMcmVwbGFjZW1lbnRzGAggASgLMhsuYWdlbnRtYXRpYy52MS5SZXBsYWNlbWVudHNIAEIHCgVmcmFtZSI6CgxMaW5rUmVxdWVzdHMSKgoGZnJhbWVzGAEgAygLMhouYWdlbnRtYXRpYy52MS5MaW5rUmVxdWVzdCKmAwoMTGlua1Jlc3BvbnNlEiwKB3dlbGNvbWUYASABKAsyGS5hZ2VudG1hdGljLnYxLldvcmtlckluZm9IABIpCgdwZXJtaXRzGAIgASgLMhYuYWdlbnRtYXRpYy52MS5QZXJtaXRzSAASKQoHcmVmdXNhbBgDIAEoCzIWLmFnZW50bWF0aWMudjEuUmVmdXNhbEgAEisKBmV2ZW50cxgEIAEoCzIZLmFnZW50bWF0aWMudjEuRXZlbnRCYXRjaEgAEiQKA2VuZBgFIAEoCzIVLmFnZW50bWF0aWMudjEuUnVuRW5kSAASLQoJaGVhcnRiZWF0GAYgASgLMhguYWdlbnRtYXRpYy52MS5IZWFydGJlYXRIABIrCghkcmFpbmluZxgHIAEoCzIXLmFnZW50bWF0aWMudjEuRHJhaW5pbmdIABIrCghhY2NlcHRlZBgIIAEoCzIXLmFnZW50bWF0aWMudjEuQWNjZXB0ZWRIABItCgViYXRjaBgJIAEoCzIcLmFnZW50bWF0aWMudjEuTGlua1Jlc3BvbnNlc0gAQgcKBWZyYW1lIjwKDUxpbmtSZXNwb25zZXMSKwoGZnJhbWVzGAEgAygLMhsuYWdlbnRtYXRpYy52MS5MaW5rUmVzcG9uc2UiwQEKCUxpbmtIZWxsbxIWCg5jb29yZGluYXRvcl9pZBgBIAEoCRImCgVzdG9yZRgCIAEoCzIXLmFnZW50bWF0aWMudjEuU3RvcmVSZWYSJwoGZ3JhcGhzGAMgAygLMhcuYWdlbnRtYXRpYy52MS5HcmFwaFJlZhIXCg9wYWNrYWdlX3ZlcnNpb24YBCABKAkSFQoNdGFrZXNfYmF0Y2hlcxgFIAEoCBIbChN0YWtlc19wYWNrZWRfdG9rZW5zGAYgASgIIrwCCghEaXNwYXRjaBIOCgZydW5faWQYASABKAkSEQoJdGhyZWFkX2lkGAIgASgJEg8KB2F0dGVtcHQYAyABKA0SJgoFZ3JhcGgYBCABKAsyFy5hZ2VudG1hdGljLnYxLkdyYXBoUmVmEioKB2NvbnRleHQYBSABKAsyGS5hZ2VudG1hdGljLnYxLlJ1bkNvbnRleHQSKAoGZXZlbnRzGAYgAygOMhguYWdlbnRtYXRpYy52MS5FdmVudEtpbmQSLQoGaW5saW5lGAcgASgLMhguYWdlbnRtYXRpYy52MS5JbmxpbmVSdW5IAIgBARIUCgdsZWZ0X21zGAggASgESAGIAQESDQoFZXBvY2gYCSABKAQSEwoLb21pdF9vdXRwdXQYCiABKAhCCQoHX2lubGluZUIKCghfbGVmdF9tcyKWAQoJSW5saW5lUnVuEiQKBGtpbmQYASABKA4yFi5hZ2VudG1hdGljLnYxLlJ1bktpbmQSDQoFaW5wdXQYAiABKAwSEQoJbWF4X3N0ZXBzGAMgASgNEhAKCHNldHRpbmdzGAQgASgMEhoKEmZyb21fY2hlY2twb2ludF9pZBgFIAEoCRITCgtkZWFkbGluZV9tcxgGIAEoBCIbCglDYW5jZWxSdW4SDgoGcnVuX2lkGAEgASgJIlYKCUF0dGFjaFJ1bhIOCgZydW5faWQYASABKAkSDwoHYXR0ZW1wdBgCIAEoDRIoCgZldmVudHMYAyADKA4yGC5hZ2VudG1hdGljLnYxLkV2ZW50S2luZCInCgdGbG93UnVuEg4KBnJ1bl9pZBgBIAEoCRIMCgRvcGVuGAIgASgIIjsKDFJlcGxhY2VtZW50cxIrCgdlbnRyaWVzGAEgAygLMhouYWdlbnRtYXRpYy52MS5SZXBsYWNlbWVudCIsCgtSZXBsYWNlbWVudBINCgVncmFwaBgBIAEoCRIOCgZyZWdpb24YAiABKAkiUgoJSGVhcnRiZWF0Eg0KBWNvdW50GAEgASgEEg4KBmFjdGl2ZRgCIAEoDRIVCg1sb29wX2RlbGF5X21zGAMgASgNEg8KB3dhaXRpbmcYBCABKA0iJQoHUGVybWl0cxIMCgRzZWVuGAEgASgEEgwKBGZyZWUYAiABKA0iKwoIQWNjZXB0ZWQSDgoGcnVuX2lkGAEgASgJEg8KB2F0dGVtcHQYAiABKA0iUgoHUmVmdXNhbBIOCgZydW5faWQYASABKAkSDwoHYXR0ZW1wdBgCIAEoDRImCgVlcnJvchgDIAEoCzIXLmFnZW50bWF0aWMudjEuUnVuRXJyb3IiagoKRXZlbnRCYXRjaBInCgZldmVudHMYASADKAsyFy5hZ2VudG1hdGljLnYxLlJ1bkV2ZW50EhkKEWNvbnRpbnVlZF9ydW5faWRzGAIgAygJEhgKEGNvbnRpbnVlZF90b2tlbnMYAyADKAkiCgoIRHJhaW5pbmci8gEKBk5ld1J1bhIOCgZydW5faWQYASABKAkSEQoJdGhyZWFkX2lkGAIgASgJEg0KBWdyYXBoGAMgASgJEiUKBWlucHV0GAQgASgLMhYuZ29vZ2xlLnByb3RvYnVmLlZhbHVlEiYKBnJlc3VtZRgFIAEoCzIWLmdvb2dsZS5wcm90b2J1Zi5WYWx1ZRIqCgdjb250ZXh0GAYgASgLMhkuYWdlbnRtYXRpYy52MS5SdW5Db250ZXh0EhEKCW1heF9zdGVwcxgHIAEoDRIoCgZldmVudHMYCCADKA4yGC5hZ2VudG1hdGljLnYxLkV2ZW50S2luZCJuCg5FeGVjdXRlUmVxdWVzdBIoCgduZXdfcnVuGAEgASgLMhUuYWdlbnRtYXRpYy52MS5OZXdSdW5IABIrCghkaXNwYXRjaBgCIAEoCzIXLmFnZW50bWF0aWMudjEuRGlzcGF0Y2hIAEIFCgNydW4icgoPRXhlY3V0ZVJlc3BvbnNlEiIKA2VuZBgBIAEoCzIVLmFnZW50bWF0aWMudjEuUnVuRW5kEiYKBm91dHB1dBgCIAEoCzIWLmdvb2dsZS5wcm90b2J1Zi5WYWx1ZRITCgtvdXRwdXRfanNvbhgDIAEoCSJ0ChRFeGVjdXRlU3RyZWFtUmVxdWVzdBIoCgduZXdfcnVuGAEgASgLMhUuYWdlbnRtYXRpYy52MS5OZXdSdW5IABIrCghkaXNwYXRjaBgCIAEoCzIXLmFnZW50bWF0aWMudjEuRGlzcGF0Y2hIAEIFCgNydW4icwoVRXhlY3V0ZVN0cmVhbVJlc3BvbnNlEisKBmV2ZW50cxgBIAEoCzIZLmFnZW50bWF0aWMudjEuRXZlbnRCYXRjaEgAEiQKA2VuZBgCIAEoCzIVLmFnZW50bWF0aWMudjEuUnVuRW5kSABCBwoFZnJhbWUqYQoHUnVuS2luZBIYChRSVU5fS0lORF9VTlNQRUNJRklFRBAAEhIKDlJVTl9LSU5EX0lOUFVUEAESEwoPUlVOX0tJTkRfUkVTVU1FEAISEwoPUlVOX0tJTkRfVVBEQVRFEAMyyQIKDVdvcmtlclNlcnZpY2USSwoIRGVzY3JpYmUSHi5hZ2VudG1hdGljLnYxLkRlc2NyaWJlUmVxdWVzdBofLmFnZW50bWF0aWMudjEuRGVzY3JpYmVSZXNwb25zZRJDCgRMaW5rEhouYWdlbnRtYXRpYy52MS5MaW5rUmVxdWVzdBobLmFnZW50bWF0aWMudjEuTGlua1Jlc3BvbnNlKAEwARJICgdFeGVjdXRlEh0uYWdlbnRtYXRpYy52MS5FeGVjdXRlUmVxdWVzdBoeLmFnZW50bWF0aWMudjEuRXhlY3V0ZVJlc3BvbnNlElwKDUV4ZWN1dGVTdHJlYW0SIy5hZ2VudG1hdGljLnYxLkV4ZWN1dGVTdHJlYW1SZXF1ZXN0GiQuYWdlbnRtYXRpYy52MS5FeGVjdXRlU3RyZWFtUmVzcG9uc2UwAWIGcHJvdG8z", [file_agentmatic_v1_run, file_google_protobuf_struct]);
+  fileDesc("ChphZ2VudG1hdGljL3YxL3dvcmtlci5wcm90bxINYWdlbnRtYXRpYy52MSLcAwoKV29ya2VySW5mbxIRCgl3b3JrZXJfaWQYASABKAkSDAoEbmFtZRgCIAEoCRIOCgZyZWdpb24YAyABKAkSNQoGbGFiZWxzGAQgAygLMiUuYWdlbnRtYXRpYy52MS5Xb3JrZXJJbmZvLkxhYmVsc0VudHJ5Eg0KBXNsb3RzGAUgASgNEicKBmdyYXBocxgGIAMoCzIXLmFnZW50bWF0aWMudjEuR3JhcGhSZWYSJgoFc3RvcmUYByABKAsyFy5hZ2VudG1hdGljLnYxLlN0b3JlUmVmEhcKD3BhY2thZ2VfdmVyc2lvbhgIIAEoCRIUCgxoZWFydGJlYXRfbXMYCSABKA0SEgoKcHVsc2VfcG9ydBgKIAEoDRIVCg1wcm9jZXNzX2NvdW50GAsgASgNEhUKDXByb2Nlc3NfaW5kZXgYDCABKA0SFQoNdGFrZXNfYmF0Y2hlcxgNIAEoCBIUCgxyZWdpb25fdG9rZW4YDiABKAkSDwoHcnVudGltZRgPIAEoCRISCgphdXRvX3Nsb3RzGBAgASgIEhQKDGNhcGFiaWxpdGllcxgRIAMoCRotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIlIKCFN0b3JlUmVmEgoKAmlkGAEgASgJEgwKBGtpbmQYAiABKAkSDAoEem9uZRgDIAEoCRIOCgZyZWdpb24YBCABKAkSDgoGc2hhcmVkGAUgASgIIhEKD0Rlc2NyaWJlUmVxdWVzdCJPChBEZXNjcmliZVJlc3BvbnNlEikKBndvcmtlchgBIAEoCzIZLmFnZW50bWF0aWMudjEuV29ya2VySW5mbxIQCghkcmFpbmluZxgCIAEoCCKvAwoLTGlua1JlcXVlc3QSKQoFaGVsbG8YASABKAsyGC5hZ2VudG1hdGljLnYxLkxpbmtIZWxsb0gAEisKCGRpc3BhdGNoGAIgASgLMhcuYWdlbnRtYXRpYy52MS5EaXNwYXRjaEgAEioKBmNhbmNlbBgDIAEoCzIYLmFnZW50bWF0aWMudjEuQ2FuY2VsUnVuSAASKgoGYXR0YWNoGAQgASgLMhguYWdlbnRtYXRpYy52MS5BdHRhY2hSdW5IABItCgloZWFydGJlYXQYBSABKAsyGC5hZ2VudG1hdGljLnYxLkhlYXJ0YmVhdEgAEiYKBGZsb3cYBiABKAsyFi5hZ2VudG1hdGljLnYxLkZsb3dSdW5IABIsCgViYXRjaBgHIAEoCzIbLmFnZW50bWF0aWMudjEuTGlua1JlcXVlc3RzSAASMwoMcmVwbGFjZW1lbnRzGAggASgLMhsuYWdlbnRtYXRpYy52MS5SZXBsYWNlbWVudHNIABItCgZyZXBsYXkYCSABKAsyGy5hZ2VudG1hdGljLnYxLlJlcGxheUV2ZW50c0gAQgcKBWZyYW1lIjoKDExpbmtSZXF1ZXN0cxIqCgZmcmFtZXMYASADKAsyGi5hZ2VudG1hdGljLnYxLkxpbmtSZXF1ZXN0ItkDCgxMaW5rUmVzcG9uc2USLAoHd2VsY29tZRgBIAEoCzIZLmFnZW50bWF0aWMudjEuV29ya2VySW5mb0gAEikKB3Blcm1pdHMYAiABKAsyFi5hZ2VudG1hdGljLnYxLlBlcm1pdHNIABIpCgdyZWZ1c2FsGAMgASgLMhYuYWdlbnRtYXRpYy52MS5SZWZ1c2FsSAASKwoGZXZlbnRzGAQgASgLMhkuYWdlbnRtYXRpYy52MS5FdmVudEJhdGNoSAASJAoDZW5kGAUgASgLMhUuYWdlbnRtYXRpYy52MS5SdW5FbmRIABItCgloZWFydGJlYXQYBiABKAsyGC5hZ2VudG1hdGljLnYxLkhlYXJ0YmVhdEgAEisKCGRyYWluaW5nGAcgASgLMhcuYWdlbnRtYXRpYy52MS5EcmFpbmluZ0gAEisKCGFjY2VwdGVkGAggASgLMhcuYWdlbnRtYXRpYy52MS5BY2NlcHRlZEgAEi0KBWJhdGNoGAkgASgLMhwuYWdlbnRtYXRpYy52MS5MaW5rUmVzcG9uc2VzSAASMQoIcmVwbGF5ZWQYCiABKAsyHS5hZ2VudG1hdGljLnYxLlJlcGxheWVkRXZlbnRzSABCBwoFZnJhbWUiPAoNTGlua1Jlc3BvbnNlcxIrCgZmcmFtZXMYASADKAsyGy5hZ2VudG1hdGljLnYxLkxpbmtSZXNwb25zZSLBAQoJTGlua0hlbGxvEhYKDmNvb3JkaW5hdG9yX2lkGAEgASgJEiYKBXN0b3JlGAIgASgLMhcuYWdlbnRtYXRpYy52MS5TdG9yZVJlZhInCgZncmFwaHMYAyADKAsyFy5hZ2VudG1hdGljLnYxLkdyYXBoUmVmEhcKD3BhY2thZ2VfdmVyc2lvbhgEIAEoCRIVCg10YWtlc19iYXRjaGVzGAUgASgIEhsKE3Rha2VzX3BhY2tlZF90b2tlbnMYBiABKAgivAIKCERpc3BhdGNoEg4KBnJ1bl9pZBgBIAEoCRIRCgl0aHJlYWRfaWQYAiABKAkSDwoHYXR0ZW1wdBgDIAEoDRImCgVncmFwaBgEIAEoCzIXLmFnZW50bWF0aWMudjEuR3JhcGhSZWYSKgoHY29udGV4dBgFIAEoCzIZLmFnZW50bWF0aWMudjEuUnVuQ29udGV4dBIoCgZldmVudHMYBiADKA4yGC5hZ2VudG1hdGljLnYxLkV2ZW50S2luZBItCgZpbmxpbmUYByABKAsyGC5hZ2VudG1hdGljLnYxLklubGluZVJ1bkgAiAEBEhQKB2xlZnRfbXMYCCABKARIAYgBARINCgVlcG9jaBgJIAEoBBITCgtvbWl0X291dHB1dBgKIAEoCEIJCgdfaW5saW5lQgoKCF9sZWZ0X21zIpYBCglJbmxpbmVSdW4SJAoEa2luZBgBIAEoDjIWLmFnZW50bWF0aWMudjEuUnVuS2luZBINCgVpbnB1dBgCIAEoDBIRCgltYXhfc3RlcHMYAyABKA0SEAoIc2V0dGluZ3MYBCABKAwSGgoSZnJvbV9jaGVja3BvaW50X2lkGAUgASgJEhMKC2RlYWRsaW5lX21zGAYgASgEIhsKCUNhbmNlbFJ1bhIOCgZydW5faWQYASABKAkiVgoJQXR0YWNoUnVuEg4KBnJ1bl9pZBgBIAEoCRIPCgdhdHRlbXB0GAIgASgNEigKBmV2ZW50cxgDIAMoDjIYLmFnZW50bWF0aWMudjEuRXZlbnRLaW5kIpcBCgxSZXBsYXlFdmVudHMSEgoKcmVxdWVzdF9pZBgBIAEoBBIOCgZydW5faWQYAiABKAkSDwoHYXR0ZW1wdBgDIAEoDRIoCgZldmVudHMYBCADKA4yGC5hZ2VudG1hdGljLnYxLkV2ZW50S2luZBITCgthZnRlcl9lcG9jaBgFIAEoBBITCgthZnRlcl9pbmRleBgGIAEoBCJuCg5SZXBsYXllZEV2ZW50cxISCgpyZXF1ZXN0X2lkGAEgASgEEicKBmV2ZW50cxgCIAMoCzIXLmFnZW50bWF0aWMudjEuUnVuRXZlbnQSDQoFZm91bmQYAyABKAgSEAoIaGFzX21vcmUYBCABKAgiJwoHRmxvd1J1bhIOCgZydW5faWQYASABKAkSDAoEb3BlbhgCIAEoCCI7CgxSZXBsYWNlbWVudHMSKwoHZW50cmllcxgBIAMoCzIaLmFnZW50bWF0aWMudjEuUmVwbGFjZW1lbnQiLAoLUmVwbGFjZW1lbnQSDQoFZ3JhcGgYASABKAkSDgoGcmVnaW9uGAIgASgJIlIKCUhlYXJ0YmVhdBINCgVjb3VudBgBIAEoBBIOCgZhY3RpdmUYAiABKA0SFQoNbG9vcF9kZWxheV9tcxgDIAEoDRIPCgd3YWl0aW5nGAQgASgNIiUKB1Blcm1pdHMSDAoEc2VlbhgBIAEoBBIMCgRmcmVlGAIgASgNIisKCEFjY2VwdGVkEg4KBnJ1bl9pZBgBIAEoCRIPCgdhdHRlbXB0GAIgASgNIlIKB1JlZnVzYWwSDgoGcnVuX2lkGAEgASgJEg8KB2F0dGVtcHQYAiABKA0SJgoFZXJyb3IYAyABKAsyFy5hZ2VudG1hdGljLnYxLlJ1bkVycm9yImoKCkV2ZW50QmF0Y2gSJwoGZXZlbnRzGAEgAygLMhcuYWdlbnRtYXRpYy52MS5SdW5FdmVudBIZChFjb250aW51ZWRfcnVuX2lkcxgCIAMoCRIYChBjb250aW51ZWRfdG9rZW5zGAMgAygJIgoKCERyYWluaW5nIvIBCgZOZXdSdW4SDgoGcnVuX2lkGAEgASgJEhEKCXRocmVhZF9pZBgCIAEoCRINCgVncmFwaBgDIAEoCRIlCgVpbnB1dBgEIAEoCzIWLmdvb2dsZS5wcm90b2J1Zi5WYWx1ZRImCgZyZXN1bWUYBSABKAsyFi5nb29nbGUucHJvdG9idWYuVmFsdWUSKgoHY29udGV4dBgGIAEoCzIZLmFnZW50bWF0aWMudjEuUnVuQ29udGV4dBIRCgltYXhfc3RlcHMYByABKA0SKAoGZXZlbnRzGAggAygOMhguYWdlbnRtYXRpYy52MS5FdmVudEtpbmQibgoORXhlY3V0ZVJlcXVlc3QSKAoHbmV3X3J1bhgBIAEoCzIVLmFnZW50bWF0aWMudjEuTmV3UnVuSAASKwoIZGlzcGF0Y2gYAiABKAsyFy5hZ2VudG1hdGljLnYxLkRpc3BhdGNoSABCBQoDcnVuInIKD0V4ZWN1dGVSZXNwb25zZRIiCgNlbmQYASABKAsyFS5hZ2VudG1hdGljLnYxLlJ1bkVuZBImCgZvdXRwdXQYAiABKAsyFi5nb29nbGUucHJvdG9idWYuVmFsdWUSEwoLb3V0cHV0X2pzb24YAyABKAkidAoURXhlY3V0ZVN0cmVhbVJlcXVlc3QSKAoHbmV3X3J1bhgBIAEoCzIVLmFnZW50bWF0aWMudjEuTmV3UnVuSAASKwoIZGlzcGF0Y2gYAiABKAsyFy5hZ2VudG1hdGljLnYxLkRpc3BhdGNoSABCBQoDcnVuInMKFUV4ZWN1dGVTdHJlYW1SZXNwb25zZRIrCgZldmVudHMYASABKAsyGS5hZ2VudG1hdGljLnYxLkV2ZW50QmF0Y2hIABIkCgNlbmQYAiABKAsyFS5hZ2VudG1hdGljLnYxLlJ1bkVuZEgAQgcKBWZyYW1lKmEKB1J1bktpbmQSGAoUUlVOX0tJTkRfVU5TUEVDSUZJRUQQABISCg5SVU5fS0lORF9JTlBVVBABEhMKD1JVTl9LSU5EX1JFU1VNRRACEhMKD1JVTl9LSU5EX1VQREFURRADMskCCg1Xb3JrZXJTZXJ2aWNlEksKCERlc2NyaWJlEh4uYWdlbnRtYXRpYy52MS5EZXNjcmliZVJlcXVlc3QaHy5hZ2VudG1hdGljLnYxLkRlc2NyaWJlUmVzcG9uc2USQwoETGluaxIaLmFnZW50bWF0aWMudjEuTGlua1JlcXVlc3QaGy5hZ2VudG1hdGljLnYxLkxpbmtSZXNwb25zZSgBMAESSAoHRXhlY3V0ZRIdLmFnZW50bWF0aWMudjEuRXhlY3V0ZVJlcXVlc3QaHi5hZ2VudG1hdGljLnYxLkV4ZWN1dGVSZXNwb25zZRJcCg1FeGVjdXRlU3RyZWFtEiMuYWdlbnRtYXRpYy52MS5FeGVjdXRlU3RyZWFtUmVxdWVzdBokLmFnZW50bWF0aWMudjEuRXhlY3V0ZVN0cmVhbVJlc3BvbnNlMAFiBnByb3RvMw", [file_agentmatic_v1_run, file_google_protobuf_struct]);
 
 /**
  * @generated from message agentmatic.v1.WorkerInfo
@@ -266,6 +266,14 @@ export type LinkRequest = Message<"agentmatic.v1.LinkRequest"> & {
      */
     value: Replacements;
     case: "replacements";
+  } | {
+    /**
+     * Sent only to workers with the capability "event-replay".
+     *
+     * @generated from field: agentmatic.v1.ReplayEvents replay = 9;
+     */
+    value: ReplayEvents;
+    case: "replay";
   } | { case: undefined; value?: undefined };
 };
 
@@ -358,6 +366,12 @@ export type LinkResponse = Message<"agentmatic.v1.LinkResponse"> & {
      */
     value: LinkResponses;
     case: "batch";
+  } | {
+    /**
+     * @generated from field: agentmatic.v1.ReplayedEvents replayed = 10;
+     */
+    value: ReplayedEvents;
+    case: "replayed";
   } | { case: undefined; value?: undefined };
 };
 
@@ -600,6 +614,88 @@ export const AttachRunSchema: GenMessage<AttachRun> = /*@__PURE__*/
   messageDesc(file_agentmatic_v1_worker, 12);
 
 /**
+ * Asks for the provisional events of an attempt that is executing or has recently ended.
+ *
+ * @generated from message agentmatic.v1.ReplayEvents
+ */
+export type ReplayEvents = Message<"agentmatic.v1.ReplayEvents"> & {
+  /**
+   * @generated from field: uint64 request_id = 1;
+   */
+  requestId: bigint;
+
+  /**
+   * @generated from field: string run_id = 2;
+   */
+  runId: string;
+
+  /**
+   * @generated from field: uint32 attempt = 3;
+   */
+  attempt: number;
+
+  /**
+   * @generated from field: repeated agentmatic.v1.EventKind events = 4;
+   */
+  events: EventKind[];
+
+  /**
+   * The last event that is not needed. An index of 0 asks for all.
+   *
+   * @generated from field: uint64 after_epoch = 5;
+   */
+  afterEpoch: bigint;
+
+  /**
+   * @generated from field: uint64 after_index = 6;
+   */
+  afterIndex: bigint;
+};
+
+/**
+ * Describes the message agentmatic.v1.ReplayEvents.
+ * Use `create(ReplayEventsSchema)` to create a new message.
+ */
+export const ReplayEventsSchema: GenMessage<ReplayEvents> = /*@__PURE__*/
+  messageDesc(file_agentmatic_v1_worker, 13);
+
+/**
+ * One part of the response to ReplayEvents. A GAP event stands for those that the worker no longer has.
+ *
+ * @generated from message agentmatic.v1.ReplayedEvents
+ */
+export type ReplayedEvents = Message<"agentmatic.v1.ReplayedEvents"> & {
+  /**
+   * @generated from field: uint64 request_id = 1;
+   */
+  requestId: bigint;
+
+  /**
+   * @generated from field: repeated agentmatic.v1.RunEvent events = 2;
+   */
+  events: RunEvent[];
+
+  /**
+   * False if the worker does not know the attempt.
+   *
+   * @generated from field: bool found = 3;
+   */
+  found: boolean;
+
+  /**
+   * @generated from field: bool has_more = 4;
+   */
+  hasMore: boolean;
+};
+
+/**
+ * Describes the message agentmatic.v1.ReplayedEvents.
+ * Use `create(ReplayedEventsSchema)` to create a new message.
+ */
+export const ReplayedEventsSchema: GenMessage<ReplayedEvents> = /*@__PURE__*/
+  messageDesc(file_agentmatic_v1_worker, 14);
+
+/**
  * Backpressure from event subscribers. While `open` is false, the run pauses before its next superstep.
  *
  * @generated from message agentmatic.v1.FlowRun
@@ -621,7 +717,7 @@ export type FlowRun = Message<"agentmatic.v1.FlowRun"> & {
  * Use `create(FlowRunSchema)` to create a new message.
  */
 export const FlowRunSchema: GenMessage<FlowRun> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 13);
+  messageDesc(file_agentmatic_v1_worker, 15);
 
 /**
  * Sent whenever the list changes. A draining worker finishes the runs that no other worker could continue.
@@ -640,7 +736,7 @@ export type Replacements = Message<"agentmatic.v1.Replacements"> & {
  * Use `create(ReplacementsSchema)` to create a new message.
  */
 export const ReplacementsSchema: GenMessage<Replacements> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 14);
+  messageDesc(file_agentmatic_v1_worker, 16);
 
 /**
  * A region in which another worker accepts runs for the same version of one of the receiver's graphs.
@@ -664,7 +760,7 @@ export type Replacement = Message<"agentmatic.v1.Replacement"> & {
  * Use `create(ReplacementSchema)` to create a new message.
  */
 export const ReplacementSchema: GenMessage<Replacement> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 15);
+  messageDesc(file_agentmatic_v1_worker, 17);
 
 /**
  * Shows that the sender is alive. A worker also reports its load.
@@ -700,7 +796,7 @@ export type Heartbeat = Message<"agentmatic.v1.Heartbeat"> & {
  * Use `create(HeartbeatSchema)` to create a new message.
  */
 export const HeartbeatSchema: GenMessage<Heartbeat> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 16);
+  messageDesc(file_agentmatic_v1_worker, 18);
 
 /**
  * Flow control: the coordinator may send `free` dispatches beyond the `seen` that the worker has received.
@@ -724,7 +820,7 @@ export type Permits = Message<"agentmatic.v1.Permits"> & {
  * Use `create(PermitsSchema)` to create a new message.
  */
 export const PermitsSchema: GenMessage<Permits> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 17);
+  messageDesc(file_agentmatic_v1_worker, 19);
 
 /**
  * The worker has taken a dispatched or attached run into a slot.
@@ -748,7 +844,7 @@ export type Accepted = Message<"agentmatic.v1.Accepted"> & {
  * Use `create(AcceptedSchema)` to create a new message.
  */
 export const AcceptedSchema: GenMessage<Accepted> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 18);
+  messageDesc(file_agentmatic_v1_worker, 20);
 
 /**
  * The worker rejected the run without changing its record, so it can be placed elsewhere.
@@ -777,7 +873,7 @@ export type Refusal = Message<"agentmatic.v1.Refusal"> & {
  * Use `create(RefusalSchema)` to create a new message.
  */
 export const RefusalSchema: GenMessage<Refusal> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 19);
+  messageDesc(file_agentmatic_v1_worker, 21);
 
 /**
  * @generated from message agentmatic.v1.EventBatch
@@ -806,7 +902,7 @@ export type EventBatch = Message<"agentmatic.v1.EventBatch"> & {
  * Use `create(EventBatchSchema)` to create a new message.
  */
 export const EventBatchSchema: GenMessage<EventBatch> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 20);
+  messageDesc(file_agentmatic_v1_worker, 22);
 
 /**
  * The worker accepts no new runs, and is finishing or handing off its current ones.
@@ -821,7 +917,7 @@ export type Draining = Message<"agentmatic.v1.Draining"> & {
  * Use `create(DrainingSchema)` to create a new message.
  */
 export const DrainingSchema: GenMessage<Draining> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 21);
+  messageDesc(file_agentmatic_v1_worker, 23);
 
 /**
  * @generated from message agentmatic.v1.NewRun
@@ -879,7 +975,7 @@ export type NewRun = Message<"agentmatic.v1.NewRun"> & {
  * Use `create(NewRunSchema)` to create a new message.
  */
 export const NewRunSchema: GenMessage<NewRun> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 22);
+  messageDesc(file_agentmatic_v1_worker, 24);
 
 /**
  * @generated from message agentmatic.v1.ExecuteRequest
@@ -908,7 +1004,7 @@ export type ExecuteRequest = Message<"agentmatic.v1.ExecuteRequest"> & {
  * Use `create(ExecuteRequestSchema)` to create a new message.
  */
 export const ExecuteRequestSchema: GenMessage<ExecuteRequest> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 23);
+  messageDesc(file_agentmatic_v1_worker, 25);
 
 /**
  * @generated from message agentmatic.v1.ExecuteResponse
@@ -939,7 +1035,7 @@ export type ExecuteResponse = Message<"agentmatic.v1.ExecuteResponse"> & {
  * Use `create(ExecuteResponseSchema)` to create a new message.
  */
 export const ExecuteResponseSchema: GenMessage<ExecuteResponse> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 24);
+  messageDesc(file_agentmatic_v1_worker, 26);
 
 /**
  * @generated from message agentmatic.v1.ExecuteStreamRequest
@@ -968,7 +1064,7 @@ export type ExecuteStreamRequest = Message<"agentmatic.v1.ExecuteStreamRequest">
  * Use `create(ExecuteStreamRequestSchema)` to create a new message.
  */
 export const ExecuteStreamRequestSchema: GenMessage<ExecuteStreamRequest> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 25);
+  messageDesc(file_agentmatic_v1_worker, 27);
 
 /**
  * @generated from message agentmatic.v1.ExecuteStreamResponse
@@ -997,7 +1093,7 @@ export type ExecuteStreamResponse = Message<"agentmatic.v1.ExecuteStreamResponse
  * Use `create(ExecuteStreamResponseSchema)` to create a new message.
  */
 export const ExecuteStreamResponseSchema: GenMessage<ExecuteStreamResponse> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 26);
+  messageDesc(file_agentmatic_v1_worker, 28);
 
 /**
  * @generated from enum agentmatic.v1.RunKind
