@@ -15,11 +15,11 @@ import { addThreads } from "./cluster/threads.ts";
 import { addWorkers } from "./cluster/workers.ts";
 import { addDev } from "./dev.ts";
 import { addDoctor } from "./doctor/doctor.ts";
-import { addErase } from "./erase.ts";
 import { addGraphs } from "./graphs.ts";
 import { addInit } from "./init.ts";
 import { addBuild } from "./packaging/build-command.ts";
 import type { WorkerModules } from "./packaging/build-executable.ts";
+import { addErase, addExport } from "./personal-data.ts";
 import { addResidency } from "./residency.ts";
 import { addServe } from "./serve.ts";
 
@@ -31,7 +31,7 @@ Environment variables, also read from ./.env:
   AGENTMATIC_SERVER                default for --server
   AGENTMATIC_TOKEN                 bearer token for the server
   AGENTMATIC_TLS_CERT, _KEY, _CA   client certificate, its key, and the server's CA
-  AGENTMATIC_STORE                 store URL for audit, erase and residency
+  AGENTMATIC_STORE                 store URL for audit, erase, export and residency
   AGENTMATIC_ENCRYPTION_KEYS       the store's encryption keys
   AGENTMATIC_AUDIT_KEY             verifies residency records
 
@@ -84,6 +84,7 @@ export function makeProgram({ version, worker, modules }: ProgramOptions): Comma
   addGraphs(program);
   addResidency(program);
   addErase(program);
+  addExport(program);
   addDoctor(program);
   tab(program);
   return program;

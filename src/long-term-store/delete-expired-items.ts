@@ -1,6 +1,9 @@
 /** Garbage collection for the long-term store. */
+
+import { repairIndexEntries } from "../run/store/document-index.ts";
 import { deleteIfUnchanged, sweepDocuments } from "../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, itemPrefix } from "../run/store/document-store-interface.ts";
+import { threadOfItem } from "./item-owners.ts";
 import { decodeItemRecord, isExpired } from "./item-record.ts";
 
 /**
@@ -10,7 +13,11 @@ import { decodeItemRecord, isExpired } from "./item-record.ts";
 export async function deleteExpiredItems(saver: DocumentStore, nowMs: number): Promise<number> {
   let deleted = 0;
   await sweepDocuments(saver, itemPrefix, async (document) => {
-    if (isExpired(decodeItemRecord(document), nowMs) && (await deleteIfUnchanged(saver, document))) deleted++;
+    const record = decodeItemRecord(document);
+    // This pass reads every item anyway, so it also links the crons of releases before 0.3 to their threads.
+    if (!isExpired(record, nowMs))
+      await repairIndexEntries(saver, { ...document, threadId: threadOfItem(document.key, record) }, nowMs);
+    else if (await deleteIfUnchanged(saver, document)) deleted++;
   });
   return deleted;
 }

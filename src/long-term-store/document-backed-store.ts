@@ -16,15 +16,16 @@ import type {
   SearchItemsRequest,
   StoreItem,
 } from "../run/api/thread-search-and-store-api.ts";
-import { checkTenant, type Owned, ownerOf } from "../run/owner.ts";
+import { checkTenant, type Owned } from "../run/owner.ts";
 import { checkCount } from "../run/request/field-validators.ts";
 import { checkJsonObject } from "../run/request/metadata.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
-import { writeDocument } from "../run/store/collections.ts";
+import { deleteIndexEntries, writeIndexedDocument } from "../run/store/document-index.ts";
 import { eachDocument, retryOnConflict } from "../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
 import { compileFilter } from "./item-filter.ts";
+import { addWriter, threadOfItem } from "./item-owners.ts";
 import {
   checkLabels,
   decodeItemRecord,
@@ -85,7 +86,7 @@ export class DocumentBackedStore implements ItemsApi {
   }
 
   async putItem({ namespace, key, value, ttlMs, ifUpdatedAtMs, embedding, ...scope }: PutItemRequest): Promise<void> {
-    const { ports, residency, caller, user } = this.#access;
+    const { ports, residency } = this.#access;
     const { saver, zone, region, tenant } = await this.#partition(scope);
     const documentKey = itemKey(zone, tenant, namespace, key);
     checkJsonObject("value", value, maxValueBytes);
@@ -107,17 +108,18 @@ export class DocumentBackedStore implements ItemsApi {
       const updatedAtMs = Math.max(Math.floor(nowMs), (previous?.item.updatedAtMs ?? 0) + 1);
       const times = { createdAtMs: previous?.item.createdAtMs ?? updatedAtMs, updatedAtMs };
       const item = { namespace, key, value, ...times, ...(ttlMs === undefined ? {} : { expiresAtMs: nowMs + ttlMs }) };
-      await writeDocument(saver, {
-        key: documentKey,
-        version: ports.ids.next(),
-        expected: document?.version ?? null,
-        value: encodeItemRecord({
-          item,
-          residency: intersectRules(previous?.residency, residency),
-          ...ownerOf(caller || user || !previous ? this.#access : previous),
-        }),
-        embedding: embedding ?? null,
-      });
+      const record = {
+        item,
+        residency: intersectRules(previous?.residency, residency),
+        ...addWriter(previous, this.#access),
+      };
+      const versions = { version: ports.ids.next(), expected: document?.version ?? null };
+      const fields = { threadId: threadOfItem(documentKey, record) };
+      await writeIndexedDocument(
+        saver,
+        { key: documentKey, ...versions, value: encodeItemRecord(record), embedding: embedding ?? null },
+        { fields, previous: fields, nowMs },
+      );
       return true;
     });
     if (!isWritten)
@@ -131,8 +133,10 @@ export class DocumentBackedStore implements ItemsApi {
     const { saver, zone, tenant } = await this.#partition(scope);
     await retryOnConflict(async () => {
       const document = await saver.getDocument(itemKey(zone, tenant, namespace, key));
-      this.#open(document);
-      if (document) await saver.deleteDocument(document.key, document.version);
+      const record = this.#open(document);
+      if (!document) return;
+      await saver.deleteDocument(document.key, document.version);
+      await deleteIndexEntries(saver, { ...document, threadId: record && threadOfItem(document.key, record) });
     });
   }
 

@@ -5,7 +5,7 @@
 import { invalid } from "../errors.ts";
 import type { StoreItem } from "../run/api/thread-search-and-store-api.ts";
 import { checkName, zoned } from "../run/ids.ts";
-import type { Owned } from "../run/owner.ts";
+import type { Owned, Owner } from "../run/owner.ts";
 import { checkLength, isObject } from "../run/request/field-validators.ts";
 import { hashJson } from "../run/request/metadata.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
@@ -20,9 +20,13 @@ const keyedLabels = 8;
 const labelHashDigits = 12;
 const addressHashDigits = 40;
 
-/** The owner is whoever wrote the item last. */
+/** The owner's fields name the last writer. `ownersOfItem` says whose data it is. */
 export interface ItemRecord extends Owned {
   readonly item: StoreItem;
+  /** The other writers since the item was created, oldest first. */
+  readonly earlierWriters?: readonly Owner[];
+  /** Set once there were too many writers to list. */
+  readonly hasUnlistedWriters?: boolean;
   readonly residency?: ResidencyRule | undefined;
 }
 

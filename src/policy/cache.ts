@@ -204,7 +204,10 @@ function buildKey({ keyFunc }: CachePolicy, input: unknown, scope: CacheScope): 
 }
 
 /** Runs a cache request, and returns undefined if it fails or times out. */
-function tryCacheRequest<T>(request: () => Promise<T>, { ports, node }: CacheScope): Promise<T | undefined> {
+export function tryCacheRequest<T>(
+  request: () => Promise<T>,
+  { ports, node }: Pick<CacheScope, "ports" | "node">,
+): Promise<T | undefined> {
   return new Promise((resolve) => {
     const cancel = ports.timers.after(requestTimeoutMs, () => {
       ports.logger.log("warn", "Cache request timed out; continuing without the cache", {

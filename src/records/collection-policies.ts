@@ -1,14 +1,17 @@
 /** Declares who owns each collection's documents, and what deletion, expiry and export do with them. */
+
+import { withAuthenticatedUser } from "../checkpoint/callers-for-erasure.ts";
+import { ownersOfItem, threadOfItem } from "../long-term-store/item-owners.ts";
 import { decodeItemRecord } from "../long-term-store/item-record.ts";
-import { decodeAuditRecord, readLinkedThread } from "../residency/audit/audit-record-store.ts";
+import { decodeAuditRecord, readAttribution } from "../residency/audit/audit-record-store.ts";
 import type { ScheduleView } from "../run/api/runs-api.ts";
 import { type CollectionName, documentName } from "../run/store/collections.ts";
 import { readDocument, type StoredDocument } from "../run/store/document-store-interface.ts";
 import { neverMs, upgradeSchedule } from "../run/store/schedule-documents.ts";
-import { decodeThreadRecord } from "../run/store/thread-record.ts";
+import { decodeThreadRecord, temporaryKey, temporaryThreadIdleMs } from "../run/store/thread-record.ts";
 import { decodeTimer } from "../run/store/timer-documents.ts";
-import { webhookIndexFields } from "../run/store/webhook-documents.ts";
-import { decodeInbox } from "../waits/signal-inbox.ts";
+import { type Webhook, webhookIndexFields } from "../run/store/webhook-documents.ts";
+import { decodeInbox, filterInbox } from "../waits/signal-inbox.ts";
 import type { CollectionPolicy, DocumentFacts } from "./collection-policy.ts";
 
 /** Documents are deleted in this order. */
@@ -20,19 +23,20 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     export: { type: "schedule", read: readValue },
     describe: describeSchedule,
   },
+  // Memories belong to no thread, and expire by their own TTL. The LangGraph API's record of a thread's cron goes with it.
   item: {
     owner: "tenant",
-    deletion: "keep",
-    expiry: "keep",
+    deletion: "after-thread",
+    expiry: "with-owner",
     export: { type: "memory", read: (document) => decodeItemRecord(document).item },
-    describe: (document) => ({ owners: [decodeItemRecord(document)] }),
+    describe: describeItem,
   },
   webhook: {
     owner: "run",
     deletion: "before-thread",
     expiry: "with-owner",
     export: { type: "webhook", read: readValue },
-    describe: (document) => webhookIndexFields(readValue(document)),
+    describe: describeWebhook,
   },
   heldwebhook: {
     owner: "run",
@@ -47,14 +51,18 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     deletion: "keep",
     expiry: "keep",
     export: { type: "residency-record", read: ({ key, value }) => decodeAuditRecord(documentName(key), value) },
-    describe: ({ value }) => ({ threadId: readLinkedThread(value) }),
+    describe: ({ value }) => readAttribution(value),
   },
   signal: {
     owner: "thread",
     deletion: "after-thread",
     expiry: "with-owner",
     export: { type: "signals", read: (document) => decodeInbox(document).signals },
-    describe: (document) => ({ usedAtMs: decodeInbox(document).lastSentAtMs }),
+    describe: (document) => {
+      const { signals, lastSentAtMs } = decodeInbox(document);
+      return { owners: signals, usedAtMs: lastSentAtMs };
+    },
+    filter: filterInbox,
   },
   // Applications authorize by a thread's metadata, so it goes after everything that it guards.
   thread: {
@@ -64,7 +72,8 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     export: { type: "thread-metadata", read: decodeThreadRecord },
     describe: (document) => {
       const record = decodeThreadRecord(document);
-      return { owners: [record], usedAtMs: record.updatedAtMs };
+      const dueMs = record.metadata[temporaryKey] === true ? record.updatedAtMs + temporaryThreadIdleMs : undefined;
+      return { owners: [record], usedAtMs: record.updatedAtMs, dueMs };
     },
   },
   // The rule stays, so that a thread which reuses the ID cannot leave its regions.
@@ -77,9 +86,12 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
   },
   // A timer whose run is gone deletes itself when it fires.
   timer: { owner: "reference", deletion: "keep", expiry: "keep", export: "omit", describe: decodeTimer },
+  // These two mark work in progress, which removes them.
+  deletion: { owner: "thread", deletion: "keep", expiry: "keep", export: "omit", describe: () => ({}) },
   erasure: { owner: "thread", deletion: "keep", expiry: "keep", export: "omit", describe: () => ({}) },
   due: { owner: "document" },
   link: { owner: "document" },
+  cache: { owner: "cluster" },
   graph: { owner: "cluster" },
   limit: { owner: "cluster" },
   peers: { owner: "cluster" },
@@ -87,9 +99,27 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
 };
 
 function describeSchedule(document: StoredDocument): DocumentFacts {
-  const { run, nextMs } = upgradeSchedule(readValue(document) as ScheduleView);
+  const { run, nextMs, atMs } = upgradeSchedule(readValue(document) as ScheduleView);
   const pending = nextMs < neverMs && { dueMs: nextMs, usedAtMs: Number.POSITIVE_INFINITY };
-  return { threadId: run?.threadId, owners: [run?.context ?? {}], ...pending };
+  const owners = [withAuthenticatedUser(run?.context ?? {}, run?.settings?.context)];
+  return { threadId: run?.threadId, owners, residency: run?.context?.residency, usedAtMs: atMs, ...pending };
+}
+
+function describeItem(document: StoredDocument): DocumentFacts {
+  const record = decodeItemRecord(document);
+  return {
+    threadId: threadOfItem(document.key, record),
+    owners: ownersOfItem(document.key, record),
+    hasUnlistedOwners: record.hasUnlistedWriters,
+    residency: record.residency,
+    usedAtMs: record.item.updatedAtMs,
+  };
+}
+
+/** A webhook is stored before its run, so one that was never tried is no orphan until its `nextMs`. */
+function describeWebhook(document: StoredDocument): DocumentFacts {
+  const webhook = readValue<Webhook>(document);
+  return { ...webhookIndexFields(webhook), usedAtMs: webhook.tries ? 0 : webhook.nextMs };
 }
 
 function readValue<T>(document: StoredDocument): Partial<T> {

@@ -1,5 +1,6 @@
 /** What a collection declares so that deletion, expiry, erasure and export can handle its documents. */
 import type { Owned } from "../run/owner.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
 
 export type CollectionPolicy = ClusterPolicy | IndexPolicy | OwnedPolicy;
@@ -31,6 +32,8 @@ export interface OwnedPolicy {
   readonly export: "omit" | { readonly type: string; readonly read: (document: StoredDocument) => unknown };
   /** Throws `DataLoss` if the document is corrupt. */
   readonly describe: (document: StoredDocument) => DocumentFacts;
+  /** For a document whose parts have different owners: returns its value with only the kept parts, if there are any. */
+  readonly filter?: (document: StoredDocument, keeps: (owner: Owned) => boolean) => Uint8Array | undefined;
 }
 
 /** What a document says about itself, beyond its name. */
@@ -40,6 +43,12 @@ export interface DocumentFacts {
   readonly dueMs?: number | undefined;
   /** Whose data it holds, besides the owners of its run or thread. */
   readonly owners?: readonly Owned[] | undefined;
+  /** Stands in for `owners` where names must not be stored. See `hashSubjectKey`. */
+  readonly subjectHashes?: readonly string[] | undefined;
+  /** Set if `owners` is incomplete. Every erasure then reports the document for review. */
+  readonly hasUnlistedOwners?: boolean | undefined;
+  /** Its own residency rule, besides that of its thread. */
+  readonly residency?: ResidencyRule | undefined;
   /** When it was last used. Infinity marks pending work, which also keeps its thread from expiring. */
   readonly usedAtMs?: number | undefined;
 }

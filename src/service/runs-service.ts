@@ -16,7 +16,6 @@ import { readCursor } from "../feed/cursor.ts";
 import type { FeedEvent } from "../feed/feed-reader.ts";
 import { FeedRegistry } from "../feed/feed-registry.ts";
 import { feedDelivery } from "../feed/run-feed.ts";
-import { deleteExpiredItems } from "../long-term-store/delete-expired-items.ts";
 import { redactSchedules } from "../residency/cross-zone/redact-schedules.ts";
 import { redactRun } from "../residency/cross-zone/redacted-runs-api.ts";
 import type {
@@ -65,13 +64,12 @@ import { type BoundRequest, whenBusyNames } from "../run/runner-interface.ts";
 import { forkThreadRecord } from "../run/store/thread-record.ts";
 import type { Webhook } from "../run/store/webhook-documents.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
-import { Poller } from "../util/poller.ts";
 import { readLatestRun } from "../waits/chain/read-chain.ts";
+import { BackgroundCleanup } from "./background-cleanup.ts";
 import { type CallerRule, createCallerApi } from "./bind-caller-residency-rule.ts";
 import { ChainFollower, checkFollow } from "./chain-follower.ts";
 import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";
 import { DisconnectCanceller } from "./disconnect-canceller.ts";
-import { deleteTemporaryThreads } from "./operations/delete-temporary-threads.ts";
 import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.ts";
 import { listThreadIds } from "./operations/list-thread-ids.ts";
 import { prepareRetryRequest } from "./operations/prepare-retry-request.ts";
@@ -87,7 +85,6 @@ import { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
 import type { WebhookSettings } from "./webhooks/webhook-settings.ts";
 import { type WebhookNetwork, Webhooks } from "./webhooks/webhooks.ts";
 
-const cleanupIntervalMs = 60 * 60 * 1000;
 const defaultHistoryLimit = 20;
 /** By default, `join` streams every kind except `tasks`. */
 const defaultEventKinds: readonly EventKind[] = ["values", "updates", "messages", "custom", "checkpoints"];
@@ -109,7 +106,7 @@ export class RunsService implements RunsApi {
   readonly #feeds: FeedRegistry;
   readonly #disconnectCanceller: DisconnectCanceller;
   readonly #chainCanceller: DisconnectCanceller;
-  readonly #cleanup: Poller;
+  readonly #cleanup: BackgroundCleanup;
   readonly #schedules: Schedules;
   readonly #waits: WaitingRuns;
   readonly #follower: ChainFollower;
@@ -128,8 +125,7 @@ export class RunsService implements RunsApi {
     this.#feeds = new FeedRegistry(coordinator);
     this.#disconnectCanceller = new DisconnectCanceller(coordinator);
     this.#chainCanceller = new DisconnectCanceller({ ports, cancel: async (runId) => void (await this.cancel(runId)) });
-    const poll = () => this.#cleanUp();
-    this.#cleanup = new Poller({ ports, intervalMs: cleanupIntervalMs, subject: "expired items and threads", poll });
+    this.#cleanup = new BackgroundCleanup(coordinator, () => this.data(undefined));
     const chainWebhooks = new ChainWebhooks(documents, ports);
     this.#waits = new WaitingRuns(coordinator, chainWebhooks, (request) => this.#accept(request));
     this.#follower = new ChainFollower({
@@ -153,7 +149,7 @@ export class RunsService implements RunsApi {
   startBackgroundJobs(): void {
     this.startTimers();
     this.#schedules.start();
-    this.#cleanup.start(cleanupIntervalMs);
+    this.#cleanup.start();
     this.#webhooks?.start();
   }
 
@@ -178,6 +174,7 @@ export class RunsService implements RunsApi {
   data(callerRule: CallerRule): DataApi {
     const { saver, enforcer, ports } = this.#coordinator;
     return new DataService({
+      schedules: this.#schedules,
       waits: this.#waits,
       saver,
       enforcer,
@@ -404,11 +401,6 @@ export class RunsService implements RunsApi {
   async schedules(): Promise<readonly ScheduleView[]> {
     const { enforcer } = this.#coordinator;
     return await redactSchedules(await this.#schedules.list(), enforcer, (rule) => enforcer.isInside(rule));
-  }
-
-  async #cleanUp(): Promise<undefined> {
-    await deleteExpiredItems(this.#saver, this.#coordinator.ports.clock.wallMs());
-    await deleteTemporaryThreads(this.#coordinator, this.data(undefined), await this.#schedules.list());
   }
 
   get #saver(): Saver {

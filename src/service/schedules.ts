@@ -16,6 +16,7 @@ import { checkContext, checkCount, checkOneOf } from "../run/request/field-valid
 import { normalizeScheduledRun, scheduledRunId } from "../run/request/normalize-scheduled-run.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
 import { whenBusyNames } from "../run/runner-interface.ts";
+import { storeOf } from "../run/store/document-index.ts";
 import { retryOnConflict } from "../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, documentConflict } from "../run/store/document-store-interface.ts";
 import { neverMs, schedulePrefix, upgradeSchedule } from "../run/store/schedule-documents.ts";
@@ -107,6 +108,12 @@ export class Schedules {
       if (!entry) throw new AgentmaticError("NotFound", `Schedule ${scheduleId} was not found.`);
       if (!(await this.#collection.remove(entry))) throw documentConflict(entry.document.key);
     });
+  }
+
+  /** Call this before looking up a thread's schedules, so that those of earlier releases are indexed too. */
+  async repairIndex(threadId: string): Promise<void> {
+    this.#repair.requireFullScan();
+    await this.#repair.step(storeOf(this.#options.documents, threadId));
   }
 
   async list(): Promise<readonly ScheduleView[]> {

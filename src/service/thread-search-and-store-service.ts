@@ -1,13 +1,15 @@
 /** Implements thread records, search and the long-term store on a coordinator's saver. */
 
 import { decodeBody } from "../checkpoint/checkpoint-body.ts";
-import { findCompanionThread } from "../checkpoint/langgraph/companion-thread.ts";
+import { touchThread } from "../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import type { ThreadHit } from "../checkpoint/search-index-interface.ts";
-import { runNotFound, threadBusy } from "../checkpoint/store-errors.ts";
+import { runNotFound } from "../checkpoint/store-errors.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { DocumentBackedStore, type ItemAccess } from "../long-term-store/document-backed-store.ts";
 import type { Ports } from "../ports.ts";
+import { replaceDocument } from "../records/declared-documents.ts";
+import { deleteThread } from "../records/delete-thread.ts";
 import type { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
 import { allowsRegion, intersectRules } from "../residency/rule.ts";
 import type { RunsPage, RunView } from "../run/api/run-response-types.ts";
@@ -40,13 +42,11 @@ import { checkMetadata, definedEntries, metadataTerms } from "../run/request/met
 import { type CallerContext, normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
 import { type ResidencyRule, type RunRecord, runStatuses } from "../run/run-record.ts";
-import { writeDocument } from "../run/store/collections.ts";
 import { retryOnConflict } from "../run/store/document-scans-and-updates.ts";
+import type { StoredDocument } from "../run/store/document-store-interface.ts";
 import { langgraphPrefix, stateThreadOf, threadOf } from "../run/store/langgraph-thread-ids.ts";
-import { activeRun } from "../run/store/run-store-interface.ts";
 import {
   decodeThreadRecord,
-  deleteThreadRecord,
   encodeThreadRecord,
   loadThreadRecord,
   type ThreadRecord,
@@ -55,9 +55,9 @@ import {
 import { executeSearch, searchIndexOf } from "../search/execute-search.ts";
 import { threadStatusAfter } from "../search/scanning-index.ts";
 import { readCurrentRun } from "../waits/chain/read-chain.ts";
-import { deleteInbox } from "../waits/signal-inbox.ts";
 import { listGraphs } from "./operations/list-graphs.ts";
 import { readTimeline } from "./operations/read-timeline.ts";
+import type { Schedules } from "./schedules.ts";
 import type { WaitingRuns } from "./waiting-run-operations.ts";
 
 export interface DataServiceOptions {
@@ -65,6 +65,7 @@ export interface DataServiceOptions {
   readonly enforcer: ResidencyEnforcer;
   readonly ports: Ports;
   readonly waits: Pick<WaitingRuns, "signal">;
+  readonly schedules: Pick<Schedules, "repairIndex">;
   readonly viewRun: (record: RunRecord) => Promise<RunView>;
   /** Binds the threads and items that this caller writes. */
   readonly callerRule: ResidencyRule | undefined;
@@ -144,7 +145,7 @@ export class DataService implements DataApi {
       await this.#enforcer.checkThread(threadId, residency);
       const nowMs = clock.wallMs();
       const fields = { metadata, createdAtMs: nowMs, updatedAtMs: nowMs };
-      await this.#putRecord(threadId, { ...fields, ...owner }, null);
+      await this.#putRecord(threadId, { ...fields, ...owner });
       return { threadId, status: "idle", ...fields };
     });
   }
@@ -165,30 +166,21 @@ export class DataService implements DataApi {
       const previous = document ? decodeThreadRecord(document) : { metadata: {}, createdAtMs: thread.createdAtMs };
       const metadata = mergeMetadata(previous.metadata, request.metadata);
       if (callerRule) await this.#enforcer.checkThread(threadId, callerRule);
-      await this.#putRecord(
-        threadId,
-        { ...previous, metadata, updatedAtMs: ports.clock.wallMs() },
-        document?.version ?? null,
-      );
+      await this.#putRecord(threadId, { ...previous, metadata, updatedAtMs: ports.clock.wallMs() }, document);
       // A metadata change postpones the thread's expiry.
-      for (const id of [stateThreadOf(threadId), threadId]) if (id) await this.#saver.touch(id, ports.clock.wallMs());
+      await touchThread(this.#saver, threadId, ports.clock.wallMs());
       return await this.#viewThread(thread);
     });
   }
 
-  /** The order of the steps lets a repeated call finish after a crash. The residency rule is kept. */
   async deleteThread(request: ThreadRequest): Promise<void> {
     const { threadId } = request;
+    const { schedules, ports } = this.#options;
     await this.#checkAccess(request);
-    const companion = await this.#findCompanion(threadId);
-    if (companion !== undefined) {
-      const active = await activeRun(this.#saver, threadId);
-      if (active) throw threadBusy(threadId, active.spec.runId);
-      await this.#saver.deleteThread(companion);
-    }
-    await this.#saver.deleteThread(threadId);
-    await deleteInbox(this.#saver, threadId);
-    await deleteThreadRecord(this.#saver, threadId);
+    // An imported LangGraph.js thread has its residency rule on the companion.
+    if (!(await this.#saver.head(threadId))) await this.#companionWithState(threadId);
+    await schedules.repairIndex(threadId);
+    await deleteThread(this.#saver, threadId, { ports });
   }
 
   async getTimeline(request: TimelineRequest): Promise<Timeline> {
@@ -290,13 +282,6 @@ export class DataService implements DataApi {
     return companion;
   }
 
-  /** A hosted LangGraph.js run may fail after writing its companion thread and before its own first checkpoint. */
-  async #findCompanion(threadId: string): Promise<string | undefined> {
-    if ((await this.#saver.head(threadId))?.checkpointId) return await findCompanionThread(this.#saver, threadId);
-    const hasRuns = (await this.#findThread(threadId))?.lastRunId !== undefined;
-    return hasRuns ? stateThreadOf(threadId) : await this.#companionWithState(threadId);
-  }
-
   async #requireThread(threadId: string): Promise<ThreadHit> {
     const thread = await this.#findThread(threadId);
     if (thread) return thread;
@@ -345,12 +330,10 @@ export class DataService implements DataApi {
     }
   }
 
-  #putRecord(threadId: string, record: ThreadRecord, expected: string | null): Promise<void> {
-    return writeDocument(this.#saver, {
-      ...encodeThreadRecord(threadId, record),
-      version: this.#options.ports.ids.next(),
-      expected,
-    });
+  async #putRecord(threadId: string, record: ThreadRecord, previous?: StoredDocument): Promise<void> {
+    const { ids, clock } = this.#options.ports;
+    const write = { ...encodeThreadRecord(threadId, record), version: ids.next() };
+    await replaceDocument(this.#saver, previous, write, clock.wallMs());
   }
 }
 

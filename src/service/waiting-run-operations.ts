@@ -2,6 +2,7 @@
 import { endInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
 import { checkId } from "../run/ids.ts";
+import { ownerOf } from "../run/owner.ts";
 import { checkContext } from "../run/request/field-validators.ts";
 import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
@@ -92,7 +93,7 @@ export class WaitingRuns {
     );
     const { duplicate, runId } = await sendSignal(
       saver,
-      { threadId, name, payload, options: { idempotencyKey } },
+      { threadId, name, payload, options: { idempotencyKey, ...ownerOf(context) } },
       ports,
     );
     if (runId !== undefined) this.#scheduler.pollNow();

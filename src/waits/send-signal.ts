@@ -2,7 +2,7 @@ import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError, checkNames, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { checkZone } from "../run/ids.ts";
-import { checkObject } from "../run/request/field-validators.ts";
+import { checkContext, checkObject } from "../run/request/field-validators.ts";
 import type { SignalOptions, SignalReceipt } from "../run/request/signal-request.ts";
 import { writeDocument } from "../run/store/collections.ts";
 import { langgraphPrefix, threadOf } from "../run/store/langgraph-thread-ids.ts";
@@ -30,7 +30,8 @@ export async function sendSignal(
   ports: Ports,
 ): Promise<SignalReceipt & { readonly runId: string | undefined }> {
   checkObject("options", options);
-  checkNames("signal: ", options, { idempotencyKey: true });
+  checkNames("signal: ", options, { idempotencyKey: true, caller: true, user: true, tenant: true });
+  checkContext(options);
   // The waits of a companion thread cannot be decoded, so its recovery timer would be retried forever.
   if (threadOf(threadId) !== undefined)
     throw invalid("threadId", `must not start with the reserved prefix "${langgraphPrefix}"`);
@@ -41,7 +42,7 @@ export async function sendSignal(
   // If this fails, the timer fires once without effect.
   const deleteRecovery = () => saver.deleteDocument(recovery.key, recovery.version).catch(() => undefined);
   try {
-    const isNew = await new SignalInbox(saver, threadId, ports).append(name, payload, options.idempotencyKey);
+    const isNew = await new SignalInbox(saver, threadId, ports).append(name, payload, options.idempotencyKey, options);
     // A duplicate sets a timer too, because the first call may have failed before it did.
     const runId = await setSignalTimer(saver, threadId, ports);
     await deleteRecovery();

@@ -5,9 +5,9 @@ import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { checkName } from "../run/ids.ts";
+import { type Owned, type Owner, ownerOf } from "../run/owner.ts";
 import { checkSignalName } from "../run/request/signal-request.ts";
 import { type DocumentKey, writeDocument } from "../run/store/collections.ts";
-import { deleteByKey } from "../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, damagedDocument, type StoredDocument } from "../run/store/document-store-interface.ts";
 
 export const inboxPrefix = "signal/";
@@ -18,7 +18,8 @@ const maxRememberedKeys = 500;
 /** Each conflict means that another writer succeeded, so this is enough for concurrent senders to fill the inbox. */
 const maxWriteAttempts = 2 * maxPendingSignals;
 
-export interface StoredSignal {
+/** The owner is the sender, by whom erasure finds a signal to a thread that never started. */
+export interface StoredSignal extends Owner {
   readonly id: string;
   readonly name: string;
   readonly payload: unknown;
@@ -52,10 +53,16 @@ export class SignalInbox {
   }
 
   /** Returns false if the signal was already received. Throws `ResourceExhausted` if the inbox is full. */
-  async append(name: string, payload: unknown, idempotencyKey?: string): Promise<boolean> {
+  async append(name: string, payload: unknown, idempotencyKey?: string, sender: Owned = {}): Promise<boolean> {
     checkSignalName(name);
     if (idempotencyKey !== undefined) checkIdempotencyKey(idempotencyKey);
-    const signal = { id: this.#ports.ids.next(), name, payload: payload ?? null, sentAtMs: this.#ports.clock.wallMs() };
+    const signal = {
+      id: this.#ports.ids.next(),
+      name,
+      payload: payload ?? null,
+      sentAtMs: this.#ports.clock.wallMs(),
+      ...ownerOf(sender),
+    };
     const bytes = encodeValue(signal.payload, "payload").length;
     if (bytes > maxPendingBytes)
       throw invalid("payload", `is ${bytes} bytes, which exceeds the limit of ${maxPendingBytes}; send a reference`);
@@ -109,9 +116,11 @@ export class SignalInbox {
   }
 }
 
-/** Deletes a thread's signals and idempotency keys, so that a new thread with its ID does not inherit them. */
-export function deleteInbox(store: DocumentStore, threadId: string): Promise<void> {
-  return deleteByKey(store, inboxPrefix + threadId);
+/** Returns an inbox's stored value with only the signals of some senders, or undefined if that leaves none. */
+export function filterInbox(document: StoredDocument, keeps: (sender: Owner) => boolean): Uint8Array | undefined {
+  const inbox = decodeInbox(document);
+  const signals = inbox.signals.filter((signal) => keeps(signal));
+  return signals.length > 0 ? encodeValue({ ...inbox, signals }, "signal") : undefined;
 }
 
 /** Throws `DataLoss` if the document is corrupt. */

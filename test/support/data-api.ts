@@ -28,6 +28,7 @@ export function openDataApi(
   });
   const waits = { signal: () => Promise.reject(new Error("Signals need a coordinator.")) };
   return new DataService({
+    schedules: { repairIndex: async () => {} },
     waits,
     saver,
     enforcer,

@@ -5,7 +5,7 @@
 
 import { AgentmaticError } from "../../../src/errors.ts";
 import { sleep } from "../../../src/ports.ts";
-import { isWriteOnce } from "../../../src/run/store/collections.ts";
+import { needsNoTombstone } from "../../../src/run/store/collections.ts";
 import {
   checkDocument,
   checkDocumentKey,
@@ -52,7 +52,7 @@ export class S3Documents {
     const found = await this.#read(this.#store.keys.document(key));
     if (!found || found.gone) return;
     // Tombstones of timers and index entries would slow down every poll.
-    if (isWriteOnce(key) && found.version === expected)
+    if (needsNoTombstone(key) && found.version === expected)
       return await this.#store.client.delete([this.#store.keys.document(key)]);
     await this.#replace({ key, version: this.#store.ids.next(), expected, value: new Uint8Array(0) }, true);
   }

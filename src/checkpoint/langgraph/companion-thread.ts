@@ -1,7 +1,7 @@
 /** Finds the companion thread: a second thread, `lg/<id>`, in which a hosted LangGraph.js graph keeps its own checkpoints. */
 
 import { AgentmaticError } from "../../errors.ts";
-import { langgraphThread, threadOf } from "../../run/store/langgraph-thread-ids.ts";
+import { langgraphThread, stateThreadOf, threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import type { Checkpoint, Saver } from "../saver.ts";
 import { isPublished } from "./hosted-graph-checkpoint-copy.ts";
 import { hasWrapperChannels } from "./legacy-wrapper-state.ts";
@@ -14,6 +14,11 @@ export async function findCompanionThread(saver: Saver, threadId: string): Promi
   if (!stored || !isLangGraphCheckpoint(stored.checkpoint)) return undefined;
   const companionId = langgraphThread(threadId);
   return (await saver.head(companionId)) && companionId;
+}
+
+/** Postpones the expiry of a thread and of its companion. */
+export async function touchThread(saver: Saver, threadId: string, atMs: number): Promise<void> {
+  for (const id of [stateThreadOf(threadId), threadId]) if (id) await saver.touch(id, atMs);
 }
 
 /** Whether a run of a LangGraph.js graph wrote this checkpoint to its own thread. */

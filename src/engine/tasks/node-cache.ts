@@ -1,11 +1,20 @@
 /** Runs nodes and durable calls through their cache policy: selects the cache, builds keys and encodes results. */
 
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { clearIfErased, type ErasableCache } from "../../checkpoint/erasable-caches.ts";
 import type { Saver, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { findTenant } from "../../long-term-store/store-for-run.ts";
-import { type Cache, type CachePolicy, type CacheScope, getOrCompute, InMemoryCache } from "../../policy/cache.ts";
+import {
+  type Cache,
+  type CachePolicy,
+  type CacheScope,
+  cachePrefix,
+  getOrCompute,
+  InMemoryCache,
+  tryCacheRequest,
+} from "../../policy/cache.ts";
 import type { Ports } from "../../ports.ts";
 import { ambientRun } from "../../residency/ambient-run.ts";
 import { allowsRegion } from "../../residency/rule.ts";
@@ -98,6 +107,42 @@ function findOwner(saver: Saver, scope: RunScope): Promise<Owner | undefined> {
   return owner;
 }
 
+/** A graph's entries in its cache, which an erasure deletes. */
+class GraphEntries implements ErasableCache {
+  readonly #cache: Cache;
+  readonly #prefix: string;
+  /** Keyed by root cancellation scope, so that each run attempt checks for an erasure once. */
+  readonly #checks: WeakMap<object, Promise<boolean>> = new WeakMap();
+
+  constructor(plan: Plan) {
+    this.#cache = getCache(plan);
+    this.#prefix = cachePrefix(plan.name);
+  }
+
+  /** Resolves with false if erased results may remain. The attempt then bypasses the cache. */
+  check(saver: Saver, { cancellation, threadId, ports }: RunScope, node: string): Promise<boolean> {
+    const request = () => clearIfErased(saver, threadId, this).then(() => true);
+    const check = this.#checks.get(cancellation.root) ?? tryCacheRequest(request, { ports, node }).then(Boolean);
+    this.#checks.set(cancellation.root, check);
+    return check;
+  }
+
+  /** Leaves a note, so that a shared cache is cleared once and not by every process that starts. */
+  async clear(erasureId: string): Promise<void> {
+    const noteKey = `${this.#prefix}erased:${erasureId}`;
+    if (await this.#cache.get(noteKey)) return;
+    await this.#cache.clear(this.#prefix);
+    await this.#cache.set(noteKey, Uint8Array.of(1));
+  }
+}
+
+const graphEntries: WeakMap<Plan, GraphEntries> = new WeakMap();
+
+function entriesOf(plan: Plan): GraphEntries {
+  if (!graphEntries.has(plan)) graphEntries.set(plan, new GraphEntries(plan));
+  return graphEntries.get(plan)!;
+}
+
 export async function runWithCache<T>(
   target: PolicyTarget<T>,
   policy: CachePolicy,
@@ -107,8 +152,9 @@ export async function runWithCache<T>(
   const cache = getCache(plan);
   if (!residencyAllowsCache(scope, cache)) return await work();
   const owner = scope.saver ? await findOwner(scope.saver, scope) : ((await ambientRun()?.resolveOwner()) ?? {});
+  const isUsable = owner && (!scope.saver || (await entriesOf(plan).check(scope.saver, scope, node)));
   scope.cancellation.throwIfStopped();
-  if (!owner) return await work();
+  if (!isUsable) return await work();
   // If the run or the enclosing attempt is cancelled, a task waiting for the same entry takes over the work.
   const cancellation = (parent?.acquireChildScope() ?? scope.cancellation).createChild();
   const options = {

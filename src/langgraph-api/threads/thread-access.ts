@@ -6,10 +6,11 @@ import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound, notFound } from "../request/api-errors.ts";
 import { type AuthFilter, matchesFilter } from "../request/metadata-filters.ts";
-import { toPublicId, toStoredId } from "../request/zone-prefixed-ids.ts";
+import { toStoredId } from "../request/zone-prefixed-ids.ts";
 
 /** Matches the predictable IDs of cron threads. They are reserved, so that no other user can create such a thread first. */
 const scheduledThreadId = /@[\d-]{10}T[\d:.]{12}Z$/;
+const maxDeleteAttempts = 5;
 
 /** Throws `NotFound` if the thread does not exist or the user's filter excludes it. */
 export async function authorizeThread(
@@ -47,19 +48,19 @@ export async function tryCreateThread(
   }
 }
 
-/** Also ends the thread's crons and runs, which would otherwise write to the next thread with this ID. */
-export async function deleteThread(call: ApiCall, { threadId }: ThreadView): Promise<void> {
-  const { runs, data, records } = call;
-  for (const { scheduleId, run } of await runs.schedules()) {
-    if (run.threadId === threadId) await runs.deleteSchedule(scheduleId).catch(ignoreNotFound);
+/** Unlike the native API, this cancels the thread's unfinished runs. */
+export async function deleteThread({ runs, data }: ApiCall, { threadId }: ThreadView): Promise<void> {
+  for (let attempt = 1; ; attempt++) {
+    const unfinished = await data.searchRuns({ threadId, statuses: ["queued", "running"], limit: 1_000 });
+    for (const { runId } of unfinished.runs) await runs.cancel(runId);
+    for (const { runId } of unfinished.runs) await runs.wait(runId, { output: false });
+    try {
+      return await data.deleteThread({ threadId });
+    } catch (thrown) {
+      // A cron may have started another run meanwhile.
+      if (!AgentmaticError.is(thrown, "ThreadBusy") || attempt === maxDeleteAttempts) throw thrown;
+    }
   }
-  for (const cron of await records.list<{ cron_id: string; thread_id: string | null }>("crons")) {
-    if (cron.thread_id === toPublicId(call, threadId)) await records.delete("crons", cron.cron_id);
-  }
-  const unfinished = await data.searchRuns({ threadId, statuses: ["queued", "running"], limit: 1_000 });
-  for (const { runId } of unfinished.runs) await runs.cancel(runId);
-  for (const { runId } of unfinished.runs) await runs.wait(runId, { output: false });
-  await data.deleteThread({ threadId });
 }
 
 export function graphOfThread({ graphs }: ApiCall, { graph, metadata }: ThreadView): ServedGraph | undefined {

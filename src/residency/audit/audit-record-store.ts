@@ -1,9 +1,13 @@
 /** Stores audit records as documents. Updates use compare-and-set, so concurrent writers lose no entries. */
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
+import { hashSubjectKey, keysOfOwner } from "../../run/data-subject.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import type { RunSpec } from "../../run/run-record.ts";
 import { writeDocument } from "../../run/store/collections.ts";
+import { isUnreadable, retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
+import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import type { RunStore } from "../../run/store/run-store-interface.ts";
 import { type AuditEntry, type AuditEvent, type AuditRecord, appendAuditEvents } from "./audit-record.ts";
 import { installedAuditKey } from "./signing-key.ts";
@@ -11,15 +15,22 @@ import { installedAuditKey } from "./signing-key.ts";
 /** The saver methods needed to store audit records. */
 export interface AuditStorage extends RunStore, Pick<DocumentStore, "getDocument" | "putDocument" | "deleteDocument"> {}
 
-interface StoredAuditRecord extends Pick<AuditRecord, "keyed" | "entries"> {
+/** Lets erasure find a record after its run is deleted. It is not part of the hash chain. */
+export interface Attribution {
+  readonly threadId?: string | undefined;
+  /** Hashed, so that a record which outlives its thread keeps no names. */
+  readonly subjectHashes?: readonly string[] | undefined;
+}
+
+interface StoredAuditRecord extends Pick<AuditRecord, "keyed" | "entries">, Attribution {
   readonly format: number;
-  /** Set when the run expires. It is not part of the hash chain. */
-  readonly threadId?: string;
 }
 
 const format = 1;
 /** Allows for this many concurrent writers to one record. */
 const maxAttempts = 50;
+/** Fits in the space that a full record has left. */
+const maxSubjectHashes = 12;
 export const auditRecordPrefix = "evidence/";
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
@@ -34,9 +45,13 @@ export class AuditRecordStore {
   }
 
   /** Creates the record and returns its version, or undefined if it already exists. */
-  async create(runId: string, event: AuditEvent): Promise<string | undefined> {
+  async create(spec: RunSpec, event: AuditEvent): Promise<string | undefined> {
     try {
-      return await this.#put(appendAuditEvents(emptyRecord(runId), [event], installedAuditKey()), null);
+      return await this.#put(
+        appendAuditEvents(emptyRecord(spec.runId), [event], installedAuditKey()),
+        null,
+        attributionOf(spec),
+      );
     } catch (thrown) {
       if (AgentmaticError.is(thrown, "Conflict")) return undefined;
       throw thrown;
@@ -59,7 +74,7 @@ export class AuditRecordStore {
       const next = appendAuditEvents(before, events, key);
       if (next.entries.length === before.entries.length) return;
       try {
-        await this.#put(next, found?.version ?? null);
+        await this.#put(next, found?.version ?? null, found && readAttribution(found.value));
         return;
       } catch (thrown) {
         if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
@@ -82,14 +97,30 @@ export class AuditRecordStore {
     }
   }
 
-  /** Records the run's thread, so that erasure can find the audit record after the run is deleted. */
-  async linkToThread(runId: string, threadId: string): Promise<void> {
-    const found = await this.#store.getDocument(auditRecordPrefix + runId);
-    if (found) await this.#put(decodeAuditRecord(runId, found.value), found.version, threadId);
+  /** Call this before deleting a run. Releases before 0.3 wrote no attribution, and drop it when they append. */
+  async attribute(spec: RunSpec): Promise<void> {
+    try {
+      await retryOnConflict(async () => {
+        const found = await this.#store.getDocument(auditRecordPrefix + spec.runId);
+        if (!found) return;
+        const [stored, own] = [readAttribution(found.value).subjectHashes, attributionOf(spec)];
+        // A run that reuses a deleted run's ID also continues its record.
+        const subjectHashes = [...new Set([...(stored ?? []), ...own.subjectHashes!])].slice(-maxSubjectHashes);
+        if (subjectHashes.join() === stored?.join()) return;
+        await this.#put(decodeAuditRecord(spec.runId, found.value), found.version, { ...own, subjectHashes });
+      });
+    } catch (thrown) {
+      // Erasure reports a record that it cannot decrypt, and a deletion must not fail because of one.
+      if (!isUnreadable(thrown)) throw thrown;
+    }
   }
 
-  async #put({ runId, keyed, entries }: AuditRecord, expected: string | null, threadId?: string): Promise<string> {
-    const stored: StoredAuditRecord = { format, keyed, entries, ...(threadId && { threadId }) };
+  async #put(
+    { runId, keyed, entries }: AuditRecord,
+    expected: string | null,
+    attribution?: Attribution,
+  ): Promise<string> {
+    const stored: StoredAuditRecord = { format, keyed, entries, ...attribution };
     const value = encoder.encode(JSON.stringify(stored));
     const version = this.#ports.ids.next();
     await writeDocument(this.#store, { key: `${auditRecordPrefix}${runId}`, version, expected, value });
@@ -120,10 +151,18 @@ export function decodeAuditRecord(runId: string, bytes: Uint8Array): AuditRecord
   throw new AgentmaticError("FailedPrecondition", text);
 }
 
-/** Returns the thread that `linkToThread` recorded in a stored audit record, if any. */
-export function readLinkedThread(bytes: Uint8Array): string | undefined {
+export function readAttribution(bytes: Uint8Array): Attribution {
   const stored = tryParseJson(bytes);
-  return isObject(stored) && typeof stored.threadId === "string" ? stored.threadId : undefined;
+  if (!isObject(stored) || typeof stored.threadId !== "string") return {};
+  return {
+    threadId: stored.threadId,
+    subjectHashes: Array.isArray(stored.subjectHashes) ? stored.subjectHashes : undefined,
+  };
+}
+
+function attributionOf(spec: RunSpec): Attribution {
+  const threadId = threadOf(spec.threadId) ?? spec.threadId;
+  return { threadId, subjectHashes: keysOfOwner(spec, threadId).map(hashSubjectKey) };
 }
 
 function isEntry(value: unknown): value is AuditEntry {

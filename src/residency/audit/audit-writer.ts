@@ -76,7 +76,7 @@ export class AuditWriter {
     const { store } = this.#options;
     const { runId, residency } = spec;
     const auditEvent = { ...(await this.#buildEvent(runId, 1, { event: "admitted" })), regions: residency.regions };
-    const version = await this.#records.create(runId, auditEvent);
+    const version = await this.#records.create(spec, auditEvent);
     // The existing record belongs to a deleted or never-stored run with the same ID.
     if (version === undefined && !(await store.getRun(runId))) await this.#records.append(runId, [auditEvent]);
     try {

@@ -1,22 +1,23 @@
 /** The arguments and result of sending a signal to a thread. */
 import { invalid } from "../../errors.ts";
 import { checkName } from "../ids.ts";
+import type { Owned } from "../owner.ts";
 import type { Json } from "./json-types.ts";
 import type { CallerContext } from "./normalize-run-context.ts";
 
-/** Options for sending a signal to a thread. */
-export interface SignalOptions {
+/** Options for sending a signal to a thread. `user` and `caller` name the sender, for erasure and export. */
+export interface SignalOptions extends Owned {
   /** Makes retries safe: a signal with the name and key of one of the thread's last 500 signals is ignored. */
   readonly idempotencyKey?: string | undefined;
 }
 
-export interface SignalRequest extends SignalOptions {
+export interface SignalRequest extends Pick<SignalOptions, "idempotencyKey"> {
   readonly threadId: string;
   readonly name: string;
   /** Default: null. */
   readonly payload?: Json | undefined;
-  /** A residency rule for the payload. It narrows the thread's rule, as a run's does. */
-  readonly context?: Pick<CallerContext, "residency">;
+  /** The sender, and a residency rule for the payload, which narrows the thread's rule, as a run's does. */
+  readonly context?: Pick<CallerContext, "residency" | keyof Owned>;
 }
 
 /** The result of sending a signal. */

@@ -5,6 +5,8 @@
 import type { DocumentPut, DocumentStore } from "./document-store-interface.ts";
 
 export type CollectionName =
+  | "cache"
+  | "deletion"
   | "due"
   | "erasure"
   | "evidence"
@@ -37,7 +39,7 @@ export function documentName(key: string): string {
   return key.slice(key.indexOf("/") + 1);
 }
 
-/** Whether a document is only created and deleted, never replaced. A store needs no tombstone for it. */
-export function isWriteOnce(key: string): boolean {
-  return /^(?:due|link|timer)\//.test(key);
+/** Whether a store may delete a document without a tombstone, because no write to it depends on compare-and-set. */
+export function needsNoTombstone(key: string): boolean {
+  return /^(?:deletion|due|link|timer)\//.test(key);
 }

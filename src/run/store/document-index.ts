@@ -8,7 +8,12 @@ import { AgentmaticError } from "../../errors.ts";
 import { zoneOf } from "../ids.ts";
 import { hashJson } from "../request/metadata.ts";
 import { type DocumentKey, type DocumentWrite, documentName, writeDocument } from "./collections.ts";
-import { eachDocument, readDocumentVersion, readVersionedDocument } from "./document-scans-and-updates.ts";
+import {
+  eachDocument,
+  readDocumentVersion,
+  readVersionedDocument,
+  sweepDocuments,
+} from "./document-scans-and-updates.ts";
 import { type DocumentStore, damagedDocument, type StoredDocument } from "./document-store-interface.ts";
 import { sortableTime } from "./timer-documents.ts";
 
@@ -30,6 +35,8 @@ export interface ZonedDocuments extends DocumentStore {
   readonly zones?: ReadonlyMap<string, DocumentStore> | undefined;
 }
 
+const duePrefix = "due/";
+export const linkPrefix = "link/";
 const format = 1;
 const hashDigits = 32;
 /** Ends the versions that were written with their entries. Releases before 0.3 write none. */
@@ -74,6 +81,23 @@ export async function deleteIndexEntries(store: ZonedDocuments, target: IndexedV
   await Promise.all(entryKeys(target).map((entryKey) => zoneStore.deleteDocument(entryKey, target.version)));
 }
 
+/** Deletes the entries that crashes and earlier releases left behind. Those of `deletedKeys` get no grace period. */
+export async function deleteObsoleteEntries(
+  store: ZonedDocuments,
+  deletedKeys: ReadonlySet<string>,
+  nowMs: number,
+): Promise<void> {
+  for (const zoneStore of zoneStores(store)) {
+    const visit = async (entry: StoredDocument) => {
+      const { key, version, writtenAtMs } = decodeIndexEntry(entry);
+      const isSettled = deletedKeys.has(key) || writtenAtMs < nowMs - writeGraceMs;
+      if (isSettled && (await readDocumentVersion(zoneStore, key)) !== version)
+        await zoneStore.deleteDocument(entry.key, version);
+    };
+    for (const prefix of [duePrefix, linkPrefix]) await sweepDocuments(zoneStore, prefix, visit);
+  }
+}
+
 /** Yields the entries that link documents to a thread. A document may have changed or gone since. */
 export function eachThreadLink(store: ZonedDocuments, threadId: string): AsyncGenerator<StoredDocument, void> {
   return eachDocument(storeOf(store, threadId), linkKeyPrefix(threadId), { strict: false });
@@ -88,7 +112,7 @@ export function decodeIndexEntry(entry: StoredDocument): IndexEntry {
 
 /** Each collection has its own key range, because not every process handles every collection. */
 export function dueKeyPrefix(documentKey: string): DocumentKey {
-  return `due/${documentKey.slice(0, documentKey.indexOf("/"))}/`;
+  return `${duePrefix}${documentKey.slice(0, documentKey.indexOf("/"))}/`;
 }
 
 /** Returns the store that holds a thread or run. */
@@ -112,7 +136,7 @@ function entryKeys({ key, version, dueMs, threadId }: IndexedVersion): DocumentK
 }
 
 function linkKeyPrefix(threadId: string): DocumentKey {
-  return `link/${hashJson(threadId, hashDigits)}/`;
+  return `${linkPrefix}${hashJson(threadId, hashDigits)}/`;
 }
 
 function writeEntry(

@@ -11,6 +11,8 @@ import { type DocumentStore, damagedDocument, type StoredDocument } from "./docu
 export const threadRecordPrefix = "thread/";
 /** The metadata key that marks the thread of a stateless run, which is deleted after that run. */
 export const temporaryKey = "__temporary__";
+/** A temporary thread is kept this long, which leaves clients ample time to fetch a result from another replica. */
+export const temporaryThreadIdleMs: number = 60 * 60 * 1000;
 const format = 1;
 
 /** The owner is whoever created the thread. */

@@ -1,14 +1,13 @@
-import { callersOf } from "../../checkpoint/callers-for-erasure.ts";
+import { ownersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
+import { deleteRunDocuments } from "../../records/delete-thread.ts";
 import { AuditRecordStore } from "../../residency/audit/audit-record-store.ts";
 import { wakeRunId } from "../../run/chain-links.ts";
 import { isTerminal, type RunRecord, type RunSpec, type RunStatus } from "../../run/run-record.ts";
-import { deleteByKey } from "../../run/store/document-scans-and-updates.ts";
 import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
-import { heldWebhookPrefix } from "./delete-orphaned-signals-and-webhooks.ts";
 import { claimIdsOf, loadDeletableClaims } from "./hosted-graph-history.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
 import { withoutRefresh } from "./ttl-refreshing-saver.ts";
@@ -24,7 +23,7 @@ const maxDeletionsPerSweep = 10_000;
  * Deletes runs that finished more than `ttlMs` ago, with their input and checkpoints. The thread's current state is
  * unchanged.
  *
- * These runs are kept: each caller's newest run on a thread (`erase` finds a person's threads by it), dead-lettered
+ * These runs are kept: each owner's newest run on a thread (`erase` finds a person's threads by it), dead-lettered
  * runs, runs with an undelivered webhook, the run that wrote the current state, and all runs of a thread that is busy or
  * waits for a human.
  *
@@ -95,10 +94,10 @@ export class RunExpiry extends PeriodicSweep {
   }
 
   /** The run record goes last, so that the next sweep finds the rest after a crash. */
-  async #deleteRun({ runId, threadId, residency }: RunSpec, claimIds: readonly string[]): Promise<void> {
-    if (residency) await new AuditRecordStore(this.#saver, this.ports).linkToThread(runId, threadId);
-    await deleteByKey(this.#saver, heldWebhookPrefix + runId);
-    for (const id of [...claimIds, runId]) await this.#saver.deleteRun(id);
+  async #deleteRun(spec: RunSpec, claimIds: readonly string[]): Promise<void> {
+    if (spec.residency) await new AuditRecordStore(this.#saver, this.ports).attribute(spec);
+    await deleteRunDocuments(this.#saver, spec.runId);
+    for (const id of [...claimIds, spec.runId]) await this.#saver.deleteRun(id);
   }
 
   async #hasExpired({ spec, state }: RunRecord, beforeMs: number): Promise<boolean> {
@@ -110,12 +109,12 @@ export class RunExpiry extends PeriodicSweep {
   }
 }
 
-/** Selects the runs that are neither the thread's newest nor any caller's newest. `runs` are newest first. */
+/** Selects the runs that are neither the thread's newest nor any owner's newest. `runs` are newest first. */
 function supersededRuns(runs: readonly RunRecord[]): RunRecord[] {
-  const seenCallers = new Set<string>();
+  const seenOwners = new Set<string>();
   return runs.filter(({ spec }, index) => {
-    const seenBefore = seenCallers.size;
-    for (const caller of callersOf(spec)) seenCallers.add(caller);
-    return index > 0 && seenCallers.size === seenBefore;
+    const seenBefore = seenOwners.size;
+    for (const owner of ownersOf(spec)) seenOwners.add(JSON.stringify(owner));
+    return index > 0 && seenOwners.size === seenBefore;
   });
 }

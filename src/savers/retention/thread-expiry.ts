@@ -1,12 +1,12 @@
 import { defaultReleaseAfterMs, releaseIdleClaims } from "../../checkpoint/langgraph/abandoned-thread-claims.ts";
+import { touchThread } from "../../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { deleteIfUnchanged, sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
+import { deleteUnusedThreadDocuments, finishThreadDeletions } from "../../records/delete-thread.ts";
+import { deleteOrphanedDocuments, findThreadsWithPendingWork } from "../../records/expire-documents.ts";
 import { stateThreadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
-import { decodeThreadRecord, deleteThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
 import { awaitsResume, awaitsTimer, loadThreadRuns } from "./cleanup-eligibility.ts";
-import { deleteOrphanedSignalsAndWebhooks } from "./delete-orphaned-signals-and-webhooks.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
 import { fitRefreshInterval, withoutRefresh } from "./ttl-refreshing-saver.ts";
 
@@ -21,7 +21,7 @@ const batchSize = 100;
 const maxBatches = 100;
 
 /**
- * Deletes threads that have not been used for `ttlMs`. A thread with a queued or running run never expires, and by
+ * Deletes threads that have not been used for `ttlMs`. A thread with an unfinished run or a schedule never expires, and by
  * default neither does one that waits for a human.
  *
  * @example
@@ -45,30 +45,22 @@ export class ThreadExpiry extends PeriodicSweep {
     const beforeMs = nowMs - this.ttlMs;
     await releaseIdleClaims(this.#saver, Math.min(beforeMs, nowMs - defaultReleaseAfterMs));
     for await (const run of eachRun(this.#saver, { statuses: ["queued", "running"], limit: maxRunsPerQuery })) {
-      if (run.active) await this.#keepCompanionThread(run.spec.threadId, nowMs);
+      // The store keeps a busy thread, but its companion looks idle while the run waits.
+      const companion = run.active && stateThreadOf(run.spec.threadId);
+      if (companion) await this.#saver.touch(companion, nowMs);
     }
     await this.#keepInterruptedThreads(beforeMs, nowMs);
+    const pendingThreads = await findThreadsWithPendingWork(this.#saver);
+    for (const threadId of pendingThreads) await touchThread(this.#saver, threadId, nowMs);
+    await finishThreadDeletions(this.#saver, nowMs);
     let deleted = 0;
     for (let batch = 0; batch < maxBatches; batch++) {
       const threadIds = await this.#saver.expire({ beforeMs, limit: batchSize });
-      await Promise.all(threadIds.map((threadId) => deleteThreadRecord(this.#saver, threadId)));
+      await Promise.all(threadIds.map((threadId) => deleteUnusedThreadDocuments(this.#saver, threadId, beforeMs)));
       deleted += threadIds.length;
       if (threadIds.length < batchSize) break;
     }
-    await deleteOrphanedSignalsAndWebhooks(this.#saver, beforeMs);
-    return deleted + (await this.#expireRecords(beforeMs));
-  }
-
-  /** Deletes the old records of threads that never had a run, or whose deletion was cut short by a crash. */
-  async #expireRecords(beforeMs: number): Promise<number> {
-    let deleted = 0;
-    await sweepDocuments(this.#saver, threadRecordPrefix, async (document) => {
-      const threadId = document.key.slice(threadRecordPrefix.length);
-      if (decodeThreadRecord(document).updatedAtMs >= beforeMs || (await this.#saver.head(threadId))) return;
-      const [run] = await this.#saver.listRuns({ threadId, limit: 1 });
-      if (!run && (await deleteIfUnchanged(this.#saver, document))) deleted++;
-    });
-    return deleted;
+    return deleted + (await deleteOrphanedDocuments(this.#saver, { nowMs, beforeMs, pendingThreads }));
   }
 
   async #keepInterruptedThreads(beforeMs: number, nowMs: number): Promise<void> {
@@ -78,8 +70,7 @@ export class ThreadExpiry extends PeriodicSweep {
       if (createdAtMs >= beforeMs || checked.has(threadId)) continue;
       checked.add(threadId);
       if (!(await this.#mayAwaitResume(threadId))) continue;
-      await this.#saver.touch(threadId, nowMs);
-      await this.#keepCompanionThread(threadId, nowMs);
+      await touchThread(this.#saver, threadId, nowMs);
     }
   }
 
@@ -92,11 +83,5 @@ export class ThreadExpiry extends PeriodicSweep {
       if (AgentmaticError.is(thrown, "DataLoss", "FailedPrecondition")) return !this.#expireInterrupted;
       throw thrown;
     }
-  }
-
-  /** A hosted LangGraph.js graph stores its state on a second thread, which looks idle while the run waits. */
-  async #keepCompanionThread(threadId: string, nowMs: number): Promise<void> {
-    const companion = stateThreadOf(threadId);
-    if (companion !== undefined) await this.#saver.touch(companion, nowMs);
   }
 }

@@ -2,32 +2,40 @@
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";
-import type { ScheduleView } from "../../run/api/runs-api.ts";
+import { findLinkedDocuments, isPendingWork } from "../../records/declared-documents.ts";
 import type { DataApi, ThreadView } from "../../run/api/thread-search-and-store-api.ts";
 import { isUnreadable, sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
-import { decodeThreadRecord, temporaryKey, threadRecordPrefix } from "../../run/store/thread-record.ts";
+import {
+  decodeThreadRecord,
+  temporaryKey,
+  temporaryThreadIdleMs,
+  threadRecordPrefix,
+} from "../../run/store/thread-record.ts";
 import { readActiveWaits } from "../../waits/read-wait-status.ts";
 
-/** Leaves clients ample time to fetch a result from another replica. */
-const minIdleMs = 60 * 60 * 1000;
 const pageSize = 1_000;
 
-/** @param schedules The stored schedules, which include the delayed runs that still need their threads. */
-export async function deleteTemporaryThreads(
-  { saver, enforcer, ports }: CoordinatorCore,
-  data: DataApi,
-  schedules: readonly ScheduleView[],
-): Promise<void> {
-  const beforeMs = Math.max(0, Math.floor(ports.clock.wallMs() - minIdleMs));
-  const scheduled = new Set(schedules.map(({ run }) => run.threadId));
-  await visitTemporaryThreads(saver, data, beforeMs, async (threadId) => {
-    try {
-      if (scheduled.has(threadId) || !enforcer.isInside(await enforcer.threadRule(threadId))) return;
-      if (await isFinished(saver, await data.getThread({ threadId }), beforeMs)) await data.deleteThread({ threadId });
-    } catch (thrown) {
-      if (!isUnreadable(thrown) && !AgentmaticError.is(thrown, "ThreadBusy", "NotFound")) throw thrown;
-    }
-  });
+/** Searches for temporary threads, because those of releases before 0.3 are not in the due-time index. */
+export function deleteTemporaryThreads(coordinator: CoordinatorCore, data: DataApi): Promise<void> {
+  const visit = (threadId: string) => deleteIfFinished(coordinator, data, threadId);
+  return visitTemporaryThreads(coordinator.saver, data, idleBeforeMs(coordinator), visit);
+}
+
+/** Deletes a temporary thread unless a run, a wait, a delayed run or a webhook still needs it. */
+export async function deleteIfFinished(coordinator: CoordinatorCore, data: DataApi, threadId: string): Promise<void> {
+  const { saver, enforcer } = coordinator;
+  try {
+    if (!enforcer.isInside(await enforcer.threadRule(threadId))) return;
+    if ((await findLinkedDocuments(saver, threadId)).some(isPendingWork)) return;
+    if (await isFinished(saver, await data.getThread({ threadId }), idleBeforeMs(coordinator)))
+      await data.deleteThread({ threadId });
+  } catch (thrown) {
+    if (!isUnreadable(thrown) && !AgentmaticError.is(thrown, "ThreadBusy", "NotFound")) throw thrown;
+  }
+}
+
+function idleBeforeMs({ ports }: CoordinatorCore): number {
+  return Math.max(0, Math.floor(ports.clock.wallMs() - temporaryThreadIdleMs));
 }
 
 /** Visits every page, because the first may hold only threads that are still in use. */

@@ -1,15 +1,18 @@
 /** Prepares the run that copies a checkpoint into a new thread. */
 
+import { distinctOwners, inheritedOwnersOf, ownersOf } from "../../checkpoint/callers-for-erasure.ts";
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { findForkSource } from "../../checkpoint/langgraph/companion-thread.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { StateUpdateRequest } from "../../engine/state/state-update-request.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { ForkRequest, NewRunOptions } from "../../run/api/runs-api.ts";
 import { deriveRunId } from "../../run/derive-run-id.ts";
-import { ownerOf } from "../../run/owner.ts";
+import { type Owner, ownerOf } from "../../run/owner.ts";
 import type { RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
+import { eachRun } from "../../run/store/run-store-interface.ts";
 import type { CallerRule } from "../bind-caller-residency-rule.ts";
 
 interface Fork {
@@ -30,7 +33,8 @@ export async function prepareFork(
   // The run ID is derived from the thread ID so that it keeps the tenant prefix.
   const runId = deriveRunId(newThreadId, "~fork");
   // A repeated request copies the same checkpoint, even if the source thread has advanced.
-  const wanted = checkpointId ?? copiedCheckpointId(await saver.getRun(runId), threadId);
+  const earlier = await saver.getRun(runId);
+  const wanted = checkpointId ?? copiedCheckpointId(earlier, threadId);
   const { runId: sourceRunId, checkpointId: from } = await findForkSource(saver, threadId, wanted);
   const previousRun = await saver.getRun(sourceRunId);
   if (!previousRun)
@@ -38,7 +42,9 @@ export async function prepareFork(
       "FailedPrecondition",
       `Cannot fork: run ${sourceRunId}, which wrote checkpoint ${from}, was deleted. Choose another checkpoint.`,
     );
-  const input = encodeValue({ kind: "copy", threadId, checkpointId: from } satisfies StateUpdateRequest);
+  const owners = earlier ? inheritedOwnersOf(earlier.spec) : await findOtherOwners(saver, previousRun);
+  const copy: StateUpdateRequest = { kind: "copy", threadId, checkpointId: from };
+  const input = encodeValue({ ...copy, ...(owners.length > 0 && { owners }) });
   // A requested rule must not be wider than the caller's, so the two are intersected through `within` instead.
   const within = callerRule && (residency ? [residency, callerRule] : [callerRule]);
   const context = { ...ownerOf(previousRun.spec), ...(residency && !callerRule ? { residency } : {}) };
@@ -53,4 +59,13 @@ export async function prepareFork(
 function copiedCheckpointId(record: RunRecord | undefined, threadId: string): string | undefined {
   const edit = record?.spec.kind === "update" ? (decodeValue(record.spec.input) as StateUpdateRequest | null) : null;
   return edit?.kind === "copy" && edit.threadId === threadId ? edit.checkpointId : undefined;
+}
+
+/** The copied state may hold the data of everyone who had a run on the thread, so erasing any of them must find the fork. */
+async function findOtherOwners(saver: Saver, source: RunRecord): Promise<Owner[]> {
+  const owners: Owner[] = [];
+  for await (const { spec } of eachRun(saver, { threadId: source.spec.threadId, limit: 100, strict: false }))
+    owners.push(...ownersOf(spec));
+  const own = JSON.stringify(ownerOf(source.spec));
+  return distinctOwners(owners).filter((owner) => JSON.stringify(owner) !== own);
 }

@@ -1,5 +1,6 @@
 /** The records of a thread export: a header, the commits from oldest to newest, and a footer. */
 import type { EncodedValues, StoredCommit } from "../../checkpoint/saver.ts";
+import type { Owner } from "../../run/owner.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 
 /** The version number of the export format. */
@@ -14,6 +15,8 @@ export interface ExportHeader {
   readonly residency?: ResidencyRule;
   /** The callers of the thread's runs. Runs are not exported, so erasure needs this list to find a caller's copies. */
   readonly callers?: readonly string[];
+  /** The same with users and tenants. Absent if `callers` says it all. */
+  readonly owners?: readonly Owner[];
   /** The stored bytes of the thread's `record`, which holds its metadata, and of its signal `inbox`. */
   readonly documents?: EncodedValues;
 }

@@ -2,6 +2,7 @@
 import { fromBase64, toBase64 } from "../../checkpoint/codec/base64.ts";
 import type { EncodedValues, NewCheckpoint, TaskWriteKind, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
+import { type Owner, ownerOf } from "../../run/owner.ts";
 import { type ExportCommit, type ExportRecord, transferFormat } from "./export-record-types.ts";
 
 /** Commits have a size limit, so no valid line is longer than this. */
@@ -66,6 +67,7 @@ function parseHeader(record: Fields, field: string): ExportRecord {
     threadId: parseString(record.threadId, `${field}.threadId`),
     checkpointId: record.checkpointId === null ? null : parseId(record.checkpointId, `${field}.checkpointId`),
     ...(record.callers === undefined ? {} : { callers: parseStrings(record.callers, `${field}.callers`) }),
+    ...(record.owners === undefined ? {} : { owners: parseOwners(record.owners, `${field}.owners`) }),
     ...(record.documents === undefined
       ? {}
       : { documents: parseMap(record.documents, `${field}.documents`, parseBytes) }),
@@ -173,4 +175,9 @@ function parseBytes(value: unknown, field: string): Uint8Array {
     if (AgentmaticError.is(cause, "InvalidArgument")) throw cause;
     throw new AgentmaticError("InvalidArgument", `${field}: is not valid base64`, { cause, details: { field } });
   }
+}
+
+function parseOwners(value: unknown, field: string): Owner[] {
+  if (!Array.isArray(value)) throw invalid(field, "must be an array");
+  return value.map((owner, index) => ownerOf(parseMap(owner, `${field}[${index}]`, parseString)));
 }

@@ -1,9 +1,10 @@
-import { callersOf } from "../../checkpoint/callers-for-erasure.ts";
+import { callersOf, distinctOwners, ownersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Saver, ThreadHead } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { systemPorts } from "../../ports.ts";
 import { ThreadRuleStore } from "../../residency/thread-rule-store.ts";
 import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
+import type { Owner } from "../../run/owner.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { maxRunsPerQuery, type RunQuery } from "../../run/store/run-store-interface.ts";
 import { readThreadDocuments } from "../thread-metadata-and-signals.ts";
@@ -28,11 +29,14 @@ export async function* readThread(saver: Saver, threadId: string): AsyncGenerato
   const threadRule = await new ThreadRuleStore(saver, systemPorts.ids).get(threadId);
   const residency = threadRule ?? (runId === null ? undefined : (await saver.getRun(runId))?.spec.residency);
   const callers = new Set<string>();
+  const runOwners: Owner[] = [];
   for await (const run of listThreadRuns(saver, threadId)) {
     assertImportComplete(head, run);
     for (const caller of callersOf(run.spec)) callers.add(caller);
+    runOwners.push(...ownersOf(run.spec));
   }
   const callerFields = callers.size > 0 ? { callers: [...callers].sort() } : {};
+  const owners = distinctOwners(runOwners);
   const documents = await readThreadDocuments(saver, threadId);
   yield {
     type: "thread",
@@ -40,6 +44,7 @@ export async function* readThread(saver: Saver, threadId: string): AsyncGenerato
     checkpointId,
     ...(residency ? { residency } : {}),
     ...callerFields,
+    ...(owners.some(({ user, tenant, caller }) => user || tenant !== undefined || !callers.has(caller!)) && { owners }),
     ...(documents && { documents }),
   };
   let commits = 0;

@@ -1,6 +1,6 @@
 /** Writes a thread into a store as an import run, whose claim excludes other writers (P3). */
 
-import { callersOf } from "../../checkpoint/callers-for-erasure.ts";
+import { callersOf, inheritedOwnersOf } from "../../checkpoint/callers-for-erasure.ts";
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Claim, Saver, StoredCommit, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
@@ -74,7 +74,8 @@ export async function writeThread(
     // Reuse the earlier call's callers, so that a retry matches even if the source has since had runs that wrote no
     // checkpoint.
     const callers = earlier ? callersOf(earlier.spec) : (header.callers ?? []);
-    const admit = () => admitImportRun(saver, { ...header, callers }, threadId, runId, ports);
+    const owners = earlier ? inheritedOwnersOf(earlier.spec) : (header.owners ?? []);
+    const admit = () => admitImportRun(saver, { ...header, callers, owners }, threadId, runId, ports);
     const existing = earlier && (await admit());
     if (existing && isTerminal(existing.state.status)) return await readFinishedImport(saver, existing);
     if (existing) assertNotRollingBack(existing);
@@ -122,12 +123,17 @@ async function admitImportRun(
   runId: string | undefined,
   ports: Ports,
 ): Promise<RunRecord> {
-  const { residency, checkpointId, callers = [] } = header;
+  const { residency, checkpointId, callers = [], owners = [] } = header;
   const fields = {
     threadId,
     graph: importGraph,
     kind: "update",
-    input: encodeValue({ threadId: header.threadId, checkpointId, ...(callers.length > 0 && { callers }) }),
+    input: encodeValue({
+      threadId: header.threadId,
+      checkpointId,
+      ...(callers.length > 0 && { callers }),
+      ...(owners.length > 0 && { owners }),
+    }),
     maxSteps: 1,
     ...(residency ? { context: { residency } } : {}),
     ...(runId === undefined ? {} : { runId }),

@@ -1,5 +1,5 @@
-import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
-import type { DocumentStore } from "../../run/store/document-store-interface.ts";
+import { isUnreadable } from "../run/store/document-scans-and-updates.ts";
+import type { DocumentStore } from "../run/store/document-store-interface.ts";
 
 const maxPageSize = 100;
 

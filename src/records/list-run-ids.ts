@@ -1,5 +1,5 @@
-import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
-import type { RunQuery, RunStore } from "../../run/store/run-store-interface.ts";
+import { isUnreadable } from "../run/store/document-scans-and-updates.ts";
+import type { RunQuery, RunStore } from "../run/store/run-store-interface.ts";
 
 const maxPageSize = 100;
 

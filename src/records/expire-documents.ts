@@ -1,0 +1,68 @@
+/** Applies the collections' expiry policies on behalf of thread expiry. */
+import type { Saver } from "../checkpoint/saver.ts";
+import { documentName } from "../run/store/collections.ts";
+import { decodeIndexEntry, linkPrefix, writeGraceMs, zoneStores } from "../run/store/document-index.ts";
+import { sweepDocuments } from "../run/store/document-scans-and-updates.ts";
+import type { StoredDocument } from "../run/store/document-store-interface.ts";
+import { stateThreadOf } from "../run/store/langgraph-thread-ids.ts";
+import { loadThreadRecord, threadRecordPrefix } from "../run/store/thread-record.ts";
+import { factsOf, isPendingWork, ownedCollections, removeDocument } from "./declared-documents.ts";
+import { hasRunsOrState } from "./delete-thread.ts";
+
+export interface OrphanSweep {
+  readonly nowMs: number;
+  /** Documents that were used since then are kept. */
+  readonly beforeMs: number;
+  /** The result of `findThreadsWithPendingWork`. */
+  readonly pendingThreads: ReadonlySet<string>;
+}
+
+/** Returns the threads that a schedule or similar document will run on. It would recreate them if they expired. */
+export async function findThreadsWithPendingWork(saver: Saver): Promise<Set<string>> {
+  const threadIds = new Set<string>();
+  for (const { owner, deletion, prefix } of ownedCollections()) {
+    if (deletion !== "before-thread" || owner === "run") continue;
+    await sweepDocuments(saver, prefix, async (document) => {
+      const threadId = owner === "thread" ? documentName(document.key) : factsOf(document).threadId;
+      if (threadId !== undefined && isPendingWork(document)) threadIds.add(threadId);
+    });
+  }
+  return threadIds;
+}
+
+/** Deletes old documents whose run or thread is gone or never started. Returns how many were thread records. */
+export async function deleteOrphanedDocuments(saver: Saver, sweep: OrphanSweep): Promise<number> {
+  let threadRecords = 0;
+  for (const { owner, expiry, prefix, describe } of ownedCollections()) {
+    if (expiry === "keep" || (owner !== "run" && owner !== "thread")) continue;
+    await sweepDocuments(saver, prefix, async (document) => {
+      const id = documentName(document.key);
+      if ((describe(document).usedAtMs ?? 0) >= sweep.beforeMs) return;
+      if (await (owner === "run" ? saver.getRun(id) : isInUse(saver, id, sweep))) return;
+      if ((await removeDocument(saver, document)) && prefix === threadRecordPrefix) threadRecords++;
+    });
+  }
+  // Following the links spares a scan of every memory.
+  for (const store of zoneStores(saver))
+    await sweepDocuments(store, linkPrefix, (link) => expireLinked(store, link, sweep));
+  return threadRecords;
+}
+
+async function expireLinked(store: Saver, link: StoredDocument, sweep: OrphanSweep): Promise<void> {
+  const { key, version, writtenAtMs } = decodeIndexEntry(link);
+  const document = await store.getDocument(key);
+  if (document?.version !== version) {
+    if (writtenAtMs < sweep.nowMs - writeGraceMs) await store.deleteDocument(link.key, link.version);
+    return;
+  }
+  const { threadId, usedAtMs = 0 } = factsOf(document);
+  if (threadId && usedAtMs < sweep.beforeMs && !(await isInUse(store, threadId, sweep)))
+    await removeDocument(store, document);
+}
+
+async function isInUse(saver: Saver, threadId: string, { pendingThreads, beforeMs }: OrphanSweep): Promise<boolean> {
+  if (pendingThreads.has(threadId) || (await hasRunsOrState(saver, threadId))) return true;
+  const companion = stateThreadOf(threadId);
+  if (companion && (await saver.head(companion))) return true;
+  return ((await loadThreadRecord(saver, threadId))?.updatedAtMs ?? Number.NEGATIVE_INFINITY) >= beforeMs;
+}

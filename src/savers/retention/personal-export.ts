@@ -1,0 +1,170 @@
+/** Exports everything that `erase` would delete, as plain JSON for people to read. */
+import { ownersOf } from "../../checkpoint/callers-for-erasure.ts";
+import { toJson, valueToJson } from "../../checkpoint/codec/to-lossy-json.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
+import { AgentmaticError } from "../../errors.ts";
+import { systemPorts } from "../../ports.ts";
+import { ownedCollections } from "../../records/declared-documents.ts";
+import { readableHistory } from "../../records/readable-history.ts";
+import { SubjectRecords } from "../../records/subject-records.ts";
+import { allowsRegion } from "../../residency/rule.ts";
+import { ThreadRuleStore } from "../../residency/thread-rule-store.ts";
+import type { DataSubject } from "../../run/data-subject.ts";
+import { isPlaceholderRun } from "../../run/lifecycle/claim-only-runs.ts";
+import { type Owned, ownerOf, tenantOf } from "../../run/owner.ts";
+import type { Json } from "../../run/request/json-types.ts";
+import type { ResidencyRule, RunRecord } from "../../run/run-record.ts";
+import { documentName } from "../../run/store/collections.ts";
+import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
+import { assertDecryptable } from "../encryption/assert-decryptable.ts";
+import { withoutRefresh } from "./ttl-refreshing-saver.ts";
+
+/** Options for `exportPersonalData`. */
+export interface PersonalExportOptions {
+  /** This process's region. Default: unknown, which gives no access to data that has a residency rule. */
+  readonly region?: string | undefined;
+}
+
+/** One entry of a personal export. */
+export interface PersonalRecord {
+  /** What `data` holds, such as `state`, `history`, `run`, `memory`, `schedule` or `signals`. */
+  readonly type: string;
+  readonly threadId?: string;
+  /** Set if other people have also written to this thread or memory. Review it before you hand it over. */
+  readonly shared?: true;
+  readonly data: Json;
+}
+
+/** LangGraph's `auth` handlers often return the user's bearer token in this object. */
+const credentialsKey = "langgraph_auth_user";
+
+/**
+ * Yields all stored data of a tenant or person, unencrypted. To move threads to another store, use `exportThread` instead.
+ *
+ * @throws `ResidencyViolation` on reaching data whose rule excludes `region`.
+ * @throws `NotFound` if no tenant is given and the person has data only in tenants.
+ * @throws `DataLoss` or `FailedPrecondition` if a record is unreadable, so that the export may be incomplete.
+ * @example
+ * for await (const record of exportPersonalData(saver, { tenant: "acme", user: "mia" })) console.log(record);
+ */
+export async function* exportPersonalData(
+  saver: Saver,
+  subject: DataSubject,
+  { region = "" }: PersonalExportOptions = {},
+): AsyncGenerator<PersonalRecord, void> {
+  const store = withoutRefresh(saver);
+  const records = new SubjectRecords(store, subject, true);
+  await assertDecryptable(store, "export");
+  await records.findThreads();
+  let isEmpty = true;
+  for await (const record of new PersonalExport(store, records, region).read()) {
+    isEmpty = false;
+    yield record;
+  }
+  if (records.decodeError) throw records.decodeError;
+  if (isEmpty && records.namesakeTenants.size > 0) throw onlyInTenantsError([...records.namesakeTenants]);
+}
+
+/** An empty result would suggest that the store holds nothing about the person. */
+export function onlyInTenantsError(tenants: readonly string[]): AgentmaticError {
+  const text = `tenant: this person has data only in tenants (${tenants.join(", ")}). Name the tenant too, with the tenant field or --tenant.`;
+  return new AgentmaticError("NotFound", text, { details: { field: "tenant" } });
+}
+
+class PersonalExport {
+  readonly #saver: Saver;
+  readonly #records: SubjectRecords;
+  readonly #region: string;
+
+  constructor(saver: Saver, records: SubjectRecords, region: string) {
+    this.#saver = saver;
+    this.#records = records;
+    this.#region = region;
+  }
+
+  async *read(): AsyncGenerator<PersonalRecord, void> {
+    const { threads } = this.#records;
+    for (const threadId of threads) await this.#checkThread(threadId);
+    for (const threadId of [...threads].sort())
+      if (!threads.has(threadOf(threadId) ?? "")) yield* this.#readThread(threadId);
+    for (const collection of ownedCollections()) {
+      if (collection.export === "omit") continue;
+      for await (const { document: whole, parts } of this.#records.documents(collection)) {
+        const document = parts ? { ...whole, value: parts.own } : whole;
+        const name = documentName(document.key);
+        const {
+          threadId = collection.owner === "thread" ? name : undefined,
+          owners = [],
+          residency,
+        } = collection.describe(document);
+        await this.#checkRule(residency, name);
+        if (threadId !== undefined) await this.#checkThread(threadId);
+        yield toRecord(
+          collection.export.type,
+          threadId,
+          this.#includesOthers(owners, name),
+          collection.export.read(document),
+        );
+      }
+    }
+  }
+
+  async *#readThread(threadId: string): AsyncGenerator<PersonalRecord, void> {
+    const runs: { runId: string; ticket: number }[] = [];
+    let isShared = false;
+    for await (const { spec, ticket } of this.#records.allRuns({ threadId })) {
+      await this.#checkRule(spec.residency, threadId);
+      isShared ||= this.#includesOthers(ownersOf(spec), threadId);
+      if (!isPlaceholderRun(spec)) runs.push({ runId: spec.runId, ticket });
+    }
+    for await (const { type, data } of readableHistory(this.#saver, threadId))
+      yield toRecord(type, threadId, isShared, data);
+    for (const { runId } of runs.sort((a, b) => a.ticket - b.ticket)) {
+      const run = await this.#saver.getRun(runId);
+      if (run) yield toRecord("run", threadId, isShared, this.#describeRun(run));
+    }
+  }
+
+  #describeRun({ spec, state }: RunRecord): object {
+    const { runId, threadId, kind, graph, input, settings, metadata, correlationId, createdAtMs } = spec;
+    const { error } = state.outcome ?? {};
+    const isOwn = ownersOf(spec).some((owner) => this.#records.isSubject(owner, threadId));
+    return {
+      runId,
+      graph: graph.name,
+      kind,
+      status: state.status,
+      createdAt: new Date(createdAtMs),
+      ...ownerOf(spec),
+      correlationId,
+      input: valueToJson(input),
+      // Someone else's context may hold their credentials.
+      settings: isOwn && settings ? valueToJson(settings) : undefined,
+      metadata: metadata && JSON.parse(metadata),
+      error: error && { code: error.code, message: error.message },
+    };
+  }
+
+  #includesOthers(owners: readonly Owned[], id: string): boolean {
+    const isPerson = (owner: Owned) => Boolean(owner.user) || (owner.caller ?? tenantOf(owner)) !== tenantOf(owner);
+    return owners.some((owner) => isPerson(owner) && !this.#records.isSubject(owner, id));
+  }
+
+  async #checkThread(threadId: string): Promise<void> {
+    await this.#checkRule(await new ThreadRuleStore(this.#saver, systemPorts.ids).get(threadId), threadId);
+  }
+
+  /** A schedule's rule may name a zone that only the cluster defines, but the store's own region always satisfies it. */
+  async #checkRule(rule: ResidencyRule | undefined, id: string): Promise<void> {
+    if (!rule || allowsRegion(rule, this.#region)) return;
+    const { region } = await this.#saver.identity(id);
+    if (region !== "" && region === this.#region) return;
+    const text = `region: cannot export ${id} in "${this.#region}", because of its residency rule. Run the export in the store's region, "${region}", and declare that with the region option or --region.`;
+    throw new AgentmaticError("ResidencyViolation", text, { details: { field: "region" } });
+  }
+}
+
+function toRecord(type: string, threadId: string | undefined, isShared: boolean, value: unknown): PersonalRecord {
+  const data = JSON.parse(JSON.stringify(toJson(value), (key, item) => (key === credentialsKey ? undefined : item)));
+  return { type, ...(threadId !== undefined && { threadId }), ...(isShared && { shared: true }), data };
+}
