@@ -1,1 +1,102 @@
-../../prometheus/alerts.yaml
+# Prometheus alerting rules, for rule_files. The Helm chart installs them through the Prometheus operator.
+# Hand-offs and dead-lettered runs are reported by peers and coordinators, so applications must export their metrics too.
+# Rules are evaluated per namespace, so that a healthy region cannot hide a failing one.
+groups:
+  - name: agentmatic
+    rules:
+      - alert: AgentmaticWorkersGone
+        # A namespace is known only from past samples, so this also fires for six hours after its workers are removed on purpose.
+        expr: >-
+          absent(agentmatic_info)
+          or count by (namespace) (last_over_time(agentmatic_info[6h])) unless count by (namespace) (agentmatic_info)
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: No workers are running
+          description: Accepted runs are safe and wait in the store. Check why the worker pods do not start.
+
+      - alert: AgentmaticRunsWait
+        expr: max by (namespace) (agentmatic_queue_depth) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} runs are queued"
+          description: >-
+            The queue has not been empty for ten minutes. If slots are free, use `agentmatic runs list --status queued` and `runs show`
+            to see why a run waits, such as its graph version or region. Otherwise the autoscaler is at its maximum or lacks the metric.
+
+      - alert: AgentmaticSlotsFull
+        expr: sum by (namespace) (agentmatic_active_runs) / sum by (namespace) (agentmatic_slots) > 0.9
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of all slots are in use"
+          description: Runs will queue at the next peak. Add workers. If there is spare CPU, add memory or remove --slots.
+
+      - alert: AgentmaticRunsFail
+        expr: >-
+          sum by (namespace) (rate(agentmatic_runs_total{status="failed"}[10m]))
+          / sum by (namespace) (rate(agentmatic_runs_total[10m])) > 0.05
+          and sum by (namespace) (increase(agentmatic_runs_total[10m])) > 20
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of runs are failing"
+          description: "List them with `agentmatic runs list --status failed`, and continue one with `agentmatic runs retry`."
+
+      - alert: AgentmaticRunsDead
+        # The first dead-lettered run creates the series, which `increase` does not count.
+        expr: >-
+          sum by (namespace) ((agentmatic_runs_total{status="dead"} unless agentmatic_runs_total{status="dead"} offset 15m)
+          or increase(agentmatic_runs_total{status="dead"}[15m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: Runs were dead-lettered after repeated attempts
+          description: They may be crashing their workers. List them with `agentmatic runs list --status dead`, and read their history with `runs show`.
+
+      - alert: AgentmaticWorkersLost
+        expr: sum by (namespace) (increase(agentmatic_handoffs_total{reason=~"lost|silent"}[10m])) > 10
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanize }} runs lost their worker within ten minutes"
+          description: The runs continued elsewhere. Workers are crashing or hanging; check the pods' last state, often an out-of-memory kill.
+
+      - alert: AgentmaticStoreSlow
+        expr: histogram_quantile(0.99, sum by (le, store, namespace) (rate(agentmatic_checkpoint_write_seconds_bucket[5m]))) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Checkpoints in {{ $labels.store }} take {{ $value | humanizeDuration }}"
+          description: Each step waits for its checkpoint. Look at the store's disk, connections and locks.
+
+      - alert: AgentmaticEventLoopHeld
+        expr: agentmatic_event_loop_delay_seconds > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Graph nodes block the event loop of {{ $labels.instance }} for {{ $value | humanizeDuration }}"
+          description: This delays the worker's other runs. Move CPU-heavy work to a worker thread or another process.
+
+      - alert: AgentmaticBreakerOpen
+        expr: sum by (namespace) (agentmatic_breakers{state="open"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A service that graphs call is failing
+          description: Its circuit breaker is open, so calls are rejected until the service recovers.
+
+      - alert: AgentmaticPeersWithoutLeader
+        expr: sum by (namespace) (agentmatic_raft_role{role="leader"}) < 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: The peers have no leader
+          description: Running runs continue, but new ones are rejected. Restore connectivity between a majority of the peers.
+
+      - alert: AgentmaticInsecure
+        expr: sum by (namespace) (agentmatic_insecure) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} workers accept unauthenticated requests"
+          description: Configure mTLS or tokens, and pass --secure so that workers cannot start without them.

@@ -26,10 +26,26 @@ server:
   replicas: 2
   maxConnections: 4000 # per replica; each open stream over HTTP/1.1 takes one
   clusterDomain: cluster.local
+  command: [agentmatic, serve]
   extraArgs: [] # for example ["--origins=https://app.example"]
   resources:
     requests: { cpu: 500m, memory: 1Gi }
     limits: { memory: 1Gi }
+
+# Publishes the server through an Ingress. Turn off the controller's response buffering, which delays streams.
+ingress:
+  enabled: false
+  host: ""
+  className: ""
+  tlsSecret: "" # an existing Secret with the host's certificate
+  annotations: {}
+
+# Publishes the server through the Gateway API.
+httpRoute:
+  enabled: false
+  parentRefs: [] # for example [{ name: public, namespace: gateways }]
+  hostnames: []
+  annotations: {}
 
 # Schedules workers only on nodes in this region, and declares it as their region for residency rules.
 region: ""
@@ -39,6 +55,7 @@ monitoring: false
 monitoringLabels: {} # labels that the operator selects, for example { release: kube-prometheus-stack }
 
 otlpEndpoint: http://otel-collector:4318
+command: [] # starts the worker, if that is not the image's entry point; also used for --migrate
 extraArgs: [] # additional worker flags, for example ["--slots=32"]
 terminationGracePeriodSeconds: 40 # must exceed the 35 s that a shutdown can take
 
@@ -46,6 +63,7 @@ terminationGracePeriodSeconds: 40 # must exceed the 35 s that a shutdown can tak
 podLabels: {} # for example { azure.workload.identity/use: "true" }
 podAnnotations: {} # merged over the prometheus.io annotations
 env: []
+envFrom: [] # for example [{ secretRef: { name: model-keys } }]
 volumes: [] # for example a certificate that the store URL refers to; also available to the --migrate container
 volumeMounts: []
 imagePullSecrets: []

@@ -46,6 +46,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
           resources: { requests: { cpu: 100m, memory: 256Mi }, limits: { memory: 256Mi } }
+          volumeMounts: [{ name: tmp, mountPath: /tmp }]
       containers:
         - name: worker
           image: agentmatic-worker:0.3.0

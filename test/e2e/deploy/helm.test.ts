@@ -1,10 +1,12 @@
 /** The Helm chart must render the same objects as the Kustomize manifests, and reject invalid values. */
-import { readFileSync } from "node:fs";
+import { execFileSync } from "node:child_process";
+import { cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Command } from "commander";
 import { expect, it } from "vitest";
 import { addServeFlags } from "../../../bin/server/serve-flags.ts";
 import { root } from "../../support/imports.ts";
+import { createProject } from "../../support/project.ts";
 import { kustomize, type Manifest, parseYaml, podOf, runTool, validateManifest } from "./manifests.ts";
 
 const chart = join(root, "deploy", "helm", "agentmatic");
@@ -124,6 +126,10 @@ it.each([
   ["autoscaling.min=50", /autoscaling\.min.*50.*autoscaling\.max.*48/],
   ["autoscaling.by=null", /autoscaling.*by/s],
   ["image.repository=agents:1", /image\/repository/],
+  ["ingress.enabled=true,ingress.host=agents.example", /ingress.*server\.enabled/],
+  ["server.enabled=true,ingress.enabled=true", /ingress\.host/],
+  ["server.enabled=true,httpRoute.enabled=true", /httpRoute\.parentRefs/],
+  ["envFrom[0].name=keys", /envFrom/],
   ["region=eu west", /region/],
   ["tlsSecret=Agents_TLS", /tlsSecret/],
   ["tokensSecret=", /tokensSecret.*tlsSecret.*--jwt-keys/],
@@ -174,4 +180,42 @@ it("adds servers that reach the workers and stay in their region", async () => {
 
 it.each(["peers.count=3", "server.extraArgs={--listen=80}"])("rejects servers with %s", (value) => {
   expect(() => template("server.enabled=true", value)).toThrow(/execution error.*server\./);
+});
+
+it("passes envFrom to every container, and each its command", () => {
+  const envFrom = [{ secretRef: { name: "model-keys" } }];
+  const manifests = templateWithValues({
+    envFrom,
+    command: ["/worker"],
+    server: { enabled: true, command: ["/serve"] },
+  });
+  const worker = [{ envFrom, command: ["/worker"] }];
+  expect(podOf(manifests)).toMatchObject({ initContainers: worker, containers: worker });
+  expect(podOf(manifests, "Deployment", "agentmatic-server").containers).toMatchObject([
+    { envFrom, command: ["/serve"] },
+  ]);
+});
+
+it("publishes the server through an Ingress and an HTTPRoute", async () => {
+  const { Ingress, HTTPRoute } = byKind(
+    templateWithValues({
+      server: { enabled: true },
+      ingress: { enabled: true, host: "agents.example", className: "traefik", tlsSecret: "tls", annotations: { a: 1 } },
+      httpRoute: { enabled: true, parentRefs: [{ name: "public" }], hostnames: ["agents.example"] },
+    }),
+  );
+  expect(await Promise.all([Ingress!, HTTPRoute!].map(validateManifest))).toEqual([[], []]);
+  expect(Ingress!.spec).toMatchObject({ tls: [{ hosts: ["agents.example"] }], rules: [{ host: "agents.example" }] });
+  expect(HTTPRoute!.spec.rules).toMatchObject([{ backendRefs: [{ name: "agentmatic-server", port: 9095 }] }]);
+});
+
+it("renders the same objects from the values of a chart without a server, as --reuse-values does", () => {
+  const copy = createProject();
+  cpSync(chart, copy, { recursive: true });
+  writeFileSync(join(copy, "values.yaml"), execFileSync("git", ["show", "e90907e:./values.yaml"], { cwd: chart }));
+  for (const values of [
+    "server.enabled=true",
+    "server.enabled=true,server.replicas=0,server.resources.limits.memory=2Gi",
+  ])
+    expect(parseYaml(runTool("helm", ["template", "agents", copy, "--set", values]))).toEqual(template(values));
 });

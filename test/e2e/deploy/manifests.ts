@@ -31,6 +31,8 @@ export interface PodSpec {
 export interface Container {
   readonly name: string;
   readonly image: string;
+  readonly command?: readonly string[];
+  readonly envFrom?: readonly { readonly secretRef: { readonly name: string } }[];
   readonly args: readonly string[];
   readonly env: readonly {
     readonly name: string;
@@ -96,7 +98,12 @@ export function podOf(manifests: readonly Manifest[], kind = "Deployment", name 
  */
 export async function validateManifest(manifest: Manifest): Promise<string[]> {
   const { apiVersion, kind } = manifest;
-  const packages = ["kubernetes-models", "@kubernetes-models/keda", "@kubernetes-models/prometheus-operator"];
+  const packages = [
+    "kubernetes-models",
+    "@kubernetes-models/gateway-api",
+    "@kubernetes-models/keda",
+    "@kubernetes-models/prometheus-operator",
+  ];
   const file = packages
     .map((name) => join(tools, "node_modules", name, apiVersion, `${kind}.js`))
     .find((path) => existsSync(path));

@@ -14,6 +14,16 @@
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion | toJson | trimAll "\"" }}
 {{- end }}
 
+{{- /* Repeats values.yaml, which `helm upgrade --reuse-values` replaces with that of the installed chart. */}}
+{{- define "agentmatic.serverDefaults" -}}
+replicas: 2
+maxConnections: 4000
+clusterDomain: cluster.local
+resources:
+  requests: { cpu: 500m, memory: 1Gi }
+  limits: { memory: 1Gi }
+{{- end }}
+
 {{- /* Scheduling and security settings. Takes the chart's Values and the pods' labels. */}}
 {{- define "agentmatic.podSettings" -}}
 automountServiceAccountToken: false

@@ -45,3 +45,8 @@
 {{- end }}
 {{- end }}
 {{- end }}
+{{- range $name := list "ingress" "httpRoute" }}
+{{- if and (index $.Values $name | default dict).enabled (not ($.Values.server).enabled) }}
+{{- fail (printf "%s.enabled needs server.enabled, because it publishes the server" $name) }}
+{{- end }}
+{{- end }}

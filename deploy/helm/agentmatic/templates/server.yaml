@@ -1,5 +1,8 @@
 {{- if (.Values.server).enabled }}
 {{- $server := .Values.server }}
+{{- if not (and $server.clusterDomain $server.maxConnections (hasKey $server "replicas")) }}
+{{- $server = mergeOverwrite (include "agentmatic.serverDefaults" . | fromYaml) $server }}
+{{- end }}
 {{- $labels := dict "app.kubernetes.io/name" "agentmatic-server" }}
 apiVersion: apps/v1
 kind: Deployment
@@ -23,7 +26,7 @@ spec:
       containers:
         - name: server
           image: {{ include "agentmatic.image" . | quote }}
-          command: [agentmatic, serve]
+          command: {{ $server.command | default (list "agentmatic" "serve") | toJson }}
           args:
             - --listen=0.0.0.0:9095
             - --metrics=0.0.0.0:9091
@@ -40,6 +43,9 @@ spec:
           ports:
             - { name: http, containerPort: 9095 }
             - { name: metrics, containerPort: 9091 }
+          {{- with .Values.envFrom }}
+          envFrom: {{ toJson . }}
+          {{- end }}
           env:
             {{- include "agentmatic.env" . | nindent 12 }}
             {{- with .Values.tokensSecret }}

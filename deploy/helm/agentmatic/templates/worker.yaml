@@ -31,7 +31,13 @@ spec:
       initContainers:
         - name: migrate
           image: {{ quote $image }}
+          {{- with .Values.command }}
+          command: {{ toJson . }}
+          {{- end }}
           args: ["--migrate"]
+          {{- with .Values.envFrom }}
+          envFrom: {{ toJson . }}
+          {{- end }}
           env:
             - name: AGENTMATIC_STORE
               valueFrom: { secretKeyRef: { name: {{ quote .Values.storeSecret }}, key: url } }
@@ -43,12 +49,17 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
           resources: { requests: { cpu: 100m, memory: 256Mi }, limits: { memory: 256Mi } }
-          {{- with .Values.volumeMounts }}
-          volumeMounts: {{ toJson . }}
-          {{- end }}
+          volumeMounts:
+            - { name: tmp, mountPath: /tmp }
+            {{- with .Values.volumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       containers:
         - name: worker
           image: {{ quote $image }}
+          {{- with .Values.command }}
+          command: {{ toJson . }}
+          {{- end }}
           args:
             {{- if $peers }}
             - --listen=0.0.0.0:9090
@@ -81,6 +92,9 @@ spec:
           ports:
             - { name: grpc, containerPort: 9090 }
             - { name: metrics, containerPort: 9091 }
+          {{- with .Values.envFrom }}
+          envFrom: {{ toJson . }}
+          {{- end }}
           env:
             {{- include "agentmatic.env" . | nindent 12 }}
             {{- if $peers }}
