@@ -1,4 +1,5 @@
 // Runs the quick tier, the integration tier (--integration), or both without sampling (--long).
+// --deploy runs the tests that build images and install the chart.
 // Any other argument is passed to vitest, and skips the static checks.
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -24,9 +25,10 @@ interface Report {
 /** Limits for the summary of failed tests. */
 const shown = { tests: 5, lines: 3, chars: 200 } as const;
 
+const modes = ["long", "integration", "deploy"] as const;
 const args = process.argv.slice(2);
-const vitestArgs = args.filter((arg) => arg !== "--long" && arg !== "--integration");
-const mode = args.includes("--long") ? "long" : args.includes("--integration") ? "integration" : "quick";
+const vitestArgs = args.filter((arg) => !modes.some((name) => arg === `--${name}`));
+const mode = modes.find((name) => args.includes(`--${name}`)) ?? "quick";
 process.env.AGENTMATIC_TEST_TIER = mode === "long" ? "" : mode;
 if (mode === "long") process.env.AGENTMATIC_TEST_LONG = "1";
 
@@ -41,7 +43,7 @@ process.exitCode = counts.failed > 0 ? 1 : 0;
 function selectStages(): Stage[] {
   const build = { name: "build", work: buildIfNeeded };
   // In a filtered run, each test installs the tools it needs on first use.
-  if (vitestArgs.length > 0) return [build];
+  if (vitestArgs.length > 0 || mode === "deploy") return [build];
   if (mode === "quick") return [...sourceChecks, build];
   return mode === "long" ? [...sourceChecks, ...packageChecks] : [...packageChecks];
 }

@@ -4,7 +4,6 @@ import { resolve } from "node:path";
 import { type Command, Option } from "commander";
 import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
 import { invalid } from "../../src/errors.ts";
-import { createProject } from "../init/create-project.ts";
 import { detectRuntime, toolchains } from "../init/toolchains.ts";
 
 export function addInit(program: Command): void {
@@ -12,11 +11,12 @@ export function addInit(program: Command): void {
     .command("init [dir]")
     .description("create a project with an agent, a backend, a test and a Compose file")
     .addOption(new Option("--runtime <name>", "target runtime (default: detected)").choices(Object.keys(toolchains)))
-    .action((dir: string | undefined, flags: { readonly runtime?: RuntimeName }) => {
+    .action(async (dir: string | undefined, flags: { readonly runtime?: RuntimeName }) => {
       const folder = resolve(dir ?? ".");
       if (statSync(folder, { throwIfNoEntry: false })?.isFile())
         throw invalid("dir", `${dir} is a file; pass a directory`);
       const runtime = flags.runtime ?? detectRuntime(folder);
+      const { createProject } = await import("../init/create-project.ts");
       const kept = createProject(folder, runtime);
       const { install, run } = toolchains[runtime];
       console.log(`Created a ${runtime} project in ${folder}, with a copy of agentmatic in vendor/.`);

@@ -5,6 +5,10 @@ import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
 import { codeFolder } from "../../adapters/host/package-info.ts";
 import { AgentmaticError } from "../../src/errors.ts";
+import { renderDockerignore } from "../image/excluded-files.ts";
+import { readLockfile } from "../image/package-managers.ts";
+import { planImage } from "../image/plan-image.ts";
+import { renderDockerfile } from "../image/render-dockerfile.ts";
 import { toolchains } from "./toolchains.ts";
 
 /** The fields of package.json and deno.json that are read. */
@@ -21,7 +25,7 @@ interface Manifest {
 const packageFolder = basename(codeFolder) === "dist" ? dirname(codeFolder) : codeFolder;
 const vendorPath = "./vendor/agentmatic";
 /** Files that the project's own version can stand in for. */
-const optionalFiles = ["README.md", "tsconfig.json", ".env", ".env.example"];
+const optionalFiles = ["README.md", "tsconfig.json", ".env", ".env.example", "compose.production.yaml"];
 const ignoreFiles = [".gitignore", ".dockerignore"];
 
 /**
@@ -32,7 +36,7 @@ const ignoreFiles = [".gitignore", ".dockerignore"];
  */
 export function createProject(folder: string, runtime: RuntimeName): string[] {
   const files = renderTemplates(runtime);
-  const existing = [...files.keys()].filter((name) => existsSync(join(folder, name)));
+  const existing = [...files.keys(), "Dockerfile"].filter((name) => existsSync(join(folder, name)));
   const conflicts = existing.filter((name) => ![...optionalFiles, ...ignoreFiles].includes(name));
   if (conflicts.length > 0) {
     throw new AgentmaticError(
@@ -57,7 +61,17 @@ export function createProject(folder: string, runtime: RuntimeName): string[] {
     mkdirSync(dirname(join(folder, name)), { recursive: true });
     writeFileSync(join(folder, name), text);
   }
+  writeFileSync(join(folder, "Dockerfile"), createDockerfile(folder, runtime));
   return existing.filter((name) => !files.has(name));
+}
+
+function createDockerfile(folder: string, runtime: RuntimeName): string {
+  const inUse = (["pnpm", "yarn"] as const).find((name) => readLockfile(folder, name));
+  const packageManager = runtime === "node" ? (inUse ?? "npm") : runtime;
+  const plan = planImage({ folder, module: "agentmatic.config.ts", packageManager, isNewProject: true });
+  // The new .dockerignore excludes credentials only by name, and only in this folder.
+  const isContextFiltered = plan.externalPackages.length === 0 && plan.selection.credentials.length === 0;
+  return renderDockerfile(plan, { isContextFiltered });
 }
 
 function renderTemplates(runtime: RuntimeName): Map<string, string> {
@@ -79,6 +93,9 @@ function renderTemplates(runtime: RuntimeName): Map<string, string> {
       );
     }
   }
+  const prebuilt = "# The vendored package is prebuilt.\n!vendor/agentmatic/dist\n!vendor/agentmatic/console/dist\n";
+  files.set(".dockerignore", `${prebuilt}\n${renderDockerignore()}`);
+  files.set("compose.production.yaml", readFileSync(join(packageFolder, "deploy/compose/compose.yaml"), "utf8"));
   return files.set(".env", files.get(".env.example")!);
 }
 

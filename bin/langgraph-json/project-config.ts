@@ -36,6 +36,11 @@ export interface ProjectConfig {
   readonly unsupported: readonly UnsupportedKey[];
 }
 
+export interface ImageSettings {
+  readonly nodeVersion: string | undefined;
+  readonly dockerfileLines: readonly string[];
+}
+
 /** The file may have any name, such as langgraph.staging.json. */
 export function isProjectConfig(path: string): boolean {
   return path.endsWith(".json");
@@ -63,6 +68,15 @@ export function readProjectConfig(file: string): ProjectConfig {
     index: parseIndex(toSection("store.index", toSection("store", json.store).index), folder),
     unsupported: findUnsupportedKeys(json),
   };
+}
+
+/** Reads the keys that only `build` uses, so that a mistake in them does not stop a server. */
+export function readImageSettings(path: string): ImageSettings {
+  const json = toSection("the top level", readJson(path));
+  const nodeVersion = json.node_version?.toString();
+  if (nodeVersion !== undefined && !/^\d+(\.\d+){0,2}$/.test(nodeVersion))
+    throw configError("node_version", 'must be a version number, such as "24"');
+  return { nodeVersion, dockerfileLines: toStrings("dockerfile_lines", json.dockerfile_lines ?? undefined) ?? [] };
 }
 
 export function configError(key: string, problem: string): AgentmaticError {

@@ -14,8 +14,11 @@ export const routeGroups = ["assistants", "threads", "runs", "store", "meta"] as
 /** These keys switch off features that this server does not have. */
 const absentFeatures = ["disable_mcp", "disable_a2a", "disable_ui"];
 
+/** `build` applies the first two, and derives what the others say from the project. */
+const imageKeys = ["node_version", "dockerfile_lines", "dependencies", "image_distro"];
+
 const supportedBySection: ReadonlyMap<string, readonly string[]> = new Map([
-  ["", ["$schema", "graphs", "env", "auth", "http", "store"]],
+  ["", ["$schema", "graphs", "env", "auth", "http", "store", ...imageKeys]],
   ["auth", ["path", "disable_studio_auth"]],
   ["http", ["cors", ...routeGroups.map((group) => `disable_${group}`), ...absentFeatures]],
   [

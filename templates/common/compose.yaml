@@ -1,4 +1,5 @@
 # A cluster for local use: the workers have no authentication, and ports are published on loopback only.
+# compose.production.yaml runs the server and the console, with authentication.
 x-environment: &environment
   DATABASE_URL: postgres://agents:agents@postgres:5432/agents?agentmatic_region=eu-west-1
   AGENTMATIC_REGION: eu-west-1
@@ -6,6 +7,7 @@ x-environment: &environment
 x-service: &service
   build: .
   init: true
+  command: ["--listen", "0.0.0.0:9090", "--metrics", "0.0.0.0:9091"]
   env_file: .env
   environment: *environment
   stop_grace_period: 35s
@@ -31,7 +33,8 @@ services:
 
   backend:
     <<: *service
-    command: "{{run}} start"
+    entrypoint: "{{run}}"
+    command: start
     environment:
       <<: *environment
       AGENTMATIC_WORKERS: worker-1:9090,worker-2:9090

@@ -23,6 +23,9 @@ const quickFolders = [
  * the file has a line `// @tier quick`, `// @tier integration` or `// @tier both`.
  */
 export function isInCurrentTier(file: string): boolean {
+  // These tests need root, so only `npm run test:deploy` runs them.
+  if (file.startsWith("test/deploy/")) return currentTier === "deploy";
+  if (currentTier === "deploy") return false;
   if (currentTier === undefined) return true;
   const declared = /^\/\/ @tier (quick|integration|both)$/m.exec(readFileSync(join(root, file), "utf8"))?.[1];
   const tier = declared ?? (quickFolders.some((folder) => file.startsWith(`${folder}/`)) ? "quick" : "integration");

@@ -2,10 +2,8 @@ import { spawn } from "node:child_process";
 import { AgentmaticError } from "../../../src/errors.ts";
 
 /** Runs a program with inherited output. Throws `FailedPrecondition` if it is missing or fails. */
-export async function runBuildTool(program: string, args: readonly string[], input = ""): Promise<void> {
-  const child = spawn(program, args, { stdio: ["pipe", "inherit", "inherit"] });
-  child.stdin.on("error", () => {});
-  child.stdin.end(input);
+export async function runBuildTool(program: string, args: readonly string[]): Promise<void> {
+  const child = spawn(program, args, { stdio: ["ignore", "inherit", "inherit"] });
   const code = await new Promise<number>((done, fail) => {
     child.once("error", () =>
       fail(new AgentmaticError("FailedPrecondition", `${program} is not in PATH; install it to run this build`)),

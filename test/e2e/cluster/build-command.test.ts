@@ -5,8 +5,6 @@ import { mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from "node:
 import { tmpdir } from "node:os";
 import { delimiter, dirname, join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { imageArgs } from "../../../bin/commands/packaging/build-command.ts";
-import { containerFile } from "../../../bin/commands/packaging/container-file.ts";
 import { writeImportMap } from "../../../bin/commands/packaging/deno-import-map.ts";
 import { buildIfNeeded } from "../../../scripts/build.ts";
 import { run, start } from "../../support/process.ts";
@@ -90,12 +88,22 @@ test("the import map for Deno executables resolves ordinary TypeScript", async (
   expect((await run(deno, ["run", "--quiet", `--import-map=${importMap}`, "graphs.ts"], { cwd })).output).toBe("6\n");
 });
 
-test("generates the Containerfile in deploy/container and the image build arguments", async () => {
-  const file = await readFile(join(root, "deploy", "container", "Containerfile"), "utf8");
-  expect(containerFile("graphs.ts")).toBe(file);
-  const platforms = "linux/amd64,linux/arm64";
-  const args = ["build", "--file", "-", "--tag", "agents:1", "--platform", platforms, "."];
-  expect(imageArgs("agents:1", platforms)).toEqual(args);
+test("gives the build tool a Dockerfile, build secrets and a context without credentials", async () => {
+  const cwd = createProject({
+    ...{ "package.json": "{}", "graphs.ts": "", ".env": "AGENTMATIC_TOKENS=access", access: "" },
+    ...{ settings: "NPM_TOKEN=invented", ".npmrc": `_authToken=\${NPM_TOKEN}\n` },
+  });
+  const tool = join(createProject(), "tool");
+  await writeFile(tool, `#!/bin/sh\necho "$@"; cat "$3" "\${9#*src=}"; echo files: $(ls -A "\${10}")`, { mode: 0o755 });
+  const flags = ["--image=agents:1", "--platform=linux/arm64", `--with=${tool}`, "--env-file=settings"];
+  const { output } = await run(
+    process.execPath,
+    [join(root, "dist/bin/agentmatic.js"), "build", "graphs.ts", ...flags],
+    { cwd },
+  );
+  expect(output).toMatch(/--tag agents:1 --platform linux\/arm64 .*^FROM .*^_authToken=invented$/ms);
+  expect(output).toContain("files: graphs.ts package.json\n");
+  expect(existsSync(/--file (\S+)\/Dockerfile/.exec(output)![1]!)).toBe(false);
 });
 
 test.runIf(canIsolate)("the image's entry point and settings start a worker with the project's graphs", async () => {
@@ -106,7 +114,7 @@ test.runIf(canIsolate)("the image's entry point and settings start a worker with
   await symlink(join(root, "dist", "bin", "agentmatic-worker.js"), join(packages, ".bin", "agentmatic-worker"));
   await writeFile(join(app, "graphs.ts"), graphs);
   await writeFile(join(app, "tokens"), "app as-long-as-a-token-has-to-be read,run,work\n");
-  const file = containerFile("graphs.ts").replaceAll("/app", app);
+  const file = (await readFile(join(root, "deploy/container/Containerfile"), "utf8")).replaceAll("/app", app);
   const [env, entry, command] = ["ENV", "ENTRYPOINT", "CMD"].map(
     (instruction) => new RegExp(`^${instruction} (.*)$`, "m").exec(file)?.[1] ?? "",
   );

@@ -75,11 +75,15 @@ describe("the packed package", () => {
       "LICENSE",
       "README.md",
       "console",
+      "deploy",
       "dist",
       "package.json",
       "proto",
       "templates",
     ]);
+    // npm would silently leave out a symbolic link.
+    const chartFiles = (folder: string) => readdirSync(join(folder, "deploy/helm"), { recursive: true }).sort();
+    expect(chartFiles(installed)).toEqual(chartFiles(root));
     expect(readdirSync(join(installed, "console"))).toEqual(["dist"]);
     expect(readdirSync(join(installed, "console", "dist")).sort()).toEqual(["assets", "index.html", "licences.md"]);
     expect(readdirSync(join(installed, "dist")).sort()).toEqual(["adapters", "bin", "src"]);

@@ -20,7 +20,8 @@ it("serves a LangGraph project to separate users, restarts its worker and leaves
   await using child = server.child;
   const { apiUrl } = server;
   const [ada, bob] = [new Client({ apiUrl, apiKey: "key-of-ada" }), new Client({ apiUrl, apiKey: "key-of-bob" })];
-  expect(child.output).toContain("node_version");
+  expect(child.output).toContain("ui_config");
+  expect(child.output).not.toContain("node_version");
   expect(existsSync(join(cwd, ".agentmatic/serve.db"))).toBe(true);
 
   const { thread_id } = await ada.threads.create();

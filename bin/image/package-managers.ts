@@ -1,0 +1,109 @@
+/** Detects a project's package manager, and knows how each one installs production dependencies. */
+import { existsSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
+import type { Manifest } from "./package-layout.ts";
+
+export type PackageManagerName = "npm" | "pnpm" | "yarn" | "bun" | "deno";
+
+export interface Installation {
+  /** The lockfile's text, if there is one. */
+  readonly lock: string | undefined;
+  /** From the `packageManager` field. */
+  readonly version: string | undefined;
+  readonly omitDevelopment: boolean;
+  readonly hasLocalFolders: boolean;
+}
+
+interface PackageManager {
+  readonly runtime: RuntimeName;
+  readonly lockfiles: readonly string[];
+  /** Files that identify the package manager before the first installation, and that it reads. */
+  readonly configFiles: readonly string[];
+  installCommand(installation: Installation): string;
+}
+
+/** In order of precedence. pnpm and Yarn run through npx, because Node images have no Corepack from version 25. */
+export const packageManagers: Readonly<Record<PackageManagerName, PackageManager>> = {
+  npm: {
+    runtime: "node",
+    lockfiles: ["package-lock.json", "npm-shrinkwrap.json"],
+    configFiles: [],
+    installCommand: ({ lock, omitDevelopment }) =>
+      words("npm", lock === undefined ? "install" : "ci", omitDevelopment && "--omit=dev", "--no-audit --no-fund"),
+  },
+  pnpm: {
+    runtime: "node",
+    lockfiles: ["pnpm-lock.yaml"],
+    configFiles: ["pnpm-workspace.yaml", ".pnpmfile.cjs", ".pnpmfile.mjs"],
+    installCommand: ({ lock, version, omitDevelopment }) =>
+      words(
+        `npx --yes --package pnpm@${version ?? (/^lockfileVersion: '6/.test(lock ?? "") ? 8 : 10)} pnpm install`,
+        lock !== undefined && "--frozen-lockfile",
+        omitDevelopment && "--prod",
+      ),
+  },
+  yarn: {
+    runtime: "node",
+    lockfiles: ["yarn.lock"],
+    configFiles: [".yarnrc", ".yarnrc.yml", ".yarn"],
+    installCommand: yarnInstallCommand,
+  },
+  bun: {
+    runtime: "bun",
+    lockfiles: ["bun.lock", "bun.lockb"],
+    configFiles: ["bunfig.toml"],
+    installCommand: ({ lock, omitDevelopment }) =>
+      words("bun install", lock !== undefined && "--frozen-lockfile", omitDevelopment && "--production"),
+  },
+  deno: {
+    runtime: "deno",
+    lockfiles: ["deno.lock"],
+    configFiles: ["deno.json", "deno.jsonc"],
+    installCommand: ({ lock, omitDevelopment }) =>
+      words("deno install --node-modules-dir=auto", lock !== undefined && "--frozen", omitDevelopment && "--prod"),
+  },
+};
+
+export const packageManagerNames = Object.keys(packageManagers) as readonly PackageManagerName[];
+
+/** A lockfile decides. With several or none, the manifest and the configuration files do. */
+export function detectPackageManager(root: string, manifest: Manifest): PackageManagerName {
+  const locked = packageManagerNames.filter((name) => readLockfile(root, name));
+  const candidates = locked.length > 0 ? locked : packageManagerNames;
+  const scripts = Object.values(manifest.scripts ?? {}).filter((script) => script.includes("agentmatic"));
+  return (
+    candidates.find((name) => declaredVersion(manifest, name)) ??
+    candidates.find((name) => scripts.some((script) => script.startsWith(`${name} `))) ??
+    locked[0] ??
+    candidates.find((name) => packageManagers[name].configFiles.some((file) => existsSync(join(root, file)))) ??
+    "npm"
+  );
+}
+
+export function readLockfile(root: string, manager: PackageManagerName): { name: string; text: string } | undefined {
+  const name = packageManagers[manager].lockfiles.find((file) => existsSync(join(root, file)));
+  return name === undefined ? undefined : { name, text: readFileSync(join(root, name), "utf8") };
+}
+
+export function declaredVersion({ packageManager = "" }: Manifest, manager: PackageManagerName): string | undefined {
+  return new RegExp(`^${manager}@(\\d[\\w.-]*)`).exec(packageManager)?.[1];
+}
+
+function yarnInstallCommand({ lock, version: declared, omitDevelopment, hasLocalFolders }: Installation): string {
+  const version = declared ?? (lock?.includes("\n__metadata:") ? "4" : "1");
+  const major = Number.parseInt(version, 10);
+  if (major === 1) {
+    const yarn = `npx --yes --package yarn@${version} yarn`;
+    return words(yarn, "install", lock !== undefined && "--frozen-lockfile", omitDevelopment && "--production");
+  }
+  // Workers start without Yarn, so they cannot use Plug'n'Play.
+  const yarn = `YARN_NODE_LINKER=node-modules npx --yes --package @yarnpkg/cli-dist@${version} yarn`;
+  // The lockfile has a checksum of each local folder, which covers files that the image leaves out.
+  const install = words(yarn, "install", lock !== undefined && !hasLocalFolders && "--immutable");
+  return words(install, omitDevelopment && major >= 4 && `&& ${yarn} workspaces focus --all --production`);
+}
+
+function words(...parts: readonly (string | false)[]): string {
+  return parts.filter(Boolean).join(" ");
+}
