@@ -1,8 +1,10 @@
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { describe, expect, it } from "vitest";
+import { TypeSurface } from "../../integration/compatibility/type-surface.ts";
 import { root } from "../../support/imports.ts";
+import { releases } from "../../support/releases.ts";
 
 type Manifest = Record<string, unknown> & { version: string; exports: Record<string, unknown> };
 
@@ -37,6 +39,18 @@ describe("the export snapshot", () => {
     const module = (await import(pathToFileURL(join(root, jsr.exports[entry] ?? "")).href)) as object;
     expect(Object.keys(module).sort()).toEqual(surface[entry]);
   });
+});
+
+it("the signature report is up to date (npm run surface)", () => {
+  using types = new TypeSurface(root);
+  expect(types.reportSignatures()).toBe(readFileSync(join(import.meta.dirname, "signatures.txt"), "utf8"));
+});
+
+it("the deployment manifests name this version, which no release has", () => {
+  const files = globSync("deploy/**/*.{yaml,hcl}", { cwd: root }).map((file) => readFileSync(join(root, file), "utf8"));
+  const named = files.join("\n").match(/(?<=^version: |appVersion: |newTag: |agentmatic-worker:)\d+\.\d+\.\d+/gm);
+  expect(new Set(named)).toEqual(new Set([npm.version]));
+  expect(releases).not.toContain(npm.version);
 });
 
 function readJson(name: string): unknown {

@@ -4,11 +4,9 @@ import { createRequire } from "node:module";
 import { join, resolve } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { root } from "../../support/imports.ts";
+import type { Release } from "../../support/releases.ts";
 
-/** What `record-release.ts` recorded from the release. Never edit these files to make a test pass. */
-export const releaseFixtures: string = join(root, "test", "fixtures", "release-0.1.0");
-
-const entries = [
+const allEntries = [
   ".",
   "./cluster",
   "./http",
@@ -49,11 +47,13 @@ export async function importFrom(checkout: string, file: string) {
   return createRequire(import.meta.url)(resolve(checkout, file));
 }
 
-export function readFixture(name: string): string {
-  return gunzipSync(readFileSync(join(releaseFixtures, name))).toString();
+/** Reads what `record-release.ts` recorded from a release. Never edit these files to make a test pass. */
+export function readFixture(release: Release, name: string): string {
+  const bytes = readFileSync(join(root, "test", "fixtures", `release-${release}`, name));
+  return (name.endsWith(".gz") ? gunzipSync(bytes) : bytes).toString();
 }
 
-export async function loadPublicApi(checkout: string): Promise<PublicApi> {
+export async function loadPublicApi(checkout: string, entries: readonly string[] = allEntries): Promise<PublicApi> {
   const files = readEntryPoints(checkout);
   const api = {};
   for (const entry of entries) Object.assign(api, await importFrom(checkout, files.get(entry)!));

@@ -16,18 +16,21 @@ import { TypeSurface } from "./type-surface.ts";
 const internalPaths = [
   /^\. MemoryStore /,
   /^\. Plan (?!(name|version|nodes|channels)$)/,
-  / (binder|gateways|callSpan|checkRegion)$/,
+  / (binder|enforcer|onInterrupted|gateways|callSpan|checkRegion)$/,
   /^\. SupervisedAgent own$/,
   /\wSaver opener$/,
   / (WorkerServer endpoint|Telemetry spans|ClusterOptions transport dial|RunsEnv Variables|createOperationsApp \(\)) /,
 ];
-const implementedByUsers = ["Saver", "Cache", "Logger", "Ports", "Clock", "Timers"];
 
 const [checkout, output] = process.argv.slice(2).map((path) => resolve(path));
 if (!checkout || !output) throw new Error("Usage: record-release.ts CHECKOUT OUTPUT");
 mkdirSync(output, { recursive: true });
 const recorders: Record<string, () => Promise<string>> = {
   "surface.json": async () => `${JSON.stringify(await recordSurface(checkout), null, 2)}\n`,
+  "signatures.txt": async () => {
+    using surface = new TypeSurface(checkout);
+    return surface.reportSignatures();
+  },
   "memory-saver.js.gz": () => bundleMemorySaver(checkout),
   "peers.json.gz": async () => JSON.stringify(await recordPeerDirectories(checkout)),
 };
@@ -50,7 +53,9 @@ async function recordSurface(checkout: string): Promise<object> {
   return {
     types: Object.fromEntries(types.map(([path, names]) => [path, names.join(" ")]).sort()),
     requiredMembers: Object.fromEntries(
-      implementedByUsers.map((name) => [name, surface.requiredMembers(".", name).join(" ")]),
+      surface
+        .listInterfaces()
+        .map(([entry, name]) => [`${entry} ${name}`, surface.requiredMembers(entry, name).join(" ")]),
     ),
     runtime,
   };

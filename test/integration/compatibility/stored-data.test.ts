@@ -6,6 +6,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest"
 import type { Saver } from "../../../src/mod.ts";
 import type * as dataApi from "../../support/data-api.ts";
 import { root } from "../../support/imports.ts";
+import { releases } from "../../support/releases.ts";
 import { integrationOnly } from "../../support/tier.ts";
 import { importFrom, loadPublicApi, readFixture } from "./checkout.ts";
 import {
@@ -33,8 +34,11 @@ beforeEach(() => {
   app = createSampleApp(api, saver);
 });
 
-describe.each(["sqlite", ...integrationOnly(["postgres", "redis", "s3"])])("%s data written by the release", (name) => {
-  const fixture = JSON.parse(readFixture(`${name}.json.gz`)) as StoreFixture;
+const stores = ["sqlite", ...integrationOnly(["postgres", "redis", "s3"])];
+const dumps = releases.flatMap((release) => stores.map((name) => [name, release] as const));
+
+describe.each(dumps)("%s data written by %s", (name, release) => {
+  const fixture = JSON.parse(readFixture(release, `${name}.json.gz`)) as StoreFixture;
   const cleanup = new AsyncDisposableStack();
 
   beforeAll(async () => {
@@ -74,16 +78,19 @@ describe.each(["sqlite", ...integrationOnly(["postgres", "redis", "s3"])])("%s d
   testInterruptedThreads();
 });
 
-describe("a saver written against the release", () => {
+describe.each(releases)("a saver written against %s", (release) => {
   beforeAll(async () => {
     const released = {} as Pick<typeof api, "MemorySaver">;
-    compileFunction(readFixture("memory-saver.js.gz"), ["exports", "InstalledError"])(released, api.AgentmaticError);
+    compileFunction(readFixture(release, "memory-saver.js.gz"), ["exports", "InstalledError"])(
+      released,
+      api.AgentmaticError,
+    );
     saver = Object.assign(new released.MemorySaver({ region }), { kind: "custom", shared: true });
     await writeInterruptedThreads(api, saver);
   });
 
   test("receives documents with the released field names", async () => {
-    const { documentFields } = JSON.parse(readFixture("sqlite.json.gz")) as StoreFixture;
+    const { documentFields } = JSON.parse(readFixture(release, "sqlite.json.gz")) as StoreFixture;
     expect(await listDocumentFields(saver)).toEqual(expect.arrayContaining(documentFields));
   });
 

@@ -1,37 +1,46 @@
-/** Every public name of the release must still exist. Additions are allowed. */
-import { readFileSync } from "node:fs";
-import { join } from "node:path";
+/** Every public name of every release must still exist. Additions are allowed. */
 import { afterAll, describe, expect, test } from "vitest";
 import { root } from "../../support/imports.ts";
-import { releaseFixtures } from "./checkout.ts";
+import { releases } from "../../support/releases.ts";
+import { readFixture } from "./checkout.ts";
 import { runtimeSurfaces } from "./runtime-surface.ts";
 import { TypeSurface } from "./type-surface.ts";
 
-const released = JSON.parse(readFileSync(join(releaseFixtures, "surface.json"), "utf8")) as {
+interface RecordedSurface {
   types: Record<string, string>;
+  /** By entry point and interface. The root entry point may be left out. */
   requiredMembers: Record<string, string>;
   runtime: Record<string, string[]>;
-};
+}
 
-describe("released types", { timeout: 120_000 }, () => {
-  const surface = new TypeSurface(root);
-  afterAll(() => surface[Symbol.dispose]());
+const recorded = releases.map((release) => ({
+  release,
+  ...(JSON.parse(readFixture(release, "surface.json")) as RecordedSurface),
+}));
+const surface = new TypeSurface(root);
+afterAll(() => surface[Symbol.dispose]());
 
+describe.each(recorded)("the types of $release", ({ types, requiredMembers }) => {
   test("keep their exports, methods, options and literal values", () => {
-    const missing = Object.entries(released.types).flatMap(([path, names]) =>
+    const missing = Object.entries(types).flatMap(([path, names]) =>
       difference(names.split(" "), surface.namesAt(path)).map((name) => `${path} ${name}`),
     );
     expect(missing).toEqual([]);
   });
 
-  test.each(Object.entries(released.requiredMembers))("%s has no new required member", (name, members) => {
-    expect(difference(surface.requiredMembers(".", name), members.split(" "))).toEqual([]);
+  test("gain no required member, which would break implementations and mocks", () => {
+    const added = Object.entries(requiredMembers).flatMap(([path, members]) => {
+      const [name = "", entry = "."] = path.split(" ").reverse();
+      return difference(surface.requiredMembers(entry, name), members.split(" ")).map((member) => `${path}.${member}`);
+    });
+    expect(added).toEqual([]);
   });
 });
 
-test.each(Object.entries(released.runtime))("released %s still exist", { timeout: 120_000 }, async (kind, names) => {
+test.each(Object.entries(runtimeSurfaces))("released %s still exist", async (kind, list) => {
+  const names = recorded.flatMap(({ runtime }) => runtime[kind]!);
   expect(names.length).toBeGreaterThan(0);
-  expect(difference(names, await runtimeSurfaces[kind]!(root))).toEqual([]);
+  expect(difference(names, await list(root))).toEqual([]);
 });
 
 function difference(names: readonly string[], others: readonly string[]): string[] {

@@ -18,6 +18,8 @@ import { readEntryPoints } from "./checkout.ts";
 type Members = Map<string, Type[]>;
 
 const maxPathLength = 6;
+/** Values of TypeScript's `TypeFormatFlags`. */
+const [noTruncation, inTypeAlias] = [1, 1 << 23];
 
 export class TypeSurface implements Disposable {
   readonly #api: API;
@@ -40,8 +42,27 @@ export class TypeSurface implements Disposable {
   /** Returns the members that an implementation of an exported interface must have. */
   requiredMembers(entry: string, name: string): string[] {
     const [type] = this.#membersAt([entry]).get(name)!;
-    const properties = this.#project.checker.getPropertiesOfType(type!);
+    const properties = this.#project.checker.getPropertiesOfType(type!).filter(isListed);
     return properties.filter(({ flags }) => !(flags & SymbolFlags.Optional)).map(({ name }) => name);
+  }
+
+  /** Lists the exported interfaces. */
+  listInterfaces(): [entry: string, name: string][] {
+    return [...this.#entries.keys()].flatMap((entry) =>
+      this.#symbolsOf(entry)
+        .filter(([, { flags }]) => flags & SymbolFlags.Interface)
+        .map(([name]): [string, string] => [entry, name]),
+    );
+  }
+
+  /** Prints the type of every export and of its members, one on each line. Members tagged as internal are left out. */
+  reportSignatures(): string {
+    const lines = [...this.#entries.keys()].flatMap((entry) =>
+      this.#symbolsOf(entry).flatMap(([name, symbol]) =>
+        this.#describe(symbol).map((text) => `${entry} ${name}${text}`),
+      ),
+    );
+    return `${lines.sort().join("\n")}\n`;
   }
 
   /** Walks the surface breadth first, so that each type is listed once, under its shortest path. */
@@ -78,17 +99,54 @@ export class TypeSurface implements Disposable {
     return members;
   }
 
-  #exportsOf(entry: string): Members {
+  #symbolsOf(entry: string): [name: string, symbol: TsSymbol][] {
     const { checker, program } = this.#project;
-    const members: Members = new Map();
     const file = this.#entries.get(entry);
     const module = file && checker.getSymbolAtLocation(program.getSourceFile(file)!);
-    for (const exported of module ? checker.getExportsOfModule(module) : []) {
-      const symbol = exported.flags & SymbolFlags.Alias ? checker.getAliasedSymbol(exported) : exported;
+    return (module ? checker.getExportsOfModule(module) : []).map((exported) => [
+      exported.name,
+      exported.flags & SymbolFlags.Alias ? checker.getAliasedSymbol(exported) : exported,
+    ]);
+  }
+
+  #describe(symbol: TsSymbol): string[] {
+    const { checker } = this.#project;
+    const print = (type: Type | undefined, flags = 0) => checker.typeToString(type!, undefined, noTruncation | flags);
+    const describeMembers = (type: Type, separator: string) => [
+      ...checker
+        .getPropertiesOfType(type)
+        .filter((member) => isListed(member) && !member.getJsDocTags(checker).some(({ name }) => name === "internal"))
+        .map(
+          (member) =>
+            `${separator}${member.name}${member.flags & SymbolFlags.Optional ? "?" : ""}: ${print(checker.getTypeOfSymbol(member))}`,
+        ),
+      ...[SignatureKind.Call, SignatureKind.Construct]
+        .flatMap((kind) => checker.getSignaturesOfType(type, kind))
+        .map((signature) => {
+          const parameters = signature
+            .getParameters()
+            .map((each) => `${each.name}: ${print(checker.getTypeOfSymbol(each))}`);
+          return `(${parameters.join(", ")}): ${print(checker.getReturnTypeOfSignature(signature))}`;
+        }),
+    ];
+    const lines: string[] = [];
+    if (symbol.flags & SymbolFlags.TypeAlias)
+      lines.push(` = ${print(checker.getDeclaredTypeOfSymbol(symbol), inTypeAlias)}`);
+    else if (symbol.flags & SymbolFlags.Type)
+      lines.push(...describeMembers(checker.getDeclaredTypeOfSymbol(symbol), "#"));
+    if (symbol.flags & SymbolFlags.Class) lines.push(...describeMembers(checker.getTypeOfSymbol(symbol)!, "."));
+    else if (symbol.flags & SymbolFlags.Value) lines.push(`: ${print(checker.getTypeOfSymbol(symbol))}`);
+    return lines;
+  }
+
+  #exportsOf(entry: string): Members {
+    const { checker } = this.#project;
+    const members: Members = new Map();
+    for (const [name, symbol] of this.#symbolsOf(entry)) {
       const types: Type[] = [];
       if (symbol.flags & SymbolFlags.Type) types.push(checker.getDeclaredTypeOfSymbol(symbol));
       if (symbol.flags & SymbolFlags.Value) types.push(checker.getTypeOfSymbol(symbol)!);
-      members.set(exported.name, types);
+      members.set(name, types);
     }
     return members;
   }
@@ -104,8 +162,7 @@ export class TypeSurface implements Disposable {
         continue;
       }
       for (const property of checker.getPropertiesOfType(type)) {
-        const isHidden = /[#@\s]|^prototype$/.test(property.name);
-        if (!isHidden && !isThirdParty(property)) add(property.name, checker.getTypeOfSymbol(property));
+        if (isListed(property)) add(property.name, checker.getTypeOfSymbol(property));
       }
       for (const kind of [SignatureKind.Call, SignatureKind.Construct]) {
         const prefix = kind === SignatureKind.Construct ? "new" : "";
@@ -130,6 +187,10 @@ export class TypeSurface implements Disposable {
     }
     return type.isObjectType() || type.isStringLiteralType() ? [type] : [];
   }
+}
+
+function isListed(member: TsSymbol): boolean {
+  return !/[#@\s]|^prototype$/.test(member.name) && !isThirdParty(member);
 }
 
 function isThirdParty(symbol: TsSymbol | undefined): boolean {

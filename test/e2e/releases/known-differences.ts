@@ -1,0 +1,37 @@
+/**
+ * The released tests that fail against this checkout, by reason. An entry matches the start of a title. Add one only if
+ * the test asserts wording, internals or a wrong result: if a correct program would notice the change, fix the change.
+ */
+import type { Release } from "../../support/releases.ts";
+
+export const knownDifferences: Record<Release, Record<string, readonly string[]>> = {
+  "0.1.0": {
+    "mocks an internal module": ["features/runner-import:"],
+    "compares all details of an error, which gained `field`": ["unit/graph/builder: a node's options out of bounds"],
+    "expects a default that 0.2.0 changed, and that an option restores": [
+      "unit/agent/http: a service that fails again and again",
+      "unit/agent/http: an answer that breaks off",
+      "unit/agent/mcp: a server on stdio that dies",
+      "unit/agent/supervisor: what an agent says is cut",
+    ],
+    "matches wording": [
+      "features/shared-limit: a model's calls and tokens",
+      "unit/agent/mcp: a result is told as what it is: an error without a word",
+      "unit/agent/mcp: a result is told as what it is: too much",
+      "unit/agent/mcp: an unknown tool",
+      "unit/agent/mcp: when its time is over",
+      "unit/agent/nested: an error inside",
+      "unit/agent/react: a tool that is not there",
+      "unit/agent/steps: an agent's own maxSteps",
+      "unit/agent/supervisor: a model that only hands out work",
+      "unit/agent/supervisor: an agent that calls its own supervisor",
+      "unit/agent/supervisor: an agent that remembers",
+      "unit/agent/supervisor: an unknown agent",
+      "unit/functional/caught: of a stored error",
+      "unit/testing/crash: a graph that does not",
+    ],
+  },
+  "0.2.0": {
+    "mocks an internal module": ["integration/features/runner-import:"],
+  },
+};

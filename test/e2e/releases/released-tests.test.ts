@@ -1,0 +1,50 @@
+// @isolate loads other releases of the package
+/** Runs each release's own tests of the public API against this checkout. */
+import { join } from "node:path";
+import { describe, expect, test } from "vitest";
+import { type Release, releases } from "../../support/releases.ts";
+import { isLong } from "../../support/seed.ts";
+import { knownDifferences } from "./known-differences.ts";
+import { ReleasedSuite } from "./released-suite.ts";
+
+/** Patterns below the release's `test/`. A long run executes every group but `sample`. */
+const groups: Record<Release, Record<string, readonly string[]>> = {
+  "0.1.0": {
+    sample: ["features/{human,streaming}", "unit/agent/{approval,react}"],
+    features: ["features/*"],
+    units: ["unit/*/*", "unit/{options,ports}"],
+    servers: ["rpc/*", "langgraph/*"],
+  },
+  "0.2.0": {
+    sample: [
+      "integration/features/{busy-thread,durable-waits,interrupts,rollback,streaming,subgraphs,time-travel}",
+      "integration/langgraph-api/{request-guards,runs-and-replicas}",
+      "integration/rpc/runs-http",
+      "unit/agent/{react-agent,residency,tools/approval}",
+    ],
+    features: ["integration/features/*"],
+    units: ["unit/*/**/*", "unit/{deprecated-aliases,option-validation,system-ports}"],
+    servers: ["integration/{langgraph,langgraph-api,rpc}/*", "e2e/serve/*"],
+    stores: ["integration/conformance/**/*"],
+    clusters: ["e2e/cluster/*"],
+  },
+};
+const timeoutMs = isLong ? 3_600_000 : 600_000;
+
+describe.each(releases)("the tests of %s", (release) => {
+  const selected = Object.entries(groups[release]).filter(([name]) => isLong !== (name === "sample"));
+  const known = Object.values(knownDifferences[release]).flat();
+  const setupFiles = release === "0.1.0" ? [join(import.meta.dirname, "ignore-wording.ts")] : [];
+
+  test.each(selected)("%s", { timeout: timeoutMs + 60_000 }, async (_name, patterns) => {
+    using suite = new ReleasedSuite(release, setupFiles);
+    const files = patterns.map((pattern) => suite.listPublicTests(pattern));
+    expect(files).not.toContainEqual([]);
+    const results = await suite.run(files.flat(), timeoutMs);
+    const failures = results
+      .filter(({ title, failure }) => failure && !known.some((start) => title.startsWith(start)))
+      .map(({ title, failure }) => `${title}\n${failure?.replace(/\n +at .*node_modules.*/g, "")}`);
+    if (failures.length > 0) expect.fail(failures.join("\n\n"));
+    expect(results.length).toBeGreaterThanOrEqual(files.flat().length);
+  });
+});

@@ -1,0 +1,42 @@
+/** The released versions, whose sources come from this repository's history. */
+import { execFileSync, spawnSync } from "node:child_process";
+import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { withInstallLock } from "../../scripts/install-lock.ts";
+import { root } from "./imports.ts";
+
+const commits = {
+  "0.1.0": "e90907ec14f8da266cf138a7f99bd1d8ade1d5c5",
+  "0.2.0": "892e0b954fc8ab80d0e76b2cbf0ad5b72c06af40",
+} as const;
+
+export type Release = keyof typeof commits;
+
+/** Oldest first. */
+export const releases = Object.keys(commits) as readonly Release[];
+
+/** Inside the repository, so that a release finds its dependencies in this checkout's node_modules. */
+const releasesFolder = join(root, ".agentmatic", "releases");
+
+/** Returns the folder of a release's unmodified sources, which all tests share. */
+export function checkoutRelease(release: Release): string {
+  const folder = join(releasesFolder, release);
+  withInstallLock(`release-${release}`, () => {
+    if (!existsSync(folder)) renameSync(extractRelease(release), folder);
+  });
+  return folder;
+}
+
+/** Extracts a release into a new folder, which the caller must remove. */
+export function extractRelease(release: Release): string {
+  const commit = commits[release];
+  if (spawnSync("git", ["cat-file", "-e", commit], { cwd: root }).status !== 0)
+    throw new Error(`Release ${release} is commit ${commit}, which this clone lacks. Run "git fetch --unshallow".`);
+  mkdirSync(releasesFolder, { recursive: true });
+  const folder = mkdtempSync(join(releasesFolder, `${release}-`));
+  const archive = join(folder, "release.tar");
+  execFileSync("git", ["archive", "--output", archive, commit], { cwd: root });
+  execFileSync("tar", ["-xf", archive], { cwd: folder });
+  rmSync(archive);
+  return folder;
+}
