@@ -9,7 +9,7 @@ import { toTimestamp } from "./iso-timestamp.ts";
 import type { ApiCall, ApiEnv } from "./request/api-call-context.ts";
 import { ignoreDenied, ignoreNotFound, notFound } from "./request/api-errors.ts";
 import { type AuthFilter, hasEntries, matchesFilter } from "./request/metadata-filters.ts";
-import { pageResponse, readPage, sortAndSlice } from "./request/paging.ts";
+import { countMatches, readPage, sortedPageResponse } from "./request/paging.ts";
 import { RequestFields, readFields } from "./request/request-fields.ts";
 import { toStoredId } from "./request/zone-prefixed-ids.ts";
 import { toSubmitRequest } from "./runs/to-submit-request.ts";
@@ -34,11 +34,10 @@ export function cronRoutes(): Hono<ApiEnv> {
   );
   app.post("/runs/crons/search", async (c) => {
     const fields = await readFields(c.req.raw);
-    const found = await searchCrons(c.var.call, fields);
-    return pageResponse(sortAndSlice(found, fields), found.length, fields);
+    return await sortedPageResponse(searchCrons(c.var.call, fields), fields);
   });
   app.post("/runs/crons/count", async (c) =>
-    Response.json((await searchCrons(c.var.call, await readFields(c.req.raw))).length),
+    Response.json(await countMatches(searchCrons(c.var.call, await readFields(c.req.raw)))),
   );
   app.patch("/runs/crons/:id", async (c) => {
     const { call } = c.var;
@@ -157,7 +156,7 @@ async function toScheduleRequest(
   });
 }
 
-async function searchCrons(call: ApiCall, fields: RequestFields): Promise<object[]> {
+async function* searchCrons(call: ApiCall, fields: RequestFields): AsyncGenerator<object, void> {
   const assistant = fields.string("assistant_id");
   const wanted = omitUndefined({
     assistant_id: assistant && resolveAssistantId(call, assistant),
@@ -166,14 +165,16 @@ async function searchCrons(call: ApiCall, fields: RequestFields): Promise<object
   });
   const query = { ...wanted, metadata: fields.object("metadata") ?? {}, ...readPage(fields) };
   const filter = await call.auth.authorize("crons:search", query);
-  const schedules = new Map((await call.runs.schedules()).map((schedule) => [schedule.scheduleId, schedule]));
-  const found: object[] = [];
-  for (const cron of await call.records.list<Cron>("crons")) {
-    if (!matchesFilter(cron.metadata, filter) || !hasEntries(cron.metadata, query.metadata)) continue;
-    const wire = toWireCron(cron, schedules.get(toStoredId(call, cron.cron_id)));
-    if (hasEntries(wire, wanted) && (await mayUseThread(call, cron, "read", filter))) found.push(wire);
+  for await (const cron of call.records.search<Cron>("crons", filter)) {
+    if (!hasEntries(cron.metadata, query.metadata) || !(await mayUseThread(call, cron, "read", filter))) continue;
+    const scheduleId = toStoredId(call, cron.cron_id);
+    const schedules = await call.runs.schedules(undefined, { scheduleId });
+    const wire = toWireCron(
+      cron,
+      schedules.find((schedule) => schedule.scheduleId === scheduleId),
+    );
+    if (hasEntries(wire, wanted)) yield wire;
   }
-  return found;
 }
 
 function toWireCron(cron: Cron, schedule: ScheduleView | undefined): object {

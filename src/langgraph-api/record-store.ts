@@ -3,26 +3,35 @@
  * and erasure apply to them. They belong to a reserved tenant, which hides them from graphs and from the store routes.
  */
 
+import { AgentmaticError } from "../errors.ts";
+import { itemKey, namespaceKeyPrefix } from "../long-term-store/item-record.ts";
 import type { ItemScope, ItemsApi, PutItemRequest } from "../run/api/thread-search-and-store-api.ts";
 import { ownerInTenant } from "../run/owner.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import { retryOnConflict } from "../run/store/document-scans-and-updates.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
-import { scanPages, take } from "./request/paging.ts";
+import { metadataOf, type RecordIndex } from "./record-index.ts";
+import { type AuthFilter, matchesFilter } from "./request/metadata-filters.ts";
+import { scanPages } from "./request/paging.ts";
 
 type Collection = "assistants" | "crons" | "streamed-messages";
 
-const pageSize = 1_000;
+const pageSize = 100;
 
 export class RecordStore {
   readonly #items: ItemsApi;
   readonly #scope: ItemScope;
   readonly #owner: string;
   readonly #context: CallerContext;
+  readonly #index: RecordIndex | undefined;
 
-  /** @param items Must not be restricted to a tenant. */
-  constructor(items: ItemsApi, { tenant, ...scope }: ItemScope, context: CallerContext) {
+  /**
+   * @param items Must not be restricted to a tenant.
+   * @param index Absent if the server has no direct access to the store.
+   */
+  constructor(items: ItemsApi, { tenant, ...scope }: ItemScope, context: CallerContext, index?: RecordIndex) {
+    this.#index = index;
     this.#items = items;
     this.#scope = { ...scope, tenant: langgraphTenant };
     this.#owner = `tenant:${tenant ?? ""}`;
@@ -34,14 +43,17 @@ export class RecordStore {
     return item?.value as T | undefined;
   }
 
-  put(
+  async put(
     collection: Collection,
     key: string,
     record: object,
     options: Pick<PutItemRequest, "ttlMs" | "ifUpdatedAtMs"> = {},
   ): Promise<void> {
     const item = { namespace: [collection, this.#owner], key, value: record as JsonObject, ...options };
-    return this.#items.putItem({ ...this.#scope, ...item, context: this.#context });
+    await this.#items.putItem({ ...this.#scope, ...item, context: this.#context });
+    if (collection === "streamed-messages") return;
+    // The record is stored, so a failure only leaves the read to the next search.
+    await this.#index?.refresh(itemKey(this.#scope.zone ?? "", langgraphTenant, item.namespace, key)).catch(() => {});
   }
 
   /** Stores the result of `build`, and calls it again if another request changed the record meanwhile. */
@@ -59,14 +71,32 @@ export class RecordStore {
     return this.#items.deleteItem({ ...this.#scope, namespace: [collection, this.#owner], key });
   }
 
-  list<T>(collection: Collection): Promise<T[]> {
-    const query = { ...this.#scope, prefix: [collection, this.#owner], limit: pageSize };
-    return take(
-      scanPages(async (after = "0") => {
-        const offset = Number(after);
-        const items = await this.#items.searchItems({ ...query, offset });
-        return [items.map(({ value }) => value as T), items.length < pageSize ? undefined : String(offset + pageSize)];
-      }),
-    );
+  /** Yields the records whose metadata matches. Each may take megabytes, so callers must not collect them. */
+  async *search<T extends object>(collection: Collection, filter: AuthFilter): AsyncGenerator<T, void> {
+    const candidates = this.#index ? this.#lookUp(this.#index, collection, filter) : this.#scan(collection);
+    for await (const record of candidates) if (matchesFilter(metadataOf(record), filter)) yield record as T;
   }
+
+  async *#lookUp(index: RecordIndex, collection: Collection, filter: AuthFilter): AsyncGenerator<object, void> {
+    const keyPrefix = namespaceKeyPrefix(this.#scope.zone ?? "", langgraphTenant, [collection, this.#owner]);
+    for await (const key of index.find(keyPrefix, filter)) {
+      const record = await this.get<object>(collection, key).catch(ignoreWithheld);
+      if (record) yield record;
+    }
+  }
+
+  #scan(collection: Collection): AsyncGenerator<object, void> {
+    const query = { ...this.#scope, prefix: [collection, this.#owner], limit: pageSize };
+    return scanPages(async (after = "0") => {
+      const offset = Number(after);
+      const items = await this.#items.searchItems({ ...query, offset });
+      return [items.map(({ value }) => value), items.length < pageSize ? undefined : String(offset + pageSize)];
+    });
+  }
+}
+
+/** Searches omit the records whose residency rule excludes the reader. */
+export function ignoreWithheld(thrown: unknown): undefined {
+  if (AgentmaticError.is(thrown, "ResidencyViolation") && thrown.details.filter === "residency") return undefined;
+  throw thrown;
 }

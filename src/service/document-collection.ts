@@ -59,18 +59,24 @@ export class DocumentCollection<T> {
     }
   }
 
-  /** Returns values in key order. Skips those that are corrupt, or need a newer release or a missing encryption key. */
+  /** Returns all readable values in key order. */
   async values(): Promise<readonly T[]> {
     const values: T[] = [];
-    for await (const document of eachDocument(this.#documents, this.#prefix, { strict: false })) {
+    const documents = eachDocument(this.#documents, this.#prefix, { strict: false });
+    for await (const value of this.decodeEach(documents)) values.push(value);
+    return values;
+  }
+
+  /** Skips the documents that are corrupt, or need a newer release or a missing encryption key. */
+  async *decodeEach(documents: AsyncIterable<StoredDocument>): AsyncGenerator<T, void> {
+    for await (const document of documents) {
       try {
-        values.push(this.decode(document).value);
+        yield this.decode(document).value;
       } catch (thrown) {
         if (AgentmaticError.is(thrown, "DataLoss"))
           this.#options.logger?.log("error", "Skipped a corrupt document; replace or delete it", { key: document.key });
       }
     }
-    return values;
   }
 
   /** Writes the value if the stored entry still matches `expected` (null means absent). Returns undefined on a conflict. */

@@ -34,6 +34,7 @@ import type {
   RunsApi,
   RunsPage,
   RunView,
+  ScheduleHints,
   ScheduleRequest,
   ScheduleView,
   StateRequest,
@@ -138,6 +139,7 @@ export class RunsService implements RunsApi {
       documents,
       runs: this,
       ports,
+      zones: async () => [...(documents.zones?.keys() ?? new Set(["", (await documents.identity()).zone]))],
       beforePut: (view) => enforcer.checkSchedule(view),
     });
     const route = (webhook: Webhook) => chainWebhooks.route(webhook);
@@ -398,9 +400,9 @@ export class RunsService implements RunsApi {
     return this.#schedules.remove(scheduleId);
   }
 
-  async schedules(): Promise<readonly ScheduleView[]> {
+  async schedules(_signal?: AbortSignal, hints?: ScheduleHints): Promise<readonly ScheduleView[]> {
     const { enforcer } = this.#coordinator;
-    return await redactSchedules(await this.#schedules.list(), enforcer, (rule) => enforcer.isInside(rule));
+    return await redactSchedules(await this.#schedules.list(hints), enforcer, (rule) => enforcer.isInside(rule));
   }
 
   get #saver(): Saver {

@@ -6,19 +6,20 @@
 import { Cron } from "croner";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Ports } from "../ports.ts";
+import { findDocument, findLinkedDocuments } from "../records/declared-documents.ts";
 import { DueDocuments } from "../records/due-documents.ts";
 import { IndexRepair } from "../records/index-repair.ts";
-import type { RunsApi, ScheduleRequest, ScheduleView } from "../run/api/runs-api.ts";
+import type { RunsApi, ScheduleHints, ScheduleRequest, ScheduleView } from "../run/api/runs-api.ts";
 import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
-import { checkId, zoneOf } from "../run/ids.ts";
+import { checkId, zoned, zoneOf } from "../run/ids.ts";
 import { checkRunOptions } from "../run/request/build-run-spec.ts";
 import { checkContext, checkCount, checkOneOf } from "../run/request/field-validators.ts";
 import { normalizeScheduledRun, scheduledRunId } from "../run/request/normalize-scheduled-run.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
 import { whenBusyNames } from "../run/runner-interface.ts";
 import { storeOf } from "../run/store/document-index.ts";
-import { retryOnConflict } from "../run/store/document-scans-and-updates.ts";
-import { type DocumentStore, documentConflict } from "../run/store/document-store-interface.ts";
+import { eachDocument, retryOnConflict } from "../run/store/document-scans-and-updates.ts";
+import { type DocumentStore, documentConflict, type StoredDocument } from "../run/store/document-store-interface.ts";
 import { neverMs, schedulePrefix, upgradeSchedule } from "../run/store/schedule-documents.ts";
 import { DocumentCollection, type DocumentEntry } from "./document-collection.ts";
 
@@ -26,6 +27,8 @@ export interface SchedulesOptions {
   readonly documents: DocumentStore;
   readonly runs: Pick<RunsApi, "submit">;
   readonly ports: Ports;
+  /** The zones that schedule IDs may have. Without it, a tenant's listing reads all schedules. */
+  readonly zones?: () => Promise<readonly string[]>;
   /** May throw to reject a valid schedule before it is stored. */
   readonly beforePut?: (schedule: ScheduleView) => Promise<void>;
 }
@@ -116,8 +119,27 @@ export class Schedules {
     await this.#repair.step(storeOf(this.#options.documents, threadId));
   }
 
-  async list(): Promise<readonly ScheduleView[]> {
-    return (await this.#collection.values()).map(upgradeSchedule);
+  async list(hints: ScheduleHints = {}): Promise<readonly ScheduleView[]> {
+    const views: ScheduleView[] = [];
+    for await (const stored of this.#collection.decodeEach(this.#find(hints))) {
+      const view = upgradeSchedule(stored);
+      const { input: _input, settings: _settings, ...run } = view.run;
+      views.push(hints.omitInput ? { ...view, run } : view);
+    }
+    return views;
+  }
+
+  async *#find({ scheduleId, threadId, tenant }: ScheduleHints): AsyncGenerator<StoredDocument, void> {
+    const { documents, zones } = this.#options;
+    if (scheduleId !== undefined) {
+      const found = await findDocument(documents, schedulePrefix + scheduleId);
+      if (found) yield found;
+    } else if (threadId !== undefined) {
+      yield* (await findLinkedDocuments(documents, threadId)).filter(({ key }) => key.startsWith(schedulePrefix));
+    } else {
+      const ranges = tenant === undefined || !zones ? [""] : (await zones()).map((zone) => zoned(zone, `${tenant}/`));
+      for (const range of ranges) yield* eachDocument(documents, schedulePrefix + range, { strict: false });
+    }
   }
 
   /** Submits the due run, then advances the schedule. After a crash in between, the same run ID is submitted again. */

@@ -3,11 +3,13 @@ import type { Access, Action } from "../../../src/auth/grant.ts";
 import type { Principal } from "../../../src/auth/principal.ts";
 import { TenantNamespace } from "../../../src/auth/tenant-isolation.ts";
 import { findCheckpointBeforeUpdate } from "../../../src/checkpoint/find-checkpoint-before-update.ts";
+import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
 import { type HttpGuardOptions, withHttpGuard } from "../../../src/http/http-guard.ts";
 import { withBasePath } from "../../../src/http/strip-base-path.ts";
 import { bodylessPosts, createLangGraphApp, type RouteGroup } from "../../../src/langgraph-api/app.ts";
 import { indexGraphs, type ServedGraph } from "../../../src/langgraph-api/graphs/served-graph-inspector.ts";
+import { RecordIndex } from "../../../src/langgraph-api/record-index.ts";
 import { RecordStore } from "../../../src/langgraph-api/record-store.ts";
 import type { CallerScope } from "../../../src/langgraph-api/request/api-call-context.ts";
 import {
@@ -111,6 +113,7 @@ function createAuthenticator(
   const boundary = new RegionBoundary(saver, enforcer);
   const sources = { access, resolveRegion: boundary.resolveRegion };
   const restrict = (principal: Principal) => boundary.restrictRuns(coordinator.runs, principal, ports.ids);
+  const index = saver && "listDocuments" in saver ? new RecordIndex(saver as Saver) : undefined;
   const resolveZone = createZoneResolver(saver);
   return async ({ url, method, headers }, needed) => {
     const granted = await identifyPrincipal(sources, withApiKeyAsBearer(headers), needed);
@@ -132,6 +135,7 @@ function createAuthenticator(
         dataApiOf(restrict({ ...principal, tenant: undefined })),
         { tenant, zone: zone || undefined },
         context,
+        index,
       ),
       auth,
       context,

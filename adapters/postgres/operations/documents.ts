@@ -54,5 +54,6 @@ export async function listDocuments(store: StoreContext, query: DocumentsQuery):
   const { from, after, to } = documentRange(query);
   checkText("after", after);
   await store.ready();
-  return (await store.client.run(store.statements.listDocuments, [from, after, to, query.limit])).map(toDocument);
+  const statement = query.omitValues ? store.statements.listDocumentVersions : store.statements.listDocuments;
+  return (await store.client.run(statement, [from, after, to, query.limit])).map(toDocument);
 }

@@ -11,6 +11,7 @@ export interface DocumentStatements {
   readonly updateIndexedDocument: string;
   readonly deleteDocument: string;
   readonly listDocuments: string;
+  readonly listDocumentVersions: string;
 }
 
 export function documentStatements(schema: string): DocumentStatements {
@@ -28,6 +29,8 @@ export function documentStatements(schema: string): DocumentStatements {
       WHERE key = $1 AND version IN ($2, $7) RETURNING key`,
     deleteDocument: `DELETE FROM ${schema}.documents WHERE key = $1 AND version = $2 RETURNING key`,
     listDocuments: `SELECT key, version, value FROM ${schema}.documents
+      WHERE key >= $1 AND key > $2 AND key < $3 ORDER BY key LIMIT $4::bigint`,
+    listDocumentVersions: `SELECT key, version, ''::bytea AS value FROM ${schema}.documents
       WHERE key >= $1 AND key > $2 AND key < $3 ORDER BY key LIMIT $4::bigint`,
   };
 }

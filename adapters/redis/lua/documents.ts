@@ -39,7 +39,10 @@ export const listScript: string = `${documentsPrelude}
 local found = {}
 for _, key in ipairs(redis.call('ZRANGEBYLEX', ORDER, ARGV[1], ARGV[2], 'LIMIT', 0, ARGV[3])) do
   found[#found + 1] = key
-  found[#found + 1] = redis.call('HGET', VALUES, key)
+  local stored = redis.call('HGET', VALUES, key)
+  -- Keeps the version, the separator and the marker of the value's encoding.
+  if ARGV[4] == 'versions' then stored = string.sub(stored, 1, string.find(stored, string.char(0), 1, true) + 1) end
+  found[#found + 1] = stored
 end
 return found
 `;

@@ -41,7 +41,12 @@ export async function listDocuments(store: StoreContext, query: DocumentsQuery):
   const { from, after, to } = documentRange(query);
   checkText("after", after);
   await store.ready();
-  const args = [after > from ? `(${after}` : `[${from}`, `(${to}`, String(query.limit)];
+  const args = [
+    after > from ? `(${after}` : `[${from}`,
+    `(${to}`,
+    String(query.limit),
+    query.omitValues ? "versions" : "values",
+  ];
   const flat = (await store.client.run(listScript, store.keys.documents, args, {
     trafficClass: "reads",
   })) as readonly string[];

@@ -63,7 +63,7 @@ export class S3Documents {
     const start = after > from ? keys.document(after) : undefined;
     const load = async ({ key }: ListedObject) => toDocument(await this.#read(key));
     const documents: StoredDocument[] = [];
-    for await (const document of listAndLoad(this.#store, keys.documentsUnder(from), start, load)) {
+    for await (const document of listAndLoad(this.#store, keys.document(from), start, load)) {
       if (documents.push(document) === query.limit) break;
     }
     return documents;

@@ -9,7 +9,13 @@ import {
   type StoredDocument,
 } from "../../../src/run/store/document-store-interface.ts";
 import type { SqliteSession } from "../connection/connection.ts";
-import { deleteDocument, replaceDocument, selectDocument, selectDocuments } from "../sql/statements.ts";
+import {
+  deleteDocument,
+  replaceDocument,
+  selectDocument,
+  selectDocuments,
+  selectDocumentVersions,
+} from "../sql/statements.ts";
 import { indexThreadRecord } from "./search.ts";
 
 interface Row {
@@ -43,7 +49,7 @@ export function remove(session: SqliteSession, key: string, expected: string): v
 export function list(session: SqliteSession, query: DocumentsQuery): StoredDocument[] {
   const { from, after, to } = documentRange(query);
   return session
-    .sql<Row>(selectDocuments)
+    .sql<Row>(query.omitValues ? selectDocumentVersions : selectDocuments)
     .all(from, after, to, query.limit)
-    .map((row) => ({ ...row }));
+    .map((row) => ({ ...row, value: row.value ?? new Uint8Array() }));
 }

@@ -282,6 +282,8 @@ export const selectDocument: string = `SELECT key, version, value FROM agentmati
 
 export const selectDocuments: string = `
   SELECT key, version, value FROM agentmatic_documents WHERE key >= ? AND key > ? AND key < ? ORDER BY key LIMIT ?`;
+export const selectDocumentVersions: string = `
+  SELECT key, version FROM agentmatic_documents WHERE key >= ? AND key > ? AND key < ? ORDER BY key LIMIT ?`;
 
 export const replaceDocument: string = `INSERT OR REPLACE INTO agentmatic_documents (key, version, value) VALUES (?, ?, ?)`;
 

@@ -216,7 +216,7 @@ export class MemorySaver implements Saver {
       .filter(({ key }) => key.startsWith(from) && compareCodePoints(key, after) > 0)
       .sort((a, b) => compareCodePoints(a.key, b.key))
       .slice(0, query.limit)
-      .map((found) => ({ ...found, value: found.value.slice() }));
+      .map((found) => ({ ...found, value: query.omitValues ? new Uint8Array() : found.value.slice() }));
   }
 
   async claim(request: ClaimRequest): Promise<Claim> {

@@ -4,9 +4,10 @@ import { bytesToHex, concatBytes, hexToBytes, utf8ToBytes } from "@noble/hashes/
 import type { JsonObject } from "../../run/request/json-types.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import { toTimestamp } from "../iso-timestamp.ts";
+import { ignoreWithheld } from "../record-store.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { notFound } from "../request/api-errors.ts";
-import { matchesFilter } from "../request/metadata-filters.ts";
+import { type AuthFilter, matchesFilter } from "../request/metadata-filters.ts";
 
 export interface Assistant {
   readonly assistant_id: string;
@@ -66,10 +67,16 @@ export async function findAssistant(call: ApiCall, idOrName: string): Promise<As
   return current && { current, versions: [current] };
 }
 
-export async function listAssistants({ graphs, records }: ApiCall): Promise<Assistant[]> {
-  const stored = (await records.list<AssistantRecord>("assistants")).map(({ current }) => current);
-  const all = [...[...graphs.keys()].map(defaultAssistant), ...stored];
-  return [...new Map(all.map((assistant) => [assistant.assistant_id, assistant])).values()];
+/** Yields the assistants whose metadata matches, including the default ones that have not been edited. */
+export async function* listAssistants(
+  { graphs, records }: ApiCall,
+  filter: AuthFilter,
+): AsyncGenerator<Assistant, void> {
+  for (const assistant of [...graphs.keys()].map(defaultAssistant)) {
+    if (!matchesFilter(assistant.metadata, filter)) continue;
+    if (!(await records.get("assistants", assistant.assistant_id).catch(ignoreWithheld))) yield assistant;
+  }
+  for await (const { current } of records.search<AssistantRecord>("assistants", filter)) yield current;
 }
 
 export async function authorizeAssistant(

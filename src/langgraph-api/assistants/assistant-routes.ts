@@ -8,7 +8,7 @@ import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
 import { ignoreNotFound, notFound, unsupported } from "../request/api-errors.ts";
 import { withAuthUser } from "../request/authorizer.ts";
 import { hasEntries, matchesFilter } from "../request/metadata-filters.ts";
-import { pageResponse, readPage, sortAndSlice } from "../request/paging.ts";
+import { countMatches, readPage, sortedPageResponse } from "../request/paging.ts";
 import { RequestFields, readFields, readQuery } from "../request/request-fields.ts";
 import {
   type Assistant,
@@ -33,11 +33,10 @@ export function assistantRoutes(): Hono<ApiEnv> {
   });
   app.post("/search", async (c) => {
     const fields = await readFields(c.req.raw);
-    const found = await searchAssistants(c.var.call, fields);
-    return pageResponse(sortAndSlice(found, fields), found.length, fields);
+    return await sortedPageResponse(searchAssistants(c.var.call, fields), fields);
   });
   app.post("/count", async (c) =>
-    Response.json((await searchAssistants(c.var.call, await readFields(c.req.raw))).length),
+    Response.json(await countMatches(searchAssistants(c.var.call, await readFields(c.req.raw)))),
   );
   app.get("/:id", async (c) => Response.json((await authorizeAssistant(c.var.call, c.req.param("id"))).current));
   app.patch("/:id", updateRoute(addVersion));
@@ -144,17 +143,15 @@ async function addVersion(call: ApiCall, id: string, fields: RequestFields): Pro
   return { current, versions };
 }
 
-async function searchAssistants(call: ApiCall, fields: RequestFields): Promise<Assistant[]> {
+async function* searchAssistants(call: ApiCall, fields: RequestFields): AsyncGenerator<Assistant, void> {
   const query = { graph_id: fields.string("graph_id"), metadata: fields.object("metadata") ?? {}, ...readPage(fields) };
   const filter = await call.auth.authorize("assistants:search", query);
   const namePart = fields.string("name")?.toLowerCase() ?? "";
-  return (await listAssistants(call)).filter(
-    ({ graph_id, name, metadata }) =>
-      graph_id === (query.graph_id ?? graph_id) &&
-      name.toLowerCase().includes(namePart) &&
-      hasEntries(metadata, query.metadata) &&
-      matchesFilter(metadata, filter),
-  );
+  for await (const assistant of listAssistants(call, filter)) {
+    const { graph_id, name, metadata } = assistant;
+    if (graph_id !== (query.graph_id ?? graph_id) || !name.toLowerCase().includes(namePart)) continue;
+    if (hasEntries(metadata, query.metadata)) yield assistant;
+  }
 }
 
 async function inspectAssistant(call: ApiCall, id: string): Promise<[graphId: string, graph: GraphInspector]> {

@@ -2,7 +2,7 @@
 
 import { AgentmaticError } from "../../errors.ts";
 import { sleep } from "../../ports.ts";
-import type { ScheduleView } from "../../run/api/runs-api.ts";
+import type { ScheduleHints, ScheduleView } from "../../run/api/runs-api.ts";
 import { scheduledRunId } from "../../run/request/normalize-scheduled-run.ts";
 import type { RunStatus } from "../../run/run-record.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
@@ -53,8 +53,9 @@ export async function* listRuns(
   for await (const run of runs) if (isGraphRun(run)) yield run;
 }
 
-export async function listDelayedRuns({ runs }: ApiCall): Promise<FoundRun[]> {
-  return (await runs.schedules()).filter(({ atMs, run }) => atMs !== undefined && run.threadId).map(toDelayedRun);
+export async function listDelayedRuns({ runs }: ApiCall, hints: ScheduleHints): Promise<FoundRun[]> {
+  const schedules = await runs.schedules(undefined, { ...hints, omitInput: true });
+  return schedules.filter(({ atMs, run }) => atMs !== undefined && run.threadId).map(toDelayedRun);
 }
 
 export function toDelayedRun(schedule: ScheduleView): FoundRun {
@@ -81,6 +82,9 @@ export async function waitUntilAdmitted(call: ApiCall, run: FoundRun, signal: Ab
 
 async function findRun(call: ApiCall, runId: string): Promise<FoundRun | undefined> {
   // The schedule is read first, because it is deleted only after its run exists.
-  const delayed = runId.includes("@") ? (await listDelayedRuns(call)).find((run) => run.runId === runId) : undefined;
+  const [, scheduleId] = /^(.+)@/.exec(runId) ?? [];
+  const delayed = scheduleId
+    ? (await listDelayedRuns(call, { scheduleId })).find((run) => run.runId === runId)
+    : undefined;
   return (await call.runs.get(runId).catch(ignoreNotFound)) ?? delayed;
 }

@@ -138,7 +138,7 @@ async function* runsWithStatus(
 ): AsyncGenerator<FoundRun, void> {
   const statuses = runStatuses.filter((status) => wanted?.includes(wireStatuses[status]) ?? true);
   if (statuses.length === 0) return;
-  const delayed = (await listDelayedRuns(call)).filter(
+  const delayed = (await listDelayedRuns(call, { threadId })).filter(
     (run) => run.threadId === (threadId ?? run.threadId) && statuses.includes(run.status),
   );
   yield* delayed;

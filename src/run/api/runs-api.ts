@@ -304,6 +304,15 @@ export interface ScheduleView extends ScheduleRequest {
   readonly problem?: string;
 }
 
+/** Lets a coordinator skip the schedules that the caller will discard. Remote and custom implementations may ignore it. */
+export interface ScheduleHints {
+  readonly tenant?: string | undefined;
+  readonly threadId?: string | undefined;
+  readonly scheduleId?: string | undefined;
+  /** Leaves out each run's input and settings. */
+  readonly omitInput?: boolean;
+}
+
 /** Key of a method on a coordinator's own runs: whatever serves them calls it to start the schedule and webhook pollers. */
 export const startPollers: unique symbol = Symbol("startPollers");
 
@@ -360,7 +369,7 @@ export interface RunsApi extends Partial<DataApi> {
   putSchedule(request: ScheduleRequest, signal?: AbortSignal): Promise<ScheduleView>;
   /** Deletes a schedule without affecting the runs it has started. Throws `NotFound` if it does not exist. */
   deleteSchedule(scheduleId: string, signal?: AbortSignal): Promise<void>;
-  schedules(signal?: AbortSignal): Promise<readonly ScheduleView[]>;
+  schedules(signal?: AbortSignal, hints?: ScheduleHints): Promise<readonly ScheduleView[]>;
 }
 
 export interface RuledRuns extends RunsApi {

@@ -18,11 +18,12 @@ const maxAttempts = 100;
 export async function* eachDocument(
   store: DocumentStore,
   keyPrefix: string,
-  options: Pick<DocumentsQuery, "strict"> = {},
+  options: Pick<DocumentsQuery, "strict" | "omitValues"> = {},
 ): AsyncGenerator<StoredDocument, void> {
   const prefix = keyPrefix.slice(0, keyPrefix.indexOf("/") + 1);
+  const within = keyPrefix.slice(0, keyPrefix.lastIndexOf("/") + 1);
   for (let after = keyPrefix; ; ) {
-    const page = await store.listDocuments({ prefix, after, limit: pageSize, ...options });
+    const page = await store.listDocuments({ prefix, within, after, limit: pageSize, ...options });
     const matching = page.filter(({ key }) => key.startsWith(keyPrefix));
     yield* matching;
     if (matching.length < pageSize) return;

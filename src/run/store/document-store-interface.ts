@@ -33,6 +33,10 @@ export interface DocumentsQuery {
   readonly prefix: string;
   /** Only keys that come after this one, in code-point order; results come in that order. */
   readonly after?: string;
+  /** A longer prefix that ends in a slash. The caller discards other keys, so a store may leave them out. */
+  readonly within?: string;
+  /** The caller needs only keys and versions, so a store may return empty values. Default: false. */
+  readonly omitValues?: boolean;
   /** The page size, from 1 to 1,000. */
   readonly limit: number;
   /** Whether a document that cannot be decrypted is an error, or is left out. Default: true. */
@@ -97,10 +101,16 @@ export function damagedDocument(key: string, cause?: unknown): AgentmaticError {
 }
 
 /** Returns a query's key range: at least `from`, greater than `after` and less than `to`. Throws `InvalidArgument`. */
-export function documentRange({ prefix, after = "" }: DocumentsQuery): { from: string; after: string; to: string } {
+export function documentRange({ prefix, within = prefix, after = "" }: DocumentsQuery): {
+  from: string;
+  after: string;
+  to: string;
+} {
   if (!/^[a-z]+\/$/.test(prefix)) throw invalid("prefix", `"${prefix}" must have the form "collection/"`);
+  if (!within.startsWith(prefix) || !within.endsWith("/"))
+    throw invalid("within", `must start with "${prefix}" and end with a slash`);
   // "0" comes right after "/".
-  return { from: prefix, after, to: `${prefix.slice(0, -1)}0` };
+  return { from: within, after, to: `${within.slice(0, -1)}0` };
 }
 
 export function documentConflict(key: string): AgentmaticError {

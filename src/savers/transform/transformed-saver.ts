@@ -248,6 +248,8 @@ export class TransformedSaver implements Saver {
 
   /** Unless `strict` is false, throws for the first unreadable document in key order, so a caller can continue after it. */
   async listDocuments(query: DocumentsQuery): Promise<readonly StoredDocument[]> {
+    if (query.omitValues)
+      return (await this.#inner.listDocuments(query)).map((listed) => ({ ...listed, value: new Uint8Array() }));
     const found: StoredDocument[] = [];
     const skipped: string[] = [];
     // Refill the page after skipping documents, because callers treat a short page as the last one.

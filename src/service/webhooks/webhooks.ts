@@ -13,6 +13,8 @@ import { IndexRepair } from "../../records/index-repair.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { allowsRegion } from "../../residency/rule.ts";
 import type { RunResult, RunsApi, RunView } from "../../run/api/runs-api.ts";
+import { withoutStacks } from "../../run/errors/serialize-error-cause.ts";
+import { withoutZone } from "../../run/ids.ts";
 import { logNames, terminalStatuses } from "../../run/run-record.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { type Webhook, webhookPrefix } from "../../run/store/webhook-documents.ts";
@@ -286,7 +288,9 @@ function hostOf(url: string): string {
 
 /** Omits a result that exceeds the body limit. The receiver can fetch it through the API. */
 function buildPayload({ run: view, output, interrupts }: RunResult, timestamp: number, isInside: boolean): string {
-  const run = { ...view, submittedRunId: view.submittedRunId ?? view.runId };
+  // A tenant or an end user chooses the URL of its own run.
+  const isOperators = view.user === undefined && !withoutZone(view.runId).startsWith(`${view.caller}/`);
+  const run = { ...(isOperators ? view : withoutStacks(view)), submittedRunId: view.submittedRunId ?? view.runId };
   const envelope = { type: `run.${run.status}`, timestamp: new Date(timestamp * 1_000).toISOString() };
   if (!isInside) return JSON.stringify({ ...envelope, data: { run: redactedOutcome(run) } });
   const whole = JSON.stringify({ ...envelope, data: { run, output, interrupts } });

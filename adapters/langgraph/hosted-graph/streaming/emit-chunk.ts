@@ -2,9 +2,13 @@
 import { createEvent } from "../../../../src/engine/events/stream-events.ts";
 import type { RunScope } from "../../../../src/engine/execution/run-scope-types.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
+import { redactAuthUser } from "../../../../src/run/request/reject-identity-keys.ts";
 import type { HostedSettings } from "../invocation/decode-run-settings.ts";
 import { toPlainData, toWire } from "../state/wire-values.ts";
 import type { LangGraphChunk } from "./stream-graph.ts";
+
+/** These modes can contain the run's config, whose user may hold a bearer token. Anyone who may read the run gets them. */
+const modesWithConfig: ReadonlySet<string> = new Set(["debug", "checkpoints", "tasks", "events", "protocol"]);
 
 export async function emitChunk(scope: RunScope, settings: HostedSettings, chunk: LangGraphChunk): Promise<void> {
   if (scope.cancellation.stopped) return;
@@ -20,7 +24,10 @@ async function emitVerbatim(
     ? stream.events.version === "v3" || mode === "events"
     : stream.modes?.includes(mode);
   if (!isRequested || !scope.wants("custom")) return;
-  const langgraph = [path, mode, await (client ? toWire(data) : toPlainData(data))];
+  const shown = modesWithConfig.has(mode) ? redactAuthUser(data) : data;
+  const isOperators = client && !scope.tenant && !scope.user;
+  const safe = mode === "events" && !isOperators ? withoutErrorStack(shown) : shown;
+  const langgraph = [path, mode, await (client ? toWire(safe) : toPlainData(safe))];
   scope.emit(createEvent(scope, "", "custom", { data: { langgraph } }));
 }
 
@@ -28,12 +35,18 @@ async function emitAsNativeEvent(scope: RunScope, [path, mode, chunk]: LangGraph
   // The root graph's state is streamed from its commits instead.
   const isSubgraphState = (mode === "values" || mode === "updates") && path.length > 0;
   if (!(isSubgraphState || mode === "messages" || mode === "custom" || mode === "tasks") || !scope.wants(mode)) return;
-  const data = await toPlainData(chunk);
+  const data = await toPlainData(modesWithConfig.has(mode) ? redactAuthUser(chunk) : chunk);
   if (isSubgraphState && isObject(data) && data.__interrupt__) return;
   const byNode = mode === "updates" && isObject(data) ? Object.entries(data) : [[nodeOf(mode, data), data] as const];
   for (const [node, data] of byNode) {
     if (node !== "__metadata__") scope.emit(createEvent(scope, path.join("|"), mode, { node, data }));
   }
+}
+
+/** LangChain appends the stack trace to the message in `on_tool_error`. */
+function withoutErrorStack(event: unknown): unknown {
+  if (!isObject(event) || !isObject(event.data) || typeof event.data.error !== "string") return event;
+  return { ...event, data: { ...event.data, error: event.data.error.replace(/\n +at .*/g, "") } };
 }
 
 function nodeOf(mode: string, data: unknown): string {

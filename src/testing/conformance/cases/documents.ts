@@ -110,6 +110,14 @@ const listsByPrefix: ConformanceCase = {
       sorted.slice(3, 5),
       "keys of the page after a cursor",
     );
+    for (const key of ["item/a/1", "item/b/1", "item/b/2", "item/c/1"])
+      await saver.putDocument({ key, version: `v-${key}`, expected: null, value: new Uint8Array([1]) });
+    const narrowed = await saver.listDocuments({ prefix: "item/", within: "item/b/", omitValues: true, limit: 100 });
+    equal(
+      narrowed.filter(({ key }) => key.startsWith("item/b/")).map(({ version }) => version),
+      ["v-item/b/1", "v-item/b/2"],
+      "versions within a longer prefix",
+    );
     equal(await saver.listDocuments({ prefix: "limit/", limit: 1 }), [], "documents with an unused prefix");
   },
 };
