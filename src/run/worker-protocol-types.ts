@@ -73,6 +73,8 @@ export interface Dispatch {
   readonly epoch?: number;
   /** True if no caller wants the final state. An older worker sends it anyway. */
   readonly omitOutput?: boolean;
+  /** The `region` of `hello`, for a dispatch that is sent outside a session. */
+  readonly coordinatorRegion?: string | undefined;
 }
 
 export interface InlineRun {
@@ -94,6 +96,8 @@ export type ToWorker =
       readonly graphs: readonly GraphRef[];
       readonly packageVersion: string;
       readonly takesPackedTokens?: boolean;
+      /** The coordinator's region, or "" if unknown. Releases before 0.3 send none. */
+      readonly region?: string | undefined;
     }
   | Dispatch
   | { readonly type: "cancel"; readonly runId: string }

@@ -23,6 +23,8 @@ export interface FleetOptions {
   readonly graphs: readonly GraphRef[];
   readonly heartbeatTimeoutMs: number;
   readonly packageVersion: string;
+  /** This coordinator's region, or "" if unknown. */
+  readonly region?: string;
   /** Returns the number of runs waiting for a worker slot. */
   readonly waiting: () => number;
   readonly listener: FleetListener;
@@ -281,6 +283,7 @@ export class Fleet {
       graphs: () => [...this.#graphs.values()],
       heartbeatTimeoutMs,
       packageVersion,
+      region: this.#options.region,
       waiting,
       listener: {
         up: (up, isSameProcess) => {

@@ -38,6 +38,8 @@ export interface LinkOptions {
   readonly graphs: () => readonly GraphRef[];
   readonly heartbeatTimeoutMs: number;
   readonly packageVersion: string;
+  /** This coordinator's region, or "" if unknown. */
+  readonly region?: string | undefined;
   /** Returns the number of runs waiting for a worker slot. */
   readonly waiting: () => number;
   readonly listener: LinkListener;
@@ -317,8 +319,8 @@ export class WorkerLink {
   }
 
   #hello(): ToWorker {
-    const { coordinatorId, store, graphs, packageVersion } = this.#options;
-    return { type: "hello", coordinatorId, store, graphs: graphs(), packageVersion, takesPackedTokens: true };
+    const { coordinatorId, store, graphs, packageVersion, region } = this.#options;
+    return { type: "hello", coordinatorId, store, graphs: graphs(), packageVersion, region, takesPackedTokens: true };
   }
 
   /** Drops the region token, so that it never appears in worker listings. */

@@ -67,6 +67,9 @@ export interface VerificationFailure {
   readonly problem: string;
 }
 
+/** The `reason` of an `admitted` entry that a worker wrote, because the coordinator did not know the graph's rule. */
+export const lateAdmission = "bound at first claim";
+
 /** Space reserved for a `full` entry and the final `ended` entry. */
 const reservedBytes = 2_048;
 const encoder = new TextEncoder();

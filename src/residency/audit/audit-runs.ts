@@ -7,7 +7,7 @@ import { isTerminal, type RunRecord, type RunStatus } from "../../run/run-record
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import type { RunStore } from "../../run/store/run-store-interface.ts";
 import { allowsRegion, formatRegions } from "../rule.ts";
-import { type AuditEntry, type AuditRecord, verifyAuditRecord } from "./audit-record.ts";
+import { type AuditEntry, type AuditRecord, lateAdmission, verifyAuditRecord } from "./audit-record.ts";
 import { auditRecordPrefix, decodeAuditRecord, loadAuditRecord } from "./audit-record-store.ts";
 
 /** The saver methods that an audit uses. */
@@ -193,7 +193,8 @@ function findMissingEntries(record: RunRecord | undefined, entries: readonly Aud
     problems.push({ reason: "admission-missing", message: "its residency record does not begin with its admission" });
   // A lone admission entry is valid: the process may have crashed before it stored the run.
   const hasEnded = record ? isTerminal(record.state.status) : entries.length > 1;
-  if (!hasEnded) return problems;
+  // Coordinators do not know that a run was bound late, so they record no end for it.
+  if (!hasEnded || entries[0]?.reason === lateAdmission) return problems;
   if (entries.at(-1)?.event !== "ended")
     problems.push({
       reason: "end-missing",
@@ -224,7 +225,7 @@ function findRegionViolations(record: RunRecord | undefined, entries: readonly A
   const regions = entries.findLast(({ event }) => event === "admitted")?.regions;
   if (!regions) return [];
   const problems: AuditProblem[] = [];
-  if (record && record.spec.residency?.regions.join() !== regions.join()) {
+  if (record && entries[0]?.reason !== lateAdmission && record.spec.residency?.regions.join() !== regions.join()) {
     problems.push({
       reason: "rule-changed",
       message: `was admitted under ${formatRegions(regions)}, but its residency rule has since changed`,

@@ -7,7 +7,14 @@
  */
 import { AgentmaticError, type ErrorCode } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
-import { isTerminal, type RunRecord, type RunSpec, type RunState, type RunStatus } from "../../run/run-record.ts";
+import {
+  isTerminal,
+  type ResidencyRule,
+  type RunRecord,
+  type RunSpec,
+  type RunState,
+  type RunStatus,
+} from "../../run/run-record.ts";
 import type { Admitted } from "../../run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
@@ -15,7 +22,7 @@ import type { Metrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
 import type { EnforcementPoint } from "../enforcement-points.ts";
 import type { LocatableStore, StoreLocator } from "../store-locator.ts";
-import type { AuditEvent } from "./audit-record.ts";
+import { type AuditEvent, lateAdmission } from "./audit-record.ts";
 import { AuditRecordStore, type AuditStorage } from "./audit-record-store.ts";
 
 /** The saver members that the audit writer uses. */
@@ -101,6 +108,17 @@ export class AuditWriter {
     this.#pending.add(write);
     await write;
     this.#pending.delete(write);
+  }
+
+  /**
+   * Starts the record of a run that was admitted before its graph's rule was known. Returns the run with that rule, so that
+   * its later events are recorded.
+   */
+  async admitLate(record: RunRecord, residency: ResidencyRule): Promise<RunRecord> {
+    const { runId } = record.spec;
+    const admitted = await this.#buildEvent(runId, record.state.attempt, { event: "admitted", reason: lateAdmission });
+    await this.#records.create(record.spec, { ...admitted, regions: residency.regions });
+    return { ...record, spec: { ...record.spec, residency } };
   }
 
   /** Records a worker's claim, then calls `check`. If that throws a residency violation, records it and rethrows. */

@@ -66,7 +66,7 @@ export class CallPerRunLink {
     if (signal.aborted) return;
     checkSameStore(first.value.store, worker.store);
     const info = { ...worker, workerId: this.#id };
-    const connection = new Connection(this.#worker, this.#ports, info, () => this.#pause(signal));
+    const connection = new Connection(this.#worker, this.#ports, info, () => this.#pause(signal), first.value.region);
     signal.addEventListener("abort", () => connection.close(), { once: true });
     connection.begin(draining);
     void connection.read(frames);
@@ -93,12 +93,21 @@ class Connection {
   readonly #ports: Ports;
   readonly #info: WorkerInfo;
   readonly #pause: () => Promise<void>;
+  /** The coordinator's region. */
+  readonly #region: string | undefined;
   readonly #calls: Map<string, Call> = new Map();
   #cancelHeartbeat: () => void = () => {};
   #dispatchCount = 0;
   #heartbeatCount = 0;
 
-  constructor(worker: Callable, ports: Ports, info: WorkerInfo, pause: () => Promise<void>) {
+  constructor(
+    worker: Callable,
+    ports: Ports,
+    info: WorkerInfo,
+    pause: () => Promise<void>,
+    region: string | undefined,
+  ) {
+    this.#region = region;
     this.#worker = worker;
     this.#ports = ports;
     this.#info = info;
@@ -168,7 +177,8 @@ class Connection {
   async #forwardFrames(call: Call): Promise<AgentmaticError | undefined> {
     const { dispatch, stop } = call;
     const { runId, attempt } = dispatch;
-    const frames = this.#worker.execute({ ...dispatch, events: requestedKinds }, stop.signal)[Symbol.asyncIterator]();
+    const request = { ...dispatch, events: requestedKinds, coordinatorRegion: this.#region };
+    const frames = this.#worker.execute(request, stop.signal)[Symbol.asyncIterator]();
     for (;;) {
       const next = await this.#withHeartbeatTimeout(stop, frames.next());
       if (!call.accepted) await this.#send({ type: "accepted", runId, attempt });

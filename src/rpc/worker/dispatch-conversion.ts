@@ -28,6 +28,7 @@ export function dispatchToWire(dispatch: Dispatch): worker.Dispatch {
     events: kindsToWire(dispatch.events),
     inline: dispatch.inline && inlineToWire(dispatch.inline),
     ...(dispatch.leftMs === undefined ? {} : { leftMs: BigInt(dispatch.leftMs) }),
+    ...(dispatch.coordinatorRegion !== undefined && { coordinatorRegion: dispatch.coordinatorRegion }),
     omitOutput: dispatch.omitOutput ?? false,
     epoch: BigInt(dispatch.epoch ?? 0),
   });
@@ -48,6 +49,7 @@ export function dispatchFromWire(path: string, message: worker.Dispatch): Dispat
     events: kindsFromWire(`${path}.events`, message.events),
     ...(message.inline ? { inline: inlineFromWire(`${path}.inline`, message.inline) } : {}),
     ...(message.leftMs === undefined ? {} : { leftMs: toSafeInteger(`${path}.left_ms`, message.leftMs) }),
+    ...(message.coordinatorRegion !== undefined && { coordinatorRegion: message.coordinatorRegion }),
     ...(message.omitOutput ? { omitOutput: true } : {}),
     ...(message.epoch === 0n ? {} : { epoch: toSafeInteger(`${path}.epoch`, message.epoch) }),
   };

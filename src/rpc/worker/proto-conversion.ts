@@ -49,6 +49,7 @@ function linkRequestFrame(frame: ToWorker): MessageInitShape<typeof wire.LinkReq
           store: storeToWire(frame.store),
           graphs: frame.graphs.map(graphToWire),
           packageVersion: frame.packageVersion,
+          ...(frame.region !== undefined && { region: frame.region }),
           takesBatches: true,
           takesPackedTokens: frame.takesPackedTokens ?? false,
         },
@@ -85,7 +86,7 @@ export function decodeLinkRequest(message: wire.LinkRequest): ToWorker {
   const { frame } = message;
   switch (frame.case) {
     case "hello": {
-      const { coordinatorId, store, graphs, packageVersion, takesPackedTokens } = frame.value;
+      const { coordinatorId, store, graphs, packageVersion, takesPackedTokens, region } = frame.value;
       if (coordinatorId === "") throw invalid("hello.coordinator_id", "is empty");
       return {
         type: "hello",
@@ -93,6 +94,7 @@ export function decodeLinkRequest(message: wire.LinkRequest): ToWorker {
         store: storeFromWire("hello.store", store),
         graphs: graphs.map(graphFromWire),
         packageVersion,
+        ...(region !== undefined && { region }),
         ...(takesPackedTokens ? { takesPackedTokens } : {}),
       };
     }

@@ -10,6 +10,7 @@ import type { RunEnd, StoreRef, ToCoordinator, ToWorker } from "../../run/worker
 import type { RunSubscriber } from "../execution/run-event-publisher.ts";
 import type { ActiveRun, RunExecutionSlots } from "../run-execution-slots.ts";
 import { ModelTokenBatcher } from "./model-token-batcher.ts";
+import { type ContentFrame, ResidencyFrameFilter } from "./residency-frame-filter.ts";
 
 /** With this many unread frames, the coordinator's runs pause at their next superstep. */
 const maxOutboundFrames = 1_024;
@@ -34,6 +35,7 @@ export class CoordinatorSession {
   /** Runs paused by backpressure from the coordinator. */
   readonly #pausedRuns: Map<string, PromiseWithResolvers<void>> = new Map();
   readonly #tokenBatcher: ModelTokenBatcher;
+  #residencyFilter: ResidencyFrameFilter | undefined;
   #takesPackedTokens = false;
   #batch: RunEvent[] = [];
   #batchBytes = 0;
@@ -133,6 +135,10 @@ export class CoordinatorSession {
     if (frame.type === "hello") {
       this.#takesPackedTokens = frame.takesPackedTokens === true;
       this.#handleHello(frame.store);
+      this.#residencyFilter = ResidencyFrameFilter.ifNeeded(this.#worker, frame.region, {
+        send: (allowed) => this.#send(allowed),
+        drop: (withheld) => this.#backlog.take(withheld.type === "events" ? bytesOf(withheld.events) : 0),
+      });
     } else if (!this.isConnected) {
       throw new AgentmaticError(
         "InvalidArgument",
@@ -197,10 +203,10 @@ export class CoordinatorSession {
       events.push(event);
       bytes += eventBytes(event);
       if (bytes < maxBatchBytes) continue;
-      this.#send({ ...header, events: events.splice(0), hasMore: true });
+      this.#sendContent(request.runId, { ...header, events: events.splice(0), hasMore: true });
       bytes = 0;
     }
-    this.#send({ ...header, events, hasMore: false });
+    this.#sendContent(request.runId, { ...header, events, hasMore: false });
   }
 
   #resumeRun(runId: string): void {
@@ -259,13 +265,22 @@ export class CoordinatorSession {
       );
       return;
     }
-    this.#send({ type: "events", events });
+    if (!this.#residencyFilter) this.#send({ type: "events", events });
+    else {
+      for (const [runId, own] of Map.groupBy(events, (event) => event.runId))
+        this.#sendContent(runId, { type: "events", events: own });
+    }
   }
 
   #sendEnd(end: RunEnd): void {
     this.#tokenBatcher.flush(end.runId);
     this.#flush();
-    this.#send(end);
+    this.#sendContent(end.runId, end);
+  }
+
+  #sendContent(runId: string, frame: ContentFrame): void {
+    if (this.#residencyFilter) this.#residencyFilter.push(runId, frame);
+    else this.#send(frame);
   }
 
   #send(frame: ToCoordinator): void {

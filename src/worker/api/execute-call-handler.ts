@@ -11,6 +11,7 @@ import type { Dispatch, ExecuteFrame, NewRun, RunEnd } from "../../run/worker-pr
 import type { RunSubscriber } from "../execution/run-event-publisher.ts";
 import type { RunExecutionSlots } from "../run-execution-slots.ts";
 import { admitDirectRun } from "./direct-run-admission.ts";
+import { ResidencyFrameFilter } from "./residency-frame-filter.ts";
 
 /** An empty frame that shows the coordinator that an otherwise quiet run is alive. */
 const keepAliveFrame: ExecuteFrame = { type: "events", events: [] };
@@ -27,6 +28,14 @@ export async function* handleExecuteCall(
   const frames = new AsyncQueue<ExecuteFrame>(maxBufferedFrames);
   let lastSend: Promise<void> | undefined;
   const backlog = new EventBacklog();
+  const deliver = (frame: ExecuteFrame) => {
+    lastSend = frames.send(frame).catch(() => undefined);
+    if (frame.type === "end") void lastSend.then(() => frames.close());
+  };
+  const filter = ResidencyFrameFilter.ifNeeded(worker, run.type === "dispatch" ? run.coordinatorRegion : undefined, {
+    send: deliver,
+    drop: (frame: ExecuteFrame) => backlog.take(bytesOf(frame)),
+  });
   const send = (frame: ExecuteFrame) => {
     backlog.add(bytesOf(frame));
     if (backlog.bytes > maxUnreadBytes) {
@@ -36,16 +45,14 @@ export async function* handleExecuteCall(
           `The caller fell more than ${maxUnreadBytes} bytes of events behind. Read faster or request fewer event kinds.`,
         ),
       );
-    } else lastSend = frames.send(frame).catch(() => undefined);
+    } else if (filter) filter.push(run.runId, frame);
+    else deliver(frame);
   };
   const subscriber: RunSubscriber = {
     event: (event) => {
       if (!readEarlyUpdate(event)) send({ type: "events", events: unpackTokens(event) });
     },
-    end: (end) => {
-      send(end);
-      void lastSend?.then(() => frames.close());
-    },
+    end: send,
     waitForCapacity: () =>
       waitForBoth(frames.size < maxBufferedFrames ? undefined : lastSend, backlog.waitForCapacity()),
   };

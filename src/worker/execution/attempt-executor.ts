@@ -98,6 +98,8 @@ export class AttemptExecutor {
       // Check residency against the stored record, rather than trusting the dispatch.
       const plan = plans.get(graph.name)!;
       const { auditWriter } = enforcer;
+      if (plan.residency && threadRule && !claim.record.spec.residency)
+        claim = { ...claim, record: await auditWriter.admitLate(claim.record, threadRule) };
       const { spec } = claim.record;
       const check = () => enforcer.checkClaim(spec, plan.residency, threadRule);
       const residency = await auditWriter.recordClaim(claim.record, id, check);
