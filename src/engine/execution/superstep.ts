@@ -205,9 +205,14 @@ export class Superstep implements DurableCalls {
     }
   }
 
+  /** True while other tasks run, or if one is paused and a subscriber would otherwise not see its siblings' results. */
+  get #isCommitDeferred(): boolean {
+    return this.#running > 0 || (this.#isPaused && this.#options.scope.wants("updates"));
+  }
+
   async #executeAndSave(task: Task): Promise<void> {
     await this.#execute(task);
-    if (this.#running > 0 && this.#unsaved.length > 0) {
+    if (this.#isCommitDeferred && this.#unsaved.length > 0) {
       this.#saved ??= this.#saveAll();
       await this.#saved;
     }
@@ -219,14 +224,14 @@ export class Superstep implements DurableCalls {
    */
   async #saveAll(): Promise<void> {
     await Promise.resolve();
-    while (this.#unsaved.length > 0 && this.#running > 0) {
+    while (this.#unsaved.length > 0 && this.#isCommitDeferred) {
       this.#saving = this.#unsaved;
       this.#unsaved = [];
       const savedCount = this.#outcomes.length;
       const { journal } = this.#options.scope;
       await journal.save(this.#saving);
       this.#saving = [];
-      if (journal.durable && this.#running > 0) this.#reportOutcomes(savedCount);
+      if (journal.durable && this.#isCommitDeferred) this.#reportOutcomes(savedCount);
     }
     this.#saved = undefined;
   }
@@ -311,7 +316,7 @@ export class Superstep implements DurableCalls {
   #queueResult(outcome: CompletedTask): void {
     const { scope, location } = this.#options;
     const streamsEarly =
-      this.#running > 0 && scope.journal.durable && scope.wants("updates") && isStreamed(scope, location);
+      this.#isCommitDeferred && scope.journal.durable && scope.wants("updates") && isStreamed(scope, location);
     this.#unsaved.push(this.#encodeResult(outcome, streamsEarly ? scope.runId : undefined));
     if (!streamsEarly) return;
     this.#unstreamed ??= new Set();

@@ -122,8 +122,11 @@ describe.each(["interrupts", "fails"] as const)("when a sibling %s", (how) => {
     expect(charges).toEqual([update, { ...update, __metadata__: { cached: true } }]);
   });
 
-  it("does not mark an update that the first run had no time to stream", async () => {
-    expect((await setUpSiblings("local", false)).charges).toEqual([update]);
+  it("streams an update that is ready only after its sibling has interrupted", async () => {
+    expect((await setUpSiblings("local", false)).charges).toEqual([
+      update,
+      { ...update, __metadata__: { cached: true } },
+    ]);
   });
 
   it("keeps the mark in a replay from the store", async () => {
