@@ -79,14 +79,15 @@ export class FeedReader {
     this.#lastWasGap = buffered?.feed === afterGap.feed && (!open || last !== undefined);
   }
 
-  /** Moves a reader that is behind the buffer to its oldest event. */
-  skipDropped(): void {
+  /** Moves a reader that is behind the buffer to its oldest event. Returns true if it has missed provisional ones. */
+  skipDropped(): boolean {
     const { first, lastLost, lastLostStamp, lastCommitted } = this.#buffer;
-    if (this.next >= first) return;
+    if (this.next >= first) return false;
     this.#fellBehind = lastLost >= this.next && !(lastLostStamp && this.#hasPassed(lastLostStamp));
     this.#missed ||= this.#fellBehind;
     this.next = first;
     if (this.#kinds.some(isCommitted)) this.#skipBelow = lastCommitted;
+    return this.#fellBehind;
   }
 
   /** Advances to the next buffered event that the reader should get. Returns false if none precedes commit `beforeSeq`. */
@@ -133,8 +134,15 @@ export class FeedReader {
     return early.baseSeq >= (this.position?.seq ?? 0) && !(this.#early & bitOf(early));
   }
 
-  markMissed(): void {
-    this.#missed = true;
+  /**
+   * Notes a gap ahead of stored commits if their tokens are unavailable. While the run continues, a buffered gap is
+   * reported again after them, because it also concerns the step in progress.
+   */
+  markGapBeforeStored(lacksReplay: boolean, hasEnded: boolean): void {
+    const event = this.#buffer.get(this.next)?.event;
+    const isGap = event?.kind === "gap" && !event.stamp;
+    if (isGap && hasEnded) this.next++;
+    this.#missed ||= isGap || lacksReplay;
   }
 
   /** Returns the ID of the gap event that is due, if any. Consecutive gaps are reported as one. */

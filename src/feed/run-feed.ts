@@ -303,13 +303,15 @@ export class RunFeed {
   ): AsyncGenerator<FeedEvent, void> {
     const { run, subgraphs } = this.#options;
     const range = { kinds, subgraphs, after: reader.position, upTo: this.#buffer.floorSeq };
-    reader.skipDropped();
+    // The gap for dropped events follows the commits, because it can extend into the step in progress.
+    let mayReportGap = !reader.skipDropped();
     for await (const { event, position } of rebuildEventsFromCheckpoints(this.#saver, run, range)) {
       while (reader.skipUnwanted(event.seq)) yield* reader.takeBuffered();
       // A run's first commit is usually its input, which no token precedes.
       const endsStep = reader.position ? event.seq > reader.position.seq : event.kind === "updates";
-      if (this.#lacksReplay && endsStep) {
-        reader.markMissed();
+      if (endsStep && mayReportGap) {
+        mayReportGap = false;
+        reader.markGapBeforeStored(this.#lacksReplay, this.#ended);
         const gapId = reader.takeGap();
         if (gapId !== undefined) yield await this.#notice("gap", gapId);
       }

@@ -153,6 +153,7 @@ export class TrackedRun {
   /** Enters `checking` to read the record again. Leaving `placed` starts the measurement of hand-off latency. */
   startReconciling(nowMs: number): void {
     if (this.#phase === "placed") this.#handoffSinceMs = nowMs;
+    this.events.markDisconnected();
     this.#enter("checking");
     this.#dispatchSpan?.end();
   }
@@ -164,7 +165,6 @@ export class TrackedRun {
 
   /** Enters `waiting` because another coordinator or an unreachable worker is handling the run. */
   waitForOwner(): void {
-    this.events.markDisconnected();
     this.#enter("waiting");
   }
 

@@ -107,7 +107,8 @@ test("a worker that cannot replay leaves a gap", async () => {
   vi.spyOn(worker, "info", "get").mockReturnValue({ ...worker.info, capabilities: [] });
   await submit("r");
   await cluster.settle(cluster.sim.sleep(200));
-  const [first, ...rest] = await cluster.settle(readTokens(new RunsService(cluster.addCoordinator().coordinator), "r"));
+  const other = new RunsService(cluster.addCoordinator().coordinator);
+  const [first, ...rest] = await cluster.settle(readTokens(other, "r", { events: ["custom"] }));
   expect([first, rest]).toEqual(["gap", range(40).slice(-rest.length)]);
 });
 
