@@ -7,6 +7,7 @@ import { checkCount, isObject, isPlainObject } from "../run/request/field-valida
 import { type ChatAction, type ChatRequest, readChatRequest } from "./chat-request.ts";
 import { ChatService } from "./chat-service.ts";
 import { type ChatAgent, type ChatConfig, ChatThread, configNames, graphOf } from "./chat-thread.ts";
+import { readApprovals } from "./parse-chat-submission.ts";
 import type { Visibility } from "./ui-parts.ts";
 
 /** What a client asks to do, for the application to allow or deny. */
@@ -16,6 +17,8 @@ export interface ChatAccess {
   /** Chosen by the client: up to 128 letters, digits and `_.:@-`. */
   readonly chatId: string;
   readonly action: ChatAction;
+  /** The approval requests that a `send` answers, by interrupt ID. Empty for every other request. */
+  readonly approvals?: readonly { readonly id: string; readonly approved: boolean }[];
   /** The unvalidated JSON body of a `send`, including the fields of `useChat`'s `body` option. Otherwise empty. */
   readonly body: Readonly<Record<string, unknown>>;
 }
@@ -34,6 +37,11 @@ export interface ChatHandlerOptions extends HttpGuardOptions, Visibility {
    * ends just before the page reconnects, but calls the page's `onFinish` on every load. Default: false.
    */
   readonly replayFinished?: boolean;
+  /**
+   * How long a response stays open during one durable wait, in milliseconds. After a longer wait the answer continues on the
+   * server, and `resumeStream()` or a reload shows it. Default: 5 seconds.
+   */
+  readonly maxWaitMs?: number;
   /** The maximum size of a request body, including uploads. Default: 16 MiB. */
   readonly bodyMaxBytes?: number;
   /**
@@ -47,6 +55,7 @@ export interface ChatHandlerOptions extends HttpGuardOptions, Visibility {
 const optionNames: OptionNames<ChatHandlerOptions> = {
   authorize: true,
   replayFinished: true,
+  maxWaitMs: true,
   bodyMaxBytes: true,
   onError: true,
   origins: true,
@@ -55,6 +64,8 @@ const optionNames: OptionNames<ChatHandlerOptions> = {
   sendToolErrors: true,
 };
 
+const defaultMaxWaitMs = 5_000;
+const longestMaxWaitMs = 86_400_000;
 const defaultMaxBodyBytes = 16 * 1024 * 1024;
 
 /**
@@ -85,11 +96,15 @@ export function chatHandler(agent: ChatAgent, options: ChatHandlerOptions): Fetc
   const { authorize, origins, hosts, onError = console.error, bodyMaxBytes = defaultMaxBodyBytes } = options;
   checkCount("bodyMaxBytes", bodyMaxBytes, 1, Number.MAX_SAFE_INTEGER);
   const graph = graphOf(agent);
-  const chats = new ChatService(options);
+  const { maxWaitMs = defaultMaxWaitMs } = options;
+  checkCount("maxWaitMs", maxWaitMs, 0, longestMaxWaitMs);
+  const chats = new ChatService({ ...options, maxWaitMs });
   return withHttpGuard({ origins, hosts }, async (request) => {
     try {
       const chatRequest = await readChatRequest(request, bodyMaxBytes);
-      const config = requireAccess(await authorize({ request, ...chatRequest }));
+      const config = requireAccess(
+        await authorize({ request, ...chatRequest, approvals: readApprovals(chatRequest.body) }),
+      );
       return await ChatThread.open(graph, config.threadId ?? chatRequest.chatId, config)
         .then((thread) => respond(chats, thread, chatRequest))
         .catch((thrown: unknown) => toErrorResponse(maskServerError(thrown, onError)));
@@ -114,6 +129,7 @@ function requireAccess(authorization: Authorization): ChatConfig {
 function maskServerError(thrown: unknown, report: (error: unknown) => unknown): unknown {
   if (AgentmaticError.is(thrown, "InvalidArgument", "AlreadyExists", "Conflict", "ThreadBusy", "ResourceExhausted"))
     return thrown;
+  if (AgentmaticError.is(thrown) && thrown.details.field === "resume") return thrown;
   report(thrown);
   return new AgentmaticError(AgentmaticError.from(thrown).code, "The chat request failed. See the server's log.");
 }

@@ -1,5 +1,7 @@
+import { isStaffApproval, staffOnlyError } from "../engine/interrupts/tool-approval-positions.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { removeMessage } from "../graph/state/messages-channel.ts";
+import { baseRunId } from "../run/chain-links.ts";
 import type { ChatThread } from "./chat-thread.ts";
 import {
   answerTo,
@@ -14,6 +16,9 @@ import { type AnswerOptions, AssistantAnswerStream } from "./ui-stream/assistant
 interface ChatServiceOptions extends AnswerOptions {
   readonly replayFinished?: boolean;
 }
+
+/** A page that reconnects has asked to wait, and no `sendMessage` is pending on the response. */
+const minResumeWaitMs = 60_000;
 
 /** Carries out authorized chat requests. Only the tokens of unfinished answers are kept in this process. */
 export class ChatService {
@@ -40,7 +45,9 @@ export class ChatService {
   async resume(thread: ChatThread): Promise<Response | undefined> {
     const conversation = await thread.load();
     const replaysFinished = this.#options.replayFinished && lastTurn(conversation).replies.length > 0;
-    return conversation.runId || replaysFinished ? this.#replay(thread, conversation) : undefined;
+    return unfinishedRunId(conversation) || replaysFinished
+      ? this.#replay(thread, conversation, minResumeWaitMs)
+      : undefined;
   }
 
   async #sendMessage(thread: ChatThread, { kind, message }: MessageSubmission): Promise<Response> {
@@ -56,7 +63,7 @@ export class ChatService {
       if (conversation.runId || replies.length > 0) return this.#replay(thread, conversation);
     }
     // `useChat` only disconnects on stop(), so the previous answer may still be running.
-    if (conversation.runId) {
+    if (unfinishedRunId(conversation)) {
       await thread.stop();
       conversation = await thread.load();
     }
@@ -72,12 +79,14 @@ export class ChatService {
       { messages: [...kept, question], uncommitted: [], interrupts: [] },
       this.#options,
     );
-    this.#share(run.runId, answer, answer.follow(run));
+    this.#share(answerKey(thread, run.runId), answer, answer.follow(run));
     return answer.replay();
   }
 
   async #answerInterrupts(thread: ChatThread, submission: ResumeSubmission): Promise<Response> {
     const conversation = await thread.load();
+    if (conversation.waits?.some((wait) => isStaffApproval(wait) && submission.decisions.has(wait.id)))
+      throw staffOnlyError();
     const answers = conversation.interrupts
       .map((interrupt) => [interrupt.id, answerTo(interrupt, submission)] as const)
       .filter(([, answer]) => answer !== undefined);
@@ -88,23 +97,34 @@ export class ChatService {
       );
     const run = await thread.resume(Object.fromEntries(answers));
     const answer = new AssistantAnswerStream(thread, conversation, this.#options, submission.decisions);
-    this.#share(run.runId, answer, answer.follow(run));
+    this.#share(answerKey(thread, run.runId), answer, answer.follow(run));
     return answer.continuation();
   }
 
-  #replay(thread: ChatThread, conversation: ChatConversation): Response {
-    const { runId } = conversation;
-    const shared = runId && this.#answers.get(runId);
+  #replay(thread: ChatThread, conversation: ChatConversation, minWaitMs = 0): Response {
+    const runId = unfinishedRunId(conversation);
+    const shared = conversation.runId && this.#answers.get(answerKey(thread, conversation.runId));
     if (shared) return shared.replay();
-    const answer = new AssistantAnswerStream(thread, conversation, this.#options);
-    if (runId) this.#share(runId, answer, answer.join(runId));
+    const maxWaitMs = Math.max(minWaitMs, this.#options.maxWaitMs);
+    const answer = new AssistantAnswerStream(thread, conversation, { ...this.#options, maxWaitMs });
+    if (runId) this.#share(answerKey(thread, runId), answer, answer.join(runId));
     else answer.finish();
     return answer.replay();
   }
 
-  #share(runId: string, answer: AssistantAnswerStream, ended: Promise<void>): void {
-    this.#answers.set(runId, answer);
-    const release = () => this.#answers.delete(runId);
+  #share(key: string, answer: AssistantAnswerStream, ended: Promise<void>): void {
+    this.#answers.set(key, answer);
+    const release = () => this.#answers.get(key) === answer && this.#answers.delete(key);
     ended.then(release, release);
   }
+}
+
+/** Returns the run of an answer that will continue without this client. */
+function unfinishedRunId({ runId, pausedRunId, interrupts }: ChatConversation): string | undefined {
+  return runId ?? (interrupts.length === 0 ? pausedRunId : undefined);
+}
+
+/** Wake runs continue the same answer. Staff see other approval requests than the customer does. */
+function answerKey({ isStaff }: ChatThread, runId: string): string {
+  return `${isStaff}/${baseRunId(runId)}`;
 }

@@ -1,18 +1,22 @@
 import type { AgentMessage } from "../agent/messages.ts";
-import type { CompiledGraph } from "../api/compiled-graph.ts";
+import type { CompiledGraph, OpenThread } from "../api/compiled-graph.ts";
 import type { InvokeConfig } from "../api/invoke-config.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
-import type { Saver } from "../checkpoint/saver.ts";
-import { AgentmaticError, invalid, type OptionNames } from "../errors.ts";
+import { needsAnswer, type OpenInterrupt } from "../checkpoint/decode-stored-interrupts.ts";
+import { isStaffApproval } from "../engine/interrupts/tool-approval-positions.ts";
+import { AgentmaticError, invalid } from "../errors.ts";
 import { Command } from "../graph/command.ts";
 import { isRemoval, messagesReducer, type RemoveMessage } from "../graph/state/messages-channel.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { graphRefOf } from "../run/graph-version.ts";
+import { ownerOf } from "../run/owner.ts";
 import type { RunRecord } from "../run/run-record.ts";
 import type { RunHandle, Runner } from "../run/runner-interface.ts";
 import { liveRuns } from "../run/store/run-store-interface.ts";
-import { readActiveWaits } from "../waits/read-wait-status.ts";
+import { closesQuestions } from "../waits/chain/answer-binding.ts";
+import { readCurrentRun } from "../waits/chain/read-chain.ts";
 import { buildWakeRequest } from "../waits/wake-run-request.ts";
+import { type AfterWait, followChatWait } from "./follow-chat-wait.ts";
 import { messagesOf, messageWrites } from "./messages-from-state-update.ts";
 import type { ChatConversation } from "./split-chat-turns.ts";
 
@@ -22,24 +26,12 @@ type ChatGraph = Pick<CompiledGraph, "plan" | "openThread">;
 export type ChatAgent = ChatGraph | { readonly graph: ChatGraph };
 
 /** The thread of a chat, and the options of its runs. */
-export type ChatConfig = Pick<
-  InvokeConfig,
-  | "threadId"
-  | "caller"
-  | "user"
-  | "tenant"
-  | "correlationId"
-  | "trace"
-  | "residency"
-  | "context"
-  | "key"
-  | "priority"
-  | "budget"
-  | "maxSteps"
-  | "timeout"
->;
+export interface ChatConfig extends Pick<InvokeConfig, Exclude<keyof typeof configNames, "staff">> {
+  /** Lets the request see and answer staff approvals. Its answers keep the options and context of the customer's run. */
+  staff?: boolean;
+}
 
-export const configNames: OptionNames<ChatConfig> = {
+export const configNames = {
   threadId: true,
   caller: true,
   user: true,
@@ -53,7 +45,9 @@ export const configNames: OptionNames<ChatConfig> = {
   budget: true,
   maxSteps: true,
   timeout: true,
-};
+  metadata: true,
+  staff: true,
+} as const;
 
 /** Nothing that carries the whole state is requested, so a stream's cost does not grow with the history. */
 const eventKinds: readonly EventKind[] = ["messages", "updates", "custom"];
@@ -69,38 +63,39 @@ export function graphOf(agent: ChatAgent): CompiledGraph {
 export class ChatThread {
   readonly #graph: CompiledGraph;
   readonly #config: ChatConfig & { readonly threadId: string };
-  readonly #saver: Saver;
+  readonly #thread: OpenThread;
+  readonly isStaff: boolean;
   readonly #runner: Required<Runner>;
 
   /** Throws `ResidencyViolation` if this process may not read the thread. */
   static async open(graph: CompiledGraph, threadId: string, config: ChatConfig): Promise<ChatThread> {
-    const { saver, runner } = await graph.openThread(threadId);
-    if (!runner.join || !runner.cancel)
+    const thread = await graph.openThread(threadId);
+    if (!thread.runner.join || !thread.runner.cancel)
       throw new AgentmaticError("Unsupported", "Chats need a cluster whose runner implements join() and cancel().");
-    return new ChatThread(graph, { ...config, threadId }, saver, runner as Required<Runner>);
+    return new ChatThread(graph, { ...config, threadId }, thread);
   }
 
   private constructor(
     graph: CompiledGraph,
-    config: ChatConfig & { threadId: string },
-    saver: Saver,
-    runner: Required<Runner>,
+    { staff, ...config }: ChatConfig & { threadId: string },
+    thread: OpenThread,
   ) {
     this.#graph = graph;
     this.#config = config;
-    this.#saver = saver;
-    this.#runner = runner;
+    this.isStaff = staff === true;
+    this.#thread = thread;
+    this.#runner = thread.runner as Required<Runner>;
   }
 
   async load(): Promise<ChatConversation> {
     // Runs are read first. In the other order, a run that ends in between would leave no trace of its answer.
     const runs = await this.#unfinishedRuns();
     const stored = await this.loadCheckpoint();
-    if (runs.length === 0) return stored;
+    if (runs.length === 0) return await this.#withPausedRun(stored);
     const unapplied = runs.slice(runs.findIndex(({ spec }) => spec.runId === stored.writerId) + 1);
     const inputs = unapplied.filter(({ spec }) => spec.kind === "input").map(({ spec }) => decodeValue(spec.input));
     const messages = inputs.reduce<readonly AgentMessage[]>(previewInput, stored.messages);
-    return { ...stored, messages, interrupts: [], runId: runs.at(-1)!.spec.runId };
+    return { ...stored, messages, interrupts: [], waits: [], runId: runs.at(-1)!.spec.runId };
   }
 
   /** Reads a checkpoint, by default the latest. `writerId` is the run that wrote it. */
@@ -110,9 +105,10 @@ export class ChatThread {
     if (!state) return { messages: [], uncommitted: [], interrupts: [] };
     const uncommitted = state.tasks.flatMap(({ result }) => messagesOf(result));
     const messages = messagesReducer(messagesOf(state.values), uncommitted);
-    // Sleeps and signal waits are not for the user to answer.
-    const interrupts = state.interrupts.filter(({ wait }) => !wait || wait.kind === "deadline");
-    return { messages, uncommitted, interrupts, writerId: state.runId };
+    const mayAnswer = (interrupt: OpenInterrupt) =>
+      needsAnswer(interrupt) && (this.isStaff || !isStaffApproval(interrupt));
+    const waits = state.interrupts.filter((interrupt) => !mayAnswer(interrupt));
+    return { messages, uncommitted, interrupts: state.interrupts.filter(mayAnswer), waits, writerId: state.runId };
   }
 
   send(messages: readonly (AgentMessage | RemoveMessage)[]): Promise<RunHandle> {
@@ -121,35 +117,50 @@ export class ChatThread {
 
   /** `resume` holds the answers by interrupt ID. */
   resume(resume: Readonly<Record<string, unknown>>): Promise<RunHandle> {
-    return this.#graph.start(new Command({ resume }), { ...this.#config, whenBusy: "reject" }, eventKinds, delivery);
+    const { threadId, residency } = this.#config;
+    const config = this.isStaff
+      ? { threadId, ...ownerOf(this.#config), ...(residency && { residency }) }
+      : this.#config;
+    return this.#graph.start(new Command({ resume }), { ...config, whenBusy: "reject" }, eventKinds, delivery);
   }
 
   join(runId: string): Promise<RunHandle> {
     return this.#runner.join(runId, eventKinds, undefined, delivery);
   }
 
-  /** Cancels the answer, whether it is running, sleeping or waiting for a signal. */
-  async stop(): Promise<void> {
-    await this.#cancelRuns();
-    const { threadId } = this.#config;
-    const waits = await readActiveWaits(this.#saver, threadId, await this.#saver.get(threadId, ""));
-    const owner = waits.find(({ wait }) => wait.kind !== "deadline")?.owner;
-    const waiting = owner && (await this.#saver.getRun(owner));
-    if (waiting) await this.#cancelWait(waiting);
+  /** Waits for the run that continues a paused one, and starts it when it is due. */
+  followWait(pausedRunId: string, maxWaitMs: number): Promise<AfterWait> {
+    const options = { graph: graphRefOf(this.#graph.plan), events: eventKinds, ...delivery };
+    return followChatWait(this.#thread, {
+      runId: pausedRunId,
+      maxWaitMs,
+      wake: async (waiting) => {
+        const run = await this.#runner.start({ ...buildWakeRequest(waiting), ...options });
+        // The run's own waits must end even if no response follows them.
+        run.end.then((end) => this.#thread.waits.onTimersSet(end)).catch(() => undefined);
+        return run;
+      },
+      join: (runId) => this.join(runId),
+    });
   }
 
-  async #cancelWait(waiting: RunRecord): Promise<void> {
-    try {
-      const { end } = await this.#runner.start({
-        ...buildWakeRequest(waiting, true),
-        graph: graphRefOf(this.#graph.plan),
-      });
-      end.catch(() => undefined);
-    } catch (thrown) {
-      // If the wait has just ended, its wake run already exists, and is cancelled below.
-      if (!AgentmaticError.is(thrown, "AlreadyExists")) throw thrown;
-    }
+  /** Cancels the answer, whether it is running or paused. */
+  async stop(): Promise<void> {
     await this.#cancelRuns();
+    const { pausedRunId, runId = pausedRunId } = await this.load();
+    const run = runId && (await this.#thread.saver.getRun(runId));
+    if (!run) return;
+    await this.#thread.waits.chain.cancel(run);
+    await this.#cancelRuns();
+  }
+
+  /** A checkpoint keeps its interrupts after the work was cancelled, so only the runs show whether they are still open. */
+  async #withPausedRun(stored: ChatConversation): Promise<ChatConversation> {
+    if (stored.interrupts.length === 0 && !stored.waits?.length) return stored;
+    const current = await readCurrentRun(this.#thread.saver, this.#config.threadId);
+    if (!current) return stored;
+    if (closesQuestions(current)) return { ...stored, interrupts: [], waits: [] };
+    return current.state.outcome?.error ? { ...stored, waits: [] } : { ...stored, pausedRunId: current.spec.runId };
   }
 
   /** Cancels the unfinished runs and waits until they have ended. */
@@ -161,7 +172,7 @@ export class ChatThread {
 
   async #unfinishedRuns(): Promise<readonly RunRecord[]> {
     const runs: RunRecord[] = [];
-    for await (const run of liveRuns(this.#saver, this.#config.threadId)) {
+    for await (const run of liveRuns(this.#thread.saver, this.#config.threadId)) {
       if (run.spec.graph.name === this.#graph.name) runs.push(run);
     }
     return runs.sort((a, b) => a.ticket - b.ticket);

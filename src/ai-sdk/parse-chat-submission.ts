@@ -56,6 +56,18 @@ export function parseChatSubmission(body: Fields): MessageSubmission | ResumeSub
   return { kind, message: { id, role, content, ...(metadata !== undefined && { metadata }) } };
 }
 
+/** Returns the decisions in a body. An invalid body has none, and is rejected once the request has been authorized. */
+export function readApprovals(body: Fields): { readonly id: string; readonly approved: boolean }[] {
+  try {
+    const submission = parseChatSubmission(body);
+    return submission.kind === "resume"
+      ? [...submission.decisions].map(([id, { approved }]) => ({ id, approved }))
+      : [];
+  } catch {
+    return [];
+  }
+}
+
 function parseDecision({ state, approval }: Fields, index: number): [string, Decision][] {
   if (state !== "approval-responded") return [];
   const { id, approved, reason } = isObject(approval) ? approval : ({} as Fields);

@@ -9,6 +9,10 @@ export interface ChatConversation {
   /** The results of finished tool calls whose siblings are still running or await approval. */
   readonly uncommitted: readonly AgentMessage[];
   readonly interrupts: readonly OpenInterrupt[];
+  /** The sleeps, signal waits and staff approvals that hold up the answer, which this client cannot end. */
+  readonly waits?: readonly OpenInterrupt[];
+  /** The run that stopped at `interrupts` or `waits`. */
+  readonly pausedRunId?: string;
   /** The newest unfinished run, if any. */
   readonly runId?: string | undefined;
 }

@@ -25,9 +25,12 @@ interface UIPart {
   readonly [field: string]: unknown;
 }
 
-export function toUIMessages({ messages, interrupts, runId }: ChatConversation, visibility: Visibility): UIMessage[] {
+export function toUIMessages(
+  { messages, interrupts, waits = [], runId }: ChatConversation,
+  visibility: Visibility,
+): UIMessage[] {
   return splitChatTurns(messages).flatMap(({ question, answerId, replies }, index, turns) => {
-    const isUnfinished = index === turns.length - 1 && (runId !== undefined || interrupts.length > 0);
+    const isUnfinished = index === turns.length - 1 && (runId !== undefined || interrupts.length + waits.length > 0);
     const parts = toAnswerParts(replies, visibility);
     if (isUnfinished) addInterrupts(parts, interrupts);
     else for (const call of parts.filter(isOpenCall)) Object.assign(call, abandoned);

@@ -89,3 +89,13 @@ export function toInterruptPart({ id, value }: OpenInterrupt): {
 } {
   return { type: "data-interrupt", id, data: value ?? null };
 }
+
+/** Tells a page why its answer has paused. The names of signals stay on the server. */
+export function toWaitPart(interrupt: OpenInterrupt): {
+  readonly type: string;
+  readonly data: object;
+  readonly transient: true;
+} {
+  const reason = approvalOf(interrupt) ? "staff-approval" : interrupt.wait?.kind;
+  return { type: "data-wait", data: { reason, untilMs: interrupt.wait?.untilMs }, transient: true };
+}

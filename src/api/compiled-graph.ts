@@ -449,9 +449,11 @@ export class CompiledGraph<
    *
    * @throws The same errors as `getState`.
    */
-  async openThread(threadId: string): Promise<{ readonly saver: Saver; readonly runner: Runner }> {
+  async openThread(threadId: string): Promise<OpenThread> {
     checkId("threadId", threadId);
-    return { saver: await this.#saverForReading(threadId), runner: this.#runner ?? (await this.#openRunner()) };
+    const saver = await this.#saverForReading(threadId);
+    const runner = this.#runner ?? (await this.#openRunner());
+    return { saver, runner, waits: await this.#openWaits(), ports: this.#ports };
   }
 
   async #submitUpdate(config: InvokeConfig, edit: StateUpdateRequest, plan = this.plan): Promise<CheckpointConfig> {
@@ -645,6 +647,13 @@ export class CompiledGraph<
     this.#runner ??= new LocalRunner({ ...local, saver: checkpointer });
     return this.#runner;
   }
+}
+
+export interface OpenThread {
+  readonly saver: Saver;
+  readonly runner: Runner;
+  readonly waits: Pick<WaitingRunResumer, "chain" | "onTimersSet">;
+  readonly ports: Ports;
 }
 
 export interface EphemeralRunHandle {

@@ -1,3 +1,4 @@
+import { baseRunId } from "../run/chain-links.ts";
 import { decodeBody } from "./checkpoint-body.ts";
 import type { Saver } from "./saver.ts";
 
@@ -28,7 +29,8 @@ export async function findCheckpointBeforeUpdate(
     for (const { seq: commitSeq, checkpoint, hollow } of page) {
       if (checkpoint.ns !== "" || hollow) continue;
       const mayContainUpdate =
-        commitSeq > seq || (checkpoint.runId === runId && decodeBody(checkpoint).source === "loop");
+        commitSeq > seq ||
+        (baseRunId(checkpoint.runId) === baseRunId(runId) && decodeBody(checkpoint).source === "loop");
       if (mayContainUpdate) return checkpoint.parentId ?? undefined;
     }
     if (page.length < pageSize) return head?.checkpointId ?? undefined;

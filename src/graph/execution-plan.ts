@@ -110,7 +110,7 @@ export function findResettingChannels(channels: Plan["channels"]): Plan["resting
 }
 
 /** When a tool call needs approval. `conditional` means that a function decides for each call. */
-export type ApprovalMode = "always" | "conditional" | "never";
+export type ApprovalMode = "always" | "conditional" | "never" | "staff";
 
 /** The tools of every agent in a graph and its declared subgraphs. */
 export interface ToolManifest {

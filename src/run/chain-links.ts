@@ -2,12 +2,15 @@
  * A wait, an answer or a retry continues work as a new run record. The records of one submission form a chain. These
  * functions decide from the records alone which of them belong to it.
  */
+
+import type { ErrorCode, ErrorValue } from "../errors.ts";
 import { deriveRunId } from "./derive-run-id.ts";
 import { isTerminal, type LinkKind, type RunRecord, type RunSpec } from "./run-record.ts";
 
 /** Longer IDs are shortened, to leave room for the suffix within the ID limit. */
 const maxBaseBytes = 200;
 const wakeIdPattern = /^(.*)~wake([1-9]\d{0,11})$/s;
+const rejectionCodes: readonly ErrorCode[] = ["InvalidArgument", "FailedPrecondition", "PermissionDenied"];
 const retrySuffix = "~retry";
 
 /** Returns `order~wake1` for `order`, `order~wake2` for `order~wake1`, and so on. */
@@ -44,9 +47,11 @@ export function isResumedByCaller({ chain }: RunSpec): boolean {
 
 /** Whether the run failed because its answer or Command was invalid or late. It then left the thread as it was. */
 export function isRejectedAnswer({ spec, state }: RunRecord): boolean {
-  const error = state.outcome?.error;
-  if (spec.kind !== "resume" || (error?.code !== "InvalidArgument" && error?.code !== "FailedPrecondition"))
-    return false;
+  return spec.kind === "resume" && isAnswerRejection(state.outcome?.error);
+}
+
+export function isAnswerRejection(error: ErrorValue | undefined): boolean {
+  if (!error || !rejectionCodes.includes(error.code)) return false;
   return /^(resume|input)\b/.test(String(error.details?.field));
 }
 

@@ -267,6 +267,8 @@ export class LangGraphGraph {
     await this.#requireStore("stream");
     using call = await this.#prepareCall(config, stream);
     let hasGap = false;
+    // A caller may answer an interrupt as soon as it sees it, but the interrupt is open only once the run has stored it.
+    const interrupts: LangGraphChunk[] = [];
     for await (const item of this.#client.stream((await encodeCallInput(input)) as never, {
       ...call.config,
       streamMode: ["custom"],
@@ -274,9 +276,14 @@ export class LangGraphGraph {
       const [kind, part] = item as [string, unknown];
       hasGap ||= kind === "gap";
       const { langgraph, error } = (part ?? {}) as { langgraph?: [string[], string, WireValue]; error?: ErrorValue };
-      if (langgraph) yield [langgraph[0], langgraph[1], await fromWire(langgraph[2])];
-      else if (error?.code === "StateNotSerializable") throw fromErrorValue(error);
+      if (error?.code === "StateNotSerializable") throw fromErrorValue(error);
+      if (!langgraph) continue;
+      const [path, mode, wire] = langgraph;
+      const data = await fromWire(wire);
+      if (isObject(data) && INTERRUPT in data) interrupts.push([path, mode, data]);
+      else yield* [...interrupts.splice(0), [path, mode, data] as const];
     }
+    yield* interrupts;
     // With other modes as well, the caller does not depend on tokens alone for the answer.
     if (hasGap && stream.modes?.length === 1 && stream.modes[0] === "messages") {
       const text =

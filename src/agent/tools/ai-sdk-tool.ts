@@ -28,7 +28,7 @@ export function fromAiSdkTool(name: string, source: AiSdkTool): Tool {
   const field = (option: string) => `tool "${name}": ${option}`;
   const { needsApproval, description, inputSchema } = sdkTool;
   if ("approval" in source) throw invalid(field("approval"), "is called needsApproval in an AI SDK tool");
-  if (needsApproval && isProviderExecuted(sdkTool)) {
+  if ((needsApproval || "approver" in source) && isProviderExecuted(sdkTool)) {
     throw invalid(field("needsApproval"), "cannot be enforced, because the provider executes this tool");
   }
   const approval =

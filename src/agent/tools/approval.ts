@@ -11,6 +11,8 @@ export interface ApprovalRequest {
   /** The arguments from the model, before schema parsing. */
   readonly input: unknown;
   readonly toolCallId: string;
+  /** Present if only staff may answer. */
+  readonly approver?: "staff";
 }
 
 /**

@@ -8,7 +8,7 @@ import type { AgentMessage } from "../messages.ts";
 import { type InheritedUsage, UsageTracker } from "../usage/nested-usage-tracker.ts";
 import type { Usage } from "../usage/token-usage.ts";
 import { requestApproval } from "./approval.ts";
-import { effectiveApproval } from "./enforce-caller-approvals.ts";
+import { effectiveApproval, needsStaff } from "./enforce-caller-approvals.ts";
 import { executeWithPolicies, isRunLevelError } from "./execute-with-policies.ts";
 import { ResultConversionError, toEditedToolOutput, toToolOutput } from "./output/to-tool-output.ts";
 import { type Tool, unknownToolError } from "./tool.ts";
@@ -109,9 +109,10 @@ async function executeIfApproved(
   toolContext: ToolCallContext,
   context: TaskContext,
 ): Promise<LanguageModelV4ToolResultOutput> {
+  const isForStaff = needsStaff(tool, context.graph, context.taskAttempt.callerTools);
   const decision = requestApproval(
     context,
-    { tool: tool.name, input: rawInput, toolCallId: toolContext.toolCallId },
+    { tool: tool.name, input: rawInput, toolCallId: toolContext.toolCallId, ...(isForStaff && { approver: "staff" }) },
     tool.read,
     tool.approvalTimeoutMs,
   );

@@ -11,7 +11,7 @@ import {
 } from "../../graph/standard-schema.ts";
 import { checkRetry, type RetryPolicy } from "../../policy/retry.ts";
 import { readTimeout } from "../../policy/timeout.ts";
-import { checkCount } from "../../run/request/field-validators.ts";
+import { checkCount, checkOneOf } from "../../run/request/field-validators.ts";
 import { convertSchemaWithSdk, needsSdkConversion } from "../load-ai-sdk-utilities.ts";
 import type { AgentMessage } from "../messages.ts";
 import { checkSharedLimit, type SharedModelLimit } from "../shared-rate-limit.ts";
@@ -58,6 +58,11 @@ export type Approval<Input = unknown, Context = ToolContext> =
 
 /** The timeout, retry, rate limit and residency settings of a tool. */
 export interface ToolPolicies {
+  /**
+   * With `staff`, end users of a chat or the LangGraph API cannot answer the tool's approval requests, and `approval`
+   * defaults to true. Default: `user`, which lets whoever may use the thread answer.
+   */
+  readonly approver?: "user" | "staff";
   /** How long a request for approval stays open, in milliseconds. The call is then denied. Default: no limit. */
   readonly approvalTimeoutMs?: number;
   /** The timeout per attempt in milliseconds. A timeout is reported to the model as a tool error. */
@@ -114,6 +119,7 @@ export interface Tool extends ToolPolicies {
 
 export const policyNames: OptionNames<ToolPolicies & Pick<Tool, "approval">> = {
   approval: true,
+  approver: true,
   approvalTimeoutMs: true,
   timeoutMs: true,
   retryPolicy: true,
@@ -180,14 +186,23 @@ export function tool<Input>(options: ToolOptions<Input>): Tool {
   };
 }
 
-type Policies = Pick<Tool, "approval" | "approvalTimeoutMs" | "timeoutMs" | "retryPolicy" | "sharedLimit" | "region">;
+type Policies = ToolPolicies & Pick<Tool, "approval">;
 
 /** Validates the options that local and MCP tools share. Throws `InvalidArgument`. */
 export function readPolicies(
   options: ToolPolicies & { approval?: unknown },
   field: (option: string) => string,
 ): Policies {
-  const { approval, approvalTimeoutMs, timeoutMs, retryPolicy, sharedLimit, region } = options;
+  checkOneOf(field("approver"), options.approver, ["user", "staff"]);
+  const {
+    approver,
+    approval = approver !== undefined,
+    approvalTimeoutMs,
+    timeoutMs,
+    retryPolicy,
+    sharedLimit,
+    region,
+  } = options;
   if (approvalTimeoutMs !== undefined)
     checkCount(field("approvalTimeoutMs"), approvalTimeoutMs, 1, Number.MAX_SAFE_INTEGER);
   if (approval !== undefined && typeof approval !== "boolean" && typeof approval !== "function") {
@@ -198,6 +213,7 @@ export function readPolicies(
   checkSharedLimit(sharedLimit, field("sharedLimit"));
   checkRegionName(region, field("region"));
   return {
+    ...(approver === undefined ? {} : { approver }),
     ...(approvalTimeoutMs === undefined ? {} : { approvalTimeoutMs }),
     ...(approval === undefined || approval === false ? {} : { approval: approval as Approval<never> }),
     ...(timeoutMs === undefined ? {} : { timeoutMs }),

@@ -2,6 +2,7 @@ import type { AgentMessage } from "../../agent/messages.ts";
 import { throwIfFailed } from "../../api/invoke-result.ts";
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { AgentmaticError } from "../../errors.ts";
+import { isAnswerRejection } from "../../run/chain-links.ts";
 import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
 import { isObject } from "../../run/request/field-validators.ts";
@@ -16,6 +17,7 @@ import { UIChunkLog } from "./ui-chunk-log.ts";
 import { UIMessageWriter } from "./ui-message-writer.ts";
 
 export interface AnswerOptions extends Visibility {
+  readonly maxWaitMs: number;
   readonly onError?: (error: unknown) => unknown;
 }
 
@@ -68,11 +70,9 @@ export class AssistantAnswerStream {
   /** Records a run that was just started, and so delivers all of its events. */
   follow(run: RunHandle): Promise<void> {
     return this.#record(run.runId, async () => {
-      run.end.catch(() => undefined);
-      for await (const event of run.events) this.#writeEvent(event);
-      const end = await run.end;
-      if (end.status === "interrupted" || end.attempt > 1) await this.#catchUp(end);
-      return end;
+      const end = await this.#read(run);
+      if (end.status === "succeeded" && end.attempt === 1) return end;
+      return await this.#followWaits(end);
     });
   }
 
@@ -87,9 +87,7 @@ export class AssistantAnswerStream {
         isFirst = false;
         this.#writeEvent(event);
       }
-      const end = await run.end;
-      await this.#catchUp(end);
-      return end;
+      return await this.#followWaits(await run.end);
     });
   }
 
@@ -108,11 +106,29 @@ export class AssistantAnswerStream {
     }
   }
 
-  async #catchUp({ status, checkpointId }: RunEnd): Promise<void> {
-    if (status !== "succeeded" && status !== "interrupted") return;
-    const conversation = await this.#thread.loadCheckpoint(checkpointId);
-    this.#writeStored(conversation);
-    this.#writer.writeInterrupts(conversation.interrupts);
+  async #read(run: RunHandle): Promise<RunEnd> {
+    run.end.catch(() => undefined);
+    for await (const event of run.events) this.#writeEvent(event);
+    return await run.end;
+  }
+
+  /** Adds what a run has stored, and records the runs that continue it until the answer ends or needs this client. */
+  async #followWaits(first: RunEnd): Promise<RunEnd> {
+    for (let end = first; ; ) {
+      if (end.status !== "succeeded" && end.status !== "interrupted") return end;
+      const conversation = await this.#thread.loadCheckpoint(end.checkpointId);
+      const { interrupts, waits = [] } = conversation;
+      this.#writeStored(conversation);
+      this.#writer.writeInterrupts(interrupts);
+      this.#writer.writeWaits(waits);
+      if (end.status === "succeeded" || interrupts.length > 0) return end;
+      // Without waits, either a wake run has already ended them or the run stopped at a breakpoint.
+      const next = await this.#thread.followWait(end.runId, waits.length > 0 ? this.#options.maxWaitMs : 0);
+      if (next === "still-waiting") return end;
+      if (next === "replaced") return { ...end, status: "cancelled" };
+      const nextEnd = await this.#read(next);
+      if (!isAnswerRejection(nextEnd.error)) end = nextEnd;
+    }
   }
 
   #writeEvent({ kind, ns, data }: RunEvent): void {

@@ -10,6 +10,7 @@ import {
   toInterruptPart,
   toToolOutcome,
   toUIFile,
+  toWaitPart,
   type Visibility,
   visibleParts,
 } from "../ui-parts.ts";
@@ -93,6 +94,12 @@ export class UIMessageWriter {
       if (decisions?.has(approvalId))
         this.#write({ type: "tool-approval-response", approvalId, ...decisions.get(approvalId) });
     }
+  }
+
+  /** Keeps the open calls open, because they continue after these waits. */
+  writeWaits(waits: readonly OpenInterrupt[]): void {
+    this.#isWaiting ||= waits.length > 0;
+    for (const wait of waits) this.#write(toWaitPart(wait));
   }
 
   finish(): void {

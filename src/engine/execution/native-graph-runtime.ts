@@ -1,4 +1,6 @@
 /** Applies a run's input, resume values or state update to its thread, and then starts the superstep loop. */
+
+import { openInterrupts, pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { findRollback, interruptsLiveRun } from "../../run/lifecycle/multitask-strategies.ts";
@@ -6,6 +8,7 @@ import { remapInterruptsAfterUpdate } from "../interrupts/resume-after-update.ts
 import {
   buildForkWrites,
   buildResumeWrites,
+  checkEndUserAnswers,
   collectResumeValues,
   parseResumeRequest,
   type ResumeValues,
@@ -129,7 +132,10 @@ export class NativeRuntime implements GraphRuntime {
       this.#scope.journal,
     );
     const waiting = remapped.length > 0 ? { ...stored, writes: remapped } : stored;
-    if (rolledBack || (fromCheckpointId !== undefined && fromCheckpointId !== claim.head.checkpointId)) {
+    const isFork = rolledBack || (fromCheckpointId !== undefined && fromCheckpointId !== claim.head.checkpointId);
+    if (request.isEndUser)
+      checkEndUserAnswers(isFork ? openInterrupts(waiting.writes) : pendingInterrupts(waiting), answers);
+    if (isFork) {
       if (hasCommand)
         throw new AgentmaticError(
           "Unsupported",

@@ -14,7 +14,7 @@ import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { WakeInput } from "../../waits/wake-run-request.ts";
-import { isApprovalRequest } from "./tool-approval-positions.ts";
+import { isApprovalRequest, isStaffApproval, staffOnlyError } from "./tool-approval-positions.ts";
 
 /** A value for the only pending interrupt, values by interrupt ID, or no value (just continue). */
 export type ResumeValues =
@@ -28,6 +28,8 @@ export interface ResumeInput {
   readonly update?: unknown;
   readonly goto?: readonly unknown[];
   readonly wake?: WakeInput;
+  /** Set if the answers come from an end user, who may not give staff approvals. */
+  readonly isEndUser?: boolean;
 }
 
 /** Parses the input of a resume run. Also accepts bare resume values, as the first storage format wrote them. */
@@ -133,6 +135,13 @@ export function buildForkWrites(
 function nestedInterruptError(id: string): AgentmaticError {
   const text = `resume.${id}: cannot resume this interrupt in a fork, because a fork restarts its subgraphs and durable calls. Call invoke(null, config) on the checkpoint first, then resume the new interrupt.`;
   return new AgentmaticError("FailedPrecondition", text, { details: { field: `resume.${id}` } });
+}
+
+/** Throws `PermissionDenied` if an end user's resume values could reach a request for staff approval. */
+export function checkEndUserAnswers(open: readonly OpenInterrupt[], answers: ResumeValues): void {
+  const isAnswered = ({ id }: OpenInterrupt) =>
+    answers.kind === "byId" ? id in answers.values : answers.kind === "one";
+  if (open.filter(isStaffApproval).some(isAnswered)) throw staffOnlyError();
 }
 
 export function earlierResumeValues(stored: StoredCheckpoint, taskId: string): readonly StoredResumeValue[] {

@@ -5,6 +5,7 @@
 
 import { readInterrupts, readResumeValues } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
+import { AgentmaticError } from "../../errors.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 
 /** The position of an approval that a deploy added after the tool had raised interrupts of its own. */
@@ -13,7 +14,16 @@ export const lateApprovalIndex = 1_000_000;
 /** Whether the value of an interrupt is an agent's `ApprovalRequest`. */
 export function isApprovalRequest(value: unknown): boolean {
   if (!isObject(value) || value.type !== "approval") return false;
-  return Object.keys(value).sort().join() === "input,tool,toolCallId,type";
+  return /^(approver,)?input,tool,toolCallId,type$/.test(Object.keys(value).sort().join());
+}
+
+export function isStaffApproval({ value }: { readonly value: unknown }): boolean {
+  return isObject(value) && value.approver === "staff" && isApprovalRequest(value);
+}
+
+export function staffOnlyError(): AgentmaticError {
+  const text = "Only staff can answer this approval request. Wait for their decision.";
+  return new AgentmaticError("PermissionDenied", text, { details: { field: "resume", reason: "staff-approval" } });
 }
 
 /** Maps the ID of each open or answered interrupt to whether it asked for an approval. */

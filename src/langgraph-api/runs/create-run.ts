@@ -1,5 +1,6 @@
 /** Authorizes a run, prepares its thread and submits it. */
 
+import { checkEndUserAnswers, toResumeValues } from "../../engine/interrupts/resume-values.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { sleep } from "../../ports.ts";
@@ -17,9 +18,10 @@ import { type AuthFilter, hasEntries } from "../request/metadata-filters.ts";
 import { RequestFields } from "../request/request-fields.ts";
 import { allEventKinds, readStreamModes, toEventKinds } from "../streams/stream-modes.ts";
 import { findThread, tryCreateThread } from "../threads/thread-access.ts";
-import { type FoundRun, listRuns, toDelayedRun, waitUntilAdmitted } from "./find-runs.ts";
+import { type FoundRun, listRunRecords, toDelayedRun, waitUntilAdmitted } from "./find-runs.ts";
+import { clientRunId, followWaits } from "./follow-run.ts";
 import { detailsKey, detailsOf } from "./run-views.ts";
-import { toSubmitRequest } from "./to-submit-request.ts";
+import { isEndUser, toSubmitRequest } from "./to-submit-request.ts";
 
 /** How the client follows the run, which decides what is recorded for it. `protocol` is stream protocol v2. */
 export type Delivery = "background" | "wait" | "stream" | "protocol";
@@ -107,9 +109,10 @@ function planStreaming(
 
 async function nextOrdinal(call: ApiCall, { threadId }: ThreadView): Promise<number> {
   let distance = 1;
-  for await (const run of listRuns(call, { threadId, limit: 2 })) {
+  for await (const run of listRunRecords(call, { threadId, limit: 2 })) {
     const { ordinal } = detailsOf(run);
-    if (ordinal !== undefined) return ordinal + distance;
+    // A wake run or retry has the position of the run that it continues.
+    if (ordinal !== undefined && clientRunId(run) === run.runId) return ordinal + distance;
     if (++distance > maxOrdinalLookback) break;
   }
   return distance;
@@ -139,11 +142,13 @@ async function addResumeDetails(
   if (status === "busy" || !(checkpointId || request.encoded)) return request;
   const state = await call.runs.getState({ threadId }).catch(ignoreNotFound);
   if (!state || (checkpointId && checkpointId !== state.checkpointId)) return request;
+  const resume = command.value("resume");
+  if (resume !== undefined && isEndUser(call)) checkEndUserAnswers(state.interrupts, toResumeValues(resume));
   const isHosted = call.graphs.get(request.graph)?.plan.hosted;
   const details = omitUndefined({
     ...detailsOf(request),
     resumedFrom: isHosted && request.encoded && !command.value("update") ? state.checkpointId : undefined,
-    answered: findAnswered(state, command.value("resume")).slice(0, maxAnsweredIds),
+    answered: findAnswered(state, resume).slice(0, maxAnsweredIds),
   });
   // useStream names the current checkpoint in every run. A native graph would fork from it, and restart paused subgraphs.
   return { ...(isHosted ? request : fromCurrent), metadata: { ...request.metadata, [detailsKey]: details } };
@@ -175,7 +180,7 @@ async function deleteThreadAfterRun(call: ApiCall, run: FoundRun): Promise<void>
     await waitUntilAdmitted({ ...call, ports: { ...ports, timers } }, run, new AbortController().signal);
     await runs.wait(run.runId, { output: false }).catch(ignoreNotFound);
     await sleep(timers, temporaryThreadLingerMs);
-    const ended = await runs.get(run.runId).catch(ignoreNotFound);
+    const ended = await runs.get(run.runId, followWaits).catch(ignoreNotFound);
     if (!ended?.waiting && !ended?.nextRunId) await data.deleteThread({ threadId: run.threadId });
   } catch (thrown) {
     ports.logger.log("warn", "Failed to delete the thread of a stateless run", {

@@ -2,19 +2,23 @@
 
 import { AgentmaticError } from "../../errors.ts";
 import { sleep } from "../../ports.ts";
-import type { ScheduleHints, ScheduleView } from "../../run/api/runs-api.ts";
+import type { RunView, ScheduleHints, ScheduleView } from "../../run/api/runs-api.ts";
 import { scheduledRunId } from "../../run/request/normalize-scheduled-run.ts";
 import type { RunStatus } from "../../run/run-record.ts";
+import { isTerminal } from "../../run/run-record.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound, notFound } from "../request/api-errors.ts";
 import { scanPages } from "../request/paging.ts";
 import { toPublicId, toStoredId } from "../request/zone-prefixed-ids.ts";
 import { authorizeThread } from "../threads/thread-access.ts";
+import { clientRunId, withLatestStatus } from "./follow-run.ts";
 import { isGraphRun, type RunSummary } from "./run-views.ts";
 
 export interface FoundRun extends RunSummary {
   /** Set while the run is delayed. */
   readonly schedule?: ScheduleView;
+  /** Receives the last record that a stream of this run has covered. */
+  readonly onStreamed?: (last: RunView) => void;
 }
 
 export interface RunAddress {
@@ -41,11 +45,46 @@ export async function authorizeRun(
   return run;
 }
 
-/** Yields the admitted runs of one thread or of all, newest first. */
+/** Yields the admitted runs of one thread or of all as clients see them, most recently continued first. */
 export async function* listRuns(
+  call: ApiCall,
+  { threadId, statuses }: { threadId: string | undefined; statuses: readonly RunStatus[] },
+): AsyncGenerator<FoundRun, void> {
+  const seen = new Set<string>();
+  for await (const record of listCandidates(call, threadId, statuses)) {
+    const runId = clientRunId(record);
+    if (seen.has(runId)) continue;
+    seen.add(runId);
+    const first = runId === record.runId ? record : await call.runs.get(runId).catch(ignoreNotFound);
+    const run = await withLatestStatus(call, first ?? record);
+    if (statuses.includes(run.status)) yield run;
+  }
+}
+
+/** The record of a waiting run is `interrupted`, and its wake run's begins as `queued`. */
+async function* listCandidates(
+  call: ApiCall,
+  threadId: string | undefined,
+  statuses: readonly RunStatus[],
+): AsyncGenerator<RunView, void> {
+  if (statuses.every(isTerminal)) return yield* listRunRecords(call, { threadId, statuses });
+  if (threadId !== undefined)
+    return yield* listRunRecords(call, { threadId, statuses: [...statuses, "queued", "interrupted"] });
+  yield* listRunRecords(call, { threadId, statuses: [...statuses, "queued"] });
+  // Most interrupted records were continued long ago, so only those of paused threads are read.
+  const paused = scanPages(async (after) => {
+    const page = await call.data.searchThreads({ statuses: ["interrupted"], after });
+    return [page.threads, page.next];
+  });
+  for await (const thread of paused)
+    yield* listRunRecords(call, { threadId: thread.threadId, statuses: ["interrupted"] });
+}
+
+/** Yields the run records of one thread or of all, newest first. */
+export async function* listRunRecords(
   { data }: ApiCall,
   query: { threadId: string | undefined; statuses?: readonly RunStatus[]; limit?: number },
-): AsyncGenerator<FoundRun, void> {
+): AsyncGenerator<RunView, void> {
   const runs = scanPages(async (after) => {
     const page = await data.searchRuns({ ...query, after });
     return [page.runs, page.next];
@@ -86,5 +125,6 @@ async function findRun(call: ApiCall, runId: string): Promise<FoundRun | undefin
   const delayed = scheduleId
     ? (await listDelayedRuns(call, { scheduleId })).find((run) => run.runId === runId)
     : undefined;
-  return (await call.runs.get(runId).catch(ignoreNotFound)) ?? delayed;
+  const run = await call.runs.get(runId).catch(ignoreNotFound);
+  return run ? await withLatestStatus(call, run) : delayed;
 }

@@ -23,6 +23,7 @@ import {
   type RunAddress,
   waitUntilAdmitted,
 } from "./find-runs.ts";
+import { followWaits } from "./follow-run.ts";
 import { runPath, toWireOutput, toWireRun, wireStatuses } from "./run-views.ts";
 
 const maxBatchSize = 100;
@@ -62,7 +63,7 @@ export function runRoutes(): Hono<ApiEnv> {
     const run = await authorizeRun(c.var.call, c.req.param(), "update", readCancelAction(query));
     await cancelRun(c.var.call, run);
     if (!query.value("wait")) return c.body(null, 202);
-    await c.var.call.runs.wait(run.runId, { output: false }, c.req.raw.signal).catch(ignoreNotFound);
+    await c.var.call.runs.wait(run.runId, { ...followWaits, output: false }, c.req.raw.signal).catch(ignoreNotFound);
     return c.body(null, 204);
   });
   runs.delete("/:runId", async (c) => {
@@ -115,7 +116,9 @@ async function waitResponse(
   run: FoundRun,
   { onDisconnect }: { onDisconnect: OnDisconnect },
 ): Promise<Response> {
-  const result = waitUntilAdmitted(call, run, signal).then(() => call.runs.wait(run.runId, { onDisconnect }, signal));
+  const result = waitUntilAdmitted(call, run, signal).then(() =>
+    call.runs.wait(run.runId, { ...followWaits, onDisconnect }, signal),
+  );
   // The output of a functional graph need not be an object.
   const body = result.then((ended) => ({ toJSON: () => toWireOutput(call, ended) }));
   const toFailure = (thrown: unknown) =>

@@ -10,6 +10,7 @@ import { toTimestamp } from "../iso-timestamp.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { toRunError } from "../request/error-responses.ts";
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
+import { isQuestion } from "./follow-run.ts";
 
 export type RunSummary = Pick<RunView, "runId" | "threadId" | "status" | "createdAtMs" | "metadata"> & {
   readonly graph: { readonly name: string };
@@ -84,9 +85,10 @@ export function toWireOutput({ graphs }: ApiCall, { run, output, interrupts }: R
   const failure = failureOf(run);
   if (failure) return { __error__: failure };
   const values = toClientValues(graphs.get(run.graph.name), output ?? {});
-  if (interrupts.length === 0) return values;
+  const questions = interrupts.filter(isQuestion);
+  if (questions.length === 0) return values;
   return {
     ...(isObject(values) ? (values as JsonObject) : {}),
-    __interrupt__: interrupts.map(({ id, value }) => ({ id, value })),
+    __interrupt__: questions.map(({ id, value }) => ({ id, value })),
   };
 }

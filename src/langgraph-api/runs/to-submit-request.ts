@@ -7,6 +7,7 @@ import type { EncodedRun, SubmitRequest } from "../../run/api/runs-api.ts";
 import type { Json, JsonObject } from "../../run/request/json-types.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
 import { whenBusyNames } from "../../run/runner-interface.ts";
+import type { ResumeSettings } from "../../waits/chain/inherit-context.ts";
 import { type Assistant, requireGraph } from "../assistants/assistant-records.ts";
 import { fromClientInput, fromClientValues } from "../graphs/message-conversion.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
@@ -50,18 +51,23 @@ export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
     const nodes = fields.strings(name);
     return nodes?.includes("*") && !graph.plan.hosted ? [...graph.plan.nodes.keys()] : nodes;
   };
-  const settings: RunSettings = omitUndefined({
+  const input = fields.object("command") ? undefined : fields.value("input");
+  const withoutDefaults = { ...draft, assistant: { ...assistant, context: {}, metadata: {} } };
+  const settings: ResumeSettings = omitUndefined({
+    contextOverrides:
+      input === undefined && draft.runId
+        ? buildContext(call, graph, withoutDefaults, fields.nested("config"))
+        : undefined,
     context: buildContext(call, graph, draft, config),
     interruptBefore: breakpoints("interrupt_before"),
     interruptAfter: breakpoints("interrupt_after"),
     maxConcurrency: config.integer("max_concurrency", 1),
     subgraphs,
   });
-  const input = fields.object("command") ? undefined : fields.value("input");
   return omitUndefined({
     graph: assistant.graph_id,
     input: input === undefined ? undefined : fromClientInput(graph, input),
-    encoded: input === undefined ? encodeCommand(graph, fields.nested("command")) : undefined,
+    encoded: input === undefined ? encodeCommand(call, graph, fields.nested("command")) : undefined,
     checkpointId:
       checkpoint.nested("checkpoint_map").string("") ??
       checkpoint.string("checkpoint_id") ??
@@ -74,6 +80,11 @@ export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
     metadata: { ...metadata, [detailsKey]: details },
     settings,
   });
+}
+
+/** Without `auth`, every client is trusted. With it, only users with the permission `staff` give staff approvals. */
+export function isEndUser({ auth: { user } }: ApiCall): boolean {
+  return user !== undefined && !(Array.isArray(user.permissions) && user.permissions.includes("staff"));
 }
 
 function mergeConfigs(defaults: RequestFields, overrides: RequestFields): RequestFields {
@@ -111,11 +122,12 @@ function buildContext(
 }
 
 /** An empty command continues from the checkpoint, like a null input. */
-function encodeCommand(graph: ServedGraph, command: RequestFields): EncodedRun {
+function encodeCommand(call: ApiCall, graph: ServedGraph, command: RequestFields): EncodedRun {
   const [resume, update, goto] = ["resume", "update", "goto"].map((name) => command.value(name));
   const targets = Array.isArray(goto) ? goto : [goto];
   const request = omitUndefined({
     answers: resume === undefined ? { kind: "none" } : toResumeValues(resume),
+    isEndUser: isEndUser(call) || undefined,
     update: update === undefined ? undefined : fromClientValues(graph, update),
     goto: goto === undefined ? undefined : targets.map((target) => toTarget(graph, target)),
   });

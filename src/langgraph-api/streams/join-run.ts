@@ -2,6 +2,7 @@ import type { JoinFrame, JoinOptions } from "../../run/api/runs-api.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
 import { type FoundRun, waitUntilAdmitted } from "../runs/find-runs.ts";
+import { followWaits, isQuestion } from "../runs/follow-run.ts";
 import { detailsOf } from "../runs/run-views.ts";
 
 /** The fields of the events that repeat a resumed checkpoint. `seq` is 1, so that they precede the run's own commits. */
@@ -25,9 +26,13 @@ export async function* joinRun(
 ): AsyncGenerator<JoinFrame, void> {
   await waitUntilAdmitted(call, run, signal);
   const prelude = options.after === undefined ? await readResumedCheckpoint(call, run) : [];
-  for await (const frame of call.runs.join(run.runId, options, signal)) {
+  for await (const frame of call.runs.join(run.runId, { ...options, ...followWaits }, signal)) {
     if (prelude.length > 0) yield* prelude.splice(0);
-    yield frame;
+    if (frame.type === "event") yield frame;
+    else {
+      run.onStreamed?.(frame.run);
+      yield { ...frame, run: { ...frame.run, runId: run.runId }, interrupts: frame.interrupts.filter(isQuestion) };
+    }
   }
 }
 

@@ -1,9 +1,13 @@
 /** Finds a thread's runs in order, whichever replica accepts them. */
+
+import type { RunView } from "../../run/api/runs-api.ts";
 import { isTerminal } from "../../run/run-record.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
+import { ignoreNotFound } from "../request/api-errors.ts";
 import { toStoredId } from "../request/zone-prefixed-ids.ts";
-import { type FoundRun, listRuns } from "../runs/find-runs.ts";
+import { type FoundRun, listRunRecords } from "../runs/find-runs.ts";
+import { clientRunId, withLatestStatus } from "../runs/follow-run.ts";
 import { authorizeThread } from "../threads/thread-access.ts";
 
 const minPollMs = 100;
@@ -25,6 +29,7 @@ export async function* watchThreadForRuns(
 ): AsyncGenerator<FoundRun[], void> {
   const threadId = toStoredId(call, id);
   const seen = new Set<string>();
+  const streamedUntilMs = new Map<string, number>();
   let changed = Promise.withResolvers<void>();
   const wake = () => changed.resolve();
   const unsubscribe = call.notifier.subscribe(threadId, wake);
@@ -32,7 +37,7 @@ export async function* watchThreadForRuns(
   try {
     for (let pollMs = 0; !signal.aborted; pollMs = Math.min(maxPollMs, pollMs + minPollMs)) {
       changed = Promise.withResolvers();
-      const runs = await findNewRuns(call, threadId, seen);
+      const runs = await toClientRuns(call, await findNewRuns(call, threadId, seen), streamedUntilMs);
       if (runs.length > 0 || pollMs === 0) {
         // Checked after the listing, because another user may have created the thread since the last poll.
         if (runs.length > 0) await authorizeThread({ ...call, auth: await call.auth.refresh() }, id);
@@ -47,16 +52,38 @@ export async function* watchThreadForRuns(
   }
 }
 
-async function findNewRuns(call: ApiCall, threadId: string, seen: Set<string>): Promise<FoundRun[]> {
+async function findNewRuns(call: ApiCall, threadId: string, seen: Set<string>): Promise<RunView[]> {
   const isFirst = seen.size === 0;
   const limit = isFirst ? maxReplayedRuns : overlapRuns;
-  const found: FoundRun[] = [];
+  const found: RunView[] = [];
   let old = 0;
-  for await (const run of listRuns(call, { threadId, limit })) {
+  for await (const run of listRunRecords(call, { threadId, limit })) {
     const isSeen = seen.has(run.runId);
     if (!isSeen) found.push(run);
     seen.add(run.runId);
     if ((isFirst ? isTerminal(run.status) : isSeen) && ++old === limit) break;
   }
   return found.reverse();
+}
+
+/**
+ * Leaves out the wake runs that the stream of their first run covers. One that starts after that stream has ended, as when
+ * an approval times out, gets a stream of its own.
+ */
+async function toClientRuns(
+  call: ApiCall,
+  records: readonly RunView[],
+  streamedUntilMs: Map<string, number>,
+): Promise<FoundRun[]> {
+  const runs = new Map<string, FoundRun>();
+  for (const record of records) {
+    const id = clientRunId(record);
+    const untilMs = streamedUntilMs.get(id);
+    if (runs.has(id) || record.createdAtMs <= (untilMs ?? -1)) continue;
+    const first = untilMs === undefined && id !== record.runId && (await call.runs.get(id).catch(ignoreNotFound));
+    const onStreamed = ({ createdAtMs }: RunView) => void streamedUntilMs.set(id, createdAtMs);
+    onStreamed(record);
+    runs.set(id, { ...(await withLatestStatus(call, first || record)), onStreamed });
+  }
+  return [...runs.values()];
 }

@@ -9,7 +9,7 @@ import type { RequestFields } from "../request/request-fields.ts";
 import { mayAddress, toPublicId } from "../request/zone-prefixed-ids.ts";
 import { readWireState } from "./state-views.ts";
 import { findThread } from "./thread-access.ts";
-import { toThreadSummary, toWireThread } from "./thread-views.ts";
+import { toThreadSummary, toWireThread, withClientStatus } from "./thread-views.ts";
 
 export async function searchThreads(call: ApiCall, fields: RequestFields): Promise<Response> {
   fields.forbid("extract", "Select values instead.");
@@ -37,7 +37,8 @@ export async function* matchingThreads(call: ApiCall, fields: RequestFields): As
   };
   const filter = await call.auth.authorize("threads:search", query);
   const { ids, status, metadata, values } = query;
-  const indexed = { metadata: { ...metadata, ...equalityConditions(filter) }, statuses: status && [status] };
+  const statuses = status === "busy" ? ([status, "interrupted"] as const) : status && [status];
+  const indexed = { metadata: { ...metadata, ...equalityConditions(filter) }, statuses };
   const readIndexPage = async (after: string | undefined) => {
     const { threads, next } = await call.data.searchThreads({
       ...indexed,
@@ -48,9 +49,10 @@ export async function* matchingThreads(call: ApiCall, fields: RequestFields): As
   };
   for await (const thread of ids?.length ? threadsById(call, ids) : scanPages(readIndexPage)) {
     if (thread.metadata[temporaryKey] || !mayAddress(call, toPublicId(call, thread.threadId))) continue;
-    if (status && thread.status !== status) continue;
     if (!matchesFilter(thread.metadata, filter) || !hasEntries(thread.metadata, metadata)) continue;
-    if (!values || hasEntries((await readWireState(call, thread)).values, values)) yield thread;
+    const shown = await withClientStatus(call, thread);
+    if (status && shown.status !== status) continue;
+    if (!values || hasEntries((await readWireState(call, thread)).values, values)) yield shown;
   }
 }
 

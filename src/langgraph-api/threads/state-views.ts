@@ -2,12 +2,14 @@
 import { omitUndefined } from "../../http/request-body.ts";
 import type { TaskView, ThreadState } from "../../run/api/runs-api.ts";
 import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
+import { baseRunId } from "../../run/chain-links.ts";
 import type { Json, JsonObject } from "../../run/request/json-types.ts";
 import { toClientValues } from "../graphs/message-conversion.ts";
 import { toTimestamp } from "../iso-timestamp.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
+import { isQuestion } from "../runs/follow-run.ts";
 import { graphOfThread } from "./thread-access.ts";
 
 export interface WireState extends Readonly<Record<string, unknown>> {
@@ -64,13 +66,13 @@ export async function toWireState(
     values: toClientValues(graph, state.values),
     next: state.next,
     tasks: await Promise.all(tasks),
-    interrupts: state.interrupts,
+    interrupts: state.interrupts.filter(isQuestion),
     metadata: {
       source: state.source,
       step: toWireStep(state.step, state.tasks !== undefined),
       parents: {},
       thread_id: threadId,
-      run_id: toPublicId(call, state.runId),
+      run_id: toPublicId(call, baseRunId(state.runId)),
       graph_id,
       assistant_id,
     },
@@ -100,6 +102,6 @@ export function tasksOf({ tasks, next, interrupts, checkpointId }: ThreadState):
   return next.map((name, index) => ({
     id: `${checkpointId}-${index}`,
     name,
-    interrupts: interrupts.filter(({ id }) => taskIndex(id) === index),
+    interrupts: interrupts.filter(isQuestion).filter(({ id }) => taskIndex(id) === index),
   }));
 }

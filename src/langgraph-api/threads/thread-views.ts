@@ -1,5 +1,6 @@
 /** Converts threads to LangGraph's wire format. */
 
+import type { ThreadState } from "../../run/api/runs-api.ts";
 import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
 import { toClientValues } from "../graphs/message-conversion.ts";
@@ -7,6 +8,7 @@ import { toTimestamp } from "../iso-timestamp.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
+import { isQuestion } from "../runs/follow-run.ts";
 import { tasksOf } from "./state-views.ts";
 import { graphOfThread } from "./thread-access.ts";
 
@@ -30,8 +32,20 @@ export async function toWireThread(call: ApiCall, thread: ThreadView): Promise<R
   const state = await call.runs.getState({ threadId: thread.threadId }).catch(ignoreNotFound);
   const interrupted = (state ? tasksOf(state) : []).filter(({ interrupts }) => interrupts.length > 0);
   return {
-    ...toThreadSummary(call, thread),
+    ...toThreadSummary(call, withWaitStatus(thread, state)),
     values: state ? toClientValues(graphOfThread(call, thread), state.values) : {},
     interrupts: Object.fromEntries(interrupted.map(({ id, interrupts }) => [id, interrupts])),
   };
+}
+
+/** Returns the thread with the status that clients see. */
+export async function withClientStatus(call: ApiCall, thread: ThreadView): Promise<ThreadView> {
+  if (thread.status !== "interrupted" || graphOfThread(call, thread)?.plan.hosted) return thread;
+  return withWaitStatus(thread, await call.runs.getState({ threadId: thread.threadId }).catch(ignoreNotFound));
+}
+
+/** A thread that only sleeps or awaits a signal is busy. */
+function withWaitStatus(thread: ThreadView, state: ThreadState | undefined): ThreadView {
+  const isWaiting = thread.status === "interrupted" && state?.interrupts.length && !state.interrupts.some(isQuestion);
+  return isWaiting ? { ...thread, status: "busy" } : thread;
 }

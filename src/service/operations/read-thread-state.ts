@@ -10,6 +10,8 @@ import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { HistoryRequest, StateRequest, ThreadState } from "../../run/api/runs-api.ts";
 import { isHostedClaim, stateThreadOf } from "../../run/store/langgraph-thread-ids.ts";
+import { closesQuestions } from "../../waits/chain/answer-binding.ts";
+import { readCurrentRun } from "../../waits/chain/read-chain.ts";
 import { addWrapperState, companionThreadState, publishedThreadState } from "../langgraph-checkpoint-views.ts";
 import { threadState } from "../response-views.ts";
 import { decodeHistoryPage } from "./decode-history-page.ts";
@@ -24,7 +26,20 @@ interface Companion {
 }
 
 /** Returns undefined if there is no such checkpoint. The caller must have checked the thread's residency rule. */
-export async function readThreadState(
+export async function readThreadState(store: Store, request: StateRequest): Promise<ThreadState | undefined> {
+  const state = await readStoredState(store, request);
+  if (!state?.interrupts.length || request.checkpointId !== undefined) return state;
+  // The checkpoint keeps the interrupts of cancelled work, but nobody can answer them.
+  const current = await readCurrentRun(store.saver, request.threadId);
+  if (!current || !closesQuestions(current)) return state;
+  return {
+    ...state,
+    interrupts: [],
+    ...(state.tasks && { tasks: state.tasks.map((task) => ({ ...task, interrupts: [] })) }),
+  };
+}
+
+async function readStoredState(
   store: Store,
   { threadId, checkpointId, ns = "" }: StateRequest,
 ): Promise<ThreadState | undefined> {

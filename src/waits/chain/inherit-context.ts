@@ -13,7 +13,7 @@ export interface ResumeSettings extends RunSettings {
    * The part of `context` that the caller stated, if the rest is the defaults of a schema or an assistant. The paused run's
    * context then overrides those defaults, and is overridden key by key.
    */
-  readonly contextOverrides?: Fields;
+  readonly contextOverrides?: Fields | undefined;
 }
 
 /** What a hosted graph's nodes can read of their config. `labels` holds the tags and the run's name. */

@@ -38,6 +38,8 @@ async function setUp(script: Script, where = "in process", options: Partial<Chat
     tool({ ...common, name: "look", execute: () => "found" }),
     tool({ ...common, name: "pay", approval: true, execute: pay }),
     tool({ ...common, name: "bid", approval: true, approvalTimeoutMs: 3_600_000, execute: pay }),
+    tool({ ...common, name: "refund", approver: "staff", execute: (_input, { context }) => `to ${context.customer}` }),
+    tool({ ...common, name: "doze", execute: (_input, context) => context.sleep(20).then(() => "rested") }),
     tool({ ...common, name: "nap", execute: (_input, context) => context.sleep(3_600_000) }),
     tool({ ...common, name: "ask", execute: (_input, context) => context.interrupt("Which?") }),
     tool({ ...common, name: "crash", execute: () => Promise.reject(new Error("secret")) }),
@@ -49,11 +51,12 @@ async function setUp(script: Script, where = "in process", options: Partial<Chat
     release();
     await cluster?.[Symbol.asyncDispose]();
   });
-  const startReplica = () => {
+  const startReplica = (overrides: Partial<ChatHandlerOptions> = {}) => {
     const remote = where === "on peers" ? cluster?.asClient(graph) : cluster?.bind(graph);
     return chatHandler(remote ? new Agent(remote) : new CompiledGraph(graph.plan, { checkpointer }), {
       authorize,
       ...options,
+      ...overrides,
     });
   };
   const handler = startReplica();
@@ -100,10 +103,54 @@ describe.each(["in process", "on workers", "on peers"])("chatHandler %s", (where
     await eventually(() => [chat.status, ...chat.transcript]).toEqual(["ready", "Bid", "tool-bid: paid | Done."]);
   });
 
+  it("streams one answer through short sleeps", async () => {
+    const { chat } = await setUp([toolCall("doze"), toolCall("doze"), "Done."], where);
+    await chat.sendMessage({ text: "Rest" });
+    expect(chat.transcript).toEqual(["Rest", "tool-doze: rested | tool-doze: rested | Done."]);
+  });
+
+  it("leaves a staff approval to staff, and continues with the customer's context", async () => {
+    const customer = vi.fn(() => ({ user: "ann", context: { customer: "ann" } }));
+    const { chat, handler, startReplica } = await setUp([toolCall("refund"), "Done."], where, {
+      authorize: customer,
+      maxWaitMs: 0,
+    });
+    await chat.sendMessage({ text: "Refund" });
+    expect(chat.transcript).toEqual(["Refund", "tool-refund: input-available"]);
+    const desk = await TestChat.load(
+      startReplica({ authorize: () => ({ user: "sam", staff: true, context: { customer: "sam" } }) }),
+    );
+    const { id } = (desk.lastMessage!.parts.at(-1) as { approval: { id: string } }).approval;
+
+    const approval = { id, approved: true };
+    const message = { role: "assistant", parts: [{ state: "approval-responded", approval }] };
+    expect((await handler(post({ id: "c1", message }))).status).toBe(403);
+    expect(customer).toHaveBeenLastCalledWith(expect.objectContaining({ approvals: [approval] }));
+
+    const page = await TestChat.load(handler);
+    const resumed = page.resumeStream();
+    await eventually(() => page.status).toBe("streaming");
+    await desk.decide(true);
+    await resumed;
+    expect(page.transcript).toEqual(["Refund", "tool-refund: to ann | Done."]);
+  });
+
+  it("rejects an approval after the stop route", async () => {
+    const { chat, handler, pay, stored } = await setUp([toolCall("pay"), "Done."], where);
+    await chat.sendMessage({ text: "Pay" });
+    await handler(post({}, "/c1/stop"));
+    await chat.decide(true);
+    await eventually(() => chat.error?.message).toContain("Conflict");
+    expect(await stored()).toEqual(["Pay", "tool-pay: output-error"]);
+    expect(pay).not.toHaveBeenCalled();
+  });
+
   it("stops an answer during a durable sleep", async () => {
     const { chat, handler, activeWaits } = await setUp([toolCall("nap"), "Hello."], where);
     await chat.sendMessage({ text: "Later" });
     expect(await activeWaits()).toHaveLength(1);
+    expect(chat.transcript).toEqual(["Later", "tool-nap: input-available"]);
+    expect((await TestChat.load(handler)).transcript).toEqual(chat.transcript);
     expect((await handler(post({}, "/c1/stop"))).status).toBe(204);
     expect(await activeWaits()).toEqual([]);
     await chat.sendMessage({ text: "Hi" });

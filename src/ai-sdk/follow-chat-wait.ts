@@ -1,0 +1,47 @@
+/** Carries a chat's answer through a durable wait, so that the client sees one run. */
+import type { OpenThread } from "../api/compiled-graph.ts";
+import type { RunRecord } from "../run/run-record.ts";
+import type { RunHandle } from "../run/runner-interface.ts";
+import { readCurrentRun, readNextRun } from "../waits/chain/read-chain.ts";
+import type { FollowStep } from "../waits/chain/run-chain.ts";
+
+export interface ChatWait {
+  readonly runId: string;
+  /** A wait can last days, so a response stays open only this long. */
+  readonly maxWaitMs: number;
+  readonly wake: (waiting: RunRecord) => Promise<RunHandle>;
+  readonly join: (runId: string) => Promise<RunHandle>;
+}
+
+/** The run that continues the answer, or else why there is none. */
+export type AfterWait = RunHandle | "still-waiting" | "replaced";
+
+export async function followChatWait(
+  thread: OpenThread,
+  { runId, maxWaitMs, wake, join }: ChatWait,
+): Promise<AfterWait> {
+  const { saver, waits, ports } = thread;
+  const limitMs = ports.clock.wallMs() + maxWaitMs;
+  const timeout = new AbortController();
+  const step: FollowStep<AfterWait> = async (run, status) => {
+    if (!run) return "replaced";
+    if (status.kind === "due") return await wake(run);
+    if (status.kind === "waiting") {
+      const endsLater = status.waits.every(({ wait }) => wait.kind === "sleep" && wait.untilMs! > limitMs);
+      if (endsLater) return "still-waiting";
+    } else {
+      // This is read first, so that a successor which starts in between is not mistaken for new input.
+      const current = status.kind === "none" ? await readCurrentRun(saver, run.spec.threadId) : run;
+      const next = await readNextRun(saver, run);
+      if (next) return await join(next.spec.runId);
+      if (current?.ticket !== run.ticket) return "replaced";
+    }
+    return timeout.signal.aborted ? "still-waiting" : undefined;
+  };
+  const cancelTimer = ports.timers.after(maxWaitMs, () => timeout.abort());
+  try {
+    return await waits.chain.follow(runId, step, timeout.signal);
+  } finally {
+    cancelTimer();
+  }
+}
