@@ -2,11 +2,13 @@
 import { existsSync } from "node:fs";
 import { resolve } from "node:path";
 import type { LangGraphFetchOptions } from "../../adapters/cluster/server/langgraph-fetch-handler.ts";
+import { environment } from "../../adapters/host/config/environment.ts";
 import { collectGraphs } from "../../adapters/host/config/exported-graphs.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { invalid } from "../../src/errors.ts";
 import { toEmbeddingIndex } from "../../src/long-term-store/langchain-embeddings.ts";
+import { checkOneOf } from "../../src/run/request/field-validators.ts";
 import { hostGraphs, loadExport, loadIndex, type ModuleLoader } from "../langgraph-json/host-graphs.ts";
 import {
   configError,
@@ -54,11 +56,14 @@ export async function loadApiOptions(
   importFile: ModuleLoader = importModule,
 ): Promise<LangGraphFetchOptions> {
   if (!config) return { graphs: collectGraphs(await importGraphs(path, importFile), path) };
+  const memoryScope = environment().AGENTMATIC_MEMORY_SCOPE || undefined;
+  checkOneOf("AGENTMATIC_MEMORY_SCOPE", memoryScope, ["tenant", "user"]);
   const load = createProjectLoader(config, importFile);
   const { auth, cors, index, disabledRoutes } = config;
   return {
     graphs: await hostGraphs(config, load),
     disable: disabledRoutes,
+    ...(memoryScope && { memoryScope: memoryScope as LangGraphFetchOptions["memoryScope"] }),
     ...(cors && { cors }),
     ...(auth && { auth: (await loadExport(auth, load)) as LangGraphFetchOptions["auth"] }),
     ...(index && { storeIndex: toEmbeddingIndex(await loadIndex(index, load)) }),

@@ -47,11 +47,12 @@ export const queryParameters: Readonly<Record<string, { description: string; sch
   status: { description: "Only runs with this status. Repeatable.", schema: list },
   tenant: { description: "The item's tenant. Ignored for a tenant's credentials.", schema: text },
   thread: { description: "Only runs of this thread.", schema: text },
+  user: { description: "Only runs of this user, or this user's private items.", schema: text },
   zone: { description: "The item's residency zone. Required with several zones.", schema: text },
 };
 
 const streamQuery = ["events", "format", "output", "on_disconnect"];
-const itemQuery = ["namespace", "key", "tenant", "zone"];
+const itemQuery = ["namespace", "key", "tenant", "user", "zone"];
 
 /** The operations by OpenAPI `operationId`. */
 export const httpOperations: Readonly<Record<string, HttpOperation>> = {
@@ -69,7 +70,7 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
   listRuns: {
     route: "GET /runs",
     summary: "List runs",
-    query: ["status", "thread", "graph", "caller", "after", "limit"],
+    query: ["status", "thread", "graph", "caller", "user", "after", "limit"],
     response: "RunsPage",
   },
   searchRuns: { route: "POST /runs/search", summary: "Search runs", body: "SearchRunsRequest", response: "RunsPage" },

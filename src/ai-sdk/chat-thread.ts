@@ -36,6 +36,7 @@ export const configNames = {
   caller: true,
   user: true,
   tenant: true,
+  memoryScope: true,
   correlationId: true,
   trace: true,
   residency: true,

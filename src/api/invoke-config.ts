@@ -95,6 +95,7 @@ const optionNames: OptionNames<StreamOptions> = {
   caller: true,
   user: true,
   tenant: true,
+  memoryScope: true,
   correlationId: true,
   trace: true,
   residency: true,

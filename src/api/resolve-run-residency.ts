@@ -79,12 +79,13 @@ export function buildRunContext(
   plan: Plan,
   location: ProcessResidency,
 ): Pick<BoundRequest, "context" | "within"> {
-  const { caller, user, tenant, correlationId, trace } = config;
+  const { caller, user, tenant, memoryScope, correlationId, trace } = config;
   const rule = resolveResidency(config, plan, location);
   const context: Partial<RunContext> = {
     ...(caller === undefined ? {} : { caller }),
     ...(user === undefined ? {} : { user }),
     ...(tenant === undefined ? {} : { tenant }),
+    ...(memoryScope === undefined ? {} : { memoryScope }),
     ...(correlationId === undefined ? {} : { correlationId }),
     ...(rule === undefined || config.residency === undefined ? {} : { residency: rule }),
     ...(trace === undefined ? {} : { trace }),

@@ -7,6 +7,7 @@ import { dataApiOf } from "../run/api/intercept-data-api-calls.ts";
 import { findRoute, maxBodyBytes } from "../run/api/operations.ts";
 import type { ContextOf } from "../run/api/runs-api.ts";
 import { type PolledRuns, startPollers } from "../run/api/runs-api.ts";
+import { overridingOwner } from "../run/owner.ts";
 import { rejectIdentityKeys } from "../run/request/reject-identity-keys.ts";
 import { checkCsrf } from "./csrf.ts";
 import { toErrorResponse } from "./error-response.ts";
@@ -50,7 +51,7 @@ export function createRunsApp(api: PolledRuns, options: RunsAppOptions = {}): Ho
   app.use(async (c, next) => {
     // Applications mount this app directly, without the HTTP guard.
     checkCsrf(c.req.raw);
-    c.set("known", (await contextOf?.(c.req.raw.headers)) ?? {});
+    c.set("known", overridingOwner((await contextOf?.(c.req.raw.headers)) ?? {}));
     await next();
   });
   app.use((c, next) => limitBodySize(maxBodyBytes(findRoute(c.req.method, c.req.path), bodyMaxBytes))(c, next));

@@ -6,7 +6,7 @@
 import { AgentmaticError } from "../errors.ts";
 import { itemKey, namespaceKeyPrefix } from "../long-term-store/item-record.ts";
 import type { ItemScope, ItemsApi, PutItemRequest } from "../run/api/thread-search-and-store-api.ts";
-import { ownerInTenant } from "../run/owner.ts";
+import { memoryUserOf, ownerInTenant } from "../run/owner.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import { retryOnConflict } from "../run/store/document-scans-and-updates.ts";
@@ -39,7 +39,7 @@ export class RecordStore {
   }
 
   async get<T>(collection: Collection, key: string): Promise<T | undefined> {
-    const item = await this.#items.getItem({ ...this.#scope, namespace: [collection, this.#owner], key });
+    const item = await this.#items.getItem({ ...this.#scopeOf(collection), namespace: [collection, this.#owner], key });
     return item?.value as T | undefined;
   }
 
@@ -50,15 +50,17 @@ export class RecordStore {
     options: Pick<PutItemRequest, "ttlMs" | "ifUpdatedAtMs"> = {},
   ): Promise<void> {
     const item = { namespace: [collection, this.#owner], key, value: record as JsonObject, ...options };
-    await this.#items.putItem({ ...this.#scope, ...item, context: this.#context });
+    await this.#items.putItem({ ...this.#scopeOf(collection), ...item, context: this.#context });
     if (collection === "streamed-messages") return;
     // The record is stored, so a failure only leaves the read to the next search.
-    await this.#index?.refresh(itemKey(this.#scope.zone ?? "", langgraphTenant, item.namespace, key)).catch(() => {});
+    await this.#index
+      ?.refresh(itemKey(this.#scope.zone ?? "", langgraphTenant, item.namespace, key, this.#scopeOf(collection).user))
+      .catch(() => {});
   }
 
   /** Stores the result of `build`, and calls it again if another request changed the record meanwhile. */
   update<T extends object>(collection: Collection, key: string, build: () => Promise<T>): Promise<T> {
-    const address = { ...this.#scope, namespace: [collection, this.#owner], key };
+    const address = { ...this.#scopeOf(collection), namespace: [collection, this.#owner], key };
     return retryOnConflict(async () => {
       const ifUpdatedAtMs = (await this.#items.getItem(address))?.updatedAtMs ?? 0;
       const record = await build();
@@ -68,7 +70,7 @@ export class RecordStore {
   }
 
   delete(collection: Collection, key: string): Promise<void> {
-    return this.#items.deleteItem({ ...this.#scope, namespace: [collection, this.#owner], key });
+    return this.#items.deleteItem({ ...this.#scopeOf(collection), namespace: [collection, this.#owner], key });
   }
 
   /** Yields the records whose metadata matches. Each may take megabytes, so callers must not collect them. */
@@ -78,15 +80,25 @@ export class RecordStore {
   }
 
   async *#lookUp(index: RecordIndex, collection: Collection, filter: AuthFilter): AsyncGenerator<object, void> {
-    const keyPrefix = namespaceKeyPrefix(this.#scope.zone ?? "", langgraphTenant, [collection, this.#owner]);
-    for await (const key of index.find(keyPrefix, filter)) {
+    const { zone = "", user } = this.#scopeOf(collection);
+    const keys = new Set<string>();
+    for (const partition of new Set([user, undefined])) {
+      const keyPrefix = namespaceKeyPrefix(zone, langgraphTenant, [collection, this.#owner], partition);
+      for await (const key of index.find(keyPrefix, filter)) keys.add(key);
+    }
+    for (const key of keys) {
       const record = await this.get<object>(collection, key).catch(ignoreWithheld);
       if (record) yield record;
     }
   }
 
+  /** Crons and streamed messages follow their thread, which users may share. */
+  #scopeOf(collection: Collection): ItemScope {
+    return collection === "assistants" ? { ...this.#scope, user: memoryUserOf(this.#context) } : this.#scope;
+  }
+
   #scan(collection: Collection): AsyncGenerator<object, void> {
-    const query = { ...this.#scope, prefix: [collection, this.#owner], limit: pageSize };
+    const query = { ...this.#scopeOf(collection), prefix: [collection, this.#owner], limit: pageSize };
     return scanPages(async (after = "0") => {
       const offset = Number(after);
       const items = await this.#items.searchItems({ ...query, offset });

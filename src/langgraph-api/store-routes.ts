@@ -1,13 +1,14 @@
-/** The long-term store. Items have no metadata, so authorization handlers check or rewrite `value.namespace`. */
+/** The long-term store. Authorization handlers check or rewrite `value.namespace`, or return a filter for the items. */
 import { Hono } from "hono";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { LongTermStore } from "../long-term-store/long-term-store.ts";
-import type { ItemsApi, StoreItem } from "../run/api/thread-search-and-store-api.ts";
-import { overrideMethods } from "../util/override-methods.ts";
+import { withMiddleware } from "../run/api/middleware.ts";
+import type { ItemOrigin, StoreItem } from "../run/api/thread-search-and-store-api.ts";
+import { memoryUserOf } from "../run/owner.ts";
 import { toTimestamp } from "./iso-timestamp.ts";
 import type { ApiCall, ApiEnv } from "./request/api-call-context.ts";
-import type { AuthUser } from "./request/authorizer.ts";
-import type { AuthFilter } from "./request/metadata-filters.ts";
+import type { Authorizer } from "./request/authorizer.ts";
+import { type AuthFilter, matchesFilter } from "./request/metadata-filters.ts";
 import { readPage } from "./request/paging.ts";
 import { type RequestFields, readFields } from "./request/request-fields.ts";
 
@@ -69,23 +70,58 @@ export function storeRoutes(): Hono<ApiEnv> {
   return app;
 }
 
+type ItemContent = Pick<StoreItem, "namespace" | "key" | "value">;
+
+/** How a filter applies to the shared items of the requested namespace. */
+type NamespaceAccess = "own" | "filtered" | "denied";
+
 async function authorizeStore(
   { auth, data, context, zone, storeIndex, checkRegion }: ApiCall,
   action: string,
-  value: { readonly namespace: readonly string[] },
+  request: Pick<ItemContent, "namespace"> | ItemContent,
 ): Promise<LongTermStore> {
-  const requested = JSON.stringify(value.namespace);
-  const filter = await auth.authorize(`store:${action}`, value);
-  if (JSON.stringify(value.namespace) === requested) checkNamespaceOwner(value.namespace, filter, auth.user);
-  const items = overrideMethods<ItemsApi>(data, { putItem: (request) => data.putItem({ ...request, context }) });
-  return new LongTermStore(items, { zone: zone || undefined, index: storeIndex, checkRegion });
+  const requested = JSON.stringify(request.namespace);
+  const filter = await auth.authorize(`store:${action}`, request);
+  const identity = auth.user?.identity;
+  const user = memoryUserOf(context);
+  const access =
+    JSON.stringify(request.namespace) === requested ? namespaceAccess(auth, action, request.namespace) : "own";
+  const accepts = Object.keys(filter).length > 0 ? createItemCheck(filter, access, identity) : undefined;
+  if (accepts && access === "denied" && !user) {
+    const message = `The namespace must contain the user's identity. To allow others, add a "store" handler.`;
+    throw new AgentmaticError("PermissionDenied", message);
+  }
+  if (accepts && "value" in request && !accepts(request, { isPrivate: user !== undefined, writers: [] }))
+    throw new AgentmaticError(
+      "PermissionDenied",
+      "The item's value does not match the authorization handler's filter.",
+    );
+  const items = withMiddleware(data, { request: (call) => ({ ...call.request, context, accepts }) });
+  return new LongTermStore(items, { zone: zone || undefined, user, index: storeIndex, checkRegion });
 }
 
-/** If the handler returned a filter, requires the user's identity in the namespace. LangGraph ignores filters for items. */
-function checkNamespaceOwner(namespace: readonly string[], filter: AuthFilter, user: AuthUser | undefined): void {
-  if (Object.keys(filter).length === 0 || namespace.some((label) => label === user?.identity && label !== "*")) return;
-  const message = `The namespace must contain the user's identity. To allow others, add a "store" handler that returns true.`;
-  throw new AgentmaticError("PermissionDenied", message);
+/** A catch-all filter is written for threads. It must not let a user add items to the namespace of another. */
+function namespaceAccess(auth: Authorizer, action: string, namespace: readonly string[]): NamespaceAccess {
+  if (namespace.some((label) => label === auth.user?.identity && label !== "*")) return "own";
+  return auth.hasOwnHandler?.(`store:${action}`) ? "filtered" : "denied";
+}
+
+/**
+ * Like LangGraph's server, matches the filter against an item's value, `namespace` and `key`. A user's own item may lack
+ * the filter's fields, because graphs do not add them.
+ */
+function createItemCheck(
+  filter: AuthFilter,
+  access: NamespaceAccess,
+  identity: string | undefined,
+): (item: ItemContent, origin: ItemOrigin) => boolean {
+  return ({ namespace, key, value }, { isPrivate, writers }) => {
+    if (!isPrivate && access === "denied") return false;
+    const fields = { ...value, namespace, key };
+    const isOwn = isPrivate || (access === "own" && writers.every((writer) => writer === identity));
+    const applicable = Object.entries(filter).filter(([name]) => !isOwn || Object.hasOwn(fields, name));
+    return matchesFilter(fields, Object.fromEntries(applicable));
+  };
 }
 
 function readNamespace(fields: RequestFields, name: string): string[] {

@@ -17,7 +17,7 @@ import type {
   StoreItem,
 } from "../run/api/thread-search-and-store-api.ts";
 import { checkTenant, type Owned } from "../run/owner.ts";
-import { checkCount } from "../run/request/field-validators.ts";
+import { checkContext, checkCount } from "../run/request/field-validators.ts";
 import { checkJsonObject } from "../run/request/metadata.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
 import { deleteIndexEntries, writeIndexedDocument } from "../run/store/document-index.ts";
@@ -25,7 +25,7 @@ import { eachDocument, retryOnConflict } from "../run/store/document-scans-and-u
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
 import { compileFilter } from "./item-filter.ts";
-import { addWriter, threadOfItem } from "./item-owners.ts";
+import { addWriter, peopleWhoWrote, threadOfItem } from "./item-owners.ts";
 import {
   checkLabels,
   decodeItemRecord,
@@ -58,13 +58,15 @@ export interface ItemAccess extends Owned {
   readonly residency?: ResidencyRule | undefined;
 }
 
-/** The items of one tenant in one zone's store. */
-interface Partition {
+/** The shared items of one tenant, or the private items of one of its users, in one zone's store. */
+interface Partition extends Pick<ItemScope, "user" | "accepts"> {
   readonly saver: Saver;
   readonly zone: string;
   readonly region: string;
   readonly tenant: string;
 }
+
+type ItemAddress = Pick<ItemRequest, "namespace" | "key">;
 
 /** A store's zone and region never change, and asking for them can cost a query. */
 const locations = new WeakMap<Saver, Pick<Partition, "zone" | "region">>();
@@ -80,15 +82,21 @@ export class DocumentBackedStore implements ItemsApi {
     this.#access = access;
   }
 
-  async getItem({ namespace, key, ...scope }: ItemRequest): Promise<StoreItem | null> {
-    const { saver, zone, tenant } = await this.#partition(scope);
-    return this.#open(await saver.getDocument(itemKey(zone, tenant, namespace, key)))?.item ?? null;
+  async getItem(request: ItemRequest): Promise<StoreItem | null> {
+    for (const partition of readablePartitions(await this.#partition(request))) {
+      const record = this.#open(partition, await loadDocument(partition, request));
+      if (record) return record.item;
+    }
+    return null;
   }
 
   async putItem({ namespace, key, value, ttlMs, ifUpdatedAtMs, embedding, ...scope }: PutItemRequest): Promise<void> {
     const { ports, residency } = this.#access;
-    const { saver, zone, region, tenant } = await this.#partition(scope);
-    const documentKey = itemKey(zone, tenant, namespace, key);
+    const partition = await this.#partition(scope);
+    const { saver, zone, region, tenant, user } = partition;
+    const documentKey = itemKey(zone, tenant, namespace, key, user);
+    // A private item is its user's, even if the application wrote it.
+    const writer = user && tenant !== langgraphTenant ? { caller: tenant || user, user, tenant } : this.#access;
     checkJsonObject("value", value, maxValueBytes);
     if (ttlMs !== undefined) checkCount("ttlMs", ttlMs, 1, maxTtlMs);
     if (ifUpdatedAtMs !== undefined) checkCount("ifUpdatedAtMs", ifUpdatedAtMs, 0, Number.MAX_SAFE_INTEGER);
@@ -101,7 +109,8 @@ export class DocumentBackedStore implements ItemsApi {
     }
     const isWritten = await retryOnConflict(async () => {
       const document = await saver.getDocument(documentKey);
-      const previous = this.#open(document);
+      const own = this.#open(partition, document);
+      const previous = own ?? (await this.#findShared(partition, { namespace, key }));
       if (ifUpdatedAtMs !== undefined && ifUpdatedAtMs !== (previous?.item.updatedAtMs ?? 0)) return false;
       const nowMs = ports.clock.wallMs();
       // `ifUpdatedAtMs` must detect every write, even within one millisecond or from a slower clock.
@@ -111,7 +120,7 @@ export class DocumentBackedStore implements ItemsApi {
       const record = {
         item,
         residency: intersectRules(previous?.residency, residency),
-        ...addWriter(previous, this.#access),
+        ...addWriter(own, writer),
       };
       const versions = { version: ports.ids.next(), expected: document?.version ?? null };
       const fields = { threadId: threadOfItem(documentKey, record) };
@@ -129,11 +138,24 @@ export class DocumentBackedStore implements ItemsApi {
       );
   }
 
-  async deleteItem({ namespace, key, ...scope }: ItemRequest): Promise<void> {
-    const { saver, zone, tenant } = await this.#partition(scope);
+  /** A user also deletes a shared item that only this user wrote, which would otherwise reappear. */
+  async deleteItem(request: ItemRequest): Promise<void> {
+    const partition = await this.#partition(request);
+    const shared = await this.#findShared(partition, request);
+    const writers = new Set(shared && peopleWhoWrote(shared, partition.tenant));
+    if (writers.size === 1 && writers.has(partition.user!)) await this.#delete(sharedPartition(partition), request);
+    else if (shared && !(await loadDocument(partition, request))) {
+      const text = "The item is shared with other users. Delete it without per-user memory.";
+      throw new AgentmaticError("PermissionDenied", text);
+    }
+    await this.#delete(partition, request);
+  }
+
+  async #delete(partition: Partition, address: ItemAddress): Promise<void> {
+    const { saver } = partition;
     await retryOnConflict(async () => {
-      const document = await saver.getDocument(itemKey(zone, tenant, namespace, key));
-      const record = this.#open(document);
+      const document = await loadDocument(partition, address);
+      const record = this.#open(partition, document);
       if (!document) return;
       await saver.deleteDocument(document.key, document.version);
       await deleteIndexEntries(saver, { ...document, threadId: record && threadOfItem(document.key, record) });
@@ -146,15 +168,24 @@ export class DocumentBackedStore implements ItemsApi {
     const end = pageEnd(offset, limit);
     const matches = compileFilter(filter);
     const partition = await this.#partition(request);
-    const isRanked = embedding !== undefined;
+    const isMatch = (item: StoreItem) =>
+      prefix.every((label, at) => item.namespace[at] === label) && matches(item.value);
     const found: StoreItem[] = [];
-    for await (const item of isRanked ? this.#rank(partition, prefix, embedding) : this.#scan(partition, prefix)) {
-      if (prefix.every((label, at) => item.namespace[at] === label) && matches(item.value)) found.push(item);
-      if (isRanked && found.length === end) break;
-      // Drop the items that can no longer be on the page, which bounds memory.
-      if (found.length === 2 * end) found.sort(lastUpdatedFirst).splice(end);
+    if (embedding === undefined) {
+      for await (const item of this.#scan(partition, prefix)) {
+        // Drop the items that can no longer be on the page, which bounds memory.
+        if (isMatch(item) && found.push(item) === 2 * end) found.sort(lastUpdatedFirst).splice(end);
+      }
+      return found.sort(lastUpdatedFirst).slice(offset, end);
     }
-    return (isRanked ? found : found.sort(lastUpdatedFirst)).slice(offset, end);
+    for (const source of readablePartitions(partition)) {
+      const enough = found.length + end;
+      for await (const item of this.#rank(source, prefix, embedding)) {
+        if (!isMatch(item) || (source !== partition && this.#unexpired(await loadDocument(partition, item)))) continue;
+        if (found.push(item) === enough) break;
+      }
+    }
+    return found.sort((a, b) => b.score! - a.score!).slice(offset, end);
   }
 
   async listNamespaces(request: ListNamespacesRequest): Promise<string[][]> {
@@ -177,26 +208,34 @@ export class DocumentBackedStore implements ItemsApi {
       .map((path) => path.split("\0"));
   }
 
-  async *#scan({ saver, zone, tenant }: Partition, prefix: readonly string[]): AsyncGenerator<StoreItem, void> {
+  async *#scan(partition: Partition, prefix: readonly string[]): AsyncGenerator<StoreItem, void> {
+    const privateAddresses = new Set<string>();
     let scanned = 0;
-    for await (const document of eachDocument(saver, namespaceKeyPrefix(zone, tenant, prefix))) {
-      if (++scanned > maxScannedItems) throw tooManyItems();
-      const item = this.#visibleItem(document);
-      if (item) yield item;
+    for (const source of readablePartitions(partition)) {
+      const { saver, zone, tenant, user } = source;
+      for await (const document of eachDocument(saver, namespaceKeyPrefix(zone, tenant, prefix, user))) {
+        if (++scanned > maxScannedItems) throw tooManyItems();
+        const addressHash = document.key.slice(document.key.lastIndexOf("/"));
+        const record = !privateAddresses.has(addressHash) && this.#visible(source, document);
+        if (!record) continue;
+        if (user) privateAddresses.add(addressHash);
+        yield record.item;
+      }
     }
   }
 
   async *#rank(
-    { saver, zone, tenant }: Partition,
+    partition: Partition,
     prefix: readonly string[],
     embedding: readonly number[],
   ): AsyncGenerator<StoreItem, void> {
+    const { saver, zone, tenant, user } = partition;
     const nearest = requireVectorSearch(saver, embedding);
-    const keyPrefix = namespaceKeyPrefix(zone, tenant, prefix);
+    const keyPrefix = namespaceKeyPrefix(zone, tenant, prefix, user);
     for (let offset = 0; offset < maxScannedItems; offset += rankedKeysPerPage) {
       const page = await nearest({ keyPrefix, embedding, offset, limit: rankedKeysPerPage });
       for (const { key, score } of page) {
-        const item = this.#visibleItem(await saver.getDocument(key));
+        const item = this.#visible(partition, await saver.getDocument(key))?.item;
         if (item) yield { ...item, score };
       }
       if (page.length < rankedKeysPerPage) return;
@@ -204,18 +243,26 @@ export class DocumentBackedStore implements ItemsApi {
     throw tooManyItems();
   }
 
-  /** Throws `ResidencyViolation` if the item's rule excludes this user. */
-  #open(document: StoredDocument | undefined): ItemRecord | undefined {
+  /** Returns the shared item that a user's private one would hide. */
+  async #findShared(partition: Partition, address: ItemAddress): Promise<ItemRecord | undefined> {
+    const shared = sharedPartition(partition);
+    return partition.user ? this.#visible(shared, await loadDocument(shared, address)) : undefined;
+  }
+
+  /** Throws `NotFound` if `accepts` rejects the item, and `ResidencyViolation` if its rule excludes this user. */
+  #open(partition: Partition, document: StoredDocument | undefined): ItemRecord | undefined {
     const record = this.#unexpired(document);
+    if (record && !isAccepted(partition, record)) throw new AgentmaticError("NotFound", "The item was not found.");
     if (!record?.residency || this.#access.allows(record.residency)) return record;
     const text =
       "The item has a residency rule. Use it from inside its regions, and in runs whose rule is at least as strict.";
     throw new AgentmaticError("ResidencyViolation", text, { details: { filter: "residency" } });
   }
 
-  #visibleItem(document: StoredDocument | undefined): StoreItem | undefined {
+  #visible(partition: Partition, document: StoredDocument | undefined): ItemRecord | undefined {
     const record = this.#unexpired(document);
-    return !record?.residency || this.#access.allows(record.residency) ? record?.item : undefined;
+    const isAllowed = record && (!record.residency || this.#access.allows(record.residency));
+    return isAllowed && isAccepted(partition, record) ? record : undefined;
   }
 
   #unexpired(document: StoredDocument | undefined): ItemRecord | undefined {
@@ -231,7 +278,8 @@ export class DocumentBackedStore implements ItemsApi {
     return rule;
   }
 
-  async #partition({ zone, tenant }: ItemScope): Promise<Partition> {
+  async #partition({ zone, tenant, user, accepts }: ItemScope): Promise<Partition> {
+    checkContext({ user });
     if (tenant !== undefined && tenant !== langgraphTenant) checkTenant("tenant", tenant);
     const { zones } = this.#saver;
     const saver = zones ? zones.get(zone ?? "") : this.#saver;
@@ -239,7 +287,7 @@ export class DocumentBackedStore implements ItemsApi {
     const location = locations.get(saver) ?? (await saver.identity());
     locations.set(saver, location);
     if (zone !== undefined && zone !== location.zone) throw wrongZone([location.zone]);
-    return { saver, zone: location.zone, region: location.region, tenant: tenant ?? "" };
+    return { saver, zone: location.zone, region: location.region, tenant: tenant ?? "", user, accepts };
   }
 }
 
@@ -256,6 +304,26 @@ function requireVectorSearch(saver: Saver, embedding: unknown): NonNullable<Sear
   if (floats.length <= maxDimensions && floats.every(Number.isFinite) && floats.some((value) => value !== 0))
     return nearest;
   throw invalid("embedding", `must be 1 to ${maxDimensions} finite numbers that are not all zero`);
+}
+
+/** Returns the partitions that a read covers, in order of precedence. */
+function readablePartitions(partition: Partition): Partition[] {
+  return partition.user ? [partition, sharedPartition(partition)] : [partition];
+}
+
+function sharedPartition(partition: Partition): Partition {
+  return { ...partition, user: undefined };
+}
+
+function loadDocument(
+  { saver, zone, tenant, user }: Partition,
+  { namespace, key }: ItemAddress,
+): Promise<StoredDocument | undefined> {
+  return saver.getDocument(itemKey(zone, tenant, namespace, key, user));
+}
+
+function isAccepted({ accepts, tenant, user }: Partition, record: ItemRecord): boolean {
+  return accepts?.(record.item, { isPrivate: user !== undefined, writers: peopleWhoWrote(record, tenant) }) ?? true;
 }
 
 function pageEnd(offset: number, limit: number): number {

@@ -46,6 +46,11 @@ export function ownersOfItem(key: string, record: ItemRecord): Owner[] {
   return [...(named.length > 0 ? named : writers), ...creator];
 }
 
+/** Returns the names of the people who have written an item. */
+export function peopleWhoWrote(record: ItemRecord, tenant: string): string[] {
+  return writersOf(record).flatMap(({ user, caller }) => user ?? (caller && caller !== tenant ? caller : []));
+}
+
 /** Returns the thread that an item is deleted with. Only the LangGraph API's record of a thread's cron has one. */
 export function threadOfItem(key: string, record: ItemRecord): string | undefined {
   const { tenant, threadId } = readCron(key, record) ?? {};

@@ -17,6 +17,8 @@ const format = 1;
 export const maxNamespaceDepth = 32;
 /** A key has room for this many label hashes. Deeper labels, and hash collisions, are resolved by reading the item. */
 const keyedLabels = 8;
+const keyedPrivateLabels = 5;
+const userHashDigits = 32;
 const labelHashDigits = 12;
 const addressHashDigits = 40;
 
@@ -30,19 +32,36 @@ export interface ItemRecord extends Owned {
   readonly residency?: ResidencyRule | undefined;
 }
 
-/** The tenant is "" for items that belong to none. */
-export function namespaceKeyPrefix(zone: string, tenant: string, namespace: readonly string[]): DocumentKey {
-  const labels = namespace.slice(0, keyedLabels).map((label) => `${hashJson(label, labelHashDigits)}/`);
-  return `${itemPrefix}${zoned(zone, tenant)}/${labels.join("")}`;
+/**
+ * The tenant is "" for items that belong to none. A user's private items are outside the tenant's key range, so that
+ * neither its searches nor older releases find them.
+ */
+export function namespaceKeyPrefix(
+  zone: string,
+  tenant: string,
+  namespace: readonly string[],
+  user?: string,
+): DocumentKey {
+  const [owner, depth] = user
+    ? [`${tenant}~${hashJson(user, userHashDigits)}`, keyedPrivateLabels]
+    : [tenant, keyedLabels];
+  const labels = namespace.slice(0, depth).map((label) => `${hashJson(label, labelHashDigits)}/`);
+  return `${itemPrefix}${zoned(zone, `${owner}/${labels.join("")}`)}`;
 }
 
 /** Throws `InvalidArgument` for an invalid namespace or key. */
-export function itemKey(zone: string, tenant: string, namespace: readonly string[], key: string): DocumentKey {
+export function itemKey(
+  zone: string,
+  tenant: string,
+  namespace: readonly string[],
+  key: string,
+  user?: string,
+): DocumentKey {
   checkLabels("namespace", namespace);
   if (namespace.length === 0) throw invalid("namespace", "must have at least one label");
   if (typeof key !== "string" || key === "") throw invalid("key", "must be a non-empty string");
   checkLength("key", key);
-  return `${namespaceKeyPrefix(zone, tenant, namespace)}${hashJson([namespace, key], addressHashDigits)}`;
+  return `${namespaceKeyPrefix(zone, tenant, namespace, user)}${hashJson([namespace, key], addressHashDigits)}`;
 }
 
 export function checkLabels(field: string, labels: unknown): void {

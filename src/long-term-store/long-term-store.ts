@@ -21,7 +21,7 @@ export interface EmbeddingIndex {
 }
 
 /** Options for `LongTermStore`. */
-export interface LongTermStoreOptions extends Pick<ItemScope, "tenant" | "zone"> {
+export interface LongTermStoreOptions extends Pick<ItemScope, "tenant" | "user" | "zone"> {
   readonly index?: EmbeddingIndex | undefined;
   /** Throws if data may not be sent to the embedding model's region. */
   readonly checkRegion?: (region: string | undefined) => void;
@@ -58,7 +58,7 @@ export class LongTermStore {
   constructor(items: ItemsApi, options: LongTermStoreOptions = {}) {
     this.#items = items;
     this.#options = options;
-    this.#scope = { tenant: options.tenant, zone: options.zone };
+    this.#scope = { tenant: options.tenant, user: options.user, zone: options.zone };
   }
 
   /** Returns a view of the same items that embeds what it writes, and can search by `query`. */

@@ -9,12 +9,15 @@ import { allowsRegion } from "../residency/rule.ts";
 import type { Zones } from "../residency/zones.ts";
 import type { ItemsApi } from "../run/api/thread-search-and-store-api.ts";
 import { zoneOf } from "../run/ids.ts";
-import { type Owned, ownerOf, tenantOf } from "../run/owner.ts";
+import { memoryUserOf, type Owned, ownerOf, tenantOf } from "../run/owner.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
 import { eachRun } from "../run/store/run-store-interface.ts";
 import { loadThreadRecord } from "../run/store/thread-record.ts";
 import { type Metrics, noMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { LongTermStore } from "./long-term-store.ts";
+
+/** How many of a thread's runs are read to find the tenant of a run that names nobody. */
+const sampledRuns = 10;
 
 export interface StoreRun extends Owned {
   /** Absent if the graph has no checkpointer. */
@@ -61,7 +64,7 @@ export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => cal
     if (region === undefined && outboundSettings().guard === "enforce") return;
     checkOutboundCall(residency, "The embedding model", region, metrics);
   };
-  return new LongTermStore(items, { zone: zoneOf(threadId), checkRegion });
+  return new LongTermStore(items, { zone: zoneOf(threadId), user: memoryUserOf(run), checkRegion });
 }
 
 /**
@@ -74,7 +77,12 @@ export async function findTenant(saver: Saver, run: StoreRun): Promise<string | 
   const { threadId, caller, user, tenant } = run;
   if (tenant !== undefined || (user && caller)) return tenantOf(run);
   const [, prefix] = /^(?:[a-z0-9-]+::)?([\w.@-]{1,64})\//.exec(threadId) ?? [];
-  if (prefix === user) return undefined;
+  if (user && prefix === user) return undefined;
+  if (!caller && !user) {
+    const earlier = await saver.listRuns({ threadId, limit: sampledRuns, strict: false });
+    const stated = earlier.map(({ spec }) => tenantOf(spec)).find(Boolean);
+    if (stated) return stated;
+  }
   if (prefix === undefined || prefix === caller) return prefix;
   for await (const { spec } of eachRun(saver, { threadId, limit: 100 }))
     if (callersOf(spec).includes(prefix)) return prefix;

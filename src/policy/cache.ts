@@ -134,6 +134,8 @@ export interface CacheScope {
   readonly regions?: readonly string[] | undefined;
   /** The run's tenant. It is part of the key, because a result may come from that tenant's `ctx.store`. */
   readonly tenant?: string | undefined;
+  /** Set if the run has per-user memory, for the same reason. */
+  readonly user?: string | undefined;
   /** Encodes an input uniquely. A hash is sufficient and keeps keys short. */
   readonly encode: (input: unknown) => Uint8Array;
   /** Identifies the value's format. It is part of the key, so readers see only entries that they can decode. */
@@ -190,10 +192,10 @@ function keyOf(policy: CachePolicy, input: unknown, scope: CacheScope): string {
 }
 
 function buildKey({ keyFunc }: CachePolicy, input: unknown, scope: CacheScope): string {
-  const { graph, version, node, encode, regions, tenant } = scope;
+  const { graph, version, node, encode, regions, tenant, user } = scope;
   const format = scope.format === undefined ? "" : `${scopeMarker}${JSON.stringify(scope.format)}`;
   const rule = regions ? `${scopeMarker}${JSON.stringify([...regions].sort())}` : "";
-  const owner = tenant === undefined ? "" : `${scopeMarker}${JSON.stringify({ tenant })}`;
+  const owner = (tenant ?? user) === undefined ? "" : `${scopeMarker}${JSON.stringify({ tenant, user })}`;
   const prefix = `${cachePrefix(graph, version, node)}${format}${rule}${owner}`;
   if (!keyFunc) return `${prefix}${hexOf(encode(input))}`;
   const customKey: unknown = keyFunc([input]);

@@ -9,26 +9,46 @@ export interface Owner {
   readonly user?: string;
   /** The tenant, whatever `caller` says, or "" for none. Servers set it from the request's credentials. */
   readonly tenant?: string;
+  /**
+   * With `user`, a run's `ctx.store` writes items that only this user can read, and its cached results are the user's too.
+   * The tenant's shared items stay readable. Default: `tenant`.
+   */
+  readonly memoryScope?: "tenant" | "user";
 }
 
 /** Any object with an owner's fields, such as a run spec, a context or a thread record. */
 export type Owned = { readonly [Field in keyof Owner]?: Owner[Field] | undefined };
 
-export const ownerFields = ["caller", "user", "tenant"] as const;
+export const ownerFields = ["caller", "user", "tenant", "memoryScope"] as const;
 
 /** Reserved for LangGraph's threads and for the records of the LangGraph API. */
 const reservedTenant = "lg";
 const tenantNamePattern = /^[\w.@-]{1,64}$/;
 
 /** Copies the owner's fields. Whatever continues or derives from a record must inherit all of them. */
-export function ownerOf({ caller, user, tenant }: Owned): Owner {
-  return { ...(caller && { caller }), ...(user && { user }), ...(tenant !== undefined && { tenant }) };
+export function ownerOf({ caller, user, tenant, memoryScope }: Owned): Owner {
+  return {
+    ...(caller && { caller }),
+    ...(user && { user }),
+    ...(tenant !== undefined && { tenant }),
+    ...(memoryScope && { memoryScope }),
+  };
 }
 
 /** Returns the tenant that an owner states. A lone `caller` states none: only its thread's ID can show it is a tenant. */
 export function tenantOf({ caller, user, tenant }: Owned): string | undefined {
   if (tenant !== undefined) return tenant || undefined;
   return user && caller && isTenantName(caller) ? caller : undefined;
+}
+
+/** Returns the user whose private memories and cached results a run uses, if it does not share its tenant's. */
+export function memoryUserOf({ user, memoryScope }: Owned): string | undefined {
+  return memoryScope === "user" ? user : undefined;
+}
+
+/** Prepares the result of `contextOf` to be spread over a request's context. If it names anyone, it also decides the tenant. */
+export function overridingOwner<Context extends Owned>(known: Context): Context {
+  return known.caller || known.user ? { caller: undefined, tenant: undefined, ...known } : known;
 }
 
 /** Returns the owner of a request that a tenant's credentials made. A `caller` that it names is one of its people. */
@@ -38,7 +58,9 @@ export function ownerInTenant(tenant: string, { caller, user }: Owned = {}): Own
 }
 
 /** Throws `InvalidArgument` for an empty user, which would own nothing, or an invalid tenant. */
-export function checkOwner({ caller, user, tenant }: Owned): void {
+export function checkOwner({ caller, user, tenant, memoryScope = "tenant" }: Owned): void {
+  if (memoryScope !== "tenant" && memoryScope !== "user") throw invalid("memoryScope", "must be one of tenant, user");
+  if (memoryScope === "user" && !user) throw invalid("user", 'is required with memoryScope: "user"');
   if (user === "") throw invalid("user", "must not be empty; omit it if the request acts for nobody");
   if (tenant) checkTenant("tenant", tenant);
   if (tenant === undefined && user && caller && caller !== user) checkTenant("caller", caller);

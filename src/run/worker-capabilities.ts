@@ -2,6 +2,9 @@
  * What a worker can do beyond the protocol of release 0.2. Workers list their capabilities in the handshake, and a
  * coordinator places a run only on a worker that has all those the run needs, so that releases can share a cluster.
  */
+
+import { withoutZone } from "./ids.ts";
+import { tenantOf } from "./owner.ts";
 import type { RunSettings } from "./request/run-settings.ts";
 import type { RunSpec } from "./run-record.ts";
 import type { WorkerInfo } from "./worker-protocol-types.ts";
@@ -15,13 +18,21 @@ interface CapabilityDefinition {
 }
 
 /** The names are sent between releases, so never rename or remove one. */
-export type Capability = "event-replay" | "tool-fingerprint";
+export type Capability = "event-replay" | "tool-fingerprint" | "stated-owner";
 
 const definitions: Record<Capability, CapabilityDefinition> = {
   /** Answers `replay` frames. Without it, a subscriber that missed provisional events gets a `gap`. */
   "event-replay": {},
   /** Reads a dispatch's tool fingerprint from its own field, as well as from the version's suffix. */
   "tool-fingerprint": {},
+  /** Chooses `ctx.store` by the run's owner. Older workers know only a tenant that prefixes the thread ID. */
+  "stated-owner": {
+    isNeededBy(spec) {
+      const tenant = tenantOf(spec);
+      const isGuessable = !tenant || (spec.caller === tenant && withoutZone(spec.threadId).startsWith(`${tenant}/`));
+      return spec.memoryScope === "user" || !isGuessable;
+    },
+  },
 };
 
 /** The capabilities of this release's workers. */

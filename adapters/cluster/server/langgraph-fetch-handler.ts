@@ -26,6 +26,8 @@ import { checkOutboundCall } from "../../../src/residency/check-outbound-call.ts
 import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
 import type { ContextOf } from "../../../src/run/api/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
+import type { Owner } from "../../../src/run/owner.ts";
+import { checkOneOf } from "../../../src/run/request/field-validators.ts";
 import { normalizeRunContext } from "../../../src/run/request/normalize-run-context.ts";
 import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { identifyPrincipal, RegionBoundary } from "../../host/auth/caller-authorization.ts";
@@ -35,7 +37,7 @@ import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies
 
 /** Options for `langGraphFetch`. */
 export interface LangGraphFetchOptions extends HttpGuardOptions {
-  /** Compiled graphs, agents and results of `fromLangGraph`, which workers must serve too. Names become `graph_id`s. */
+  /** Compiled graphs, `agent.graph` and results of `fromLangGraph`, which workers must serve too. Names become `graph_id`s. */
   readonly graphs: readonly ServedGraph[];
   /** The path that the handler is served under, such as `/langgraph`. Default: the root. */
   readonly basePath?: string | undefined;
@@ -45,6 +47,11 @@ export interface LangGraphFetchOptions extends HttpGuardOptions {
   readonly access?: Access | undefined;
   /** The `http.cors` of a langgraph.json. It takes precedence over `origins`. */
   readonly cors?: LangGraphCors | undefined;
+  /**
+   * With `user`, the memories and assistants that a user writes are private, in graphs and in the routes. Shared ones stay
+   * readable. It applies to requests for which `auth` or `contextOf` names a user. Default: `tenant`.
+   */
+  readonly memoryScope?: Owner["memoryScope"] | undefined;
   /** Groups of routes to leave out. Default: none. */
   readonly disable?: readonly RouteGroup[] | undefined;
   /** Enables semantic search in the store routes. */
@@ -61,6 +68,7 @@ const optionNames: OptionNames<LangGraphFetchOptions> = {
   hosts: true,
   cors: true,
   disable: true,
+  memoryScope: true,
   storeIndex: true,
   contextOf: true,
 };
@@ -71,7 +79,7 @@ const optionNames: OptionNames<LangGraphFetchOptions> = {
  *
  * @throws `InvalidArgument` for an invalid option.
  * @example
- * const langgraph = langGraphFetch(coordinator, { graphs: [agent], basePath: "/langgraph", auth });
+ * const langgraph = langGraphFetch(coordinator, { graphs: [graph], basePath: "/langgraph", auth });
  * app.all("/langgraph/*", (context) => langgraph(context.req.raw));
  */
 export function langGraphFetch(
@@ -79,6 +87,7 @@ export function langGraphFetch(
   options: LangGraphFetchOptions,
 ): (request: Request) => Promise<Response> {
   checkNames("", options, optionNames);
+  checkOneOf("memoryScope", options.memoryScope, ["tenant", "user"]);
   const { basePath, origins, hosts, cors, disable = [], storeIndex } = options;
   const { ports } = coordinator;
   const onError = (thrown: unknown) => logCallError(ports.logger, "service", thrown);
@@ -105,10 +114,10 @@ function createAuthenticator(
   options: LangGraphFetchOptions,
 ): (request: Request, needed: readonly Action[]) => Promise<CallerScope> {
   const { ports, saver, enforcer = coordinator.binder } = coordinator;
-  const { access, contextOf } = options;
+  const { access, memoryScope, contextOf } = options;
   const handlers = options.auth === undefined ? undefined : readAuthHandlers(options.auth);
   const actions = handlers && !options.disable?.includes("store") ? unguardedStoreActions(handlers).join() : "";
-  if (actions)
+  if (actions && memoryScope !== "user")
     ports.logger.log("warn", 'All users share the store routes, because Auth has no "store" handler', { actions });
   const boundary = new RegionBoundary(saver, enforcer);
   const sources = { access, resolveRegion: boundary.resolveRegion };
@@ -120,10 +129,12 @@ function createAuthenticator(
     const auth = handlers ? await authenticateUser(handlers, new Request(url, { method, headers })) : allowAll;
     const principal: Principal = { ...granted, user: auth.user?.identity };
     const { tenant, reauthorize } = principal;
+    const known = await contextOf?.(headers);
     const context = normalizeRunContext({
       // An end user is never a tenant. Credentials with a tenant replace `caller` and `tenant`.
-      ...(auth.user && { caller: auth.user.identity, user: auth.user.identity, tenant: "" }),
-      ...(await contextOf?.(headers)),
+      ...(auth.user && !known?.user && { caller: auth.user.identity, user: auth.user.identity, tenant: "" }),
+      ...(memoryScope && (auth.user || known?.user) && { memoryScope }),
+      ...known,
     });
     const rules = [context.residency?.regions, principal.residency].filter((names) => names !== undefined);
     const zone = await resolveZone(rules.flat());

@@ -2,6 +2,7 @@
 import { BaseCache, type CacheFullKey, type CacheNamespace } from "@langchain/langgraph-checkpoint";
 import { type AmbientRun, ambientRun } from "../../../src/residency/ambient-run.ts";
 import { allowsRegion } from "../../../src/residency/rule.ts";
+import { memoryUserOf } from "../../../src/run/owner.ts";
 import { hashJson } from "../../../src/run/request/metadata.ts";
 import { readProperty } from "../../../src/util/read-property.ts";
 import { wrapMethodOnce } from "../../../src/util/wrap-method-once.ts";
@@ -72,8 +73,11 @@ class RunScopedCache extends BaseCache {
 
   /** Namespaces stay as they are, so that the application can still clear them. */
   async #keyPrefix(): Promise<string> {
-    const { tenant = "" } = await this.#run.resolveOwner();
+    const owner = await this.#run.resolveOwner();
+    const [tenant = "", user = ""] = [owner.tenant, memoryUserOf(owner)];
     const regions = this.#run.residency?.regions.toSorted() ?? [];
-    return tenant === "" && regions.length === 0 ? "" : `${hashJson([tenant, regions], scopeHashDigits)}:`;
+    return tenant === "" && user === "" && regions.length === 0
+      ? ""
+      : `${hashJson([tenant, user, regions], scopeHashDigits)}:`;
   }
 }

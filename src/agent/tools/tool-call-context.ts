@@ -28,6 +28,9 @@ export class ToolCallContext implements ToolRunContext {
   get threadId(): string {
     return this.#node.threadId;
   }
+  get user(): string | undefined {
+    return this.#node.user;
+  }
   get correlationId(): string {
     return this.#node.correlationId;
   }

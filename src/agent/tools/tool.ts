@@ -23,6 +23,7 @@ export interface ToolContext
     | "runId"
     | "threadId"
     | "correlationId"
+    | "user"
     | "interrupt"
     | "stream"
     | "heartbeat"

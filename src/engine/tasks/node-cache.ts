@@ -18,7 +18,9 @@ import {
 import type { Ports } from "../../ports.ts";
 import { ambientRun } from "../../residency/ambient-run.ts";
 import { allowsRegion } from "../../residency/rule.ts";
+import { memoryUserOf } from "../../run/owner.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import { hashJson } from "../../run/request/metadata.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import { resultSerializationError } from "../persistence/serialization-errors.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
@@ -84,6 +86,8 @@ function getCache(plan: Plan): Cache {
 function residencyAllowsCache({ residency }: RunScope, { region }: Cache): boolean {
   return !residency || region === null || allowsRegion(residency, region ?? "");
 }
+
+const userHashDigits = 32;
 
 type Owner = Pick<CacheScope, "tenant">;
 
@@ -157,6 +161,7 @@ export async function runWithCache<T>(
   if (!isUsable) return await work();
   // If the run or the enclosing attempt is cancelled, a task waiting for the same entry takes over the work.
   const cancellation = (parent?.acquireChildScope() ?? scope.cancellation).createChild();
+  const user = memoryUserOf(scope.saver ? scope : owner);
   const options = {
     graph: plan.name,
     version: plan.version,
@@ -165,6 +170,8 @@ export async function runWithCache<T>(
     cache,
     regions: scope.residency?.regions,
     tenant: owner.tenant,
+    // Cache keys are not encrypted, so they must not name a person.
+    user: user && hashJson(user, userHashDigits),
     encode: (input: unknown) => buildCacheKey(target, input),
     signal: cancellation.signal,
     refresh: target.refresh === true,

@@ -49,6 +49,9 @@ export class TaskContext implements NodeContext {
   get threadId(): string {
     return this.#options.scope.threadId;
   }
+  get user(): string | undefined {
+    return this.#options.scope.user;
+  }
   get correlationId(): string {
     return this.#options.scope.correlationId;
   }

@@ -99,6 +99,8 @@ export interface NodeContext {
   readonly runId: string;
   readonly threadId: string;
   readonly correlationId: string;
+  /** The person that the run acts for, if it names one. */
+  readonly user?: string | undefined;
   readonly graph: string;
   readonly node: string;
   /** The checkpoint namespace. It is "" in the root graph, and identifies the invocation in a subgraph. */

@@ -13,6 +13,7 @@ import { readBody } from "../request-body.ts";
 
 const putFields = [
   "tenant",
+  "user",
   "zone",
   "namespace",
   "key",
@@ -22,7 +23,7 @@ const putFields = [
   "embedding",
   "context",
 ] as const;
-const itemPageFields = ["tenant", "zone", "prefix", "limit", "offset"] as const;
+const itemPageFields = ["tenant", "user", "zone", "prefix", "limit", "offset"] as const;
 
 export function addLongTermStoreRoutes(app: Hono<RunsEnv>, data: DataApi): void {
   app.get("/store/items", async (c) => {
@@ -51,6 +52,6 @@ export function addLongTermStoreRoutes(app: Hono<RunsEnv>, data: DataApi): void 
 
 /** Reads `?namespace=users&namespace=ada&key=theme`. */
 function parseItemAddress({ req }: RunsContext): ItemRequest {
-  const { key = "", tenant, zone } = req.query();
-  return { namespace: req.queries("namespace") ?? [], key, tenant, zone };
+  const { key = "", tenant, user, zone } = req.query();
+  return { namespace: req.queries("namespace") ?? [], key, tenant, user, zone };
 }

@@ -21,6 +21,8 @@ export type AuthEvent = `${"threads" | "assistants" | "crons" | "store"}:${strin
 
 export interface Authorizer {
   readonly user?: AuthUser;
+  /** Whether the event has a handler for its own resource, as opposed to a catch-all. */
+  hasOwnHandler?(event: AuthEvent): boolean;
   /** Throws if the handler denies the action. Handlers may change `value`, so read it only afterwards. */
   authorize(event: AuthEvent, value: object): Promise<AuthFilter>;
   /** Authenticates the same request again. Throws `Unavailable`, so that the client reconnects with current credentials. */
@@ -61,7 +63,8 @@ export async function authenticateUser(handlers: AuthHandlers, request: Request)
         "The credentials of this stream are no longer valid. Reconnect with current ones.",
       );
     });
-  return { user, refresh, authorize: (event, value) => authorize(handlers, user, event, value) };
+  const hasOwnHandler = (event: AuthEvent) => [event, event.split(":")[0]!].some((name) => handlers.callbacks?.[name]);
+  return { user, refresh, hasOwnHandler, authorize: (event, value) => authorize(handlers, user, event, value) };
 }
 
 function toUser(result: unknown): AuthUser {

@@ -5,7 +5,7 @@ import { type ErrorCause, type ErrorValue, invalid, isErrorCode } from "../../er
 import { chainCauses, flattenCauses, maxCauses } from "../../run/errors/serialize-error-cause.ts";
 import type { EventKind, EventStamp, RunEvent } from "../../run/events/run-event.ts";
 import { baseVersion, toolFingerprint, withFingerprint } from "../../run/graph-version.ts";
-import { ownerOf } from "../../run/owner.ts";
+import { type Owned, ownerOf } from "../../run/owner.ts";
 import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
 import type { GraphRef, RunContext, RunEnd, StoreRef, WorkerInfo } from "../../run/worker-protocol-types.ts";
 import * as run from "../gen/agentmatic/v1/run_pb.ts";
@@ -100,6 +100,7 @@ export function contextToWire(context: RunContext): run.RunContext {
     caller: context.caller ?? "",
     user: context.user,
     tenant: context.tenant,
+    memoryScope: context.memoryScope,
     residency: context.residency && ruleToWire(context.residency),
     trace: context.trace && { ...context.trace },
     correlationId: context.correlationId,
@@ -110,7 +111,7 @@ export function contextToWire(context: RunContext): run.RunContext {
 export function contextFromWire(message: run.RunContext | undefined): RunContext {
   const trace = message?.trace?.traceparent ? traceFromWire(message.trace) : undefined;
   return {
-    ...ownerOf(message ?? {}),
+    ...ownerOf((message ?? {}) as Owned),
     // An empty user is passed on so that validation rejects it.
     ...(message?.user === "" && { user: "" }),
     ...(message?.residency ? { residency: { regions: [...message.residency.regions] } } : {}),

@@ -46,7 +46,7 @@ export interface CreateThreadRequest extends DataRequest {
   readonly metadata?: JsonObject | undefined;
   /** Whether an existing thread is an `AlreadyExists` error or is returned unchanged. Default: `reject`. */
   readonly ifExists?: "reject" | "return" | undefined;
-  /** `residency` binds the thread to a rule, and `caller` names its owner for erasure. */
+  /** `residency` binds the thread to a rule, and `caller` and `user` name its owner for erasure. */
   readonly context?: CallerContext | undefined;
 }
 
@@ -100,10 +100,24 @@ export interface StoreItem {
   readonly score?: number;
 }
 
+/** Where an item comes from. */
+export interface ItemOrigin {
+  readonly isPrivate: boolean;
+  /** The people who have written it. */
+  readonly writers: readonly string[];
+}
+
 /** Each tenant and zone has its own items. */
 export interface ItemScope extends DataRequest {
   /** Ignored for a tenant's credentials. Default: the items that belong to no tenant. */
   readonly tenant?: string | undefined;
+  /**
+   * Uses this user's private items. Reads also find the tenant's shared items, unless a private one has the same namespace
+   * and key. Default: only the shared items.
+   */
+  readonly user?: string | undefined;
+  /** Authorizes each item: searches skip one that it rejects, and other calls throw `NotFound`. Not for remote clients. */
+  readonly accepts?: ((item: StoreItem, origin: ItemOrigin) => boolean) | undefined;
   /** Required with several residency zones. Default: the store's zone. */
   readonly zone?: string | undefined;
 }
@@ -124,7 +138,7 @@ export interface PutItemRequest extends ItemRequest {
   readonly ifUpdatedAtMs?: number | undefined;
   /** Makes the item available to semantic search. */
   readonly embedding?: readonly number[] | undefined;
-  /** `residency` binds the item to a rule, and `caller` names its owner for erasure. */
+  /** `residency` binds the item to a rule, and `caller` and `user` name its owner for erasure. */
   readonly context?: CallerContext | undefined;
 }
 

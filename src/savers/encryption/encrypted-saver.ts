@@ -86,6 +86,7 @@ class Encryption implements ContentTransform {
       caller: _caller,
       user: _user,
       tenant: _tenant,
+      memoryScope: _memoryScope,
       key: _key,
       metadata: _metadata,
       webhook: _webhook,

@@ -74,7 +74,7 @@ async function continueThread(saver: Saver, spec: RunSpec, request: SpecFields):
   const link = busyTicket || previous.state.status === "interrupted" ? "answer" : "continue";
   const options = await inherit(saver, previous.spec, link, request);
   if (!resume.answer && !(isAtBreakpoint && previous.state.status === "interrupted")) return options;
-  const { tenant: _tenant, ...approver } = ownerOf(spec);
+  const { tenant: _tenant, memoryScope: _memoryScope, ...approver } = ownerOf(spec);
   const questions = resume.answer && findQuestions(head, resume.answer.values ?? resume.answer.value);
   const binding = questions && { questions, ...(busyTicket && { busyTicket }) };
   return { ...options, chain: { ...options.chain, answer: { ...approver, atMs: spec.createdAtMs }, ...binding } };

@@ -23,7 +23,14 @@ function createAgent() {
 }
 
 async function reply(threadId: string, input: string | Command) {
-  const result = await agent.invoke(input, { threadId, residency: env.RESIDENCY || undefined });
+  // Replace this with the signed-in user, whose name selects their private memories and lets you erase their data.
+  const user = "demo";
+  const result = await agent.invoke(input, {
+    threadId,
+    user,
+    memoryScope: "user",
+    residency: env.RESIDENCY || undefined,
+  });
   return { text: result.text, approvals: result.__interrupt__?.map(({ value }) => value) ?? [] };
 }
 

@@ -6,7 +6,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { systemPorts } from "../../../src/mod.ts";
 import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
-import { erase } from "../../../src/savers/mod.ts";
+import { erase, longTermStore } from "../../../src/savers/mod.ts";
 import { importThread } from "../../../src/transfer/mod.ts";
 import { buildGraph, region } from "../../fixtures/documents/graph.ts";
 import { openDataApi } from "../../support/data-api.ts";
@@ -37,6 +37,14 @@ test("a stored timer wakes its thread, which reads a stored signal and memory", 
   await until(async () => (await readValues())?.payload !== undefined, { what: "the thread to wake" });
   expect(await readValues()).toEqual(finalValues);
   expect(await graph.signal("asleep", "go", "again", { idempotencyKey: "event-1" })).toEqual({ duplicate: true });
+});
+
+test("a stored private memory is readable by its user only", async () => {
+  const { saver } = await openFixture();
+  const { key, value } = JSON.parse(await readFile(join(fixtures, "private-item.json"), "utf8"));
+  await saver.putDocument({ key, version: "1", expected: null, value: new TextEncoder().encode(value) });
+  const read = (user?: string) => longTermStore(saver, { tenant: "acme", user }).get(["notes"], "drink");
+  expect([await read("ada"), await read("bob"), await read()]).toMatchObject([{ value: { name: "tea" } }, null, null]);
 });
 
 test("stored thread metadata is searchable", async () => {
