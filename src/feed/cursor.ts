@@ -3,7 +3,7 @@
  * it, except after a provisional event of an older worker, which only the coordinator that buffered it can identify.
  */
 import { invalid } from "../errors.ts";
-import type { EventKind, EventNumber, RunEvent } from "../run/events/run-event.ts";
+import { type EventKind, type EventNumber, isLater, type RunEvent } from "../run/events/run-event.ts";
 
 /** Identifies a committed event by its commit number and its position within that commit. */
 export interface Position {
@@ -28,6 +28,8 @@ export interface Cursor {
 
 /** The tasks of a superstep that fit in a cursor. The updates of later ones wait for the commit. */
 export const maxEarlyUpdates = 512;
+
+const noFeed = "none";
 
 type CommittedKind = Extract<EventKind, "updates" | "values" | "checkpoints">;
 
@@ -86,7 +88,7 @@ export class ProvisionalTracker {
 export function writeCursor({ position, buffered, open, early, last }: Cursor): string {
   const committed = position ? `${position.seq}.${position.kind[0]}${position.nth}` : "0";
   if (!buffered && !early && !last) return committed;
-  const { feed, number } = buffered ?? { feed: "none", number: 0 };
+  const { feed, number } = buffered ?? { feed: noFeed, number: 0 };
   // These extend the feed's ID, where older coordinators ignore them.
   const suffix = (last ? `-at-${last.epoch}-${last.index}` : "") + (early ? `-early-${early.toString(16)}` : "");
   return `${committed}${open ? "~" : "@"}${feed}${suffix}.${number}`;
@@ -107,4 +109,24 @@ export function readCursor(field: string, id: string): Cursor {
     ...(epoch === undefined ? {} : { last: { epoch: Number(epoch), index: Number(index) } }),
     ...(early === undefined ? {} : { early: BigInt(`0x${early}`) }),
   };
+}
+
+export function isFromStore({ buffered }: Cursor): boolean {
+  return (buffered?.feed ?? noFeed) === noFeed;
+}
+
+/** Returns the ID before the first event of the same run. */
+export function rewindToStart(id: string): string {
+  return `${id.slice(0, id.indexOf(":") + 1)}0`;
+}
+
+/** Locates a cursor relative to one that has uncommitted events. Unnumbered events of two feeds count as "after". */
+export function compareCursors(cursor: Cursor, { position, last, buffered }: Cursor): "before" | "same" | "after" {
+  if (cursor.position && isAfter(cursor.position, position)) return "after";
+  if (last && cursor.last && isLater(cursor.last, last)) return "after";
+  if (position && isAfter(position, cursor.position)) return "before";
+  if (last && (cursor.last || !cursor.open)) return isLater(last, cursor.last) ? "before" : "same";
+  if (!buffered || buffered.feed !== cursor.buffered?.feed) return cursor.open ? "after" : "before";
+  if (cursor.buffered.number === buffered.number) return "same";
+  return cursor.buffered.number < buffered.number ? "before" : "after";
 }

@@ -1,77 +1,70 @@
-/** A run's events as server-sent events (https://html.spec.whatwg.org/multipage/server-sent-events.html). */
-import { AgentmaticError } from "../errors.ts";
+/** Writes server-sent events (https://html.spec.whatwg.org/multipage/server-sent-events.html) for every protocol. */
+import { orTimeout } from "../util/stream-keepalive.ts";
 import type { Timers } from "../ports.ts";
-import type { JoinFrame } from "../run/api/runs-api.ts";
-import { heartbeatIntervalMs, orTimeout } from "../util/stream-keepalive.ts";
-import { maskUnexpectedError } from "./error-response.ts";
-import { MessageChunkCompactor } from "./message-chunk-compactor.ts";
 
-/** The ID of the final event. A browser that sends it as `Last-Event-ID` gets a response that stops it reconnecting. */
-export const finalEventId = "end";
+export interface EventStreamOptions<Item> {
+  readonly items: AsyncIterator<Item>;
+  /** Returns the text of an item's events, which is sent in one write. */
+  format(item: Item): string;
+  /** Returns the last text of a stream whose items have failed. If it throws, the connection is broken instead. */
+  formatError(thrown: unknown): string;
+  /** Sent at once, because some servers send the headers only with the first bytes. */
+  readonly opening: string;
+  /** A comment that is sent after this much silence. */
+  readonly heartbeat: { readonly text: string; readonly intervalMs: number };
+  readonly timers: Timers;
+  /** Ends the stream like a disconnect. */
+  readonly signal?: AbortSignal;
+  /** Must make a pending read of `items` settle. */
+  onDisconnect(): void;
+}
 
-/** How long a browser waits before it reconnects. */
-const retryMs = 1_000;
+export const eventStreamHeaders: Readonly<Record<string, string>> = {
+  "content-type": "text/event-stream",
+  "cache-control": "no-store",
+  // Stops nginx from buffering the events.
+  "x-accel-buffering": "no",
+};
 
 const encoder = new TextEncoder();
 
-interface EventStreamOptions {
-  readonly compact?: boolean;
-  /** Receives unexpected errors, which clients see only as "internal error". */
-  readonly onError?: ((error: unknown) => void) | undefined;
-}
-
-/** Encodes frames as fast as the client reads them, and calls `onDisconnect` when the client disconnects. */
-export function eventStream(
-  frames: AsyncIterator<JoinFrame>,
-  timers: Timers,
-  onDisconnect: () => void,
-  { compact = false, onError }: EventStreamOptions = {},
-): ReadableStream {
-  const compactor = compact ? new MessageChunkCompactor() : undefined;
+/** Returns a response body that reads items as fast as the client does. */
+export function serverSentEvents<Item>(options: EventStreamOptions<Item>): ReadableStream<Uint8Array> {
+  const { items, heartbeat, timers, signal } = options;
+  let isCancelled = false;
+  // A server may keep the signal, and through its listener the request and the whole stream.
+  const release = () => signal?.removeEventListener("abort", disconnect);
+  const disconnect = () => {
+    release();
+    options.onDisconnect();
+    // Cancelling the run on disconnect fails if the store is unreachable. The service has already logged that.
+    items.return?.().catch(() => undefined);
+  };
   // Reading starts immediately so that a disconnect before the first event is noticed too.
-  let next: Promise<IteratorResult<JoinFrame>> | undefined = frames.next();
-  next.catch(() => undefined);
-  let cancelled = false;
+  let pending: Promise<IteratorResult<Item>> | undefined = items.next();
+  pending.catch(() => undefined);
+  if (signal?.aborted) disconnect();
+  else signal?.addEventListener("abort", disconnect);
   return new ReadableStream<Uint8Array>({
-    start: (controller) => controller.enqueue(encoder.encode(`retry: ${retryMs}\n\n`)),
+    start: (controller) => controller.enqueue(encoder.encode(options.opening)),
     async pull(controller) {
-      next ??= frames.next();
       try {
-        const result = await orTimeout(next, timers, heartbeatIntervalMs);
-        if (!result) {
-          controller.enqueue(encoder.encode(":\n\n"));
-          return;
-        }
-        next = undefined;
-        if (result.done) controller.close();
-        else controller.enqueue(encoder.encode(formatFrame(result.value, compactor)));
+        pending ??= items.next();
+        const result = await orTimeout(pending, timers, heartbeat.intervalMs);
+        if (result) pending = undefined;
+        if (!result?.done) return controller.enqueue(encoder.encode(result ? options.format(result.value) : heartbeat.text));
       } catch (thrown) {
+        release();
         // Writing to a cancelled stream throws, which is not a server fault.
-        if (cancelled) return;
-        if (!AgentmaticError.is(thrown)) onError?.(thrown);
-        const error = maskUnexpectedError(thrown);
-        // The browser reconnects and resumes automatically, so only permanent errors are reported.
-        if (!error.retryable) controller.enqueue(encoder.encode(formatFailure(error)));
-        controller.close();
+        const text = isCancelled || signal?.aborted ? "" : options.formatError(thrown);
+        if (text) controller.enqueue(encoder.encode(text));
       }
+      release();
+      if (!isCancelled) controller.close();
     },
     cancel() {
-      cancelled = true;
-      onDisconnect();
-      // Cancelling the run on disconnect fails if the store is unreachable. The service has already logged that.
-      frames.return?.().catch(() => undefined);
+      isCancelled = true;
+      disconnect();
     },
   });
-}
-
-function formatFrame(frame: JoinFrame, compactor: MessageChunkCompactor | undefined): string {
-  const { type, ...data } = frame;
-  if (frame.type === "end") return `id: ${finalEventId}\nevent: end\ndata: ${JSON.stringify(data)}\n\n`;
-  // An event without an ID leaves the browser's `Last-Event-ID` unchanged.
-  const id = frame.id === "" ? "" : `id: ${frame.id}\n`;
-  return `${id}event: ${frame.kind}\ndata: ${JSON.stringify(compactor?.abbreviate(frame) ?? data)}\n\n`;
-}
-
-function formatFailure({ code, message, details }: AgentmaticError): string {
-  return `id: ${finalEventId}\nevent: failure\ndata: ${JSON.stringify({ code, message, details })}\n\n`;
 }

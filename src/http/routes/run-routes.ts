@@ -1,4 +1,5 @@
 /** The HTTP routes that submit, read, stream and control runs. */
+import { eventStreamHeaders } from "../server-sent-events.ts";
 import type { Hono } from "hono";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Timers } from "../../ports.ts";
@@ -17,7 +18,7 @@ import {
   withContext,
 } from "../parse-run-options.ts";
 import { omitUndefined, parseQueryInteger, readBody } from "../request-body.ts";
-import { eventStream, finalEventId } from "../server-sent-events.ts";
+import { eventStream, finalEventId } from "../run-event-stream.ts";
 
 interface RunRoutesOptions {
   readonly timers: Timers;
@@ -106,10 +107,8 @@ export function addRunRoutes(
       {
         headers: {
           ...headers,
+          ...eventStreamHeaders,
           "content-type": "text/event-stream; charset=utf-8",
-          "cache-control": "no-store",
-          // Stops nginx from buffering the events.
-          "x-accel-buffering": "no",
         },
       },
     );

@@ -50,6 +50,11 @@ export class ChunkDecoder {
       }
       case "messages":
         return this.isHosted ? { path, mode: kind, data } : decodeNativeToken(event, path);
+      case "gap": {
+        const { kinds } = data as { kinds?: readonly string[] };
+        const lacksTokens = kinds?.some((missed) => missed === "messages" || (this.isHosted && missed === "custom"));
+        return lacksTokens === false ? undefined : { path, mode: kind, data };
+      }
       default:
         return { path, mode: kind, data };
     }

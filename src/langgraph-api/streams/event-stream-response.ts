@@ -1,5 +1,5 @@
 import { errorValue } from "../../errors.ts";
-import { orTimeout } from "../../util/stream-keepalive.ts";
+import { eventStreamHeaders, serverSentEvents } from "../../http/server-sent-events.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { toPublicError, toRunError } from "../request/error-responses.ts";
 
@@ -13,9 +13,7 @@ export interface ServerSentEvent {
 export type EventBatches = AsyncGenerator<readonly ServerSentEvent[], void>;
 
 /** The SDK reconnects after three missed heartbeats. */
-const heartbeatIntervalMs = 5_000;
-const heartbeat = ": heartbeat\n\n";
-const encoder = new TextEncoder();
+const heartbeat = { text: ": heartbeat\n\n", intervalMs: 5_000 };
 
 /** Streams events as fast as the client reads them. The signal passed to `open` aborts when the client disconnects. */
 export function eventStreamResponse(
@@ -25,44 +23,23 @@ export function eventStreamResponse(
   headers: Readonly<Record<string, string>> = {},
 ): Response {
   const disconnected = new AbortController();
-  const batches = open(disconnected.signal);
-  const disconnect = () => {
-    disconnected.abort(request.signal.reason);
-    batches.return().catch(() => undefined);
-  };
-  let pending: ReturnType<EventBatches["next"]> | undefined = batches.next();
-  pending.catch(() => undefined);
-  if (request.signal.aborted || request.method === "HEAD") disconnect();
-  request.signal.addEventListener("abort", disconnect, { once: true });
-  const body = new ReadableStream<Uint8Array>({
-    // Some servers send the headers only with the first bytes. A comment would distort the SDK's heartbeat estimate.
-    start: (controller) => controller.enqueue(encoder.encode("\n")),
-    async pull(controller) {
-      try {
-        pending ??= batches.next();
-        const result = await orTimeout(pending, ports.timers, heartbeatIntervalMs);
-        if (result) pending = undefined;
-        if (result?.done) controller.close();
-        else controller.enqueue(encoder.encode(result ? result.value.map(formatEvent).join("") : heartbeat));
-      } catch (thrown) {
-        if (disconnected.signal.aborted) return controller.close();
-        const error = toPublicError(thrown, onError);
-        // The SDK always resumes a broken connection, but a closed one only if the run is still unfinished.
-        if (error.retryable) return controller.error(error);
-        controller.enqueue(encoder.encode(formatEvent({ event: "error", data: toRunError(errorValue(error)) })));
-        controller.close();
-      }
+  const body = serverSentEvents({
+    items: open(disconnected.signal),
+    format: (batch) => batch.map(formatEvent).join(""),
+    formatError(thrown) {
+      const error = toPublicError(thrown, onError);
+      // The SDK always resumes a broken connection, but a closed one only if the run is still unfinished.
+      if (error.retryable) throw error;
+      return formatEvent({ event: "error", data: toRunError(errorValue(error)) });
     },
-    cancel: disconnect,
+    // A comment would distort the SDK's heartbeat estimate.
+    opening: "\n",
+    heartbeat,
+    timers: ports.timers,
+    signal: request.method === "HEAD" ? AbortSignal.abort() : request.signal,
+    onDisconnect: () => disconnected.abort(request.signal.reason),
   });
-  return new Response(body, {
-    headers: {
-      ...headers,
-      "content-type": "text/event-stream",
-      "cache-control": "no-store",
-      "x-accel-buffering": "no",
-    },
-  });
+  return new Response(body, { headers: { ...headers, ...eventStreamHeaders } });
 }
 
 function formatEvent({ event, data, id }: ServerSentEvent): string {

@@ -7,7 +7,7 @@ import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError, type ErrorCode } from "../../../src/errors.ts";
 import type { NodeContext } from "../../../src/graph/nodes/node-context.ts";
 import { createRunsApp } from "../../../src/http/create-runs-app.ts";
-import { eventStream } from "../../../src/http/server-sent-events.ts";
+import { eventStream } from "../../../src/http/run-event-stream.ts";
 import { Annotation, END, encodeValue, START, StateGraph } from "../../../src/mod.ts";
 import { bindStoreToCluster } from "../../../src/peer/membership/bind-store-to-cluster.ts";
 import { type Ids, systemPorts } from "../../../src/ports.ts";

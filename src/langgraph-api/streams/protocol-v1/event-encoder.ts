@@ -1,6 +1,6 @@
 /** Converts one run's events to the server-sent events of stream protocol v1. */
 import type { CheckpointEventData } from "../../../checkpoint/checkpoint-body.ts";
-import { readCursor } from "../../../feed/cursor.ts";
+import { isFromStore, readCursor } from "../../../feed/cursor.ts";
 import type { JoinedEvent, RunResult } from "../../../run/api/runs-api.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import { type FlatMessage, findMessages, toClientValues } from "../../graphs/message-conversion.ts";
@@ -13,7 +13,12 @@ import { toCheckpoint } from "../../threads/state-views.ts";
 import { ChunkDecoder, type DecodedChunk, type MessageTuple } from "../chunk-decoder.ts";
 import type { ServerSentEvent } from "../event-stream-response.ts";
 import { mergeMessageChunks } from "../merge-message-chunks.ts";
-import { toEventKinds } from "../stream-modes.ts";
+import { FlatMessageTracker, type FlatUpdate } from "../flat-message-tracker.ts";
+
+interface Origin {
+  readonly path: readonly string[];
+  readonly metadata: MessageTuple[1];
+}
 
 export class V1EventEncoder {
   readonly #call: ApiCall;
@@ -21,15 +26,13 @@ export class V1EventEncoder {
   readonly #modes: readonly string[];
   readonly #decoder: ChunkDecoder;
   readonly #isResumed: boolean;
-  readonly #receivesValues: boolean;
-  /** The messages streamed since the last commit. They are accumulated only for the mode `messages`. */
-  readonly #uncommitted: Map<string, FlatMessage> = new Map();
-  readonly #committedIds: Set<string> = new Set();
-  /**
-   * What the client has of the current superstep's tokens. After a gap, further tokens are withheld and the commit delivers
-   * whole messages, because a message with a hole is worse than a late one.
-   */
-  #tokens: "complete" | "resumed" | "missed";
+  readonly #tracker: FlatMessageTracker = new FlatMessageTracker();
+  /** Each draft's latest chunk, or for the mode `messages` all of its chunks merged. */
+  readonly #drafts: Map<string, Origin & { readonly message: FlatMessage }> = new Map();
+  /** True if the client may show drafts from an earlier connection that this encoder does not know. */
+  #hasUnknownDrafts = false;
+  /** True if the current superstep's tokens may not have reached the client. */
+  #isDisrupted = false;
   #commitSeq = 0;
   #lastValues: unknown;
 
@@ -38,14 +41,24 @@ export class V1EventEncoder {
     this.#run = run;
     this.#modes = modes;
     this.#isResumed = after !== undefined;
-    this.#receivesValues = toEventKinds(modes).includes("values");
     this.#decoder = new ChunkDecoder(call.graphs.get(run.graph.name));
-    this.#tokens = after && readCursor("Last-Event-ID", after).open ? "resumed" : "complete";
   }
 
   /** Marks messages as already stored, so that they are not streamed if a node returns them. */
   skipMessages(ids: readonly string[]): void {
-    for (const id of ids) this.#committedIds.add(id);
+    this.#tracker.markStored(ids);
+  }
+
+  get hasGap(): boolean {
+    return this.#tracker.isWithholding;
+  }
+
+  /** Records that the client's drafts could not be reconstructed. They are replaced when their step restarts or ends. */
+  forgetDrafts(attempt: number): void {
+    this.#endStep();
+    this.#tracker.gap(attempt);
+    this.#hasUnknownDrafts = true;
+    this.#isDisrupted = true;
   }
 
   metadata(attempt: number): ServerSentEvent {
@@ -60,14 +73,18 @@ export class V1EventEncoder {
     const { mode, path, data } = chunk;
     switch (mode) {
       case "retract":
-        return this.#discardTokens(event.attempt, "complete", (data as { messageId?: string }).messageId);
+        return this.#retract(event.attempt, (data as { messageId?: string }).messageId);
       case "gap":
-        return this.#discardTokens(event.attempt, "missed");
-      case "messages":
-        return this.#tokens === "missed" ? [] : this.#encodeMessage(path, data as MessageTuple);
+        this.#isDisrupted = true;
+        this.#tracker.gap(event.attempt);
+        return [];
+      case "messages": {
+        const [message, metadata] = data as MessageTuple;
+        return this.#encodeUpdates(this.#tracker.append(message, event.attempt), { path, metadata });
+      }
       case "updates":
         return [
-          ...(path.length === 0 ? this.#unstreamedMessages(event, data as object) : []),
+          ...(path.length === 0 ? this.#completeMessages(event, data as object) : []),
           ...this.#encodeIfRequested(chunk),
         ];
       case "values":
@@ -124,57 +141,71 @@ export class V1EventEncoder {
 
   /** A superstep ends after the last event of its commit. */
   #trackSuperstep({ id, kind, ns, seq }: JoinedEvent): void {
-    if (this.#commitSeq !== 0 && seq !== this.#commitSeq) {
-      for (const id of this.#uncommitted.keys()) this.#committedIds.add(id);
-      this.#uncommitted.clear();
-      this.#tokens = "complete";
-    }
-    // A task can report while its siblings still stream. Without `values`, that may be the only sign of the commit.
-    const isEarly = this.#receivesValues && kind === "updates" && id !== "" && readCursor("id", id).early !== undefined;
+    if (this.#commitSeq !== 0 && seq !== this.#commitSeq) this.#endStep();
+    // A task can report while its siblings still stream.
+    const isEarly = kind === "updates" && id !== "" && readCursor("id", id).early !== undefined;
     this.#commitSeq = ns === "" && !isEarly ? seq : 0;
   }
 
-  /**
-   * Discards the uncommitted tokens of one message, or of all. Resending `metadata` tells the client, and resending `values`
-   * removes the messages that the next attempt does not stream again.
-   */
-  #discardTokens(attempt: number, tokens: "complete" | "missed", messageId?: string): ServerSentEvent[] {
-    const hasTokens = this.#uncommitted.size > 0 || this.#tokens === "resumed";
-    if (messageId === undefined) this.#uncommitted.clear();
-    else this.#uncommitted.delete(messageId);
-    this.#tokens = tokens;
-    if (!hasTokens) return [];
+  #endStep(): void {
+    this.#tracker.markStored(this.#tracker.endStep());
+    this.#drafts.clear();
+    this.#commitSeq = 0;
+    this.#hasUnknownDrafts = false;
+    this.#isDisrupted = false;
+  }
+
+  /** Resending `metadata` announces the new attempt, and resending `values` removes drafts whose IDs are unknown. */
+  #retract(attempt: number, messageId: string | undefined): ServerSentEvent[] {
+    this.#isDisrupted = true;
+    const resets = this.#tracker.retract(messageId);
+    if (resets.length === 0 && !this.#hasUnknownDrafts) return [];
     return [
+      ...this.#encodeUpdates(resets, { path: [], metadata: {} }),
       this.metadata(attempt),
       ...(this.#lastValues ? this.#encodeIfRequested({ path: [], mode: "values", data: this.#lastValues }) : []),
     ];
   }
 
   /** LangGraph streams every message that a node returns. A native graph streams only a model's tokens. */
-  #unstreamedMessages({ id, node }: JoinedEvent, update: object): ServerSentEvent[] {
-    const wasMissed = this.#tokens === "missed" || (id !== "" && !readCursor("id", id).buffered);
-    const added = this.#newMessages(Object.values(update)).filter((message) => !this.#committedIds.has(message.id));
-    this.skipMessages(added.map((message) => message.id));
-    if (this.#decoder.isHosted && !wasMissed) return [];
-    return added
-      .filter(({ type }) => type === "tool" || (type === "ai" && this.#tokens !== "resumed"))
-      .filter((message) => !this.#uncommitted.has(message.id))
-      .flatMap((message) => this.#encodeMessage([], [message, { langgraph_node: node, tags: [] }]));
+  #completeMessages({ id, node, cached }: JoinedEvent, update: object): ServerSentEvent[] {
+    const added = this.#newMessages(Object.values(update)).filter(({ type }) => type === "ai" || type === "tool");
+    const updates = this.#tracker.complete(added);
+    const wasMissed = this.#isDisrupted || (id !== "" && isFromStore(readCursor("id", id)));
+    if (cached || (this.#decoder.isHosted && !wasMissed)) return [];
+    return this.#encodeUpdates(updates, { path: [], metadata: { langgraph_node: node, tags: [] } });
   }
 
-  #encodeMessage(path: readonly string[], tuple: MessageTuple): ServerSentEvent[] {
-    const [chunk, metadata] = tuple;
+  #encodeUpdates(updates: readonly FlatUpdate[], origin: Origin): ServerSentEvent[] {
+    return updates.flatMap((update) => {
+      if (update.type === "delta") return this.#encodeChunk(update.chunk, origin);
+      if (update.type === "complete" && update.isStreamed) return [];
+      const removal = update.type === "reset" || this.#hasUnknownDrafts ? this.#encodeRemoval(update.id, origin) : [];
+      this.#drafts.delete(update.id);
+      if (update.type === "reset") return removal;
+      return [...removal, ...this.#encodeChunk(update.type === "start" ? update.chunk : update.message, origin)];
+    });
+  }
+
+  /** Clients append every chunk with the same ID, unless a `remove` message comes in between. */
+  #encodeRemoval(id: string, fallback: Origin): ServerSentEvent[] {
+    const { path, metadata } = this.#drafts.get(id) ?? fallback;
+    const data = [{ type: "remove", id, content: "" }, metadata];
+    return this.#modes.includes("messages-tuple") ? [{ event: this.#eventName("messages", path), data }] : [];
+  }
+
+  #encodeChunk(chunk: FlatMessage, { path, metadata }: Origin): ServerSentEvent[] {
     const events: ServerSentEvent[] = this.#modes.includes("messages-tuple")
-      ? [{ event: this.#eventName("messages", path), data: tuple }]
+      ? [{ event: this.#eventName("messages", path), data: [chunk, metadata] }]
       : [];
-    const previous = this.#uncommitted.get(chunk.id);
+    const previous = this.#drafts.get(chunk.id)?.message;
     const accumulates = this.#modes.includes("messages");
     const message = accumulates ? mergeMessageChunks(previous, chunk) : chunk;
     if (accumulates) {
       if (!previous) events.push({ event: "messages/metadata", data: { [chunk.id]: { metadata } } });
       if (chunk.type === "ai") events.push({ event: "messages/partial", data: [message] });
     }
-    if (events.length > 0) this.#uncommitted.set(chunk.id, message);
+    this.#drafts.set(chunk.id, { path, metadata, message });
     return events;
   }
 

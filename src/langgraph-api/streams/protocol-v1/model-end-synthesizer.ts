@@ -23,7 +23,11 @@ export class ModelEndSynthesizer {
   }
 
   amend(events: readonly ServerSentEvent[]): ServerSentEvent[] {
-    return events.flatMap((event) => {
+    // A repeated `metadata` event announces a retraction.
+    const hasRetraction = events.some(({ event }) => event === "metadata");
+    const state = events.filter(({ event }) => event === "values");
+    const refresh = hasRetraction ? [retractionMarker("retract|retract"), ...state, retractionMarker("")] : [];
+    return [...events, ...refresh].flatMap((event) => {
       const isEndDue = this.#isOpen && this.#endsMessage(event);
       if (isEndDue) this.#isOpen = false;
       this.#track(event);
@@ -46,4 +50,10 @@ export class ModelEndSynthesizer {
     this.#isOpen = true;
     this.#hasModelEvents = true;
   }
+}
+
+/** AG-UI cannot withdraw text, but its adapter replaces all messages with the state when a subgraph starts or ends. */
+function retractionMarker(langgraph_checkpoint_ns: string): ServerSentEvent {
+  const fields = { name: "retract", run_id: "", tags: [], metadata: { langgraph_checkpoint_ns }, data: {} };
+  return { event: "events", data: { event: "on_custom_event", ...fields } };
 }

@@ -1,6 +1,7 @@
 /** Stream protocol v1: the events of one run, which any replica can resume from `Last-Event-ID`. */
+import { compareCursors, readCursor, rewindToStart } from "../../../feed/cursor.ts";
 import { omitUndefined } from "../../../http/request-body.ts";
-import type { OnDisconnect } from "../../../run/api/runs-api.ts";
+import type { JoinFrame, OnDisconnect } from "../../../run/api/runs-api.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";
 import type { FoundRun } from "../../runs/find-runs.ts";
 import { detailsOf } from "../../runs/run-views.ts";
@@ -36,7 +37,10 @@ export async function* streamRun(
     ? new ModelEndSynthesizer({ isHosted, isResumed: after !== undefined })
     : undefined;
   const earlierMessages = modes.some(isMessagesMode) ? new EarlierMessageReader(call, run) : undefined;
-  const frames = joinRun(call, run, omitUndefined({ after, onDisconnect, events: toEventKinds(modes) }), signal);
+  const events = toEventKinds(modes);
+  if (earlierMessages && after && readCursor("Last-Event-ID", after).open)
+    await restoreDrafts(encoder, joinRun(call, run, { after: rewindToStart(after), events }, signal), after);
+  const frames = joinRun(call, run, omitUndefined({ after, onDisconnect, events }), signal);
   // Joining precedes the first event, so that a client that disconnects right after it still cancels the run.
   const first = frames.next();
   first.catch(() => undefined);
@@ -46,11 +50,23 @@ export async function* streamRun(
       const frame = next.value;
       if (earlierMessages) encoder.skipMessages(await earlierMessages.readIds(frame));
       const encoded = frame.type === "end" ? encoder.end(frame) : encoder.encode(frame);
-      const events = modelEnds?.amend(encoded) ?? encoded;
-      const last = events.pop();
-      if (last) yield [...events, { ...last, id: frame.type === "end" ? finalEventId : frame.id }];
+      const batch = modelEnds?.amend(encoded) ?? encoded;
+      const last = batch.pop();
+      if (last) yield [...batch, { ...last, id: frame.type === "end" ? finalEventId : frame.id }];
     }
   } finally {
     await frames.return();
+  }
+}
+
+/** Gives the encoder the events that a client has already received, so that it knows what the client shows. */
+async function restoreDrafts(encoder: V1EventEncoder, frames: AsyncIterable<JoinFrame>, after: string): Promise<void> {
+  const target = readCursor("Last-Event-ID", after);
+  for await (const frame of frames) {
+    if (frame.type === "end") return encoder.forgetDrafts(frame.run.attempt);
+    const place = frame.id === "" ? "before" : compareCursors(readCursor("id", frame.id), target);
+    if (place === "after") return encoder.forgetDrafts(frame.attempt);
+    encoder.encode(frame);
+    if (place === "same") return encoder.hasGap ? encoder.forgetDrafts(frame.attempt) : undefined;
   }
 }

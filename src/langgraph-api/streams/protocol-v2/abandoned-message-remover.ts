@@ -1,4 +1,4 @@
-/** Removes the messages of a hosted graph's lost attempt from clients of protocol v2. */
+/** Removes the messages of lost attempts and retried model calls from clients of protocol v2. */
 import { AgentmaticError } from "../../../errors.ts";
 import type { JoinFrame } from "../../../run/api/runs-api.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
@@ -17,8 +17,8 @@ const maxMessages = 100;
 const ttlMs = 3_600_000;
 
 /**
- * A repeated model call has a new message ID, and `@langchain/react` 1.1 drops a streamed message only after it has been in
- * one state and is missing from the next. This class sends that pair of states. It stores the IDs, because the replica that
+ * A repeated model call can have a new message ID, and `@langchain/react` 1.1 drops a streamed message only after it has been in
+ * one state and is missing from the next. This class sends that pair of states. For a hosted graph it stores the IDs, because the replica that
  * streamed them may die together with the worker.
  */
 export class AbandonedMessageRemover {
@@ -29,42 +29,60 @@ export class AbandonedMessageRemover {
   #saved: Promise<void> = Promise.resolve();
   /** Messages from attempts below this one have been removed. */
   #cleanAttempt = 1;
+  readonly #isHosted: boolean;
+  /** The messages that this stream has ended with an error, and that have not started again. */
+  readonly #abortedIds: Set<string> = new Set();
 
-  constructor(call: ApiCall, runId: string) {
+  constructor(call: ApiCall, runId: string, isHosted: boolean) {
+    this.#isHosted = isHosted;
     this.#call = call;
     this.#runId = runId;
   }
 
   /** Reads the IDs that earlier connections have streamed. */
   async load(): Promise<void> {
+    if (!this.#isHosted) return;
     const record = await this.#call.records.get<{ started: StartedMessage[] }>("streamed-messages", this.#runId);
     this.#started = record?.started ?? [];
   }
 
-  /** Returns a frame's events, preceded by the removal if one is due. */
+  /** Returns a frame's events with the removals that are due. */
   amend(frame: JoinFrame, events: SequencedEvent[]): SequencedEvent[] {
     const { attempt } = frame.type === "end" ? frame.run : frame;
     // While commits are replayed, the client's state may be newer than the one that would be repeated.
     const isCurrent = frame.type === "end" || frame.seq === 0;
-    const removal = isCurrent && events[0] ? this.#remove(attempt, events[0].seq) : [];
-    for (const { method, namespace, data } of events) {
+    const amended = isCurrent && events[0] ? this.#removeLostAttempts(attempt, events[0].seq) : [];
+    for (const event of events) {
+      const { method, namespace, data, seq } = event;
+      // Until its step commits, an aborted message may start again with the same ID.
+      if (method === "checkpoints" && namespace.length === 0 && this.#abortedIds.size > 0) {
+        amended.push(...this.#remove([...this.#abortedIds], attempt, seq));
+        this.#abortedIds.clear();
+      }
+      amended.push(event);
       if (!isObject(data)) continue;
       if (method === "values" && namespace.length === 0) this.#values = data;
-      if (method === "messages" && data.event === "message-start" && isCurrent)
-        this.#remember({ id: String(data.id), attempt });
+      if (method !== "messages") continue;
+      if (data.event === "error" && typeof data.message_id === "string") this.#abortedIds.add(data.message_id);
+      if (data.event !== "message-start") continue;
+      this.#abortedIds.delete(String(data.id));
+      if (isCurrent && this.#isHosted) this.#remember({ id: String(data.id), attempt });
     }
-    return [...removal, ...events];
+    return amended;
   }
 
-  #remove(attempt: number, seq: number): SequencedEvent[] {
-    const values = this.#values;
-    if (!values || attempt <= this.#cleanAttempt) return [];
+  #removeLostAttempts(attempt: number, seq: number): SequencedEvent[] {
+    if (!this.#values || attempt <= this.#cleanAttempt) return [];
     this.#cleanAttempt = attempt;
+    const lost = this.#started.filter((message) => message.attempt < attempt);
+    return this.#remove(lost.map(({ id }) => id), attempt, seq);
+  }
+
+  #remove(ids: readonly string[], attempt: number, seq: number): SequencedEvent[] {
+    const values = this.#values;
     const committed = new Set(findMessages(values).map(({ id }) => id));
-    const placeholders = this.#started
-      .filter((message) => message.attempt < attempt && !committed.has(message.id))
-      .map(({ id }) => ({ type: "ai", id, content: "" }));
-    if (placeholders.length === 0) return [];
+    const placeholders = ids.filter((id) => !committed.has(id)).map((id) => ({ type: "ai", id, content: "" }));
+    if (!values || placeholders.length === 0) return [];
     const extended = Object.entries(values).map(([name, value]) => [
       name,
       Array.isArray(value) && isFlatMessage(value[0]) ? [...value, ...placeholders] : value,

@@ -2,6 +2,7 @@
  * Stream protocol v2 for one run. A client reconnects without a cursor and drops repeated IDs, so the IDs of stored events
  * depend only on the store.
  */
+import { FlatMessageTracker } from "../flat-message-tracker.ts";
 import type { CheckpointEventData } from "../../../checkpoint/checkpoint-body.ts";
 import { type Cursor, readCursor } from "../../../feed/cursor.ts";
 import type { JoinedEvent, RunResult } from "../../../run/api/runs-api.ts";
@@ -34,6 +35,7 @@ export class V2EventEncoder {
   readonly #run: RunSummary;
   readonly #decoder: ChunkDecoder;
   readonly #messages: MessageEventBuilder = new MessageEventBuilder();
+  readonly #tracker: FlatMessageTracker = new FlatMessageTracker();
   readonly #occurrences: Map<string, number> = new Map();
   readonly #firstSeq: number;
   #seq: number;
@@ -68,7 +70,8 @@ export class V2EventEncoder {
     const chunk = this.#decoder.decode(event);
     if (!chunk) return events;
     if (chunk.mode === "commit" && event.ns === "") {
-      events.push(...this.#assignSeqs(this.#messages.finishAll()));
+      const unstored = this.#tracker.endStep().flatMap((id) => this.#messages.finish(id));
+      events.push(...this.#assignSeqs([...unstored, ...this.#messages.abandonForwarded()]));
       this.#seq = (Math.floor(this.#seq / seqsPerSuperstep) + 1) * seqsPerSuperstep;
     }
     return [...events, ...this.#assignSeqs(this.#convert(event, chunk))];
@@ -94,20 +97,18 @@ export class V2EventEncoder {
     if (mode === "protocol") return this.#forward(data as HostedEvent);
     const source = { key: this.#keyOf(event, mode), namespace };
     switch (mode) {
-      case "retract":
-        if (!this.#decoder.isHosted) return this.#messages.retract((data as { messageId?: string }).messageId);
-        // A hosted graph's next attempt has new message IDs. Any event for an old ID would show that message again.
-        this.#messages.discard();
-        return [];
+      case "retract": {
+        const resets = this.#tracker.retract((data as { messageId?: string }).messageId);
+        return [...resets.flatMap((reset) => this.#messages.encode(source, reset)), ...this.#messages.abandonForwarded()];
+      }
       case "gap":
-        this.#messages.pauseOpenMessages();
-        return [];
+        this.#tracker.gap(event.attempt);
+        return this.#messages.abandonForwarded();
       case "messages": {
         const [chunk, { langgraph_node: node, langgraph_checkpoint_ns: task }] = data as MessageTuple;
-        return this.#messages.append(
-          { ...source, node: String(node), namespace: typeof task === "string" ? task.split("|") : namespace },
-          chunk,
-        );
+        const origin = { ...source, node: String(node), namespace: typeof task === "string" ? task.split("|") : namespace };
+        const updates = this.#tracker.append(chunk, event.attempt);
+        return updates.flatMap((update) => this.#messages.encode(origin, update, event.attempt > 1));
       }
       case "updates":
         return Object.entries(data as object).flatMap(([node, values]) =>
@@ -154,7 +155,7 @@ export class V2EventEncoder {
     const added = findMessages(values).filter(({ id }) => !this.#storedMessageIds.has(id));
     const events = added.flatMap((message, index) => [
       ...(message.type === "ai"
-        ? this.#messages.commit({ key: `${key}.${index}`, node, namespace: [...namespace, `${node}:${key}`] }, message)
+        ? this.#complete({ key: `${key}.${index}`, node, namespace: [...namespace, `${node}:${key}`] }, message)
         : []),
       ...(hasToolEvents
         ? []
@@ -166,6 +167,12 @@ export class V2EventEncoder {
           }))),
     ]);
     return [...events, { ...source, method: "updates", data: values }];
+  }
+
+  #complete(source: EventSource, message: FlatMessage): EventDraft[] {
+    const remainder = { ...source, key: `${source.key}.remainder` };
+    const updates = this.#tracker.complete([message]);
+    return updates.flatMap((update) => this.#messages.encode(update.type === "delta" ? remainder : source, update));
   }
 
   #convertCheckpoint(
@@ -186,7 +193,7 @@ export class V2EventEncoder {
   #keyOf({ id, seq, attempt, taskId, data }: JoinedEvent, mode: string): string {
     const { buffered, last }: Partial<Cursor> = mode === "messages" && id !== "" ? readCursor("id", id) : {};
     if (last) return `${last.epoch}.${last.index}`;
-    // Replicas may have missed different tokens, so a client that changes replica gets the message from a new start.
+    // An older worker does not number its tokens, so a client that changes replica gets the message from a new start.
     if (buffered) return `${buffered.feed}.${buffered.number}`;
     const name = `${mode}.${seq > 0 ? seq : hashJson([attempt, taskId, data], 16)}`;
     const count = (this.#occurrences.get(name) ?? 0) + 1;

@@ -1,4 +1,6 @@
 /** The `messages` channel of protocol v2. Clients keep streamed text even if the state differs, so it must end up right. */
+import type { FlatUpdate } from "../flat-message-tracker.ts";
+import { hashJson } from "../../../run/request/metadata.ts";
 import { type FlatMessage, textOfContent, toContentBlocks } from "../../graphs/message-conversion.ts";
 import { isSameToolCall, mergeMessageChunks, reasoningOf } from "../merge-message-chunks.ts";
 
@@ -21,31 +23,59 @@ interface OpenMessage {
   /** The content blocks so far, by `text`, `reasoning` or the ID of a tool call. */
   readonly blocks: Map<string, Fields>;
   message?: FlatMessage;
-  isPaused?: boolean;
 }
+
+const abandoned = { event: "error", code: "aborted", message: "The attempt that streamed this message was abandoned." };
 
 export class MessageEventBuilder {
   /** The messages that are being built from chunks, by ID. */
   readonly #open: Map<string, OpenMessage> = new Map();
-  /** The IDs of the messages that LangGraph is streaming, by namespace and model call. */
-  readonly #forwarding: Map<string, string> = new Map();
-  readonly #finishedIds: Set<string> = new Set();
+  /** The start events of the messages that LangGraph is streaming, by namespace and model call. */
+  readonly #forwarding: Map<string, EventDraft> = new Map();
+  readonly #finishCounts: Map<string, number> = new Map();
 
-  /** Passes on an event that LangGraph made, unless the start of its message was missed. */
+  /** Translates a tracker's update. `mayRestart` says that the client can have an unfinished copy from a lost attempt. */
+  encode(source: EventSource, update: FlatUpdate, mayRestart = false): EventDraft[] {
+    switch (update.type) {
+      case "start": {
+        // The SDK would wait forever for the text of a message that starts again without having ended.
+        const end = mayRestart ? toDrafts({ ...source, key: `${source.key}.restart` }, update.id, [abandoned]) : [];
+        return [...end, ...this.append(source, update.chunk)];
+      }
+      case "delta":
+        return this.append(source, update.chunk);
+      case "reset":
+        return this.#reset(update.id);
+      case "complete":
+        return update.isStreamed ? this.finish(update.id, update.message) : this.#sendWhole(source, update.message);
+    }
+  }
+
+  /** Passes on an event that LangGraph made, unless an earlier event of its message was missed. */
   forward(draft: EventDraft): EventDraft[] {
-    const { event, id, run_id } = draft.data as Fields;
+    const { event, run_id } = draft.data as Fields;
     const stream = `${draft.namespace.join("|")}/${run_id}`;
-    if (event === "message-start") this.#forwarding.set(stream, String(id));
-    const messageId = this.#forwarding.get(stream);
-    if (messageId === undefined) return [];
-    if (event === "message-finish") this.#finishedIds.add(messageId);
-    return [draft];
+    if (event === "message-start") this.#forwarding.set(stream, draft);
+    const start = this.#forwarding.get(stream);
+    if (!start) return [];
+    if (event !== "message-finish") return [draft];
+    this.#forwarding.delete(stream);
+    return [{ ...draft, key: this.#finishKey(String((start.data as Fields).id)) }];
+  }
+
+  /** Ends the unfinished messages that LangGraph was streaming. A stored one is later sent whole. */
+  abandonForwarded(): EventDraft[] {
+    const starts = [...this.#forwarding.values()];
+    this.#forwarding.clear();
+    return starts.map(({ key, data, ...start }) => {
+      const { run_id, id } = data as Fields;
+      return { ...start, key: `${key}.retract`, data: { ...abandoned, run_id, message_id: id } };
+    });
   }
 
   append(source: EventSource, chunk: FlatMessage): EventDraft[] {
     const events: Fields[] = [];
     const open: OpenMessage = this.#open.get(chunk.id) ?? { source, blocks: new Map() };
-    if (open.isPaused) return [];
     if (!open.message)
       events.push({ event: "message-start", id: chunk.id, role: chunk.type, tool_call_id: chunk.tool_call_id });
     this.#open.set(chunk.id, open);
@@ -71,63 +101,39 @@ export class MessageEventBuilder {
     return toDrafts({ ...open.source, key: source.key }, chunk.id, events);
   }
 
-  /** Finishes a stored message with its final content. It is sent whole if its tokens were missed. */
-  commit(source: EventSource, message: FlatMessage): EventDraft[] {
-    if (this.#finishedIds.has(message.id)) return [];
-    const open = this.#open.get(message.id);
-    const unsent = open ? this.#appendRemainder(open, message) : this.append(source, message);
-    return [...unsent, ...this.#finish(message, textsOf(message))];
-  }
-
-  /** Withholds the tokens that follow a gap, which would leave a hole in the text. `commit` sends the remainder. */
-  pauseOpenMessages(): void {
-    for (const open of this.#open.values()) open.isPaused = true;
-  }
-
-  /** Finishes the messages that were streamed but not stored. */
-  finishAll(): EventDraft[] {
-    return [...this.#open.values()].flatMap(({ message }) => this.#finish(message!, []));
-  }
-
   /**
-   * Ends the unfinished message with this ID, or all of them, with an error. If a message started again without that,
-   * an SDK client would wait forever for its first version.
+   * The start takes the ID of the event that finishes the streamed message. A client that has that event drops the start,
+   * and then ignores the rest.
    */
-  retract(messageId: string | undefined): EventDraft[] {
-    const retracted = [...this.#open].filter(([id]) => messageId === undefined || id === messageId);
-    const error = { event: "error", code: "aborted", message: "The attempt that streamed this message was abandoned." };
-    for (const [id] of retracted) this.#open.delete(id);
-    return retracted.flatMap(([id, { source }]) => toDrafts({ ...source, key: `${source.key}.retract` }, id, [error]));
+  #sendWhole(source: EventSource, message: FlatMessage): EventDraft[] {
+    if (this.#finishCounts.has(message.id)) return [];
+    const [start, ...events] = [...this.append(source, message), ...this.finish(message.id, message)];
+    const end = events.pop()!;
+    return [{ ...start!, key: end.key }, ...events, { ...end, key: start!.key }];
   }
 
-  /** Forgets the unfinished messages without telling the client. */
-  discard(): void {
-    this.#open.clear();
-    this.#forwarding.clear();
-  }
-
-  #appendRemainder(open: OpenMessage, stored: FlatMessage): EventDraft[] {
-    if (!open.isPaused) return [];
-    open.isPaused = false;
-    const remainder = (whole: string, sent: string) => (whole.startsWith(sent) ? whole.slice(sent.length) : "");
-    const chunk = {
-      type: stored.type,
-      id: stored.id,
-      content: remainder(textOfContent(stored.content), textOfContent(open.message?.content)),
-      additional_kwargs: { reasoning_content: remainder(reasoningOf(stored), reasoningOf(open.message)) },
-    };
-    return this.append({ ...open.source, key: `${open.source.key}.remainder` }, chunk);
-  }
-
-  #finish(
-    { id, content, tool_calls = [], usage_metadata }: FlatMessage,
-    texts: readonly [string, string][],
-  ): EventDraft[] {
+  /** Empties the message's blocks first, because clients keep showing a message that ends with an error. */
+  #reset(id: string): EventDraft[] {
     const { source, blocks } = this.#open.get(id)!;
     this.#open.delete(id);
-    this.#finishedIds.add(id);
+    const content = { type: "text", text: "" };
+    const emptied = [...blocks].map((_, index) => ({ event: "content-block-finish", index, content }));
+    return toDrafts({ ...source, key: `${source.key}.retract` }, id, [...emptied, { ...abandoned, message_id: id }]);
+  }
+
+  #finishKey(id: string): string {
+    const count = (this.#finishCounts.get(id) ?? 0) + 1;
+    this.#finishCounts.set(id, count);
+    return `finish.${hashJson(id, 16)}.${count}`;
+  }
+
+  /** Finishes a streamed message, with its final content if it was stored. */
+  finish(id: string, stored?: FlatMessage): EventDraft[] {
+    const { source, blocks, message } = this.#open.get(id)!;
+    const { content, tool_calls = [], usage_metadata } = stored ?? message!;
+    this.#open.delete(id);
     const started = blocks.size;
-    for (const [type, text] of texts) blocks.set(type, { type, [type]: text });
+    for (const [type, text] of stored ? textsOf(stored) : []) blocks.set(type, { type, [type]: text });
     for (const [index, block] of toContentBlocks(content).entries()) {
       if (!/^(text|tool_)/.test(String(block.type))) blocks.set(`content/${index}`, block);
     }
@@ -136,10 +142,9 @@ export class MessageEventBuilder {
       ...(index < started ? [] : [{ event: "content-block-start", index, content: block }]),
       { event: "content-block-finish", index, content: block },
     ]);
-    return toDrafts({ ...source, key: `${source.key}.finish` }, id, [
-      ...events,
-      { event: "message-finish", usage: usage_metadata },
-    ]);
+    const data = { event: "message-finish", usage: usage_metadata, run_id: id };
+    const end = { ...source, key: this.#finishKey(id), method: "messages", data };
+    return [...toDrafts({ ...source, key: `${source.key}.finish` }, id, events), end];
   }
 }
 

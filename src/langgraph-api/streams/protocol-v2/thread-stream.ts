@@ -77,12 +77,13 @@ async function* encodeRun(
 ): AsyncGenerator<SequencedEvent[], void> {
   const graph = call.graphs.get(run.graph.name);
   const encoder = new V2EventEncoder(run, graph, ordinal);
-  const abandoned = showsMessages && graph?.plan.hosted ? new AbandonedMessageRemover(call, run.runId) : undefined;
+  const abandoned = showsMessages ? new AbandonedMessageRemover(call, run.runId, graph?.plan.hosted === true) : undefined;
   await abandoned?.load();
   const earlierMessages = new EarlierMessageReader(call, run);
   // A queued run is not `running` until its first event.
   const start = encoder.start();
-  for await (const frame of joinRun(call, run, { events: allEventKinds, output: false }, signal)) {
+  // Clients drop repeated events by ID, so every replica must split the text in the same way.
+  for await (const frame of joinRun(call, run, { events: allEventKinds, output: false, mergeTokens: false }, signal)) {
     encoder.skipMessages(await earlierMessages.readIds(frame));
     const events = frame.type === "end" ? encoder.end(frame) : encoder.encode(frame);
     yield [...start.splice(0), ...(abandoned?.amend(frame, events) ?? events)];
