@@ -72,7 +72,16 @@ export {
   type SendOptions,
 } from "./graph/command.ts";
 export type { CompileOptions } from "./graph/compiler/graph-draft.ts";
-export { END, INTERRUPT, type Migrate, type Plan, START, type StoredState } from "./graph/execution-plan.ts";
+export {
+  type CleanupHandler,
+  type CleanupInfo,
+  END,
+  INTERRUPT,
+  type Migrate,
+  type Plan,
+  START,
+  type StoredState,
+} from "./graph/execution-plan.ts";
 export type { TaskOptions } from "./graph/nodes/durable-task-options.ts";
 export type { EntrypointFinal } from "./graph/nodes/entrypoint-result.ts";
 export {
@@ -146,6 +155,7 @@ export type { OutboundOptions } from "./residency/outbound/outbound-settings.ts"
 export type { StoreItem } from "./run/api/thread-search-and-store-api.ts";
 export type { MessageChunk } from "./run/events/message-chunk-type.ts";
 export { RunControl } from "./run/lifecycle/graceful-stop-control.ts";
+export type { ChainLimits } from "./run/request/chain-limits.ts";
 export type { Durability } from "./run/request/run-settings.ts";
 export type { SignalOptions, SignalReceipt } from "./run/request/signal-request.ts";
 export type * from "./run/run-record.ts";

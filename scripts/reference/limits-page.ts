@@ -20,6 +20,7 @@ import { maxKeys } from "../../src/savers/encryption/key-ring.ts";
 import { defaultPageSize, maxPageSize } from "../../src/service/operations/list-runs.ts";
 import { maxContentChars } from "../../src/telemetry/tracing/content-recorder.ts";
 import { heartbeatIntervalMs } from "../../src/util/stream-keepalive.ts";
+import { maxHeldRuns } from "../../src/waits/held/held-run-queue.ts";
 import { maxPendingBytes, maxPendingSignals } from "../../src/waits/signal-inbox.ts";
 import {
   maxRunReplayBytes,
@@ -49,6 +50,7 @@ and the [limits that protect a server](../internals/security.md).`,
       ["One commit", size(defaultMaxCommitBytes), "See [your store](../operations/stores/README.md)"],
       ["Unconsumed signals per thread", count(maxPendingSignals)],
       ["Total size of those signals", size(maxPendingBytes)],
+      ["Runs queued behind a durable wait, per thread", count(maxHeldRuns)],
       ["Labels in a long-term store namespace", count(maxNamespaceDepth)],
     ]),
     section("Requests and streams", [

@@ -7,6 +7,7 @@ import type { StateGraphCompileOptions } from "../api/state-graph.ts";
 import type { StreamChunk, StreamData, StreamModes, TypedStreamConfig } from "../api/stream-chunk-types.ts";
 import { checkNames, invalid } from "../errors.ts";
 import type { Command } from "../graph/command.ts";
+import type { CleanupHandler } from "../graph/execution-plan.ts";
 import type { Budget } from "../graph/nodes/node-context.ts";
 import type { JsonSchema, StandardSchema } from "../graph/standard-schema.ts";
 import type { RemoveMessage } from "../graph/state/messages-channel.ts";
@@ -274,6 +275,13 @@ export class AgentBuilder<Output = undefined> {
   budget(budget: Budget): this {
     checkBudgetOption(requireObject(budget, "budget"), "budget");
     this.#options.budget = budget;
+    return this;
+  }
+
+  /** Sets a handler that is called once when a run fails, times out or is cancelled, even during a wait. */
+  cleanup(handler: CleanupHandler<AgentState>): this {
+    if (typeof handler !== "function") throw invalid("cleanup", "must be a function");
+    this.#options.cleanup = handler;
     return this;
   }
 

@@ -25,6 +25,7 @@ import { withInheritedOwner } from "../residency/inherit-owner.ts";
 import { installOutboundGuard } from "../residency/outbound/outbound-guard.ts";
 import { checkReader, ThreadRuleStore } from "../residency/thread-rule-store.ts";
 import { Zones, type ZoneTable } from "../residency/zones.ts";
+import { endedAsHeld } from "../run/chain-links.ts";
 import { pickDelivery, type SubscriptionOptions } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { graphRefOf } from "../run/graph-version.ts";
@@ -302,7 +303,7 @@ export class CompiledGraph<
         "Unsupported",
         "control: RunControl only works for in-process runs; on a cluster, drain the workers instead",
       );
-    return this.#watchForWaits(await this.#startRun(settings ? { ...request, settings } : request, config));
+    return this.#watchForWaits(await this.#startRun(settings ? { ...request, settings } : request, config), config);
   }
 
   /**
@@ -592,10 +593,12 @@ export class CompiledGraph<
   }
 
   /** Starts the background timers if the run ends at a wait, because its caller may not stay to follow it. */
-  #watchForWaits(handle: RunHandle): RunHandle {
+  #watchForWaits(handle: RunHandle, config: InvokeConfig): RunHandle {
     const end = handle.end.then(async (ended) => {
       if (ended.status === "interrupted" && endInterrupts(ended).some(({ wait }) => wait))
         (await this.#openWaits()).onTimersSet(ended);
+      const waits = endedAsHeld(ended) ? await this.#openWaits() : this.#waits;
+      waits?.onRunEnded(requireThreadId(config), ended);
       return ended;
     });
     end.catch(() => undefined);
@@ -608,7 +611,7 @@ export class CompiledGraph<
     events: readonly EventKind[],
   ): Promise<RunHandle | undefined> {
     const next = await (await this.#openWaits()).follow(runId, config, events);
-    return next && this.#watchForWaits(next);
+    return next && this.#watchForWaits(next, config);
   }
 
   async #openWaits(): Promise<WaitingRunResumer> {
@@ -674,5 +677,6 @@ function clearFailedImport(thrown: unknown): never {
 
 /** A run that was loaded from the store after its wake-up has no interrupts left, so an empty list is followed too. */
 function followsWait(end: RunEnd, { onWait }: InvokeConfig): boolean {
+  if (endedAsHeld(end)) return true;
   return end.status === "interrupted" && onWait !== "return" && !endInterrupts(end).some(needsAnswer);
 }

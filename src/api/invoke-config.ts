@@ -2,6 +2,7 @@
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../errors.ts";
 import type { Residency } from "../residency/rule.ts";
 import type { RunControl } from "../run/lifecycle/graceful-stop-control.ts";
+import type { ChainLimits } from "../run/request/chain-limits.ts";
 import { checkObject, isObject } from "../run/request/field-validators.ts";
 import type { Durability } from "../run/request/run-settings.ts";
 import type { Priority } from "../run/run-record.ts";
@@ -70,8 +71,10 @@ export interface InvokeConfig extends ThreadConfig, Partial<Omit<RunContext, "re
   durability?: Durability;
   /** The maximum number of concurrent tasks in a superstep. Defaults to the graph's compiled limit, if any. */
   maxConcurrency?: number;
-  /** Limits the tokens and cost of this run's model calls. */
+  /** Limits the tokens and cost of model calls. It spans waits, and starts again when a caller resumes. */
   budget?: { readonly tokens?: number; readonly cost?: number };
+  /** Limits the time, supersteps and model usage of the whole work, across its waits, answers and retries. */
+  chainLimits?: ChainLimits;
   /** Breakpoints for this run, as node names or "*". They add to the compiled breakpoints. */
   interruptBefore?: readonly string[] | "*";
   interruptAfter?: readonly string[] | "*";
@@ -112,6 +115,7 @@ const optionNames: OptionNames<StreamOptions> = {
   durability: true,
   maxConcurrency: true,
   budget: true,
+  chainLimits: true,
   interruptBefore: true,
   interruptAfter: true,
   timeout: true,

@@ -42,7 +42,8 @@ export async function checkNoSelfDeadlock(saver: Saver | undefined, config: Invo
   const { whenBusy = "enqueue" } = config;
   const { threadId } = parseCheckpointRef(config);
   const parent = currentContextOrNone();
-  if (!parent || parent.threadId !== threadId || whenBusy !== "enqueue" || hasNodeEnded(parent)) return;
+  const queues = whenBusy === "enqueue" || whenBusy === "wait";
+  if (!parent || parent.threadId !== threadId || !queues || hasNodeEnded(parent)) return;
   const host = getWorkerAccess(parent);
   if (!host || !saver) return;
   const [store, parentStore] = await Promise.all([saver.identity(threadId), host.saver.identity(threadId)]);
@@ -57,6 +58,7 @@ const runOnlyOptions = [
   "maxAttempts",
   "whenBusy",
   "onWait",
+  "chainLimits",
   "priority",
   "metadata",
   "key",

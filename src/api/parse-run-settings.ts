@@ -26,19 +26,21 @@ export function parseRunSettings(
   checkSignal("signal", config.signal);
   if (config.control !== undefined && typeof config.control?.stopsHere !== "function")
     throw invalid("control", "must be a RunControl");
-  const { configurable, context, maxConcurrency, budget, interruptBefore, interruptAfter } = config;
+  const { configurable, context, maxConcurrency, budget, chainLimits, interruptBefore, interruptAfter } = config;
   // Omit the default, so that most runs have no settings to store and decode.
   const durability = config.durability === "sync" ? undefined : config.durability;
   if (context !== undefined && !isObject(context)) throw invalid("context", "must be an object");
   const extraKeys = configurable && omitCheckpointKeys(configurable);
   const mergedContext = extraKeys || context ? { ...extraKeys, ...context } : undefined;
-  const isPlain = !mergedContext && durability === undefined && maxConcurrency === undefined && budget === undefined;
+  const hasLimits = maxConcurrency !== undefined || budget !== undefined || chainLimits !== undefined;
+  const isPlain = !mergedContext && durability === undefined && !hasLimits;
   if (isPlain && !interruptBefore && !interruptAfter && !subgraphs && !plan.contextSchema) return defaultSettings;
   const settings: RunSettings = {
     ...(mergedContext ? { context: mergedContext } : {}),
     ...(durability === undefined ? {} : { durability }),
     ...(maxConcurrency === undefined ? {} : { maxConcurrency }),
     ...(budget === undefined ? {} : { budget }),
+    ...(chainLimits === undefined ? {} : { chainLimits }),
     ...(interruptBefore === undefined ? {} : { interruptBefore: toNameList(interruptBefore) }),
     ...(interruptAfter === undefined ? {} : { interruptAfter: toNameList(interruptAfter) }),
     ...(subgraphs ? { subgraphs } : {}),

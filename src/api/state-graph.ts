@@ -48,6 +48,7 @@ export const compileOptionNames: OptionNames<StateGraphCompileOptions> = {
   maxConcurrency: true,
   fanOutMax: true,
   migrate: true,
+  cleanup: true,
   cache: true,
   residency: true,
   checkpointer: true,

@@ -4,17 +4,21 @@ import { endInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
+import { endedAsHeld, linkKindOf } from "../run/chain-links.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import type { SignalReceipt } from "../run/request/signal-request.ts";
 import { currentGraph, isTerminal, type RunRecord } from "../run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner } from "../run/runner-interface.ts";
 import type { Timer } from "../run/store/timer-documents.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
+import { readNextRun } from "../waits/chain/read-chain.ts";
 import { type FollowStep, RunChain } from "../waits/chain/run-chain.ts";
+import { HeldRunScheduler } from "../waits/held/held-run-scheduler.ts";
+import { earliestDueMs } from "../waits/pending-waits.ts";
 import { readWaitStatus, type WaitStatus } from "../waits/read-wait-status.ts";
 import { type OutgoingSignal, sendSignal } from "../waits/send-signal.ts";
 import { TimerScheduler } from "../waits/timer-scheduler.ts";
-import { buildWakeRequest } from "../waits/wake-run-request.ts";
+import { buildWakeRequest, wakeInputOf } from "../waits/wake-run-request.ts";
 import type { InvokeConfig } from "./invoke-config.ts";
 
 export interface WaitingRunResumerOptions {
@@ -39,6 +43,7 @@ export class WaitingRunResumer {
   /** The waiting runs whose wake runs are executing for a timer or signal. */
   readonly #waking: Map<string, Promise<void>> = new Map();
   #scheduler: TimerScheduler | undefined;
+  #held: HeldRunScheduler | undefined;
   #wakesAllVersions = false;
   /** The latest time limit among the waits that began in this process. */
   #lastWakeMs = 0;
@@ -61,10 +66,42 @@ export class WaitingRunResumer {
     void this.stopTimers();
     this.#wakesAllVersions = true;
     this.#pollTimers(true);
+    this.#watchHeldRuns();
   }
 
   /** Implements `CompiledGraph.stopTimers`. */
   async stopTimers(): Promise<void> {
+    await Promise.all([this.#stopScheduler(), this.#stopHeldRuns()]);
+  }
+
+  /** Gives the thread's next held run its turn. */
+  onRunEnded(threadId: string, end: RunEnd): void {
+    if (!this.#options.isInProcess) return;
+    if (endedAsHeld(end)) this.#watchHeldRuns();
+    void this.#held?.check(threadId);
+  }
+
+  #watchHeldRuns(): void {
+    const { saver, ports, checkThread } = this.#options;
+    this.#held ??= new HeldRunScheduler({
+      saver,
+      ports,
+      isInRegion: (threadId) => checkThread(threadId).then(() => true),
+      fire: (timer) => this.#fire(timer, this.#wakesAllVersions),
+      onIdle: () => {
+        if (!this.#wakesAllVersions) void this.#stopHeldRuns();
+      },
+    });
+    this.#held.start();
+  }
+
+  async #stopHeldRuns(): Promise<void> {
+    const held = this.#held;
+    this.#held = undefined;
+    await held?.close();
+  }
+
+  async #stopScheduler(): Promise<void> {
     const scheduler = this.#scheduler;
     this.#scheduler = undefined;
     this.#wakesAllVersions = false;
@@ -99,6 +136,10 @@ export class WaitingRunResumer {
     const step: FollowStep<RunHandle | null> = async (run, status) => {
       const request = run && this.#wakeRequest(run, status, signal?.aborted);
       if (request) return await this.#options.runner.start({ ...request, events, earlyUpdates: true }, signal, control);
+      // Retention may have deleted the wake run and kept a later one.
+      const later = run && status.kind === "none" && (await readNextRun(this.#options.saver, run));
+      if (later && linkKindOf(later.spec) === "wake")
+        return (await this.#options.runner.join?.(later.spec.runId, events)) ?? null;
       if (status.kind === "none" && wasWaiting) throw takenOverError(runId);
       wasWaiting ||= status.kind === "waiting";
       return status.kind === "none" || control?.stopsHere() ? null : undefined;
@@ -109,13 +150,17 @@ export class WaitingRunResumer {
   /** Returns the request that starts or joins the wake run, or undefined if it is not time yet. */
   #wakeRequest(run: RunRecord, status: WaitStatus, cancel = false): BoundRequest | undefined {
     const { graph } = this.#options;
-    if (status.kind === "woken") return { ...buildWakeRequest(run), graph, input: status.wakeRun.spec.input };
+    if (status.kind === "woken") {
+      const { spec } = status.wakeRun;
+      return { ...buildWakeRequest(run, wakeInputOf(spec)?.cancel === true), graph, input: spec.input };
+    }
     if (cancel && "waits" in status) return { ...buildWakeRequest(run, true), graph };
     return status.kind === "due" ? { ...buildWakeRequest(run), graph } : undefined;
   }
 
   #noteWaits(end: RunEnd): void {
-    for (const { wait } of endInterrupts(end)) this.#lastWakeMs = Math.max(this.#lastWakeMs, wait?.untilMs ?? 0);
+    const dueMs = earliestDueMs(endInterrupts(end));
+    if (Number.isFinite(dueMs)) this.#lastWakeMs = Math.max(this.#lastWakeMs, dueMs);
   }
 
   #pollTimers(keepAlive: boolean): void {
@@ -126,7 +171,7 @@ export class WaitingRunResumer {
     };
     // A scheduler that started automatically also stops automatically, so that a discarded graph does not poll forever.
     const onIdle = (untilMs: number) => {
-      if (!keepAlive && this.#waking.size === 0 && untilMs > this.#lastWakeMs) void this.stopTimers();
+      if (!keepAlive && this.#waking.size === 0 && untilMs > this.#lastWakeMs) void this.#stopScheduler();
     };
     const isInRegion = (threadId: string) => checkThread(threadId).then(() => true);
     this.#scheduler ??= new TimerScheduler({ saver, ports, keepAlive, isInRegion, fire, onIdle });
@@ -154,17 +199,20 @@ export class WaitingRunResumer {
   async #startInBackground(runId: string, request: BoundRequest): Promise<void> {
     if (this.#waking.has(runId)) return;
     const starting = this.#options.runner.start(request);
-    this.#waking.set(runId, this.#watchWakeRun(runId, starting));
+    this.#waking.set(runId, this.#watchWakeRun(runId, request.threadId, starting));
     await starting;
   }
 
   /** Logs a failure, since no caller is there to see it. */
-  async #watchWakeRun(runId: string, starting: Promise<RunHandle>): Promise<void> {
+  async #watchWakeRun(runId: string, threadId: string, starting: Promise<RunHandle>): Promise<void> {
     const warn = (code: string) =>
       this.#options.ports.logger.log("warn", "A wake run did not succeed", { runId, code });
     try {
       const end = await (await starting).end;
       this.#noteWaits(end);
+      // The scheduler may have stopped while this run was held.
+      if (this.#held && end.status === "interrupted") this.onTimersSet();
+      this.onRunEnded(threadId, end);
       if (end.error) warn(end.error.code);
     } catch (thrown) {
       warn(AgentmaticError.from(thrown).code);

@@ -87,6 +87,8 @@ export interface CheckpointBody {
   readonly held?: readonly (readonly [channel: string, value: unknown])[] | undefined;
   /** The number of supersteps that the run has executed so far. */
   readonly taken: number;
+  /** The number that earlier runs executed since the last input. */
+  readonly takenBefore?: number | undefined;
   readonly next: readonly string[];
   readonly sends: readonly SendTask[];
   readonly joins: Readonly<Record<string, readonly string[]>>;

@@ -16,6 +16,8 @@ export interface Wait {
   readonly signal?: string;
   /** Shared by the waits of one race, which all close when one of them ends. */
   readonly race?: string;
+  /** When `chainLimits.timeoutMs` fails the work if it is still waiting, in Unix milliseconds. */
+  readonly expiresAtMs?: number;
 }
 
 /** An interrupt that has not been resumed yet. */
@@ -33,6 +35,8 @@ export interface StoredInterrupt extends OpenInterrupt {
   readonly alias?: string;
   /** For a wait, the run that stopped at it and set its timer. */
   readonly owner?: string;
+  /** The document of that timer, if it is for a time limit. */
+  readonly timer?: { readonly key: string; readonly version: string };
 }
 
 /** An item of a `resume` write. Each interrupt is resumed at most once (P15). */

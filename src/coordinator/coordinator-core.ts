@@ -34,6 +34,7 @@ import { linkRun } from "../waits/chain/link-run.ts";
 import type { CoordinatorEvent } from "./cluster-event-types.ts";
 import { ConsensusClient } from "./dispatch/consensus-client.ts";
 import { Dispatcher } from "./dispatch/dispatcher.ts";
+import { hasBegunWork, needsCleanup } from "./dispatch/needs-cleanup.ts";
 import type { TrackedRun } from "./dispatch/tracked-run.ts";
 import { type CoordinatorOptions, defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "./options.ts";
 import { explainWait } from "./queue/explain-wait.ts";
@@ -324,11 +325,18 @@ export class CoordinatorCore implements Runner {
   async cancel(runId: string): Promise<void> {
     const tracked = this.#dispatcher.find(runId);
     const error = { code: "Cancelled", message: "the run was cancelled" } as const;
-    const record = await this.enforcer.auditWriter.change(runId, (current) =>
-      current.state.status === "queued" && tracked?.phase !== "placed"
-        ? endState(current, "cancelled", { checkpointId: null, error })
-        : requestCancel(current),
-    );
+    const cancel = (mayEnd: (current: RunRecord) => boolean) =>
+      this.enforcer.auditWriter.change(runId, (current) =>
+        current.state.status === "queued" && tracked?.phase !== "placed" && mayEnd(current)
+          ? endState(current, "cancelled", { checkpointId: null, error })
+          : requestCancel(current),
+      );
+    let record = await cancel((current) => !hasBegunWork(current));
+    if (record.state.status === "queued" && hasBegunWork(record)) {
+      if (!(await needsCleanup(this.saver, record))) record = await cancel(() => true);
+      else if (!tracked && this.#starting && record.state.coordinator === anyone)
+        await this.#dispatcher.adoptRuns([runId]);
+    }
     if (!tracked) return;
     if (isTerminal(record.state.status)) await this.#dispatcher.reconciler.completeFromRecord(tracked, record);
     else tracked.link?.cancel(runId);

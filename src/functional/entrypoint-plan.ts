@@ -5,6 +5,7 @@ import { invalid } from "../errors.ts";
 import type { Draft } from "../graph/compiler/graph-draft.ts";
 import { computeGraphVersion } from "../graph/compiler/graph-version.ts";
 import {
+  type CleanupHandler,
   defaultMaxFanOut,
   defaultMaxSteps,
   END,
@@ -33,13 +34,15 @@ export interface FunctionalOptions
   versionSalt?: string;
   /** Stores the results of tasks that have a cache policy. Defaults to an in-memory cache for this graph. */
   cache?: Cache;
+  /** Called once when a run fails, times out or is cancelled, even during a wait. A subgraph cannot have one. */
+  cleanup?: CleanupHandler;
 }
 
 export type EntrypointFunction = (input: never, context: NodeContext) => unknown;
 
 /** Throws `InvalidArgument` or `InvalidGraph` if an option is invalid. */
 export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointFunction): Plan {
-  const { name, version, versionSalt = "", cache, ...policies } = options;
+  const { name, version, versionSalt = "", cache, cleanup, ...policies } = options;
   if (typeof name !== "string" || name === "") throw invalid("name", "must be a non-empty string");
   if (version !== undefined && (typeof version !== "string" || version === "")) {
     throw invalid("version", "must be a non-empty string");
@@ -47,6 +50,7 @@ export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointF
   if (typeof versionSalt !== "string") throw invalid("versionSalt", "must be a string");
   if (cache !== undefined && typeof cache?.get !== "function")
     throw invalid("cache", "must be a cache, such as new InMemoryCache()");
+  if (cleanup !== undefined && typeof cleanup !== "function") throw invalid("cleanup", "must be a function");
   checkFunction("entrypoint", name, run);
   const perform = async (state: Readonly<Record<string, unknown>>, context: NodeContext) =>
     finalWrites(await run(state[START] as never, context));
@@ -93,6 +97,7 @@ export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointF
     fanOutMax: defaultMaxFanOut,
     output: [END],
     functional: true,
+    ...(cleanup ? { cleanup } : {}),
     ...(cache ? { cache } : {}),
   };
 }

@@ -1,5 +1,6 @@
 /** The execution plan: the immutable, compiled form of a graph that the engine runs. */
 
+import type { AgentmaticError } from "../errors.ts";
 import type { Cache, CachePolicy } from "../policy/cache.ts";
 import type { BreakerPolicy } from "../policy/circuit-breaker.ts";
 import type { NodeErrorInfo } from "../policy/node-error-info.ts";
@@ -24,6 +25,18 @@ export type NodeFunction = (state: never, context: NodeContext) => unknown;
 export type PathFunction = (state: never, context: NodeContext) => unknown;
 /** Called after the last attempt fails. Its result replaces the node's return value. */
 export type ErrorHandler = (state: never, failure: NodeErrorInfo, context: NodeContext) => unknown;
+
+/** Why work stopped before it had finished. */
+export interface CleanupInfo {
+  readonly reason: "failed" | "timeout" | "cancelled";
+  readonly error: AgentmaticError;
+}
+
+/**
+ * Releases what unfinished work has acquired. It receives the latest state, or an entrypoint's input. It has one minute and
+ * runs again after a crash, so put side effects in `ctx.task`.
+ */
+export type CleanupHandler<State = never> = (state: State, info: CleanupInfo, context: NodeContext) => unknown;
 
 /** A conditional edge. `path` returns the targets, which are looked up in `targets` if that is set. */
 export interface Branch {
@@ -156,6 +169,7 @@ export interface Plan {
   readonly inputSchema?: StandardSchema;
   readonly contextSchema?: StandardSchema;
   readonly migrate?: Migrate;
+  readonly cleanup?: CleanupHandler;
   readonly versionSalt?: string;
   /** Set if another engine executes the graph. See `HostedPlan`. */
   readonly hosted?: true;

@@ -53,6 +53,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     export: { type: "residency-record", read: ({ key, value }) => decodeAuditRecord(documentName(key), value) },
     describe: ({ value }) => readAttribution(value),
   },
+  held: { owner: "thread", deletion: "after-thread", expiry: "with-owner", export: "omit", describe: () => ({}) },
   signal: {
     owner: "thread",
     deletion: "after-thread",

@@ -5,7 +5,7 @@
 
 import type { ErrorCode, ErrorValue } from "../errors.ts";
 import { deriveRunId } from "./derive-run-id.ts";
-import { isTerminal, type LinkKind, type RunRecord, type RunSpec } from "./run-record.ts";
+import { isTerminal, type LinkKind, type RunRecord, type RunSpec, type RunStatus } from "./run-record.ts";
 
 /** Longer IDs are shortened, to leave room for the suffix within the ID limit. */
 const maxBaseBytes = 200;
@@ -53,6 +53,24 @@ export function isRejectedAnswer({ spec, state }: RunRecord): boolean {
 export function isAnswerRejection(error: ErrorValue | undefined): boolean {
   if (!error || !rejectionCodes.includes(error.code)) return false;
   return /^(resume|input)\b/.test(String(error.details?.field));
+}
+
+/** Whether a run made way for a wait on its thread. Its wake run applies its input later. */
+export function isHeldRun({ spec, state }: RunRecord): boolean {
+  return spec.holdable === true && endedAsHeld({ status: state.status, checkpointId: state.outcome?.checkpointId });
+}
+
+/** Like `isHeldRun`, for a run's result or view. Any other interrupted run has a checkpoint. */
+export function endedAsHeld(end: {
+  readonly status: RunStatus;
+  readonly checkpointId?: string | null | undefined;
+}): boolean {
+  return end.status === "interrupted" && !end.checkpointId;
+}
+
+/** Returns the ID that a run shares with all of its wake runs. */
+export function wakeSeriesId(runId: string): string {
+  return deriveRunId(wakeIdPattern.exec(runId)?.[1] ?? runId, "", maxBaseBytes);
 }
 
 /**

@@ -92,6 +92,8 @@ export interface RunSpec extends Owner {
   readonly fromCheckpointId?: string;
   /** Earlier runs on the thread, starting at `fromTicket`, are cancelled and optionally rolled back (P15). */
   readonly displaces?: { readonly how: "interrupt" | "rollback"; readonly fromTicket: number };
+  /** Set if the run was accepted as queued, and so stays queued through a durable wait on its thread. */
+  readonly holdable?: true;
   readonly residency?: ResidencyRule;
   /** The queue key for limits and fair scheduling. Default: `caller`, else the tenant, else `user`. */
   readonly key?: string;

@@ -18,9 +18,10 @@ interface CapabilityDefinition {
 }
 
 /** The names are sent between releases, so never rename or remove one. */
-export type Capability = "event-replay" | "tool-fingerprint" | "stated-owner";
+export type Capability = "chain-limits" | "event-replay" | "tool-fingerprint" | "stated-owner";
 
 const definitions: Record<Capability, CapabilityDefinition> = {
+  "chain-limits": { isNeededBy: (_spec, settings) => settings.chainLimits !== undefined },
   /** Answers `replay` frames. Without it, a subscriber that missed provisional events gets a `gap`. */
   "event-replay": {},
   /** Reads a dispatch's tool fingerprint from its own field, as well as from the version's suffix. */

@@ -4,11 +4,15 @@ import type { Saver } from "../checkpoint/saver.ts";
 import { runNotFound } from "../checkpoint/store-errors.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Follow, JoinFrame, JoinOptions, RunResult, RunsApi, WaitOptions } from "../run/api/runs-api.ts";
-import { isResumedByCaller } from "../run/chain-links.ts";
+import { endedAsHeld, isHeldRun, isResumedByCaller } from "../run/chain-links.ts";
 import type { RunRecord, RunSpec } from "../run/run-record.ts";
 import { readChain, readLatestRun, readNextRun } from "../waits/chain/read-chain.ts";
 import type { FollowStep, RunChain } from "../waits/chain/run-chain.ts";
 import { isServerShutdown } from "./detect-disconnect-or-shutdown.ts";
+
+/** `holds` follows only a held run, which callers who do not ask to follow still know as a queued one. */
+type FollowScope = Follow | "holds";
+type Following<Options> = Omit<Options, "follow"> & { readonly follow?: FollowScope | undefined };
 
 export interface ChainFollowerOptions {
   readonly saver: Saver;
@@ -43,9 +47,13 @@ export class ChainFollower {
     this.#closing.abort(new AgentmaticError("Unavailable", text));
   }
 
-  async latest(run: RunRecord, follow: Follow | undefined): Promise<RunRecord> {
+  async latest(run: RunRecord, follow: FollowScope | undefined): Promise<RunRecord> {
     const { saver } = this.#options;
-    const latest = follow ? await readLatestRun(saver, run) : run;
+    if (!follow || follow === "holds") {
+      const next = isHeldRun(run) && (await readNextRun(saver, run));
+      return next ? await this.latest(next, follow) : run;
+    }
+    const latest = await readLatestRun(saver, run);
     if (follow !== "waits" || latest.ticket === run.ticket) return latest;
     const later = (await readChain(saver, run)).filter(({ ticket }) => ticket > run.ticket);
     const end = later.findIndex(({ spec }) => isResumedByCaller(spec));
@@ -54,7 +62,7 @@ export class ChainFollower {
 
   async wait(
     runId: string,
-    { follow, onDisconnect, ...options }: WaitOptions,
+    { follow, onDisconnect, ...options }: Following<WaitOptions>,
     signal?: AbortSignal,
   ): Promise<RunResult> {
     const first = await this.#read(runId);
@@ -62,7 +70,7 @@ export class ChainFollower {
       for (let run = await this.latest(first, follow); ; ) {
         const result = await this.#options.runs.wait(run.spec.runId, options, signal);
         const next = await this.#next(runId, result, follow, signal);
-        if (!next) return result;
+        if (!next) return underRequestedId(result, runId, { ...options, follow });
         run = next;
       }
     } catch (thrown) {
@@ -72,13 +80,13 @@ export class ChainFollower {
     }
   }
 
-  async *join(runId: string, options: JoinOptions, signal?: AbortSignal): AsyncGenerator<JoinFrame, void> {
+  async *join(runId: string, options: Following<JoinOptions>, signal?: AbortSignal): AsyncGenerator<JoinFrame, void> {
     const first = await this.#read(runId);
     let isDisconnect = true;
     try {
       const result = yield* this.#streamEvents(first, options, signal);
       isDisconnect = result === undefined;
-      if (result) yield { ...result, type: "end" };
+      if (result) yield { ...underRequestedId(result, runId, options), type: "end" };
     } catch (thrown) {
       isDisconnect = signal?.aborted === true && AgentmaticError.is(thrown, "Cancelled");
       if (!isDisconnect) throw thrown;
@@ -91,7 +99,7 @@ export class ChainFollower {
   /** Returns the last run's result, or undefined if the caller disconnected. */
   async *#streamEvents(
     first: RunRecord,
-    { follow, onDisconnect: _handled, after, ...options }: JoinOptions,
+    { follow, onDisconnect: _handled, after, ...options }: Following<JoinOptions>,
     signal: AbortSignal | undefined,
   ): AsyncGenerator<JoinFrame, RunResult | undefined> {
     const { runs } = this.#options;
@@ -127,12 +135,13 @@ export class ChainFollower {
   /** Waits for the run that continues an ended one. Returns null if the work has ended or needs a person. */
   async #next(
     firstId: string,
-    { run: { runId, status } }: RunResult,
-    follow: Follow | undefined,
+    { run: view }: RunResult,
+    follow: FollowScope | undefined,
     signal: AbortSignal | undefined,
   ): Promise<RunRecord | null> {
     const { saver, chain } = this.#options;
-    if (status === "succeeded") return null;
+    const { runId, status } = view;
+    if (status === "succeeded" || (follow === "holds" && !endedAsHeld(view))) return null;
     const ended = await this.#read(runId);
     const known = await readNextRun(saver, ended);
     const inScope = (run: RunRecord | undefined) =>
@@ -173,4 +182,9 @@ export class ChainFollower {
     if (!record) throw runNotFound(runId);
     return record;
   }
+}
+
+/** A remote runner asks for encoded results, and needs the record's own ID to follow its waits. */
+function underRequestedId(result: RunResult, runId: string, { follow, encoded }: Following<WaitOptions>): RunResult {
+  return follow === "holds" && !encoded ? { ...result, run: { ...result.run, runId } } : result;
 }

@@ -46,7 +46,7 @@ import type {
 } from "../run/api/runs-api.ts";
 import { type GetOptions, toGetOptions } from "../run/api/runs-api.ts";
 import type { DataApi } from "../run/api/thread-search-and-store-api.ts";
-import { linkKindOf, retryRunId } from "../run/chain-links.ts";
+import { endedAsHeld, isHeldRun, linkKindOf, retryRunId } from "../run/chain-links.ts";
 import {
   annotateAcceptedError,
   annotateForkError,
@@ -68,7 +68,7 @@ import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { readLatestRun } from "../waits/chain/read-chain.ts";
 import { BackgroundCleanup } from "./background-cleanup.ts";
 import { type CallerRule, createCallerApi } from "./bind-caller-residency-rule.ts";
-import { ChainFollower, checkFollow } from "./chain-follower.ts";
+import { ChainFollower, checkFollow, parseChainCursor } from "./chain-follower.ts";
 import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";
 import { DisconnectCanceller } from "./disconnect-canceller.ts";
 import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.ts";
@@ -129,10 +129,16 @@ export class RunsService implements RunsApi {
     this.#cleanup = new BackgroundCleanup(coordinator, () => this.data(undefined));
     const chainWebhooks = new ChainWebhooks(documents, ports);
     this.#waits = new WaitingRuns(coordinator, chainWebhooks, (request) => this.#accept(request));
+    // These observe one run record, even if it ended as held.
+    const records: Pick<RunsApi, "get" | "wait" | "join"> = {
+      get: async (runId) => await this.#view(await this.#record(runId)),
+      wait: (runId, options = {}, signal) => this.#waitForRecord(runId, options, signal),
+      join: (runId, options = {}, signal) => this.#join(runId, options, signal, false),
+    };
     this.#follower = new ChainFollower({
       saver: documents,
       chain: this.#waits.chain,
-      runs: this,
+      runs: records,
       cancel: (spec) => this.#chainCanceller.cancel(spec),
     });
     this.#schedules = new Schedules({
@@ -144,7 +150,8 @@ export class RunsService implements RunsApi {
     });
     const route = (webhook: Webhook) => chainWebhooks.route(webhook);
     coordinator.onEnded((_end, spec) => this.#report(spec));
-    this.#webhooks = webhooks && new Webhooks({ ...webhooks, route, network, documents, runs: this, enforcer, ports });
+    this.#webhooks =
+      webhooks && new Webhooks({ ...webhooks, route, network, documents, runs: records, enforcer, ports });
   }
 
   /** Starts polling all stored timers, schedules and webhooks, including those that other coordinators created. */
@@ -200,10 +207,15 @@ export class RunsService implements RunsApi {
   }
 
   async wait(runId: string, options: WaitOptions = {}, signal?: AbortSignal): Promise<RunResult> {
-    const { onDisconnect } = options;
     checkId("runId", runId);
     checkFollow(options.follow);
     if (options.follow) return await this.#follower.wait(runId, options, signal);
+    const result = await this.#waitForRecord(runId, options, signal);
+    return endedAsHeld(result.run) ? await this.#follower.wait(runId, { ...options, follow: "holds" }, signal) : result;
+  }
+
+  async #waitForRecord(runId: string, options: WaitOptions, signal: AbortSignal | undefined): Promise<RunResult> {
+    const { onDisconnect } = options;
     const { end, record } = await this.#coordinator.join(runId, [], undefined, pickDelivery(options));
     const disconnect = watchDisconnect(signal);
     try {
@@ -216,12 +228,23 @@ export class RunsService implements RunsApi {
     throw new AgentmaticError("Cancelled", "The caller disconnected before the run ended.", { cause: signal?.reason });
   }
 
-  async *join(runId: string, options: JoinOptions = {}, signal?: AbortSignal): AsyncGenerator<JoinFrame, void> {
+  join(runId: string, options: JoinOptions = {}, signal?: AbortSignal): AsyncGenerator<JoinFrame, void> {
+    return this.#join(runId, options, signal, true);
+  }
+
+  async *#join(
+    runId: string,
+    options: JoinOptions,
+    signal: AbortSignal | undefined,
+    followsHolds: boolean,
+  ): AsyncGenerator<JoinFrame, void> {
     const { after, events = defaultEventKinds, onDisconnect, encoded = false, awaited } = options;
     checkId("runId", runId);
     checkKinds("events", events);
     checkFollow(options.follow);
     if (options.follow) return yield* this.#follower.join(runId, options, signal);
+    const joinHeld = () => this.#follower.join(runId, { ...options, follow: "holds" }, signal);
+    if (followsHolds && after && parseChainCursor(after).ticket !== undefined) return yield* joinHeld();
     const delivery = { ...pickDelivery(options), mergeTokens: options.mergeTokens };
     const cursor = after === undefined ? { position: undefined } : readCursor("after", after);
     const record = await this.#record(runId);
@@ -234,7 +257,8 @@ export class RunsService implements RunsApi {
       if (!end) return;
       const result = await this.#result(record, end, options);
       finished = true;
-      yield { type: "end", ...result };
+      if (followsHolds && endedAsHeld(end)) yield* joinHeld();
+      else yield { type: "end", ...result };
     } catch (thrown) {
       // A server-side failure is not a disconnect, so it must not cancel the run.
       finished = true;
@@ -253,7 +277,8 @@ export class RunsService implements RunsApi {
     // The run must stay readable when its checkpoint is not.
     const wait =
       record.state.status === "interrupted" && (await this.#waits.chain.describe(record).catch(() => undefined));
-    return { ...(await this.#view(record)), ...wait };
+    const view = { ...(await this.#view(record)), ...wait, ...(!follow && { runId }) };
+    return isHeldRun(record) ? { ...view, status: "queued" } : view;
   }
 
   list(request: ListRunsRequest = {}): Promise<RunsPage> {
@@ -506,7 +531,7 @@ export class RunsService implements RunsApi {
     }
     const webhook = record.spec.webhook ?? request.webhook;
     if (webhook !== undefined) this.#webhooks?.watch(record.spec.runId, webhook, handle.end);
-    return runView(record);
+    return isHeldRun(record) ? await this.get(record.spec.runId) : runView(record);
   }
 
   /** Waits for a state update or fork, which executes as a short run. */

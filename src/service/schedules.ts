@@ -150,7 +150,9 @@ export class Schedules {
     const runId = scheduledRunId(scheduleId, dueMs);
     let problem: string | undefined;
     try {
-      await runs.submit({ ...run, runId, threadId: run.threadId ?? runId });
+      // Nobody is there to send a tick again, so it queues behind a durable wait too.
+      const queues = run.threadId !== undefined && (run.whenBusy ?? "enqueue") === "enqueue";
+      await runs.submit({ ...run, ...(queues && { whenBusy: "wait" }), runId, threadId: run.threadId ?? runId });
     } catch (thrown) {
       // The next poll retries the submission.
       if (isInfrastructureError(thrown)) return;

@@ -1,6 +1,7 @@
 /** Connects run chains to a coordinator: fires their timers, and delivers their signals. */
 import { endInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
+import { endedAsHeld, linkKindOf } from "../run/chain-links.ts";
 import { checkId } from "../run/ids.ts";
 import { ownerOf } from "../run/owner.ts";
 import { checkContext } from "../run/request/field-validators.ts";
@@ -10,6 +11,7 @@ import type { BoundRequest } from "../run/runner-interface.ts";
 import type { Timer } from "../run/store/timer-documents.ts";
 import { readNextRun } from "../waits/chain/read-chain.ts";
 import { RunChain } from "../waits/chain/run-chain.ts";
+import { HeldRunScheduler } from "../waits/held/held-run-scheduler.ts";
 import { readWaitStatus } from "../waits/read-wait-status.ts";
 import { sendSignal } from "../waits/send-signal.ts";
 import { TimerScheduler } from "../waits/timer-scheduler.ts";
@@ -20,6 +22,7 @@ import type { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
 export class WaitingRuns {
   readonly #coordinator: CoordinatorCore;
   readonly #scheduler: TimerScheduler;
+  readonly #held: HeldRunScheduler;
   readonly #webhooks: ChainWebhooks;
   readonly chain: RunChain;
 
@@ -36,7 +39,7 @@ export class WaitingRuns {
       saver,
       ports,
       isInRegion: (threadId) => this.#isInRegion(threadId),
-      cancelRun: (runId) => coordinator.cancel(runId),
+      cancelRun: (runId) => this.#cancelRun(runId),
       async start(request, { spec: { streams = [] } }, cancel) {
         await coordinator.connect();
         const graph = await resolveGraphVersion(
@@ -56,12 +59,14 @@ export class WaitingRuns {
           });
       },
     });
-    this.#scheduler = new TimerScheduler({
-      saver,
-      ports,
-      keepAlive: false,
-      isInRegion: (threadId) => this.#isInRegion(threadId),
-      fire: (timer) => this.#fire(timer),
+    const isInRegion = (threadId: string) => this.#isInRegion(threadId);
+    const fire = (timer: Timer) => this.#fire(timer);
+    this.#scheduler = new TimerScheduler({ saver, ports, keepAlive: false, isInRegion, fire });
+    this.#held = new HeldRunScheduler({ saver, ports, isInRegion, fire });
+    coordinator.onEnded((end, spec) => {
+      const mayFreeThread =
+        endedAsHeld(end) || linkKindOf(spec) || spec.displaces || this.#held.holdsRuns(spec.threadId);
+      if (mayFreeThread) void this.#held.check(spec.threadId);
     });
     coordinator.onInterrupted((end) => {
       if (endInterrupts(end).some(({ wait }) => wait)) this.#scheduler.pollNow();
@@ -73,10 +78,11 @@ export class WaitingRuns {
   /** Starts firing all stored timers, including those of other coordinators' runs. */
   start(): void {
     this.#scheduler.start();
+    this.#held.start();
   }
 
-  close(): Promise<void> {
-    return this.#scheduler.close();
+  async close(): Promise<void> {
+    await Promise.all([this.#scheduler.close(), this.#held.close()]);
   }
 
   async signal(request: SignalRequest, callerRule: CallerRule): Promise<SignalReceipt> {
@@ -98,6 +104,13 @@ export class WaitingRuns {
     );
     if (runId !== undefined) this.#scheduler.pollNow();
     return { duplicate };
+  }
+
+  /** A run that no coordinator follows reports no end, so the held runs behind it are checked here. */
+  async #cancelRun(runId: string): Promise<void> {
+    await this.#coordinator.cancel(runId);
+    const run = await this.#coordinator.get(runId);
+    if (run) void this.#held.check(run.spec.threadId);
   }
 
   /** Ends the pause of a run whose cancellation arrived just as it paused. */

@@ -1,6 +1,7 @@
 /** Finds the waits in a checkpoint, and decides which of them are over. */
 
 import {
+  type OpenInterrupt,
   pendingInterrupts,
   readInterrupts,
   type StoredInterrupt,
@@ -65,4 +66,12 @@ export function awaitsSignal(waits: readonly WaitInterrupt[]): boolean {
 /** Returns infinity if none of the waits has a time limit. */
 export function earliestWakeMs(waits: readonly WaitInterrupt[]): number {
   return waits.reduce((earliest, { wait }) => Math.min(earliest, wait.untilMs ?? earliest), Number.POSITIVE_INFINITY);
+}
+
+/** Returns when a wake run is due without a signal: at the first time limit, or when the chain times out. */
+export function earliestDueMs(waits: readonly OpenInterrupt[]): number {
+  return waits.reduce(
+    (earliest, { wait }) => Math.min(earliest, wait?.untilMs ?? earliest, wait?.expiresAtMs ?? earliest),
+    Number.POSITIVE_INFINITY,
+  );
 }

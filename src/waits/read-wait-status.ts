@@ -1,14 +1,22 @@
 /** Reads from the store whether a run is waiting. The result may be stale, so a wake run checks again under its claim. */
 import type { Saver, StoredCheckpoint } from "../checkpoint/saver.ts";
 import type { Ports } from "../ports.ts";
-import { wakeRunId } from "../run/chain-links.ts";
-import { isTerminal, type RunRecord } from "../run/run-record.ts";
+import { isHeldRun, wakeRunId } from "../run/chain-links.ts";
+import { isTerminal, type RunRecord, type RunSpec } from "../run/run-record.ts";
 import { activeRun, type RunStore } from "../run/store/run-store-interface.ts";
-import { awaitsSignal, pendingWaits, raisedWaits, selectEndedWaits, type WaitInterrupt } from "./pending-waits.ts";
+import { HeldRunQueue, isAbandoned } from "./held/held-run-queue.ts";
+import {
+  awaitsSignal,
+  earliestDueMs,
+  pendingWaits,
+  raisedWaits,
+  selectEndedWaits,
+  type WaitInterrupt,
+} from "./pending-waits.ts";
 import { SignalInbox } from "./signal-inbox.ts";
 
 export type WaitStatus =
-  /** `due` means that the wake run should start now. */
+  /** `due` means that the wake run should start now. A held run has no waits of its own. */
   | { readonly kind: "waiting" | "due"; readonly waits: readonly WaitInterrupt[] }
   | { readonly kind: "woken"; readonly wakeRun: RunRecord }
   /** A run is executing, and the thread may or may not be waiting when it ends. */
@@ -18,7 +26,7 @@ export type WaitStatus =
 
 export async function readWaitStatus(saver: Saver, run: RunRecord, ports: Ports): Promise<WaitStatus> {
   if (run.state.status !== "interrupted") return { kind: isTerminal(run.state.status) ? "none" : "undecided" };
-  const status = await readThread(saver, run, ports);
+  const status = await (isHeldRun(run) ? readTurn : readThread)(saver, run, ports);
   // This is read last, so that a wake run which has just ended the waits is not mistaken for a takeover.
   const wakeRun = await saver.getRun(wakeRunId(run.spec.runId));
   return wakeRun?.spec.threadId === run.spec.threadId ? { kind: "woken", wakeRun } : status;
@@ -36,8 +44,36 @@ async function readThread(saver: Saver, { spec, state }: RunRecord, ports: Ports
   }
   if (waits.length === 0) return { kind: "none" };
   const signals = awaitsSignal(waits) ? await new SignalInbox(saver, threadId, ports).list() : [];
-  const isDue = state.cancelRequested || selectEndedWaits(waits, signals, ports.clock.wallMs()).length > 0;
+  const nowMs = ports.clock.wallMs();
+  const isDue =
+    state.cancelRequested || earliestDueMs(waits) <= nowMs || selectEndedWaits(waits, signals, nowMs).length > 0;
   return { kind: isDue ? "due" : "waiting", waits };
+}
+
+/** A held run is due when it is first in line, and its thread is neither running nor waiting. */
+async function readTurn(saver: Saver, { spec, state }: RunRecord, ports: Ports): Promise<WaitStatus> {
+  const { runId, threadId } = spec;
+  const held = await new HeldRunQueue(saver, threadId, ports.ids).list();
+  const own = held.find((run) => run.runId === runId);
+  if (!own) return { kind: "none" };
+  if (state.cancelRequested || isAbandoned(own, ports.clock.wallMs())) return { kind: "due", waits: [] };
+  const isBlocked =
+    own !== held[0] ||
+    (await activeRun(saver, threadId)) ||
+    (await readBlockingWait(saver, spec, await saver.get(threadId, "")));
+  return { kind: isBlocked ? "waiting" : "due", waits: [] };
+}
+
+/** Returns a wait that the run's input or state update would discard. */
+export async function readBlockingWait(
+  store: RunStore,
+  { kind, threadId }: RunSpec,
+  head: StoredCheckpoint | undefined,
+): Promise<WaitInterrupt | undefined> {
+  // New input replaces an unanswered interrupt whether or not it has a deadline.
+  return (await readActiveWaits(store, threadId, head)).find(
+    ({ wait }) => kind === "update" || wait.kind !== "deadline",
+  );
 }
 
 /** Returns the pending waits that a wake run will still end. There are none after a cancellation or failure. */

@@ -3,7 +3,7 @@
  * only one however many timers, signals and cancellations race to start it.
  */
 import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
-import { wakeRunId } from "../run/chain-links.ts";
+import { isHeldRun, wakeRunId } from "../run/chain-links.ts";
 import { toolFingerprint } from "../run/graph-version.ts";
 import { currentGraph, type RunRecord, type RunSpec } from "../run/run-record.ts";
 import type { BoundRequest } from "../run/runner-interface.ts";
@@ -51,5 +51,10 @@ export function buildWakeRequest(waiting: RunRecord, cancel: boolean = waiting.s
     input: encodeValue({ answers: { kind: "none" }, wake }),
     events: [],
     ...inheritOptions(waiting.spec, "wake"),
+    ...(isHeldRun(waiting) && !cancel && heldInput(waiting.spec)),
   };
+}
+
+function heldInput({ kind, input, fromCheckpointId }: RunSpec): Partial<BoundRequest> {
+  return { kind, input, whenBusy: "wait", ...(fromCheckpointId !== undefined && { fromCheckpointId }) };
 }

@@ -58,6 +58,7 @@ function catalogEntryOf(root: Plan, pinned: boolean): CatalogEntry {
     migrates: graphs.filter(({ plan }) => plan.migrate).map(({ path }) => path),
     pinned,
     ...(root.tools && JSON.stringify(root.tools).length <= maxManifestChars ? { tools: root.tools } : {}),
+    ...(root.cleanup ? { cleanup: true } : {}),
     ...(root.residency ? { residency: root.residency } : {}),
   };
 }

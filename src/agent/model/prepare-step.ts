@@ -4,7 +4,7 @@ import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { type AgentMessage, type MessageInput, readMessages } from "../messages.ts";
 import { checkRegionName } from "../tools/tool.ts";
-import { checkPrice, type Usage, usageForRun } from "../usage/token-usage.ts";
+import { checkPrice, currentUsage, type Usage } from "../usage/token-usage.ts";
 import { checkModel, type LanguageModel } from "./ai-sdk-version-adapter.ts";
 import { type CallSettings, callSettingNames, mergeCallSettings, readCallSettings } from "./call-settings.ts";
 import type { ModelRequestOptions } from "./request-model.ts";
@@ -80,7 +80,7 @@ export async function resolveStep(options: StepOptions, state: Conversation, con
   if (!prepareStep) return step;
   const turn = messages.slice(messages.findLastIndex(({ role }) => role === "user") + 1);
   const stepNumber = turn.filter(({ role }) => role === "assistant").length;
-  const usage = usageForRun(state.usage, context.runId);
+  const usage = currentUsage(state.usage, context);
   const overrides = await prepareStep({ messages, usage, stepNumber, model, system }, context);
   return overrides === undefined ? step : applyOverrides(step, overrides);
 }

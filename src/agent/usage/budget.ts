@@ -2,8 +2,8 @@
 import type { LanguageModelV4Usage } from "@ai-sdk/provider";
 import { AgentmaticError, checkNames, invalid } from "../../errors.ts";
 import type { Budget } from "../../graph/nodes/node-context.ts";
+import { budgetNames } from "../../run/request/chain-limits.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import { budgetNames } from "../../run/request/run-settings.ts";
 import { minPromptCost, type Price, type Usage } from "./token-usage.ts";
 
 /**
@@ -35,18 +35,18 @@ export function effectiveBudget(
  * @throws `BudgetExceeded` if the budget is exhausted, or a prompt as long as the previous one would exceed it.
  * @throws `FailedPrecondition` if there is a cost limit but no price.
  */
-export function checkBudget(budget: Budget, used: Usage, price: Price | undefined): void {
+export function checkBudget(budget: Budget, used: Usage, price: Price | undefined, field = "budget"): void {
   const { tokens, cost } = budget;
   if (tokens !== undefined) {
-    checkRemaining("tokens", tokens, used.inputTokens + used.outputTokens, used.lastInputTokens);
+    checkRemaining(field, "tokens", tokens, used.inputTokens + used.outputTokens, used.lastInputTokens);
   }
   if (cost === undefined) return;
   if (!price)
     throw new AgentmaticError(
       "FailedPrecondition",
-      "budget.cost: requires the model's price; set the agent's price option",
+      `${field}.cost: requires the model's price; set the agent's price option`,
     );
-  checkRemaining("cost", cost, used.cost, minPromptCost(used.lastInputTokens, price));
+  checkRemaining(field, "cost", cost, used.cost, minPromptCost(used.lastInputTokens, price));
 }
 
 /** Throws `FailedPrecondition` if the provider omitted the token counts that a budget depends on. */
@@ -69,10 +69,10 @@ export function checkBudgetOption(budget: Budget | undefined, field: string): vo
   }
 }
 
-function checkRemaining(kind: "tokens" | "cost", allowed: number, used: number, next: number): void {
+function checkRemaining(field: string, kind: "tokens" | "cost", allowed: number, used: number, next: number): void {
   if (used < allowed && used + next <= allowed) return;
   const more = used < allowed ? `, and the next call takes at least ${rounded(next)}` : "";
-  const text = `budget.${kind} is ${rounded(allowed)}, but the run has used ${rounded(used)}${more}. Raise the budget to continue.`;
+  const text = `${field}.${kind} is ${rounded(allowed)}, but the run has used ${rounded(used)}${more}. Raise the budget to continue.`;
   throw new AgentmaticError("BudgetExceeded", text, { details: { kind, used, allowed } });
 }
 

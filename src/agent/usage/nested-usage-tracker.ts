@@ -5,7 +5,7 @@ import type { Budget, Nestable, NodeContext } from "../../graph/nodes/node-conte
 import { isObject } from "../../run/request/field-validators.ts";
 import type { AgentMessage } from "../messages.ts";
 import { effectiveBudget } from "./budget.ts";
-import { addUsage, noUsage, type Usage, usageChannel, usageForRun, usageSince } from "./token-usage.ts";
+import { addUsage, currentUsage, initialUsage, totalOf, type Usage, usageChannel, usageSince } from "./token-usage.ts";
 
 /** The usage that a tool call inherits from the calling agent. */
 export interface InheritedUsage {
@@ -66,7 +66,7 @@ export class UsageTracker {
   #responseIds: Set<unknown> | undefined;
 
   constructor(context: NodeContext, { used }: InheritedUsage, budget?: Budget) {
-    const agentUsage = usageForRun(used, context.runId);
+    const agentUsage = currentUsage(used, context);
     const parent = findUsageTracker(context);
     if (parent && !parent.counted(context.ns)) parent.count(context.ns, agentUsage);
     this.#node = context;
@@ -98,7 +98,7 @@ export class UsageTracker {
   }
 
   /** Records an agent's cumulative usage, adding only the increase since `from`. */
-  count(ns: string, agentUsage: Usage, from: Usage = this.counted(ns) ?? noUsage(agentUsage.runId)): void {
+  count(ns: string, agentUsage: Usage, from: Usage = this.counted(ns) ?? initialUsage(this.#node)): void {
     this.#add(usageSince(agentUsage, from));
     this.#counted ??= new Map();
     this.#counted.set(ns, agentUsage);
@@ -117,7 +117,7 @@ export class UsageTracker {
   async invoke(node: NodeContext, graph: Nestable, input: unknown): Promise<unknown> {
     const { channels } = graph.plan as Plan;
     if (channels?.get("usage") !== usageChannel || !isObject(input)) return await node.invoke(graph, input);
-    const emptyUsage = noUsage(node.runId);
+    const emptyUsage = initialUsage(node);
     // Reset the usage channel, because a stateful agent still holds the usage of its previous task.
     const output = await node.invoke(graph, { ...input, usage: { __overwrite__: emptyUsage } });
     const { messages, usage } = output as { messages?: readonly AgentMessage[]; usage?: Usage };
@@ -126,6 +126,7 @@ export class UsageTracker {
   }
 
   #add(usage: Usage): void {
-    if (usage.calls !== 0) this.#spent = this.#spent ? addUsage(this.#spent, usage) : usage;
+    if (usage.calls !== 0 || totalOf(usage).calls !== 0)
+      this.#spent = this.#spent ? addUsage(this.#spent, usage) : usage;
   }
 }

@@ -4,11 +4,11 @@ import type { WorkerAccess } from "../../engine/execution/worker-access-for-adap
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { Annotation, type Channel } from "../../graph/state/channels.ts";
+import { wakeSeriesId } from "../../run/chain-links.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import type { Mutable } from "../../util/mutable-type.ts";
 
-/** The model usage of one run. Each run on a thread starts from zero. */
-export interface Usage {
+/** Model usage, counted from the start of a run. */
+export interface UsageCounts {
   readonly runId: string;
   /** The number of model calls that returned a response. */
   readonly calls: number;
@@ -16,11 +16,20 @@ export interface Usage {
   readonly outputTokens: number;
   /** The cost in the currency of `Price`, or 0 if no price is set. */
   readonly cost: number;
+}
+
+/** The model usage of a run and its wake runs. New input, an answer or a retry starts from zero. */
+export interface Usage extends UsageCounts {
+  /** The usage since the work was submitted, if an answer or a retry has continued it. Read `usage.total ?? usage`. */
+  readonly total?: UsageCounts;
   /** The input tokens of the latest call, used as a lower bound for the next prompt. */
   readonly lastInputTokens: number;
   /** The run's position on its thread, used to ignore late updates from earlier runs. */
   readonly place?: RunPosition;
 }
+
+/** The engine's contexts also name the first run of their chain. */
+type UsageContext = Pick<NodeContext, "runId"> & { readonly submittedRunId?: string | undefined };
 
 interface RunPosition {
   readonly threadId: string;
@@ -47,24 +56,51 @@ export function noUsage(runId: string): Usage {
   return { runId, calls: 0, inputTokens: 0, outputTokens: 0, cost: 0, lastInputTokens: 0 };
 }
 
+/** Returns zero usage for the context's run and chain. */
+export function initialUsage({ runId, submittedRunId = runId }: UsageContext): Usage {
+  return withTotal(noUsage(wakeSeriesId(runId)), noUsage(wakeSeriesId(submittedRunId)));
+}
+
+export function totalOf(usage: Usage): UsageCounts {
+  return usage.total ?? usage;
+}
+
 /**
- * The reducer of the `usage` channel. It sums usage within a run and restarts for a new run. Updates from an earlier
- * run are ignored: they arrive when a task finished before an interrupt and the resuming run commits its superstep.
+ * The reducer of the `usage` channel. It sums usage within a run and restarts for a new run. An update from an earlier
+ * run counts only towards the total: it arrives when a task finished before an interrupt and the resuming run commits.
  */
 export function addUsage(current: Usage, update: Usage): Usage {
   if (!isUsage(update)) throw invalid("usage", "must be a Usage object, as found in an agent's state");
-  if (current.runId !== update.runId) return isEarlier(update, current) ? current : update;
+  const total = isSameRun(totalOf(current), totalOf(update)) && addCounts(totalOf(current), totalOf(update));
+  if (!isSameRun(current, update)) {
+    const later = isEarlier(update, current) ? current : update;
+    return total ? withTotal(later, total) : later;
+  }
   const { place = update.place } = current;
-  const sum: Mutable<Usage> = {
-    runId: current.runId,
-    calls: current.calls + update.calls,
-    inputTokens: current.inputTokens + update.inputTokens,
-    outputTokens: current.outputTokens + update.outputTokens,
-    cost: current.cost + update.cost,
-    lastInputTokens: update.lastInputTokens > 0 ? update.lastInputTokens : current.lastInputTokens,
+  const lastInputTokens = update.lastInputTokens > 0 ? update.lastInputTokens : current.lastInputTokens;
+  const sum = { ...addCounts(current, update), lastInputTokens, ...(place && { place }) };
+  return total ? withTotal(sum, total) : sum;
+}
+
+/** Release 0.2 stored usage under the IDs of wake runs too. */
+function isSameRun(a: UsageCounts, b: UsageCounts): boolean {
+  return a.runId === b.runId || wakeSeriesId(a.runId) === wakeSeriesId(b.runId);
+}
+
+function addCounts(a: UsageCounts, b: UsageCounts, sign: 1 | -1 = 1): UsageCounts {
+  return {
+    runId: a.runId,
+    calls: a.calls + sign * b.calls,
+    inputTokens: a.inputTokens + sign * b.inputTokens,
+    outputTokens: a.outputTokens + sign * b.outputTokens,
+    cost: a.cost + sign * b.cost,
   };
-  if (place) sum.place = place;
-  return sum;
+}
+
+/** Leaves out a total that would only repeat the usage. */
+function withTotal(usage: Usage, { runId, calls, inputTokens, outputTokens, cost }: UsageCounts): Usage {
+  if (runId === usage.runId && calls === usage.calls) return usage;
+  return { ...usage, total: { runId, calls, inputTokens, outputTokens, cost } };
 }
 
 function isEarlier({ place: position }: Usage, { place: other }: Usage): boolean {
@@ -72,10 +108,12 @@ function isEarlier({ place: position }: Usage, { place: other }: Usage): boolean
 }
 
 function isUsage(value: Usage | undefined): value is Usage {
+  return hasCounts(value) && Number.isFinite(value.lastInputTokens) && hasCounts(totalOf(value));
+}
+
+function hasCounts(value: UsageCounts | undefined): value is UsageCounts {
   if (typeof value?.runId !== "string") return false;
-  const { calls, inputTokens, outputTokens, cost, lastInputTokens } = value;
-  const counts = Number.isFinite(calls) && Number.isFinite(inputTokens) && Number.isFinite(outputTokens);
-  return counts && Number.isFinite(cost) && Number.isFinite(lastInputTokens);
+  return [value.calls, value.inputTokens, value.outputTokens, value.cost].every(Number.isFinite);
 }
 
 /** All agents share this instance, so that an identity check shows whether a subgraph tracks usage. */
@@ -84,9 +122,16 @@ export const usageChannel: Channel<Usage, Usage> = Annotation<Usage, Usage>({
   default: () => noUsage(""),
 });
 
-/** Returns `usage` if it belongs to the given run, and zero usage otherwise. */
-export function usageForRun(usage: Usage | undefined, runId: string): Usage {
-  return usage?.runId === runId ? usage : noUsage(runId);
+/** Returns the part of `usage` that belongs to the given run and its chain. */
+export function usageForRun(usage: Usage | undefined, runId: string, submittedRunId?: string): Usage {
+  const initial = initialUsage({ runId, submittedRunId });
+  if (typeof usage?.runId !== "string") return initial;
+  return isSameRun(usage, initial) ? usage : addUsage(usage, initial);
+}
+
+/** Like `usageForRun`, for the run that is executing. */
+export function currentUsage(usage: Usage | undefined, { runId, submittedRunId }: UsageContext): Usage {
+  return usageForRun(usage, runId, submittedRunId);
 }
 
 /** Computes the usage of one call. Unreported tokens count as zero; see `checkUsageReported`. */
@@ -104,24 +149,21 @@ export function usageOfCall(
         outputTokens * price.outputPerMillion) /
       million
     : 0;
-  const { runId, threadId } = context;
-  const usage = { runId, calls: 1, inputTokens, outputTokens, cost, lastInputTokens: inputTokens };
+  const { threadId } = context;
+  const initial = initialUsage(context);
+  const counts = { runId: initial.runId, calls: 1, inputTokens, outputTokens, cost };
+  const usage = withTotal({ ...counts, lastInputTokens: inputTokens }, addCounts(totalOf(initial), counts));
   const { host } = context as { readonly host?: Pick<WorkerAccess, "ticket"> };
   return host ? { ...usage, place: { threadId, ticket: host.ticket } } : usage;
 }
 
 /** Returns the increase in usage since `baseline`. */
 export function usageSince(usage: Usage, baseline: Usage): Usage {
-  if (usage.runId !== baseline.runId) return noUsage(baseline.runId);
-  return {
-    runId: usage.runId,
-    calls: usage.calls - baseline.calls,
-    inputTokens: usage.inputTokens - baseline.inputTokens,
-    outputTokens: usage.outputTokens - baseline.outputTokens,
-    cost: usage.cost - baseline.cost,
-    lastInputTokens: 0,
-    ...(usage.place ? { place: usage.place } : {}),
-  };
+  const since = (now: UsageCounts, before: UsageCounts) =>
+    isSameRun(now, before) ? addCounts(now, before, -1) : noUsage(before.runId);
+  const place = isSameRun(usage, baseline) && usage.place;
+  const increase = { ...since(usage, baseline), lastInputTokens: 0, ...(place && { place }) };
+  return withTotal(increase, since(totalOf(usage), totalOf(baseline)));
 }
 
 export function checkPrice(price: Price | undefined, field: string): void {

@@ -1,14 +1,17 @@
 /** Sums the usage of the requests in one model turn, and holds each of them to the budget. */
 import type { LanguageModelV4Usage } from "@ai-sdk/provider";
+import type { TaskContext } from "../../engine/tasks/task-context.ts";
 import type { Budget, NodeContext } from "../../graph/nodes/node-context.ts";
 import { checkBudget, checkUsageReported } from "./budget.ts";
 import { findUsageTracker, getBudgetStatus, type UsageTracker } from "./nested-usage-tracker.ts";
-import { addUsage, noUsage, type Price, type Usage, usageForRun } from "./token-usage.ts";
+import { addUsage, currentUsage, initialUsage, type Price, totalOf, type Usage } from "./token-usage.ts";
 
 export class TurnUsage {
   readonly #context: NodeContext;
   readonly #agentBudget: Budget | undefined;
   readonly #tracker: UsageTracker | undefined;
+  /** The size of the chain's latest prompt, which an earlier run may have sent. */
+  readonly #earlierInputTokens: number;
   #agentUsage: Usage;
   #turnUsage: Usage;
   #hasBudget = false;
@@ -16,8 +19,9 @@ export class TurnUsage {
   constructor(context: NodeContext, stored: Usage, agentBudget: Budget | undefined, continuesTask: boolean) {
     this.#context = context;
     this.#agentBudget = agentBudget;
-    this.#agentUsage = usageForRun(stored, context.runId);
-    this.#turnUsage = noUsage(context.runId);
+    this.#agentUsage = currentUsage(stored, context);
+    this.#earlierInputTokens = totalOf(this.#agentUsage).calls > 0 ? stored.lastInputTokens : 0;
+    this.#turnUsage = initialUsage(context);
     this.#tracker = findUsageTracker(context);
     // On a task's first turn, existing usage belongs to earlier tasks or to other agents, so it only sets the baseline.
     this.#tracker?.count(context.ns, this.#agentUsage, continuesTask ? undefined : this.#agentUsage);
@@ -30,7 +34,10 @@ export class TurnUsage {
   /** Throws `BudgetExceeded` if another request would exceed the budget. */
   checkBudget(price: Price | undefined): void {
     const { used, budget } = getBudgetStatus(this.#context, this.#agentUsage, this.#agentBudget);
-    this.#hasBudget = budget !== undefined;
+    const lastInputTokens = used.lastInputTokens || this.#earlierInputTokens;
+    const chainBudget = (this.#context as Partial<TaskContext>).chainLimits?.budget;
+    this.#hasBudget = budget !== undefined || chainBudget !== undefined;
+    if (chainBudget) checkBudget(chainBudget, { ...totalOf(used), lastInputTokens }, price, "chainLimits.budget");
     if (budget) checkBudget(budget, used, price);
   }
 

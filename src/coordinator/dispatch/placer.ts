@@ -7,6 +7,7 @@ import type { Strategy } from "../../placement/strategies.ts";
 import { findCandidates } from "../../placement/worker-filters.ts";
 import type { RunWait } from "../../run/api/runs-api.ts";
 import { zoneOf } from "../../run/ids.ts";
+import { retryModeOf } from "../../run/lifecycle/crash-retry-isolation.ts";
 import { listRunsToCancel } from "../../run/lifecycle/multitask-strategies.ts";
 import { checkWireLimits } from "../../run/request/build-run-spec.ts";
 import { currentGraph, type HandoffReason, keyOf, logNames, type RunRecord } from "../../run/run-record.ts";
@@ -20,6 +21,7 @@ import type { WorkerLink } from "../workers/worker-link.ts";
 import type { ConsensusClient } from "./consensus-client.ts";
 import { DispatchSender, type DispatchSenderOptions } from "./dispatch-sender.ts";
 import type { MemoryStoreAffinity } from "./memory-store-affinity.ts";
+import { hasBegunWork, needsCleanup } from "./needs-cleanup.ts";
 import type { ResidencyReadGuard } from "./residency-read-guard.ts";
 import { placementBackoff, placementBackoffMs, storeBackoff } from "./retry-delays.ts";
 import type { RetrySleeper } from "./retry-sleeper.ts";
@@ -321,6 +323,12 @@ export class Placer {
     if (this.#closed || (tracked.phase !== "queued" && tracked.phase !== "waiting")) return;
     // Only the owning coordinator expires a run, to avoid clock skew. An adopting coordinator checks again.
     if (tracked.record.state.coordinator !== this.#options.coordinatorId) return;
+    // Workers do not start a crash suspect after its deadline, so that has to end here.
+    if (hasBegunWork(tracked.record) && retryModeOf(tracked.record) === "normal") {
+      // If the catalog cannot be read, the worker that takes the run enforces the deadline.
+      if (await needsCleanup(this.#options.saver, tracked.record).catch(() => true)) return;
+      if (tracked.phase !== "queued" && tracked.phase !== "waiting") return;
+    }
     const { spec } = tracked.record;
     const { reason, message } = this.#explainWait(tracked);
     const text = `The run was still waiting for a worker when its timeout of ${spec.deadlineMs} ms expired. ${message}`;

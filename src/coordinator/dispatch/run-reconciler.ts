@@ -20,6 +20,7 @@ import type { RecoverySweeper } from "../recovery/recovery-sweeper.ts";
 import type { ThroughputHistory } from "../throughput-history.ts";
 import type { WorkerLink } from "../workers/worker-link.ts";
 import { catchUp } from "./catch-up.ts";
+import { needsCleanup } from "./needs-cleanup.ts";
 import { Placer, type PlacerOptions, type UnplacedRunHandler } from "./placer.ts";
 import { placementBackoffMs, storeBackoff } from "./retry-delays.ts";
 import type { TrackedRun } from "./tracked-run.ts";
@@ -95,7 +96,8 @@ export class RunReconciler implements UnplacedRunHandler {
     if (state.status === "queued") {
       if (!isOwner && !sweepers.forRun(record.spec.runId).isOrphaned(record, readStartMs))
         return this.#waitForOwner(tracked);
-      if (state.cancelRequested) return await this.#recordCancellation(tracked, record);
+      if (state.cancelRequested && !(await needsCleanup(saver, record)))
+        return await this.#recordCancellation(tracked, record);
       // A dispatch may still be in flight to a slow worker. The hand-off makes that attempt stale.
       if (reason === "lost" || reason === "silent") return await this.#handOff(tracked, record, reason);
       // The current attempt of an unassigned run was never dispatched, so it needs no hand-off.
@@ -134,7 +136,8 @@ export class RunReconciler implements UnplacedRunHandler {
 
   async #handOff(tracked: TrackedRun, record: RunRecord, reason: HandoffReason): Promise<void> {
     const { saver, coordinatorId, ports, metrics, auditWriter, onHandoff } = this.#options;
-    if (record.state.cancelRequested) return await this.#recordCancellation(tracked, record);
+    if (record.state.cancelRequested && !(await needsCleanup(saver, record)))
+      return await this.#recordCancellation(tracked, record);
     const next = handOff(record, coordinatorId, reason, ports.clock.wallMs());
     if (isPoison(next, record.spec.maxAttempts)) {
       const code = reason === "broken" ? tracked.lastErrorCode : undefined;

@@ -13,6 +13,7 @@ import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
 import { noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-id-attributes.ts";
 import { noSpan, noSpans, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
+import { callCleanupHandler } from "../cleanup/call-cleanup-handler.ts";
 import { runAttributes } from "../events/tracing-span-attributes.ts";
 import { NoopJournal } from "../persistence/checkpoint-journal.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
@@ -68,7 +69,8 @@ export async function runEphemeral(options: EphemeralRunOptions): Promise<Epheme
       ? noSpan
       : tracer.start("agentmatic.graph.run", runAttributes(identity, plan.name), parent, content);
   const spans = span.recording ? tracer : noSpans;
-  const deadline = options.deadlineMs;
+  const timeouts = [options.deadlineMs, options.settings.chainLimits?.timeoutMs].filter((ms) => ms !== undefined);
+  const deadline = timeouts.length > 0 ? Math.min(...timeouts) : undefined;
   const cancellation = new CancellationScope();
   const scope: RunScope = {
     ...identity,
@@ -110,7 +112,11 @@ export async function runEphemeral(options: EphemeralRunOptions): Promise<Epheme
   } catch (thrown) {
     const error = toRunError(plan, cancellation.stopped ? cancellation.reason : thrown);
     span.fail(error);
-    throw error;
+    const { snapshot } = loop;
+    if (!plan.cleanup || snapshot.checkpointId === "") throw error;
+    const status = cancellation.stopped && error.code === "Cancelled" ? "cancelled" : "failed";
+    cancellation.stop(runEndedError);
+    throw await callCleanupHandler(plan, scope, { id: runId, status, error, snapshot, pendingWrites: [] });
   } finally {
     removeAbortListener?.();
     cancelDeadline?.();

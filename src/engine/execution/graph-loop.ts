@@ -35,7 +35,7 @@ import { emptyResult, type TaskOutcome, type TaskResult } from "../tasks/task-re
 import type { Waiter } from "./cancellation-scope.ts";
 import { EventLoopYielder } from "./event-loop-yielder.ts";
 import { InfrastructureError } from "./infrastructure-error.ts";
-import { stepLimitError } from "./run-limit-errors.ts";
+import { chainStepLimitError, stepLimitError } from "./run-limit-errors.ts";
 import type { RunScope, TaskLocation } from "./run-scope-types.ts";
 import { Superstep, type SuperstepOptions, type SuperstepResult } from "./superstep.ts";
 
@@ -74,6 +74,8 @@ export class GraphLoop implements Waiter {
   #pendingWrites: readonly TaskWrites[] = [];
   /** The supersteps that this run has taken in this graph, across all attempts. */
   #stepsTaken = 0;
+  /** The supersteps that earlier runs of the chain took in this graph. */
+  #stepsTakenBefore = 0;
   /** Channels that changed since the last stored checkpoint. */
   #dirtyChannels: readonly string[] = [];
   /** Objects written since the last stored checkpoint. A node may write back an object that it mutated in place. */
@@ -125,7 +127,11 @@ export class GraphLoop implements Waiter {
     this.#dirtyChannels = changed;
     this.#storedId = checkpoint.checkpointId;
     this.#pendingWrites = dropOutdatedWrites(writes, outdated);
-    if (isSameRun) this.#stepsTaken = decodeBody(checkpoint).taken;
+    if (isSameRun || snapshot.next.length + snapshot.sends.length > 0) {
+      const { taken, takenBefore = 0 } = decodeBody(checkpoint);
+      if (isSameRun) this.#stepsTaken = taken;
+      this.#stepsTakenBefore = isSameRun ? takenBefore : takenBefore + taken;
+    }
     this.#stateChanges?.load(readCheckpointWrites(checkpoint, snapshot.values));
     this.#applyCommands(readPendingCommands(this.#plan, checkpoint.checkpointId, writes));
   }
@@ -179,6 +185,7 @@ export class GraphLoop implements Waiter {
   }
 
   async commitInput(result: TaskResult, keep: boolean): Promise<LoopResult | undefined> {
+    this.#stepsTakenBefore = 0;
     const finished = keep ? this.completedTasks() : [];
     this.#pendingWrites = [];
     // A node may pass a subgraph an object from an earlier invocation that it has mutated in place.
@@ -238,8 +245,7 @@ export class GraphLoop implements Waiter {
     for (;;) {
       const tasks = planTasks(this.#plan, this.#snapshot, this.#ns);
       if (tasks.length === 0) return await this.#stop("succeeded", []);
-      if (this.#stepsTaken >= effectiveMaxSteps(this.#plan, scope))
-        throw stepLimitError(this.#plan, this.#stepsTaken, tasks);
+      this.#checkStepLimits(tasks);
       if (scope.draining()) {
         await scope.journal.flush();
         throw new InfrastructureError(new AgentmaticError("Unavailable", "the worker is draining"));
@@ -266,6 +272,14 @@ export class GraphLoop implements Waiter {
       stopTimer?.();
       if (loopResult) return loopResult;
     }
+  }
+
+  #checkStepLimits(tasks: readonly Task[]): void {
+    const taken = this.#stepsTaken;
+    if (taken >= effectiveMaxSteps(this.#plan, this.#scope)) throw stepLimitError(this.#plan, taken, tasks);
+    const chainLimit = this.#scope.settings.chainLimits?.maxSteps;
+    const total = this.#stepsTakenBefore + taken;
+    if (chainLimit !== undefined && total >= chainLimit) throw chainStepLimitError(this.#plan, total);
   }
 
   #completeSuperstep(result: SuperstepResult): Promise<LoopResult | undefined> {
@@ -357,9 +371,10 @@ export class GraphLoop implements Waiter {
   /** Stops the graph without a new checkpoint. Interrupts are stored as pending writes on the current one. */
   async #stop(
     status: LoopResult["status"],
-    interrupts: readonly Interrupt[],
+    raised: readonly Interrupt[],
     writes: readonly TaskWrites[] = [],
   ): Promise<LoopResult> {
+    const interrupts = (this.isRoot && this.#scope.waits?.withExpiry(raised)) || raised;
     const waits = interrupts.some(({ wait }) => wait) ? this.#scope.waits : undefined;
     if (this.isRoot) await this.finish(status, undefined, waits ? await waits.setTimers(writes) : writes);
     else if (writes.length > 0) await this.#scope.journal.save(writes);
@@ -398,6 +413,7 @@ export class GraphLoop implements Waiter {
       source,
       asNode,
       taken,
+      takenBefore: this.#stepsTakenBefore || undefined,
       updates: toStoredUpdates(this.#plan, snapshot.values, outcomes),
       caller: this.#invocation,
       atMs: this.#scope.ports.clock.wallMs(),

@@ -21,6 +21,8 @@ export interface GraphRuntime {
   readonly output: Values;
   /** Runs the graph until it completes or is interrupted, and finishes the run in the store. */
   run(): Promise<LoopResult>;
+  /** Calls the graph's cleanup handler before `abort`, and returns the error to finish the run with. */
+  cleanUp?(status: "failed" | "cancelled", error: AgentmaticError): Promise<AgentmaticError>;
   /** Finishes the run in the store after `run` has thrown, or if it was never called. */
   abort(status: "failed" | "cancelled", error: AgentmaticError): Promise<void>;
 }

@@ -1,9 +1,15 @@
 /** Applies a run's input, resume values or state update to its thread, and then starts the superstep loop. */
 
+import { withWrites } from "../../checkpoint/apply-commit-to-checkpoint.ts";
+import { decodeBody } from "../../checkpoint/checkpoint-body.ts";
 import { openInterrupts, pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
-import { AgentmaticError } from "../../errors.ts";
+import { AgentmaticError, errorValue } from "../../errors.ts";
+import { isAnswerRejection, isHeldRun } from "../../run/chain-links.ts";
 import { findRollback, interruptsLiveRun } from "../../run/lifecycle/multitask-strategies.ts";
+import { hasDelivered } from "../../waits/chain/answer-binding.ts";
+import { wakeInputOf } from "../../waits/wake-run-request.ts";
+import { DurableCleanup } from "../cleanup/durable-cleanup.ts";
 import { remapInterruptsAfterUpdate } from "../interrupts/resume-after-update.ts";
 import {
   buildForkWrites,
@@ -24,7 +30,10 @@ import { formatCheckpointId, type Snapshot } from "../state/in-memory-snapshot.t
 import { commandToInput, prepareCommandWrites } from "../state/prepare-input-command.ts";
 import { selectOutput } from "../state/select-graph-output.ts";
 import { parseStateUpdate } from "../state/state-update-request.ts";
+import { inputToUpdates, validateInput } from "../state/validate-updates.ts";
 import type { DurableWaitManager } from "../waits/durable-wait-manager.ts";
+import { holdIfWaiting } from "../waits/hold-input.ts";
+import { runEndedError } from "./cancellation-scope.ts";
 import { GraphLoop, type LoopResult } from "./graph-loop.ts";
 import type { GraphRuntime, RuntimeContext } from "./graph-runtime-interface.ts";
 import { asInfrastructureCall } from "./infrastructure-error.ts";
@@ -37,6 +46,10 @@ export class NativeRuntime implements GraphRuntime {
   readonly #waits: DurableWaitManager;
   readonly #resumeValues: Map<string, unknown>;
   readonly #approvals: Map<string, boolean>;
+  readonly #cleanup: DurableCleanup | undefined;
+  /** Whether the run's input or resume values were accepted. */
+  #hasBegun = false;
+  #isOvertaken = false;
 
   /** The runtime fills `resumeValues` and `approvals`, which tasks read through the scope. */
   constructor(context: RuntimeContext, resumeValues: Map<string, unknown>, approvals: Map<string, boolean>) {
@@ -47,6 +60,7 @@ export class NativeRuntime implements GraphRuntime {
     this.#loop = new GraphLoop({ scope, plan, ns: "", trace: scope.trace });
     this.#resumeValues = resumeValues;
     this.#approvals = approvals;
+    this.#cleanup = plan.cleanup && new DurableCleanup(plan, scope);
   }
 
   get snapshot(): Snapshot {
@@ -58,11 +72,44 @@ export class NativeRuntime implements GraphRuntime {
   }
 
   async run(): Promise<LoopResult> {
-    return (await this.#begin()) ?? (await this.#loop.run());
+    const early = await this.#begin();
+    this.#hasBegun = true;
+    const result = early ?? (await this.#loop.run());
+    await this.#waits.deleteUnusedTimer();
+    return result;
   }
 
-  abort(status: "failed" | "cancelled", error: AgentmaticError): Promise<void> {
-    return this.#loop.finish(status, error, this.#waits.omitStoredWaits(this.#loop.unsavedWrites));
+  async cleanUp(status: "failed" | "cancelled", error: AgentmaticError): Promise<AgentmaticError> {
+    const { journal, cancellation } = this.#scope;
+    const wasStopped = cancellation.stopped;
+    // Tasks that are still running must not acquire anything after the cleanup.
+    cancellation.stop(runEndedError);
+    await journal.flush();
+    const head = await journal.load("");
+    if (!this.#cleanup || !head || !(await this.#endsWork(head, error, wasStopped))) return error;
+    return await this.#cleanup.afterAbort(withWrites(head, this.#loop.unsavedWrites), status, error);
+  }
+
+  async abort(status: "failed" | "cancelled", error: AgentmaticError): Promise<void> {
+    await this.#loop.finish(status, error, this.#waits.omitStoredWaits(this.#loop.unsavedWrites));
+    await this.#waits.deleteUnusedTimer();
+  }
+
+  /** False for a run that leaves the thread's work as it was, such as rejected input or an invalid answer. */
+  async #endsWork(head: StoredCheckpoint, error: AgentmaticError, wasStopped: boolean): Promise<boolean> {
+    const { saver, claim } = this.#context;
+    const { spec } = claim.record;
+    if (head.checkpoint.runId === spec.runId) return spec.kind !== "update";
+    if (this.#cleanup?.hasStarted(head)) return true;
+    if (spec.kind !== "resume" || this.#isOvertaken) return false;
+    if (this.#hasBegun) return !isAnswerRejection(errorValue(error));
+    const wake = wakeInputOf(spec);
+    // An answer that is withdrawn before it starts leaves its question open.
+    if (!wake) return wasStopped && (hasDelivered(head, spec.runId) || spec.chain?.link !== "answer");
+    const paused = await asInfrastructureCall(retryStoreCall(this.#scope.ports, () => saver.getRun(wake.after)));
+    if (!paused || isHeldRun(paused)) return false;
+    const pausedAt = paused.state.outcome?.checkpointId ?? head.checkpoint.checkpointId;
+    return pausedAt === head.checkpoint.checkpointId || decodeBody(head.checkpoint).source === "update";
   }
 
   /** Loads the thread and applies the run's input. Returns a result if the run needs no superstep. */
@@ -92,20 +139,43 @@ export class NativeRuntime implements GraphRuntime {
         `thread ${spec.threadId}: checkpoint ${from} was not found; it may have been pruned`,
       );
     this.#loop.initialize();
+    const head = from === claim.head.checkpointId ? stored : undefined;
+    if (!continuing && spec.kind !== "resume" && (await this.#holdIfWaiting(head))) {
+      await this.#loop.finish("interrupted");
+      return { status: "interrupted", interrupts: [] };
+    }
     if (stored) {
       this.#loop.load(stored, continuing);
       this.#indexResumeValues(stored.writes);
+      this.#cleanup?.throwIfStarted(stored);
     }
     if (continuing) return undefined;
-    if (stored?.writes.length && spec.kind !== "resume" && from === claim.head.checkpointId)
-      await this.#waits.checkNotWaiting(stored);
     if (spec.kind === "input") {
+      if (head && this.#cleanup) await this.#cleanUpReplacedWork(this.#cleanup, head);
       // A fork ignores the checkpoint's completed tasks, which belong to the original branch.
       const keepsCompleted =
         from === claim.head.checkpointId && this.#context.plan.channels.get("messages")?.keepsFinished;
       return await this.#loop.acceptInput(this.#context.input(), keepsCompleted || interruptsLiveRun(spec));
     }
     return spec.kind === "resume" ? await this.#resume(stored, rolledBack !== undefined) : await this.#update(stored);
+  }
+
+  /** `head` is undefined if the run starts from an earlier checkpoint, which discards a wait unless the run was queued. */
+  async #holdIfWaiting(head: StoredCheckpoint | undefined): Promise<boolean> {
+    const { saver, claim } = this.#context;
+    const { spec } = claim.record;
+    const current = head ?? (spec.holdable ? await this.#scope.journal.load("") : undefined);
+    return await holdIfWaiting(saver, spec, current, this.#scope);
+  }
+
+  async #cleanUpReplacedWork(cleanup: DurableCleanup, head: StoredCheckpoint): Promise<void> {
+    const { plan, input } = this.#context;
+    const { next, sends, source } = decodeBody(head.checkpoint);
+    // A thread that was only seeded by `updateState` has scheduled tasks but no work.
+    if (next.length + sends.length === 0 || (source === "update" && head.writes.length === 0)) return;
+    // Invalid input replaces nothing.
+    await validateInput(plan, inputToUpdates(plan, input()));
+    await cleanup.beforeInput(head);
   }
 
   async #resume(stored: StoredCheckpoint | undefined, rolledBack: boolean): Promise<LoopResult | undefined> {
@@ -123,6 +193,7 @@ export class NativeRuntime implements GraphRuntime {
       );
     }
     if (this.#waits.isObsoleteWake(stored, request.wake)) {
+      this.#isOvertaken = true;
       this.#scope.cancellation.cancel();
       this.#scope.cancellation.throwIfStopped();
     }
@@ -155,6 +226,7 @@ export class NativeRuntime implements GraphRuntime {
       this.#loop.addPendingWrites(writes, command?.commands);
       this.#indexResumeValues(writes);
     }
+    if (this.#cleanup) await this.#cleanup.beforeResume(stored);
     const endedWaits = await this.#waits.endDueWaits(stored, writes);
     this.#loop.addPendingWrites(endedWaits, []);
     this.#indexResumeValues(endedWaits);

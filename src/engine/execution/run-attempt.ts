@@ -11,10 +11,12 @@ import type { Documents } from "../../policy/rate-limit/shared-limit.ts";
 import type { Ports } from "../../ports.ts";
 import { exemptFromGuard, installOutboundGuard } from "../../residency/outbound/outbound-guard.ts";
 import type { Zones } from "../../residency/zones.ts";
+import { submittedRunId } from "../../run/chain-links.ts";
 import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
 import { ownerOf } from "../../run/owner.ts";
+import { chainExpiryMs } from "../../run/request/chain-limits.ts";
 import { type RunSettings, readSettings } from "../../run/request/run-settings.ts";
 import { isTerminal, type ResidencyRule, type TraceContext } from "../../run/run-record.ts";
 import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
@@ -30,6 +32,7 @@ import { openJournal } from "../persistence/buffered-journals.ts";
 import type { StoreJournal } from "../persistence/checkpoint-journal.ts";
 import type { HeldLease } from "../persistence/lease-keeper.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
+import { blankSnapshot } from "../state/in-memory-snapshot.ts";
 import { SubgraphRunner } from "../subgraphs/subgraph-runner.ts";
 import { toRunError } from "../tasks/control-flow-exceptions.ts";
 import { DurableWaitManager } from "../waits/durable-wait-manager.ts";
@@ -38,7 +41,7 @@ import { type AmbientRunOptions, enterAmbientRun } from "./enter-ambient-run.ts"
 import { type GraphRuntime, isHostedPlan } from "./graph-runtime-interface.ts";
 import { asInfrastructureCall, InfrastructureError, recoverableCodes } from "./infrastructure-error.ts";
 import { NativeRuntime } from "./native-graph-runtime.ts";
-import { deadlineError } from "./run-limit-errors.ts";
+import { chainTimeoutError, deadlineError } from "./run-limit-errors.ts";
 import type { RunScope } from "./run-scope-types.ts";
 import { readSubmittedToolManifest, toolsDiffer } from "./submitted-tool-manifest.ts";
 
@@ -146,6 +149,7 @@ class RunAttempt {
       attempt: identity.attempt,
       epoch: identity.epoch,
       ticket: claim.record.ticket,
+      submittedRunId: submittedRunId(spec),
       ...ownerOf(claim.record.spec),
       maxSteps: maxSteps || plan.maxSteps,
       maxStepsPlan: plan,
@@ -158,7 +162,7 @@ class RunAttempt {
       checkLease: createLeaseCheck(lease, cancellation),
       draining: options.draining,
       saver: options.saver,
-      waits: new DurableWaitManager(options.saver, spec, this.#journal, ports),
+      waits: new DurableWaitManager(options.saver, spec, this.#journal, ports, chainExpiryMs(spec, this.#settings)),
       documents: options.documents,
       residency,
       zones: options.zones,
@@ -260,21 +264,21 @@ class RunAttempt {
     return openJournal(durability, options, (thrown) => this.#cancellation.stop(thrown));
   }
 
-  /**
-   * Starts the deadline timer and returns the deadline in monotonic time. The timeout counts from the run's admission.
-   */
+  /** Enforces the earlier of the run's timeout and its chain's, and returns that deadline in monotonic time. */
   #startDeadlineTimer(): number | undefined {
-    const { ports, claim, untilMs } = this.#options;
+    const { plan, ports, claim, untilMs } = this.#options;
     const { clock } = ports;
-    const { deadlineMs, createdAtMs } = claim.record.spec;
-    if (deadlineMs === undefined) return undefined;
-    const remainingMs = Math.max(
-      0,
-      untilMs === undefined ? createdAtMs + deadlineMs - clock.wallMs() : untilMs - clock.monotonicMs(),
-    );
-    this.#cancelDeadline = ports.timers.after(remainingMs, () =>
-      this.#cancellation.stop(deadlineError(this.#options.plan, deadlineMs, this.#runtime.snapshot)),
-    );
+    const { deadlineMs = Number.POSITIVE_INFINITY, createdAtMs } = claim.record.spec;
+    const expiryMs = chainExpiryMs(claim.record.spec, this.#settings) ?? Number.POSITIVE_INFINITY;
+    if (!Number.isFinite(Math.min(deadlineMs, expiryMs))) return undefined;
+    const runMs = untilMs === undefined ? createdAtMs + deadlineMs - clock.wallMs() : untilMs - clock.monotonicMs();
+    // The process that admitted a wake run for the expiry may have a clock that is ahead of this one.
+    const chainMs = expiryMs - Math.max(createdAtMs, clock.wallMs());
+    const expire = (snapshot = this.#runtime.snapshot) =>
+      this.#cancellation.stop(chainMs <= runMs ? chainTimeoutError(plan) : deadlineError(plan, deadlineMs, snapshot));
+    const remainingMs = Math.max(0, Math.min(runMs, chainMs));
+    if (remainingMs === 0) expire(blankSnapshot);
+    else this.#cancelDeadline = ports.timers.after(remainingMs, () => expire());
     return clock.monotonicMs() + remainingMs;
   }
 
@@ -293,8 +297,9 @@ class RunAttempt {
   }
 
   async #finish(status: "failed" | "cancelled", thrown: AgentmaticError): Promise<RunEnd> {
-    const error = addCorrelationId(thrown, this.#scope.correlationId);
+    let error = addCorrelationId(thrown, this.#scope.correlationId);
     try {
+      if (this.#options.plan.cleanup) error = (await this.#runtime.cleanUp?.(status, error)) ?? error;
       await this.#runtime.abort(status, error);
     } catch (finishError) {
       if (finishError instanceof InfrastructureError && AgentmaticError.is(finishError.error, ...recoverableCodes))

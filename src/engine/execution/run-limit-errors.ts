@@ -25,6 +25,16 @@ export function deadlineError(plan: Plan, limitMs: number, { next, sends }: Snap
   return new AgentmaticError("DeadlineExceeded", text, { details: { graph: plan.name, node: scheduled[0] ?? "" } });
 }
 
+export function chainTimeoutError(plan: Plan): AgentmaticError {
+  const text = `graph "${plan.name}": the work did not end within chainLimits.timeoutMs of its submission; resume it with a higher limit to continue`;
+  return new AgentmaticError("DeadlineExceeded", text, { details: { graph: plan.name, limit: "chain" } });
+}
+
+export function chainStepLimitError(plan: Plan, taken: number): AgentmaticError {
+  const text = `graph "${plan.name}": the work took ${taken} supersteps without finishing. Add a stop condition or raise chainLimits.maxSteps.`;
+  return new AgentmaticError("StepLimit", text, { details: { graph: plan.name, limit: "chain" } });
+}
+
 /** Returns the cycle of unconditional edges through `start`, if no edge leaves that cycle. */
 function findCycle(plan: Plan, start: string): readonly string[] | undefined {
   const path: string[] = [];

@@ -22,6 +22,8 @@ import type { CancellationScope } from "./cancellation-scope.ts";
 
 export interface RunScope extends Owned {
   readonly runId: string;
+  /** The ID of the chain's first run. Absent if the graph has no checkpointer. */
+  readonly submittedRunId?: string;
   readonly threadId: string;
   readonly correlationId: string;
   readonly attempt: number;

@@ -58,6 +58,7 @@ export interface CheckpointFields {
   readonly source: CheckpointSource;
   readonly asNode?: string | undefined;
   readonly taken: number;
+  readonly takenBefore?: number | undefined;
   readonly updates: readonly StoredUpdate[];
   readonly caller: SubgraphInvocation | undefined;
   readonly atMs: number;
@@ -119,6 +120,7 @@ export class CheckpointBuilder {
       preserved,
       held: snapshot.held,
       taken,
+      takenBefore: fields.takenBefore,
       next,
       sends: omitUntrackedFromSends(this.#plan, sends),
       joins,

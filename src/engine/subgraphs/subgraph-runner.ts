@@ -113,6 +113,10 @@ export class SubgraphRunner {
     const scope: RunScope = request.state === "none" ? { ...request.scope, journal: new NoopJournal() } : request.scope;
     const { plan } = request;
     const { journal, cancellation } = scope;
+    if (plan.cleanup) {
+      const text = `graph "${plan.name}": a subgraph cannot have a cleanup handler; set cleanup on the root graph`;
+      throw new AgentmaticError("Unsupported", text, { details: { field: "cleanup" } });
+    }
     if (request.ns.split("|").length > maxDepth) {
       throw new AgentmaticError(
         "ResourceExhausted",

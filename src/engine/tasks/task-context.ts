@@ -8,6 +8,7 @@ import type { RacingContext } from "../../graph/nodes/race-waits.ts";
 import type { TimeoutScope } from "../../policy/timeout.ts";
 import { checkOutboundCall } from "../../residency/check-outbound-call.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
+import type { ChainLimits } from "../../run/request/chain-limits.ts";
 import type { TraceContext } from "../../run/run-record.ts";
 import { noSpan, noSpans } from "../../telemetry/tracing/tracing-interface.ts";
 import { createEvent } from "../events/stream-events.ts";
@@ -177,6 +178,12 @@ export class TaskContext implements NodeContext {
   }
   get race(): RacingContext["race"] {
     return (waits) => this.#attempt.wait((nextSite) => raceDurably(waits, nextSite));
+  }
+  get submittedRunId(): string | undefined {
+    return this.#options.scope.submittedRunId;
+  }
+  get chainLimits(): ChainLimits | undefined {
+    return this.#options.scope.settings.chainLimits;
   }
   get host(): WorkerAccess | undefined {
     const { saver, draining, residency, ticket } = this.#options.scope;

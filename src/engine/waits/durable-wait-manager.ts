@@ -5,8 +5,10 @@
 import { withWrites } from "../../checkpoint/apply-commit-to-checkpoint.ts";
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import {
+  type OpenInterrupt,
   readInterrupts,
   readResumeValues,
+  type StoredInterrupt,
   type StoredResumeValue,
   type Wait,
 } from "../../checkpoint/decode-stored-interrupts.ts";
@@ -17,17 +19,18 @@ import { wakeRunId } from "../../run/chain-links.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import { writeDocument } from "../../run/store/collections.ts";
 import { encodeTimer } from "../../run/store/timer-documents.ts";
+import { deleteCancelledTimer, deleteUnusedTimer } from "../../waits/delete-unused-timer.ts";
 import {
   awaitsSignal,
   type EndedWait,
-  earliestWakeMs,
+  earliestDueMs,
   pendingWaits,
   raisedWaits,
   selectEndedWaits,
+  type WaitInterrupt,
 } from "../../waits/pending-waits.ts";
-import { readActiveWaits } from "../../waits/read-wait-status.ts";
 import { SignalInbox } from "../../waits/signal-inbox.ts";
-import type { WakeInput } from "../../waits/wake-run-request.ts";
+import { type WakeInput, wakeInputOf } from "../../waits/wake-run-request.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import { earlierResumeValues } from "../interrupts/resume-values.ts";
 import { isApprovalRequest } from "../interrupts/tool-approval-positions.ts";
@@ -45,8 +48,13 @@ export class DurableWaitManager {
   readonly #journal: Journal;
   readonly #ports: Ports;
   readonly #stored: Map<string, StoredWait> = new Map();
+  /** The waits of earlier runs, whose timer this run may make unnecessary. */
+  readonly #inherited: WaitInterrupt[] = [];
+  readonly #expiresAtMs: number | undefined;
 
-  constructor(saver: Saver, spec: RunSpec, journal: Journal, ports: Ports) {
+  /** `expiresAtMs` is when the chain times out. */
+  constructor(saver: Saver, spec: RunSpec, journal: Journal, ports: Ports, expiresAtMs?: number) {
+    this.#expiresAtMs = expiresAtMs;
     this.#saver = saver;
     this.#spec = spec;
     this.#journal = journal;
@@ -60,22 +68,14 @@ export class DurableWaitManager {
 
   /** Makes the waits in these writes available to `find`. */
   index(writes: readonly TaskWrites[]): void {
-    for (const { id, wait } of raisedWaits({ writes })) this.#stored.set(id, { wait, timedOut: false });
+    for (const raised of raisedWaits({ writes })) {
+      // This run may have a different timeout.
+      const { expiresAtMs: _earlier, ...wait } = raised.wait;
+      this.#stored.set(raised.id, { wait, timedOut: false });
+      this.#inherited.push(raised);
+    }
     for (const { id, wait, signalId } of resumeValuesIn(writes))
       if (wait) this.#stored.set(id, { wait, timedOut: signalId === undefined });
-  }
-
-  /** Throws `ThreadBusy` if this run's input or state update would silently discard a wait. */
-  async checkNotWaiting(head: StoredCheckpoint): Promise<void> {
-    const { kind, threadId, displaces } = this.#spec;
-    if (displaces) return;
-    const active = await this.#callStore(() => readActiveWaits(this.#saver, threadId, head));
-    // New input replaces an unanswered interrupt whether or not it has a deadline.
-    const blocking = active.find(({ wait }) => kind === "update" || wait.kind !== "deadline");
-    if (!blocking) return;
-    const fix = kind === "update" ? "invoke it with new Command({ update })" : 'pass whenBusy: "interrupt"';
-    const text = `Thread ${threadId} is waiting in node "${blocking.node}". Cancel run ${blocking.owner}, or ${fix}.`;
-    throw new AgentmaticError("ThreadBusy", text, { details: { waiting: blocking.wait.kind } });
   }
 
   /** Whether this is a wake run that must not continue the graph: a cancellation, or one that another run overtook. */
@@ -123,19 +123,38 @@ export class DurableWaitManager {
    * timers are stored first: one without a wait is harmless, but a wait without one would never end.
    */
   async setTimers(writes: readonly TaskWrites[]): Promise<readonly TaskWrites[]> {
-    const { runId, threadId } = this.#spec;
-    const waits = raisedWaits({ writes });
+    const owner = this.#spec.runId;
+    const waits = writes.flatMap((write) => (write.kind === "interrupt" ? this.withExpiry(readInterrupts(write)) : []));
+    const dueMs = earliestDueMs(waits);
+    const timer = Number.isFinite(dueMs) && (await this.#setTimer(dueMs));
     // The immediate timer finds the signals that arrive before the final commit.
-    const times = [earliestWakeMs(waits), ...(awaitsSignal(waits) ? [this.#ports.clock.wallMs()] : [])];
-    for (const dueMs of times.filter(Number.isFinite)) {
-      const timer = encodeTimer({ dueMs, runId, threadId }, this.#ports.ids);
-      await this.#callStore(() => writeDocument(this.#saver, timer));
-    }
+    if (awaitsSignal(raisedWaits({ writes }))) await this.#setTimer(this.#ports.clock.wallMs());
+    const own = (raised: StoredInterrupt) => (raised.wait ? { ...raised, owner, ...(timer && { timer }) } : raised);
     return writes.map((write) => {
       if (write.kind !== "interrupt") return write;
-      const owned = readInterrupts(write).map((raised) => (raised.wait ? { ...raised, owner: runId } : raised));
-      return { ...write, data: encodeValue(owned, "interrupt") };
+      return { ...write, data: encodeValue(this.withExpiry(readInterrupts(write)).map(own), "interrupt") };
     });
+  }
+
+  /** Turns every interrupt into a wait if the chain has a timeout, so that a timer enforces it. */
+  withExpiry<T extends OpenInterrupt>(interrupts: readonly T[]): readonly T[] {
+    const expiresAtMs = this.#expiresAtMs;
+    if (expiresAtMs === undefined) return interrupts;
+    return interrupts.map((raised) => ({ ...raised, wait: { kind: "deadline", ...raised.wait, expiresAtMs } }));
+  }
+
+  /** Call this after the run's final commit. Never rejects. */
+  async deleteUnusedTimer(): Promise<void> {
+    // A cancellation ends without having loaded the thread.
+    if (wakeInputOf(this.#spec)?.cancel) await deleteCancelledTimer(this.#saver, this.#spec.threadId, this.#ports);
+    else if (this.#inherited.length > 0) await deleteUnusedTimer(this.#saver, this.#inherited, this.#ports);
+  }
+
+  async #setTimer(dueMs: number): Promise<StoredInterrupt["timer"]> {
+    const { runId, threadId } = this.#spec;
+    const timer = encodeTimer({ dueMs, runId, threadId }, this.#ports.ids);
+    await this.#callStore(() => writeDocument(this.#saver, timer));
+    return { key: timer.key, version: timer.version };
   }
 
   /** Leaves out a failed run's copies of waits that are already stored, so that these keep their owner and its timer. */

@@ -64,6 +64,7 @@ export function compilePlan(drafted: Draft, options: CompileOptions): Plan {
     ...(output ? { output: output.names } : {}),
     ...(input?.schema ? { inputSchema: input.schema } : {}),
     ...(contextSchema ? { contextSchema } : {}),
+    ...(options.cleanup ? { cleanup: options.cleanup } : {}),
     ...(migrate ? { migrate } : {}),
     ...(options.versionSalt ? { versionSalt: options.versionSalt } : {}),
     ...(cache ? { cache } : {}),
@@ -179,7 +180,7 @@ function checkOptions(options: CompileOptions): void {
     if (value !== undefined && value !== "*" && !Array.isArray(value))
       throw invalid(field, "must be a list of node names");
   }
-  for (const field of ["interruptBeforeWhen", "interruptAfterWhen", "migrate"] as const) {
+  for (const field of ["interruptBeforeWhen", "interruptAfterWhen", "migrate", "cleanup"] as const) {
     if (options[field] !== undefined && typeof options[field] !== "function")
       throw invalid(field, "must be a function");
   }

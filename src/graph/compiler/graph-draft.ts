@@ -5,7 +5,15 @@ import type { BreakerPolicy } from "../../policy/circuit-breaker.ts";
 import type { LimitPolicy } from "../../policy/rate-limit/limit-policy.ts";
 import type { RetryPolicy } from "../../policy/retry.ts";
 import type { TimeoutPolicy } from "../../policy/timeout.ts";
-import type { Branch, ErrorHandler, Migrate, NodeFunction, Predicate, Subgraph } from "../execution-plan.ts";
+import type {
+  Branch,
+  CleanupHandler,
+  ErrorHandler,
+  Migrate,
+  NodeFunction,
+  Predicate,
+  Subgraph,
+} from "../execution-plan.ts";
 import type { StandardSchema } from "../standard-schema.ts";
 import type { ChannelSpec } from "../state/channels.ts";
 import type { StateSubset } from "../state/parse-state-definition.ts";
@@ -34,6 +42,8 @@ export interface CompileOptions {
   fanOutMax?: number;
   /** Converts state that was saved by another version of the graph. */
   migrate?: Migrate;
+  /** Called once when a run fails, times out or is cancelled, even during a wait. A subgraph cannot have one. */
+  cleanup?: CleanupHandler;
   /** Stores the results of nodes that have a cache policy. Defaults to an in-memory cache. */
   cache?: Cache;
   /** The zones or regions that runs must stay in, such as `"eu"`. Callers may restrict this further. */

@@ -39,6 +39,7 @@ const whenBusyNumbers: Readonly<Record<WhenBusy, WireWhenBusy>> = {
   enqueue: WireWhenBusy.ENQUEUE,
   interrupt: WireWhenBusy.INTERRUPT,
   rollback: WireWhenBusy.ROLLBACK,
+  wait: WireWhenBusy.WAIT,
 };
 
 const whenBusyNames = byNumber(whenBusyNumbers);

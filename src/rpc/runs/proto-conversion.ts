@@ -20,6 +20,7 @@ import type {
   WaitReason,
 } from "../../run/api/runs-api.ts";
 import { type DeliveryOptions, pickDelivery } from "../../run/events/delivery-options.ts";
+import { type ChainLimits, checkChainLimits } from "../../run/request/chain-limits.ts";
 import { checkOneOf } from "../../run/request/field-validators.ts";
 import { type CallerContext, normalizeRunContext } from "../../run/request/normalize-run-context.ts";
 import { normalizeScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
@@ -371,11 +372,14 @@ export function scheduleFromWire(path: string, message: wire.Schedule | undefine
 
 function settingsToWire(settings: RunSettings): wire.RunSettings {
   const { context, durability, maxConcurrency, budget, interruptBefore, interruptAfter, subgraphs } = settings;
+  // The message would drop a misspelled limit.
+  if (settings.chainLimits !== undefined) checkChainLimits(settings.chainLimits);
   return create(wire.RunSettingsSchema, {
     ...(context ? { context: objectToWire("settings.context", context) } : {}),
     durability: durability ?? "",
     maxConcurrency: maxConcurrency ?? 0,
     ...(budget ? { budget } : {}),
+    ...(settings.chainLimits ? { chainLimits: settings.chainLimits } : {}),
     interruptBefore: [...(interruptBefore ?? [])],
     interruptAfter: [...(interruptAfter ?? [])],
     subgraphs: subgraphs ?? false,
@@ -390,9 +394,18 @@ function settingsFromWire(settings: wire.RunSettings): RunSettings {
     ...(durability === "" ? {} : { durability: durability as Durability }),
     ...optionalNumber("maxConcurrency", maxConcurrency),
     ...(budget ? { budget: budgetFromWire(budget) } : {}),
+    ...(settings.chainLimits ? { chainLimits: chainLimitsFromWire(settings.chainLimits) } : {}),
     ...(interruptBefore.length > 0 ? { interruptBefore } : {}),
     ...(interruptAfter.length > 0 ? { interruptAfter } : {}),
     ...(subgraphs ? { subgraphs } : {}),
+  };
+}
+
+function chainLimitsFromWire({ timeoutMs, maxSteps, budget }: wire.ChainLimits): ChainLimits {
+  return {
+    ...(timeoutMs === undefined ? {} : { timeoutMs }),
+    ...(maxSteps === undefined ? {} : { maxSteps }),
+    ...(budget ? { budget: budgetFromWire(budget) } : {}),
   };
 }
 

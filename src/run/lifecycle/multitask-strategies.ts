@@ -27,14 +27,17 @@ export type AdmissionRequest = Omit<Admission, "whenBusy"> & { readonly whenBusy
 
 /** Admits a run under any `whenBusy` strategy. Throws `Conflict` if the thread's runs keep changing. */
 export function admitRun(store: RunStore, request: AdmissionRequest): Promise<Admitted> {
-  return isStoreStrategy(request)
-    ? store.admit(request)
-    : admitDisplacing(store, request, request.whenBusy as "interrupt" | "rollback");
-}
-
-/** Whether the store implements the strategy itself. */
-function isStoreStrategy<A extends AdmissionRequest>(request: A): request is A & Admission {
-  return request.whenBusy === "reject" || request.whenBusy === "enqueue";
+  const { spec, whenBusy } = request;
+  if (whenBusy === "interrupt" || whenBusy === "rollback") return admitDisplacing(store, request, whenBusy);
+  if (whenBusy === "reject") return store.admit({ ...request, whenBusy });
+  if (spec.kind !== "input") return store.admit({ ...request, whenBusy: "enqueue" });
+  const enqueue = () => store.admit({ ...request, spec: { ...spec, holdable: true }, whenBusy: "enqueue" });
+  if (whenBusy === "wait") return enqueue();
+  // Only the store can tell whether the run has to queue, and its record must say so from the start.
+  return store.admit({ ...request, whenBusy: "reject" }).catch((thrown: unknown) => {
+    if (AgentmaticError.is(thrown, "ThreadBusy")) return enqueue();
+    throw thrown;
+  });
 }
 
 async function admitDisplacing(

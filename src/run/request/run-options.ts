@@ -46,6 +46,8 @@ export const runSettings: Readonly<Record<keyof RunSettings, Inheritance>> = {
   durability: "never",
   maxConcurrency: "after-pause",
   budget: "after-pause",
+  // A late answer must not revive work that has exceeded these.
+  chainLimits: "always",
   interruptBefore: "never",
   interruptAfter: "never",
   subgraphs: "never",

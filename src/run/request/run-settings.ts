@@ -1,5 +1,6 @@
 /** Per-run settings. They are stored in the run record, so every attempt uses the same ones. */
-import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
+import { AgentmaticError, invalid } from "../../errors.ts";
+import { type ChainLimits, checkChainLimits, checkRunBudget } from "./chain-limits.ts";
 import { checkCount, checkObject, isObject } from "./field-validators.ts";
 
 /**
@@ -13,6 +14,7 @@ export interface RunSettings {
   readonly durability?: Durability;
   readonly maxConcurrency?: number;
   readonly budget?: { readonly tokens?: number; readonly cost?: number };
+  readonly chainLimits?: ChainLimits;
   /** Nodes to pause before, in addition to the graph's own breakpoints. */
   readonly interruptBefore?: readonly string[];
   readonly interruptAfter?: readonly string[];
@@ -21,7 +23,6 @@ export interface RunSettings {
 }
 
 const concurrencyLimit = 100_000;
-export const budgetNames: OptionNames<NonNullable<RunSettings["budget"]>> = { tokens: true, cost: true };
 
 /** Throws `InvalidArgument`, naming the field. */
 export function checkSettings(settings: RunSettings): void {
@@ -40,15 +41,8 @@ export function checkSettings(settings: RunSettings): void {
     }
   }
   if (subgraphs !== undefined && typeof subgraphs !== "boolean") throw invalid("subgraphs", "must be true or false");
-  if (budget === undefined) return;
-  if (!isObject(budget)) throw invalid("budget", "must be an object with tokens or cost");
-  checkNames("budget.", budget, budgetNames);
-  for (const field of ["tokens", "cost"] as const) {
-    const value: unknown = budget[field];
-    if (value !== undefined && !(typeof value === "number" && Number.isFinite(value) && value >= 0)) {
-      throw invalid(`budget.${field}`, "must be a number of at least 0");
-    }
-  }
+  if (budget !== undefined) checkRunBudget("budget", budget);
+  if (settings.chainLimits !== undefined) checkChainLimits(settings.chainLimits);
 }
 
 /** Throws `DataLoss` if the stored value is not an object. */

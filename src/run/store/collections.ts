@@ -11,6 +11,7 @@ export type CollectionName =
   | "erasure"
   | "evidence"
   | "graph"
+  | "held"
   | "heldwebhook"
   | "item"
   | "limit"

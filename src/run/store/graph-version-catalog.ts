@@ -48,6 +48,8 @@ export interface CatalogEntry {
   readonly pinned: boolean;
   /** Set on the version of the worker that started last. After a rollback that is not the newest one. */
   readonly current?: true;
+  /** Set if the graph has a cleanup handler. */
+  readonly cleanup?: true;
   readonly residency?: ResidencyRule;
   /** The plan's `ToolManifest`, which only workers read. Absent if it is too large to record. */
   readonly tools?: object;

@@ -1,9 +1,10 @@
 import { ownersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
+import { sleep } from "../../ports.ts";
 import { deleteRunDocuments } from "../../records/delete-thread.ts";
 import { AuditRecordStore } from "../../residency/audit/audit-record-store.ts";
-import { wakeRunId } from "../../run/chain-links.ts";
+import { groupIntoChains, isHeldRun, linkKindOf, wakeRunId } from "../../run/chain-links.ts";
 import { isTerminal, type RunRecord, type RunSpec, type RunStatus } from "../../run/run-record.ts";
 import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
@@ -17,6 +18,8 @@ export type RunExpiryOptions = SweepOptions;
 
 /** Dead-lettered runs are not among these: they wait for an operator. */
 const expirableStatuses: readonly RunStatus[] = ["succeeded", "interrupted", "failed", "cancelled"];
+const busyRetryMs = 50;
+const maxBusyRetries = 40;
 const maxDeletionsPerSweep = 10_000;
 
 /**
@@ -24,8 +27,8 @@ const maxDeletionsPerSweep = 10_000;
  * unchanged.
  *
  * These runs are kept: each owner's newest run on a thread (`erase` finds a person's threads by it), dead-lettered
- * runs, runs with an undelivered webhook, the run that wrote the current state, and all runs of a thread that is busy or
- * waits for a human.
+ * runs, runs with an undelivered webhook, the run that wrote the current state, and the runs of a thread that is busy or
+ * paused, except for the wake runs in the middle of a chain.
  *
  * @example
  * const expiry = new RunExpiry(saver, { ttlMs: 30 * 24 * 60 * 60 * 1000 });
@@ -79,14 +82,21 @@ export class RunExpiry extends PeriodicSweep {
   async #findExpired(threadId: string, beforeMs: number): Promise<RunSpec[]> {
     const runs = await loadThreadRuns(this.#saver, threadId);
     const candidates = new Set(supersededRuns(runs));
-    const isBusy = runs.some(({ state }) => !isTerminal(state.status));
-    if (candidates.size === 0 || isBusy || (await awaitsResume(this.#saver, threadId, runs))) return [];
+    if (candidates.size === 0) return [];
+    const chains = groupIntoChains(runs);
+    const isBusy =
+      runs.some(({ state }) => !isTerminal(state.status)) || chains.some((chain) => isHeldRun(chain.at(-1)!));
+    const isInUse = isBusy || (await awaitsResume(this.#saver, threadId, runs));
+    const middleRuns = new Set(chains.flatMap(middleWakeRuns));
+    if (isInUse && middleRuns.size === 0) return [];
     // Forks and hosted graphs need the run that wrote the current state, which is not always the newest run.
     const current = await this.#saver.get(threadId, "");
     const neededRunIds = new Set(current ? [current.checkpoint.runId] : []);
     const expired: RunSpec[] = [];
     for (const run of runs.toReversed()) {
-      const mayExpire = candidates.has(run) && !neededRunIds.has(run.spec.runId);
+      const { runId } = run.spec;
+      const isUnused = middleRuns.has(run) ? runId !== current?.checkpoint.runId : !isInUse && !neededRunIds.has(runId);
+      const mayExpire = candidates.has(run) && isUnused;
       if (mayExpire && (await this.#hasExpired(run, beforeMs))) expired.push(run.spec);
       else neededRunIds.add(wakeRunId(run.spec.runId));
     }
@@ -97,7 +107,19 @@ export class RunExpiry extends PeriodicSweep {
   async #deleteRun(spec: RunSpec, claimIds: readonly string[]): Promise<void> {
     if (spec.residency) await new AuditRecordStore(this.#saver, this.ports).attribute(spec);
     await deleteRunDocuments(this.#saver, spec.runId);
-    for (const id of [...claimIds, spec.runId]) await this.#saver.deleteRun(id);
+    for (const id of [...claimIds, spec.runId]) await this.#deleteWhenIdle(id);
+  }
+
+  /** A thread in a loop of short sleeps is often busy. Giving up at once would let its runs pile up. */
+  async #deleteWhenIdle(runId: string): Promise<void> {
+    for (let retries = 0; ; retries++) {
+      try {
+        return await this.#saver.deleteRun(runId);
+      } catch (thrown) {
+        if (!AgentmaticError.is(thrown, "ThreadBusy") || retries === maxBusyRetries) throw thrown;
+        await sleep(this.ports.timers, busyRetryMs);
+      }
+    }
   }
 
   async #hasExpired({ spec, state }: RunRecord, beforeMs: number): Promise<boolean> {
@@ -117,4 +139,13 @@ function supersededRuns(runs: readonly RunRecord[]): RunRecord[] {
     for (const owner of ownersOf(spec)) seenOwners.add(JSON.stringify(owner));
     return index > 0 && seenOwners.size === seenBefore;
   });
+}
+
+/** A chain is followed from its first run, and woken or cancelled through its last two. */
+function middleWakeRuns(chain: readonly RunRecord[]): RunRecord[] {
+  return chain
+    .slice(1, -2)
+    .filter(
+      ({ spec, state }) => spec.kind === "resume" && linkKindOf(spec) === "wake" && state.status === "interrupted",
+    );
 }

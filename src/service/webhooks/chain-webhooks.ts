@@ -1,7 +1,7 @@
 /** Decides which runs of a chain are reported, so that the last webhook states the outcome of the work. */
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { Ports } from "../../ports.ts";
-import { linkKindOf } from "../../run/chain-links.ts";
+import { isHeldRun, linkKindOf } from "../../run/chain-links.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { type HeldWebhook, storeWebhook, type Webhook } from "../../run/store/webhook-documents.ts";
 import { readChain, readLatestRun, readNextRun } from "../../waits/chain/read-chain.ts";
@@ -25,7 +25,7 @@ export class ChainWebhooks {
   /** Says what to do with the webhook of a run that has ended. */
   async route(webhook: Webhook): Promise<WebhookRoute> {
     const run = await this.#saver.getRun(webhook.runId);
-    if (!run) return "drop";
+    if (!run || isHeldRun(run)) return "drop";
     const { createdAtMs, chain } = run.spec;
     const url = run.spec.webhook ?? ((webhook.createdAtMs ?? createdAtMs) === createdAtMs ? webhook.url : undefined);
     if (url === undefined) return "drop";

@@ -12,7 +12,8 @@ import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import { writeDocument } from "../../run/store/collections.ts";
 import { encodeTimer } from "../../run/store/timer-documents.ts";
-import { earliestWakeMs, type WaitInterrupt } from "../pending-waits.ts";
+import { deleteCancelledTimer } from "../delete-unused-timer.ts";
+import { earliestDueMs, earliestWakeMs, type WaitInterrupt } from "../pending-waits.ts";
 import { readWaitStatus, type WaitStatus } from "../read-wait-status.ts";
 import { virtualPollIntervalMs } from "../timer-scheduler.ts";
 import { buildWakeRequest } from "../wake-run-request.ts";
@@ -94,7 +95,10 @@ export class RunChain {
       const winner = AgentmaticError.is(thrown, "AlreadyExists") ? await saver.getRun(wakeRunId(runId)) : undefined;
       if (winner?.spec.threadId !== threadId) throw thrown;
     }
-    if (cancel) await cancelRun(wakeRunId(runId));
+    if (cancel) {
+      await cancelRun(wakeRunId(runId));
+      await deleteCancelledTimer(saver, threadId, this.#options.ports);
+    }
     this.notify(runId);
   }
 
@@ -165,7 +169,7 @@ export class RunChain {
     const delayMs = Math.min(
       timers.virtual ? virtualPollIntervalMs : maxCheckMs,
       minCheckMs + (clock.monotonicMs() - startedMs) / 10,
-      Math.max(0, earliestWakeMs(waits) - clock.wallMs()),
+      Math.max(0, earliestDueMs(waits) - clock.wallMs()),
     );
     await sleep(timers, Math.ceil(delayMs), signal).catch(() => undefined);
   }
@@ -178,6 +182,7 @@ function isTransient(thrown: unknown): boolean {
 
 /** Describes the wait that runs out first. */
 function describeWaits(waits: readonly WaitInterrupt[]): RunWait {
+  if (waits.length === 0) return { reason: "thread", message: "An earlier run on the thread is in a durable wait." };
   const earliestMs = earliestWakeMs(waits);
   const { wait, node } = waits.find((candidate) => candidate.wait.untilMs === earliestMs) ?? waits[0]!;
   const { kind, signal, untilMs } = wait;

@@ -39,6 +39,20 @@ const plan = new StateGraph({
   .addEdge(["nap", "listen"], "ask")
   .plan({ name: "waits" });
 
+/** Sleeps between two log entries, so that overlapping, repeated or lost jobs show in the log. */
+const jobs = new StateGraph({
+  job: Annotation<number>(),
+  log: Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] }),
+})
+  .addNode("open", ({ job }) => ({ log: [`open ${job}`] }))
+  .addNode("close", async ({ job }, ctx) => {
+    for (let naps = 0; naps < job % 3; naps++) await ctx.sleep(waitMs / 2);
+    return { log: [`close ${job}`] };
+  })
+  .addEdge(START, "open")
+  .addEdge("open", "close")
+  .plan({ name: "jobs" });
+
 class ChaoticCluster {
   readonly world: SimCluster;
   readonly #sim: Simulator;
@@ -79,7 +93,7 @@ class ChaoticCluster {
     this.#processes.set(name, proc);
     const shared = { saver: this.world.saver(proc), ports: proc.ports };
     if (addresses.includes(name)) {
-      const worker = new Worker({ ...shared, graphs: [plan], heartbeatMs: 500, leaseMs });
+      const worker = new Worker({ ...shared, graphs: [plan, jobs], heartbeatMs: 500, leaseMs });
       void this.#retry(async () => {
         if (proc.alive) await worker.start();
         if (proc.alive) this.world.endpoints.set(name, { endpoint: worker.endpoint, proc });
@@ -146,5 +160,27 @@ test.each(seeds)("every wait ends, and no signal is lost, repeated or reordered 
     expect([...received, ...unconsumed.map(({ payload }) => payload)]).toEqual(payloads);
     expect(sleptMs).toBeGreaterThanOrEqual(waitMs);
     expect(answer).toBe("expired");
+  }
+});
+
+test.each(seeds)("every run behind a sleep gets its turn, once and in order (seed %i)", async (seed) => {
+  const sim = new Simulator(generator(seed));
+  const cluster = new ChaoticCluster(sim);
+  const [threads, numbers] = [threadIds.slice(0, 2), [1, 2, 3, 4, 5]];
+  const clients = threads.map(async (threadId) => {
+    for (const job of numbers) {
+      const request = { graph: "jobs", threadId, runId: threadId + job, input: { job }, maxAttempts: 100 };
+      await cluster.call((api) => api.submit({ ...request, whenBusy: "wait" }));
+      await sim.sleep(sim.between(0, waitMs));
+    }
+  });
+  void Promise.all([cluster.runChaos(), ...clients]);
+  const outcomes = () => [...cluster.world.store.runs.values()].filter(({ state }) => state.status === "succeeded");
+  await sim.run(() => outcomes().length === threads.length * numbers.length, 400_000);
+
+  expect(sim.problems).toEqual([]);
+  for (const threadId of threads) {
+    const { values } = threadState((await cluster.world.open().get(threadId, ""))!, false);
+    expect(values).toMatchObject({ log: numbers.flatMap((job) => [`open ${job}`, `close ${job}`]) });
   }
 });

@@ -64,6 +64,8 @@ const reservedKey = /^(__pregel_|(thread_id|thread_ts|checkpoint_id|checkpoint_n
 
 export async function decodeRunSettings(run: RuntimeContext): Promise<HostedSettings> {
   const { runId, threadId, settings } = run.scope;
+  if (settings.chainLimits?.maxSteps !== undefined || settings.chainLimits?.budget)
+    throw invalid("chainLimits", "supports only timeoutMs for a LangGraph.js graph; remove maxSteps and budget");
   const client = hasPlainOptions(run) ? undefined : settings.context?.langgraph;
   const read =
     isObject(client) && Array.isArray(client.modes) ? await readClientSettings(client) : readPlainSettings(run);

@@ -1,0 +1,23 @@
+/** A coordinator ends a queued run by itself, unless a worker has to call the graph's cleanup handler first. */
+import type { Saver } from "../../checkpoint/saver.ts";
+import { currentGraph, type RunRecord } from "../../run/run-record.ts";
+import { storeOf } from "../../run/store/document-index.ts";
+import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
+import { indexOfVersion, readCatalog } from "../../run/store/graph-version-catalog.ts";
+
+/** Whether any node may have executed for this run, or for the work that it resumes. */
+export function hasBegunWork({ spec, state }: RunRecord): boolean {
+  return spec.kind === "resume" || (spec.kind === "input" && state.claimSeq !== null);
+}
+
+export async function needsCleanup(saver: Saver, record: RunRecord): Promise<boolean> {
+  if (!hasBegunWork(record)) return false;
+  const { name, version } = currentGraph(record);
+  try {
+    const catalog = await readCatalog(storeOf<Saver>(saver, record.spec.threadId), name);
+    return catalog[indexOfVersion(catalog, version)]?.cleanup === true;
+  } catch (thrown) {
+    if (isUnreadable(thrown)) return false;
+    throw thrown;
+  }
+}

@@ -1,0 +1,53 @@
+/** Decides, under the run's claim, what happens to input or a state update that finds its thread in a durable wait. */
+import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
+import { AgentmaticError } from "../../errors.ts";
+import { chainExpiryMs } from "../../run/request/chain-limits.ts";
+import type { RunSpec } from "../../run/run-record.ts";
+import { type HeldRun, HeldRunQueue, isAbandoned } from "../../waits/held/held-run-queue.ts";
+import type { WaitInterrupt } from "../../waits/pending-waits.ts";
+import { readBlockingWait } from "../../waits/read-wait-status.ts";
+import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
+import type { RunScope } from "../execution/run-scope-types.ts";
+import { retryStoreCall } from "../persistence/store-retry.ts";
+
+/**
+ * Returns true if the run has joined the thread's held runs, and must now end without a checkpoint.
+ *
+ * @throws `ThreadBusy` if it may not be held and would silently discard a wait.
+ */
+export async function holdIfWaiting(
+  saver: Saver,
+  spec: RunSpec,
+  head: StoredCheckpoint | undefined,
+  { ports, settings, cancellation }: RunScope,
+): Promise<boolean> {
+  const { runId, threadId, chain, createdAtMs, deadlineMs = Number.POSITIVE_INFINITY } = spec;
+  const callStore = <T>(call: () => Promise<T>) => asInfrastructureCall(retryStoreCall(ports, call));
+  const queue = new HeldRunQueue(saver, threadId, ports.ids);
+  if (spec.displaces) return await callStore(() => queue.displaceAll()).then(() => false);
+  const blocking = head?.writes.length && (await callStore(() => readBlockingWait(saver, spec, head)));
+  if (!spec.holdable) {
+    if (blocking) throw waitingError(spec, blocking);
+    return false;
+  }
+  const held = await callStore(() => queue.list());
+  const own = held.find((run) => run.runId === runId || (chain?.link === "wake" && run.runId === chain.after));
+  if (own && isAbandoned(own, createdAtMs)) cancellation.stop(abandonedError(own));
+  cancellation.throwIfStopped();
+  if (!blocking && held[0] === own) return false;
+  const expiresAtMs = Math.min(createdAtMs + deadlineMs, chainExpiryMs(spec, settings) ?? Number.POSITIVE_INFINITY);
+  await callStore(() => queue.add(Number.isFinite(expiresAtMs) ? { runId, expiresAtMs } : { runId }, own?.runId));
+  return true;
+}
+
+function waitingError({ kind, threadId }: RunSpec, { node, owner, wait }: WaitInterrupt): AgentmaticError {
+  const fix = kind === "update" ? "invoke it with new Command({ update })" : 'pass whenBusy: "wait" or "interrupt"';
+  const text = `Thread ${threadId} is waiting in node "${node}". Cancel run ${owner}, or ${fix}.`;
+  return new AgentmaticError("ThreadBusy", text, { details: { waiting: wait.kind } });
+}
+
+function abandonedError({ displaced }: HeldRun): AgentmaticError {
+  if (displaced) return new AgentmaticError("Cancelled", "the run was cancelled by a later run on its thread");
+  const text = "the run's timeout expired while it was queued behind a waiting run on its thread";
+  return new AgentmaticError("DeadlineExceeded", text, { details: { reason: "queued" } });
+}

@@ -1,0 +1,56 @@
+/** Cleanup handlers of runs that end while no worker is executing them, in virtual time. */
+import { expect, test } from "vitest";
+import { type CleanupHandler, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
+import { RunsService } from "../../../src/service/runs-service.ts";
+import { listChannel, TestCluster } from "./test-cluster.ts";
+
+async function setup(work: (ctx: NodeContext) => unknown, options = {}) {
+  const log: string[] = [];
+  const cleanup: CleanupHandler = async (_, { reason }, ctx) => {
+    await ctx.task("first", () => log.push(reason));
+    await sleep(ctx.ports.timers, 5_000);
+    await ctx.task("second", () => log.push("cleaned"));
+  };
+  const plan = new StateGraph({ log: listChannel() })
+    .addNode("work", async (_, ctx) => void [log.push("work"), await work(ctx)])
+    .addEdge(START, "work")
+    .plan({ name: "shop", cleanup });
+  const cluster = new TestCluster(plan);
+  const { proc } = await cluster.addWorker("w0");
+  const runs = new RunsService(cluster.addCoordinator().coordinator);
+  runs.startTimers();
+  await cluster.settle(runs.submit({ graph: "shop", runId: "r", ...options }));
+  await cluster.advance(2_000);
+  proc.kill();
+  await cluster.advance(10_000);
+  const finish = async () => {
+    await cluster.addWorker("w0");
+    await cluster.advance(30_000);
+    runs.close();
+    return { log, status: [...cluster.world.store.runs.values()].at(-1)!.state.status };
+  };
+  return { cancel: () => cluster.settle(runs.cancel("r")), finish };
+}
+
+const hang = () => new Promise(() => {});
+
+test("another worker completes a cleanup without running the node again", async () => {
+  const { finish } = await setup(() => Promise.reject(new Error("declined")));
+  expect(await finish()).toEqual({ log: ["work", "failed", "cleaned"], status: "failed" });
+});
+
+test("a run that times out in the queue is cleaned up", async () => {
+  const { finish } = await setup(hang, { deadlineMs: 9_000 });
+  expect(await finish()).toEqual({ log: ["work", "timeout", "cleaned"], status: "failed" });
+});
+
+test.each([
+  ["queued again", hang],
+  ["waiting for an answer", (ctx: NodeContext) => ctx.interrupt("ok?")],
+  ["sleeping", (ctx: NodeContext) => ctx.sleep(3_600_000)],
+])("a run that is cancelled while %s is cleaned up", async (_, work) => {
+  const { cancel, finish } = await setup(work);
+  await cancel();
+  expect(await finish()).toEqual({ log: ["work", "cancelled", "cleaned"], status: "cancelled" });
+});

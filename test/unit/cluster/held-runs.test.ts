@@ -1,0 +1,126 @@
+/** Input that is queued behind a durable wait, in virtual time. */
+import { expect, test } from "vitest";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
+import type { SubmitRequest } from "../../../src/run/api/runs-api.ts";
+import { RunsService } from "../../../src/service/runs-service.ts";
+import { virtualPorts } from "../../../src/testing/mod.ts";
+import { collect } from "../../support/collect.ts";
+import { listChannel, TestCluster } from "./test-cluster.ts";
+
+const napMs = 10_000;
+const wait = { whenBusy: "wait" } as const;
+const builder = new StateGraph({ name: Annotation<string>(), log: listChannel() })
+  .addNode("job", async ({ name }, ctx) => {
+    await sleep(ctx.ports.timers, 1_000);
+    if (name.startsWith("nap")) await ctx.waitForSignal("wake", { timeoutMs: napMs });
+    return { log: [name] };
+  })
+  .addEdge(START, "job");
+
+async function setup() {
+  const cluster = new TestCluster(builder.plan({ name: "jobs" }));
+  await cluster.addWorker("w0");
+  const reports: string[] = [];
+  const reported = Promise.withResolvers<void>();
+  const fetch = async (_url: unknown, init?: RequestInit) => {
+    reports.push(((await new Response(init?.body).json()) as { type: string }).type);
+    reported.resolve();
+    return new Response();
+  };
+  const webhooks = { secret: `whsec_${btoa("s".repeat(32))}`, fetch };
+  const runs = new RunsService(cluster.addCoordinator().coordinator, { webhooks });
+  runs.startBackgroundJobs();
+  const request = (name: string) => ({ graph: "jobs", threadId: "t", input: { name } });
+  const submit = (runId: string, options: Partial<SubmitRequest> = {}) =>
+    cluster.settle(runs.submit({ ...request(runId), runId, ...options }));
+  const get = (runId: string) => cluster.settle(runs.get(runId));
+  const logAfter = async (ms: number) => {
+    await cluster.advance(ms);
+    return ((await cluster.settle(runs.getState({ threadId: "t" }))).values as { log: string[] }).log;
+  };
+  const documents = (prefix: string) => cluster.world.open().listDocuments({ prefix, limit: 10 });
+  await submit("nap");
+  return { cluster, runs, request, submit, get, logAfter, documents, reports, reported: reported.promise };
+}
+
+test("queued runs keep their order through the waits ahead of them", async () => {
+  const { submit, logAfter, documents } = await setup();
+  for (const runId of ["b", "nap2", "c"]) await submit(runId);
+  await logAfter(napMs + 1_500);
+  // This one arrives while the first wake run is executing.
+  await submit("d");
+  expect(await logAfter(napMs + 10_000)).toEqual(["nap", "b", "nap2", "c", "d"]);
+  expect(await documents("held/")).toEqual([]);
+});
+
+test("a held run looks queued, and reports its result under its own ID", async () => {
+  const { cluster, runs, submit, get, reports, reported } = await setup();
+  await submit("b", { webhook: "http://127.0.0.1/hook" });
+  const observed = Promise.all([runs.wait("b"), collect(runs.join("b", { events: ["updates"] }))]);
+  await cluster.advance(3_000);
+  expect(await get("b")).toMatchObject({ status: "queued", waiting: { reason: "thread" } });
+  expect(await submit("b")).toMatchObject({ status: "queued" });
+  const [result, frames] = await cluster.settle(observed);
+  const run = { runId: "b", status: "succeeded" };
+  expect(result).toMatchObject({ run, output: { log: ["nap", "b"] } });
+  expect(frames).toMatchObject([{ kind: "updates" }, { type: "end", run }]);
+  expect(await get("b")).toMatchObject(run);
+  await cluster.settle(reported);
+  expect(reports).toEqual(["run.succeeded"]);
+});
+
+test("input for a waiting thread fails unless it asks to wait or comes from a schedule", async () => {
+  const { cluster, runs, request, submit, get, logAfter } = await setup();
+  await logAfter(2_000);
+  await submit("late");
+  await submit("patient", wait);
+  await logAfter(1_000);
+  await cluster.settle(runs.putSchedule({ scheduleId: "once", atMs: 1, run: request("tick") }));
+  expect(await logAfter(napMs + 4_000)).toEqual(["nap", "patient", "tick"]);
+  expect((await get("late")).error?.code).toBe("ThreadBusy");
+});
+
+test("a held run can be cancelled or time out without disturbing the others", async () => {
+  const { cluster, runs, submit, get, logAfter } = await setup();
+  await submit("b");
+  await submit("c", { deadlineMs: 4_000 });
+  await submit("d");
+  await logAfter(3_000);
+  await cluster.settle(runs.cancel("b"));
+  await logAfter(3_000);
+  expect([(await get("b")).status, (await get("c")).error?.code]).toEqual(["cancelled", "DeadlineExceeded"]);
+  expect(await logAfter(napMs)).toEqual(["nap", "d"]);
+});
+
+test.each([
+  ["cancel", ["b"], "succeeded"],
+  ["signal", ["nap", "b"], "succeeded"],
+  ["interrupt", ["urgent"], "cancelled"],
+])("ending the wait by %s settles the held run and leaves no timer", async (how, log, status) => {
+  const { cluster, runs, submit, get, logAfter, documents } = await setup();
+  await submit("b");
+  await logAfter(3_000);
+  if (how === "cancel") await cluster.settle(runs.cancel("nap"));
+  else if (how === "signal") await cluster.settle(runs.api.signal({ threadId: "t", name: "wake" }));
+  else await submit("urgent", { whenBusy: "interrupt" });
+  expect(await logAfter(4_000)).toEqual(log);
+  expect((await get("b")).status).toBe(status);
+  expect([await documents("timer/"), await documents("held/")]).toEqual([[], []]);
+});
+
+test("in one process, queued calls resolve in order, and a restart finds the held runs", async () => {
+  const ports = virtualPorts();
+  const options = { checkpointer: new MemorySaver(), ports };
+  const graph = builder.compile(options);
+  const thread = { threadId: "t" };
+  const calls = ["nap", "nap2", "c"].map((name) => graph.invoke({ name }, { ...thread, onWait: "return" }));
+  expect((await ports.settle(Promise.all(calls))).at(-1)?.log).toEqual(["nap", "nap2", "c"]);
+
+  await ports.settle(graph.invoke({ name: "nap3" }, { ...thread, onWait: "return" }));
+  await (await graph.start({ name: "d" }, { ...thread, ...wait }, [])).end;
+  await graph.stopTimers();
+  await builder.compile(options).startTimers();
+  await ports.advance(2 * napMs);
+  expect((await graph.getState(thread))?.values.log.slice(3)).toEqual(["nap3", "d"]);
+});
