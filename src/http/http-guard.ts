@@ -56,11 +56,20 @@ export function createHttpGuard(settings: GuardSettings): (request: RequestHead)
 /** Puts the guard in front of a fetch handler. */
 export function withHttpGuard(settings: GuardSettings, handler: FetchHandler): FetchHandler {
   const guard = createHttpGuard(settings);
-  return async (request) => {
+  const serve: FetchHandler = async (request) => {
     const decision = guard(request);
     const response = decision.response ?? (await handler(request));
     for (const [name, value] of Object.entries(decision.headers)) response.headers.append(name, value);
     return response;
+  };
+  return (request) => {
+    // Thrown synchronously, because Express 4 ignores a rejected promise and the client would wait for ever.
+    if (typeof request?.headers?.get !== "function")
+      throw invalid(
+        "request",
+        'must be a fetch Request. In Express, Fastify or NestJS, use toNodeHandler from "agentmatic/node".',
+      );
+    return serve(request);
   };
 }
 

@@ -40,3 +40,8 @@ it.each(["localhost:3000", "https://*.example", "https://app.example/chat", "nul
     );
   },
 );
+
+it("a fetch handler that is mounted in Express without toNodeHandler throws at once", () => {
+  const handler = withHttpGuard({}, async () => new Response());
+  expect(() => handler({ headers: {} } as Request)).toThrow(expect.objectContaining({ code: "InvalidArgument" }));
+});
