@@ -4,6 +4,8 @@ import type { ClusterBinding } from "../../src/api/compiled-graph.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { GatewayRouter } from "../../src/residency/cross-zone/gateway-router.ts";
+import { readDefaultRule } from "../../src/residency/environment-settings.ts";
+import { installOutboundGuard } from "../../src/residency/outbound/outbound-guard.ts";
 import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
 import type { RunsApi } from "../../src/run/api/runs-api.ts";
 import type { Runner } from "../../src/run/runner-interface.ts";
@@ -31,6 +33,7 @@ export class ClusterConfig implements ClusterBinding {
   readonly options: ClusterOptions;
   readonly region: string;
   readonly zones: ZoneTable;
+  readonly defaultRule: ClusterBinding["defaultRule"];
   /** Forwards requests for other residency zones to their gateways. Undefined if no gateways are configured. */
   readonly gateways: GatewayRouter | undefined;
   readonly #clients: ReadonlyMap<string, RunsClient>;
@@ -45,6 +48,8 @@ export class ClusterConfig implements ClusterBinding {
     this.options = options;
     this.region = regionOf(options);
     this.zones = options.zones ?? zonesFrom(environment());
+    this.defaultRule = readDefaultRule(options.residency);
+    installOutboundGuard();
     auditKeyFrom(environment());
     const { gateways, strict = false, tls, token, transport } = options;
     const clientOptions = {

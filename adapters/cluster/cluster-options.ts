@@ -61,6 +61,8 @@ export interface ClusterOptions {
    * process. Default: `AGENTMATIC_REGION`.
    */
   readonly region?: string;
+  /** The zones or regions that all runs must stay in. Other rules can only narrow them. Default: `AGENTMATIC_RESIDENCY`. */
+  readonly residency?: string | readonly string[] | undefined;
   /**
    * If true, a worker gets runs with a residency rule only if its certificate has a subject alternative name such as
    * `agentmatic://region/eu-west-1`. Pass a JWT issuer to accept its region tokens too. Default: false.
@@ -105,6 +107,7 @@ const names: OptionNames<ClusterOptions> = {
   queue: true,
   webhooks: true,
   region: true,
+  residency: true,
   attested: true,
   zones: true,
   gateways: true,

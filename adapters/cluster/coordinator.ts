@@ -6,6 +6,7 @@ import type { CoordinatorOptions } from "../../src/coordinator/options.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { resolveStrategy } from "../../src/placement/strategies.ts";
 import type { GatewayRouter } from "../../src/residency/cross-zone/gateway-router.ts";
+import { inheritInRunsApi } from "../../src/residency/inherit-in-runs-api.ts";
 import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
 import type { RuledRuns, RunsApi } from "../../src/run/api/runs-api.ts";
 import { startPollers } from "../../src/run/api/runs-api.ts";
@@ -27,6 +28,7 @@ export interface ClusterSettings {
   readonly options: ClusterOptions;
   readonly region: string;
   readonly zones: ZoneTable;
+  readonly defaultRule?: CoordinatorOptions["defaultRule"];
   readonly gateways: GatewayRouter | undefined;
   onConnected?(saver: Saver): void;
 }
@@ -76,6 +78,7 @@ export class Coordinator extends CoordinatorCore {
       ...(takeoverMs === undefined ? {} : { takeoverMs }),
       ...(queue === undefined ? {} : { queue }),
       region: config.region,
+      defaultRule: config.defaultRule,
       zones: new Zones(config.zones),
       ...others,
     });
@@ -86,9 +89,12 @@ export class Coordinator extends CoordinatorCore {
 
   /** The runs API. Call it directly, or expose it with `serveRuns`, `runsFetch` or `createRunsApp`. */
   get runs(): (RunsApi | RuledRuns) & Required<RunsApi> {
-    this.#runsApi ??= Object.assign(this.#gateways?.route(this.#service().api) ?? this.#service().api, {
-      [startPollers]: () => this.startBackgroundJobs(),
-    });
+    this.#runsApi ??= Object.assign(
+      inheritInRunsApi(this.#gateways?.route(this.#service().api) ?? this.#service().api),
+      {
+        [startPollers]: () => this.startBackgroundJobs(),
+      },
+    );
     return this.#runsApi;
   }
 

@@ -3,6 +3,7 @@
 import { retryOnTokenExpiry } from "../../src/auth/retry-on-token-expiry.ts";
 import { invalid } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
+import { inheritInRunsApi } from "../../src/residency/inherit-in-runs-api.ts";
 import { runClient } from "../../src/rpc/runs/client.ts";
 import { createFailoverRuns } from "../../src/rpc/runs/failover-runs-client.ts";
 import type { RunsApi } from "../../src/run/api/runs-api.ts";
@@ -43,5 +44,5 @@ export function connectRuns(
   const close = async () => {
     for (const { disconnect } of connections) disconnect();
   };
-  return { ...runs, close, [Symbol.asyncDispose]: close };
+  return { ...inheritInRunsApi(runs), close, [Symbol.asyncDispose]: close };
 }

@@ -5,6 +5,8 @@ import type { Saver } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { createOperationsApp, type Health } from "../../src/http/routes/health-and-metrics-routes.ts";
 import { sleep } from "../../src/ports.ts";
+import { readDefaultRule } from "../../src/residency/environment-settings.ts";
+import { expandRule, intersectAllRules } from "../../src/residency/rule.ts";
 import { Zones } from "../../src/residency/zones.ts";
 import { workerRoutes } from "../../src/rpc/worker/routes.ts";
 import type { WorkerEndpoint } from "../../src/run/worker-protocol-types.ts";
@@ -92,7 +94,7 @@ export async function serveWorker(
   };
   if (options.maxMemory !== undefined && !(options.maxMemory > 0))
     throw invalid("maxMemory", "must be a positive number of bytes");
-  const plans = collectPlans(options.graphs);
+  const plans = withDefaultRule(collectPlans(options.graphs), options);
   const rpc = parseAddress("listen", options.listen);
   const metrics = options.metrics === undefined ? undefined : parseAddress("metrics", options.metrics);
   const peerOptions = options.peer && {
@@ -118,6 +120,15 @@ export async function serveWorker(
     await server.stop(0);
     throw thrown;
   }
+}
+
+/** Declares the worker's rule on each graph, which is how coordinators and the catalog learn of it. */
+function withDefaultRule(plans: Plans, { residency, zones }: ServeWorkerOptions): Plans {
+  const rule = readDefaultRule(residency);
+  if (!rule) return plans;
+  const intersect = (own: typeof rule) =>
+    intersectAllRules([own, rule].map((each) => expandRule(each, new Zones(zones))))!;
+  return plans.map((plan) => ({ ...plan, residency: plan.residency ? intersect(plan.residency) : rule }));
 }
 
 type ServerOptions = ServeWorkerOptions & { readonly readUsage: () => ResourceUsage };
@@ -327,7 +338,8 @@ class Server implements WorkerServer {
     const { region = "" } = this.#options;
     const parts = { worker: this.#worker, saver: this.#saver, ports: this.#runtime.ports, metrics, spans };
     const zones = this.#options.zones && new Zones(this.#options.zones);
-    return await PeerCoordinatorService.open({ peerOptions, region, zones, ...parts });
+    const defaultRule = readDefaultRule(this.#options.residency);
+    return await PeerCoordinatorService.open({ peerOptions, region, zones, defaultRule, ...parts });
   }
 
   /** Starts the worker. If the store is unreachable, retries in the background; any other error is thrown. */

@@ -12,6 +12,7 @@ Environment variables, also read from ./.env:
   AGENTMATIC_STORE, DATABASE_URL   defaults for --store
   AGENTMATIC_TOKENS                default for --tokens
   AGENTMATIC_REGION                default for --region
+  AGENTMATIC_RESIDENCY             default for --residency
   AGENTMATIC_MEMORY_SCOPE          "user" gives each user private memories and assistants
   AGENTMATIC_TOKEN                 bearer token sent to a cluster's workers
   AGENTMATIC_TLS_CERT, _KEY, _CA   TLS files for connections to those workers

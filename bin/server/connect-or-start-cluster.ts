@@ -53,11 +53,12 @@ export async function startLocalCluster(
   const store =
     flags.store ||
     (await findStore(flags, environment(), process.cwd())) ||
-    (await createDefaultSqliteStore("serve.db"));
+    (await createDefaultSqliteStore("serve.db", flags));
   const saver = await openServerStore(store, logger);
   const region = flags.region === undefined ? [] : [`--region=${flags.region}`];
+  const residency = flags.residency === undefined ? [] : [`--residency=${flags.residency}`];
   const localWorkers = new LocalWorkers({
-    worker: { ...worker, args: [...worker.args, ...region, ...localWorkerArgs(flags)] },
+    worker: { ...worker, args: [...worker.args, ...region, ...residency, ...localWorkerArgs(flags)] },
     count: typeof flags.workers === "number" ? flags.workers : defaultLocalWorkers,
     store: typeof store === "string" ? store : undefined,
     drainMs: flags.drainMs,
@@ -84,11 +85,15 @@ async function connect(config: ClusterConfig, saver: Saver, localWorkers?: Local
   };
 }
 
-function coordinatorOptions({ region, takeoverMs, loadBalancing }: ServeFlags, logger: Logger): ClusterOptions {
+function coordinatorOptions(
+  { region, residency, takeoverMs, loadBalancing }: ServeFlags,
+  logger: Logger,
+): ClusterOptions {
   const webhooks = webhooksFrom(environment());
   return {
     topology: "coordinator-worker",
     logger,
+    residency,
     ...(region && { region }),
     ...(takeoverMs && { takeoverMs }),
     ...(loadBalancing && { loadBalancing }),

@@ -16,7 +16,7 @@ import type { Flags } from "../worker-cli/flags.ts";
 import { maxLocalWorkers } from "./local-workers.ts";
 
 type PortFlags = Partial<Pick<Flags, "listen" | "metrics" | "origins" | "maxConnections" | "maxClientConnections">>;
-type ClusterFlags = Pick<Flags, "store" | "region" | "attested" | "loadBalancing" | "takeoverMs">;
+type ClusterFlags = Pick<Flags, "store" | "region" | "residency" | "attested" | "loadBalancing" | "takeoverMs">;
 type LocalWorkerFlags = Pick<Flags, "drainMs" | "threadTtl" | "runTtl">;
 
 export interface ServeFlags extends PortFlags, AuthFlags, TlsFlags, ClusterFlags, LocalWorkerFlags {
@@ -49,6 +49,7 @@ export function addServeFlags(command: Command): Command {
     .addOption(originsOption())
     .option("--no-console", "do not serve the web console")
     .option("--region <region>", "this server's region; required for runs with a residency rule")
+    .option("--residency <zones>", "keep all runs in these comma-separated zones or regions, such as eu")
     .option("--attested", "trust a worker's region only if its certificate or a token from --jwt-issuer attests it")
     .addOption(new Option("--load-balancing <strategy>", balancing).choices(loadBalancings))
     .addOption(integerOption("--takeover-ms <ms>", takeover, maxMs))

@@ -26,6 +26,7 @@ export interface Flags {
   readonly graphs?: string;
   readonly store?: string;
   readonly region?: string;
+  readonly residency?: string;
   readonly label: Readonly<Record<string, string>>;
   readonly slots?: number;
   readonly tokenWindowMs?: number;
@@ -84,6 +85,9 @@ Environment variables, also read from ./.env:
   AGENTMATIC_STORE                 default for --store
   AGENTMATIC_REGION                default for --region
   AGENTMATIC_LABELS                placement labels: KEY=VALUE,KEY=VALUE
+  AGENTMATIC_RESIDENCY             default for --residency
+  AGENTMATIC_HOST_REGIONS          regions of hosts: llm.example.eu=eu,*.internal=eu-west-1
+  AGENTMATIC_OUTBOUND_GUARD        enforce or report: check runs' requests against those regions
   AGENTMATIC_ZONES                 residency zones: eu=eu-west-1,eu-central-1;us=us-east-1
   AGENTMATIC_AUDIT_KEY             signs residency records (32 bytes, base64)
   AGENTMATIC_ENCRYPTION_KEYS       encrypts stored data: ID:KEY (32 bytes, base64)
@@ -163,6 +167,7 @@ export function createWorkerCommand(version: string): Command {
     .option("--graphs <module>", "the module that exports the graphs, or a langgraph.json")
     .option("--store <url>", "store URL: postgres://…, redis://…, s3://BUCKET/PREFIX, sqlite:FILE or memory:")
     .option("--region <region>", "this worker's region; required for runs with a residency rule")
+    .option("--residency <zones>", "keep all runs of these graphs in these comma-separated zones or regions")
     .option("--region-token <file>", "JWT that attests the region to coordinators; reloaded on change")
     .addOption(new Option("--label <key=value>", "add a placement label; repeatable").default({}).argParser(addLabel))
     .addOption(

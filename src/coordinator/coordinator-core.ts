@@ -7,10 +7,12 @@
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { WorkerView } from "../placement/placement-input-types.ts";
+import { servedVersions } from "../placement/served-versions.ts";
 import { leastLoaded } from "../placement/strategies.ts";
 import { unplaceableError } from "../placement/worker-filters.ts";
 import type { Ports } from "../ports.ts";
 import { createRegionChecker } from "../residency/enforcement-points.ts";
+import { readDefaultRule } from "../residency/environment-settings.ts";
 import { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
 import { Zones } from "../residency/zones.ts";
 import type { RunWait } from "../run/api/runs-api.ts";
@@ -88,8 +90,11 @@ export class CoordinatorCore implements Runner {
       zones,
       regionChecker,
       region,
+      defaultRule: options.defaultRule ?? readDefaultRule(),
+      isGraphServed: (name) => servedVersions(this.workers(), name).length > 0,
       processLabel: "this application",
     });
+    for (const graph of graphs) this.enforcer.declareGraph(graph);
     this.#fleet = new Fleet({
       saver,
       dialer,
@@ -100,6 +105,7 @@ export class CoordinatorCore implements Runner {
       graphs,
       heartbeatTimeoutMs: options.heartbeatTimeoutMs ?? options.silentMs ?? defaultHeartbeatTimeoutMs,
       packageVersion,
+      region,
       waiting: () => this.#dispatcher.placer.waitingForSlots,
       listener: {
         up: (link, isSameProcess) => this.#onWorkerUp(link, isSameProcess),
@@ -177,6 +183,7 @@ export class CoordinatorCore implements Runner {
   /** Registers a graph, so that workers serving another version of it are reported by `problems`. */
   serve(graph: GraphRef): void {
     this.#fleet.serve(graph);
+    if (graph.residency || !this.enforcer.hasGraph(graph.name)) this.enforcer.declareGraph(graph);
   }
 
   /**
@@ -260,7 +267,8 @@ export class CoordinatorCore implements Runner {
     // Validated early because the admission span reads the trace context before the spec is built.
     if (context.trace) checkContext(context);
     const mayHaveResidency = () =>
-      this.enforcer.mayHaveRule({ ...context, threadId }) || this.#fleet.graphResidencyRules(graph).length > 0;
+      this.enforcer.mayHaveRule({ ...context, threadId }) ||
+      this.#fleet.graphResidencyRules(graph, threadId).length > 0;
     const admission = { graph: graph.name, threadId, trace: context.trace, mayHaveResidency };
     return this.#spans.admit(admission, (trace) =>
       this.#storeRun(trace ? { ...request, context: { ...context, trace } } : request, coordinator),
@@ -282,8 +290,16 @@ export class CoordinatorCore implements Runner {
     const deployed = this.#fleet.hasAvailableWorker(graph)
       ? recorded
       : await this.#dispatcher.planner.catalogEntry(graph, threadId);
-    const within = [...(request.within ?? []), ...this.#fleet.graphResidencyRules(graph)];
-    if (deployed?.residency) within.push(deployed.residency);
+    const within = [...(request.within ?? []), ...this.#fleet.graphResidencyRules(graph, threadId)];
+    within.push(...this.enforcer.localRules(graph.name));
+    const isDeployed = deployed !== undefined || this.#fleet.serves(graph);
+    const graphRule = isDeployed ? deployed?.residency : await this.#latestGraphRule(requestedSpec);
+    if (graphRule) within.push(graphRule);
+    if (!isDeployed && within.length === 0 && !requestedSpec.residency) {
+      // A graph that no worker can ever execute gets its permanent error first.
+      accept(requestedSpec);
+      await this.enforcer.checkGraphIsKnown(threadId, graph.name);
+    }
     const bound = await this.enforcer.bind(requestedSpec, within, accept);
     const spec = bound.kind === "resume" ? await linkRun(this.saver, bound, request, this.ports) : bound;
     const { whenBusy = "enqueue" } = request;
@@ -302,6 +318,12 @@ export class CoordinatorCore implements Runner {
     } finally {
       backlog.leave(key);
     }
+  }
+
+  /** A version that no worker has reported yet is held to the rule of the version before it. */
+  async #latestGraphRule({ graph, threadId }: RunSpec): Promise<RunSpec["residency"]> {
+    const catalog = await this.catalog(graph.name, threadId);
+    return (catalog.find(({ current }) => current) ?? catalog.at(-1))?.residency;
   }
 
   /**

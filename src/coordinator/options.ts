@@ -5,6 +5,7 @@ import type { Ports } from "../ports.ts";
 import type { EnforcementPoint } from "../residency/enforcement-points.ts";
 import type { Zones } from "../residency/zones.ts";
 import type { Ownership } from "../run/peer-ownership-interface.ts";
+import type { ResidencyRule } from "../run/run-record.ts";
 import type { Dialer, GraphRef } from "../run/worker-protocol-types.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
 import type { Spans } from "../telemetry/tracing/tracing-interface.ts";
@@ -43,6 +44,8 @@ export interface CoordinatorOptions {
   readonly region?: string;
   /** Maps zone names such as `eu` to regions. Default: the regions of the major cloud providers. */
   readonly zones?: Zones;
+  /** A residency rule for all runs, threads, schedules and memories. Default: `AGENTMATIC_RESIDENCY`. */
+  readonly defaultRule?: ResidencyRule | undefined;
   /** For tests only: disables one residency enforcement point. */
   readonly unsafeSkipEnforcement?: EnforcementPoint | undefined;
   /** Set if this process is a peer: the consensus backend and the ID of its in-process worker. */

@@ -5,8 +5,10 @@ import type { ScheduleView } from "../run/api/runs-api.ts";
 import { zoneOf } from "../run/ids.ts";
 import type { ResidencyRule, RunSpec } from "../run/run-record.ts";
 import type { DocumentStore } from "../run/store/document-store-interface.ts";
-import { indexOfVersion, readCatalog } from "../run/store/graph-version-catalog.ts";
+import { type GraphCatalog, indexOfVersion, readCatalog } from "../run/store/graph-version-catalog.ts";
+import type { GraphRef } from "../run/worker-protocol-types.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
+import { normalizeRegion } from "../util/region-names.ts";
 import { AuditWriter, type AuditWriterStore } from "./audit/audit-writer.ts";
 import type { RegionChecker } from "./enforcement-points.ts";
 import { allowsRegion, expandRule, intersectAllRules, intersectRules, narrowRule } from "./rule.ts";
@@ -22,6 +24,10 @@ export interface ResidencyEnforcerOptions {
   readonly regionChecker: RegionChecker;
   /** This process's region, or "" if unknown. It is checked because the process holds the run's input and result. */
   readonly region: string;
+  /** A rule for everything that this process admits. */
+  readonly defaultRule?: ResidencyRule | undefined;
+  /** Whether a connected worker has reported the graph, and so its rule. */
+  readonly isGraphServed?: (name: string) => boolean;
   /** How error messages refer to this process, for example "this application". */
   readonly processLabel: string;
 }
@@ -32,6 +38,8 @@ export class ResidencyEnforcer {
   readonly #options: ResidencyEnforcerOptions;
   readonly #rules: ThreadRuleStore;
   readonly #stores: StoreLocator;
+  /** The graphs whose code this process has loaded, with their rules. */
+  readonly #localGraphs: Map<string, ResidencyRule | undefined> = new Map();
 
   constructor(options: ResidencyEnforcerOptions) {
     this.#options = options;
@@ -46,6 +54,43 @@ export class ResidencyEnforcer {
 
   get zones(): Zones {
     return this.#options.zones;
+  }
+
+  /** Registers a graph that this process has loaded, so that its rule applies before any worker has reported it. */
+  declareGraph({ name, residency }: Pick<GraphRef, "name" | "residency">): void {
+    this.#localGraphs.set(name, residency);
+  }
+
+  hasGraph(name: string): boolean {
+    return this.#localGraphs.has(name);
+  }
+
+  /** Returns the rules that this process itself sets for a graph's runs. */
+  localRules(graph: string): readonly ResidencyRule[] {
+    return [this.#options.defaultRule, this.#localGraphs.get(graph)].filter((rule) => rule !== undefined);
+  }
+
+  /** Intersects a caller's rule with the default rule. Throws `ResidencyViolation` if they share no region. */
+  withDefaultRule(rule: ResidencyRule | undefined): ResidencyRule | undefined {
+    const { defaultRule, zones } = this.#options;
+    if (!rule || !defaultRule) return rule ?? defaultRule;
+    return intersectAllRules([rule, defaultRule].map((each) => expandRule(each, zones)));
+  }
+
+  /**
+   * Guards input that has no known rule. Its graph may turn out to have one, so it is not sent to a store in another zone
+   * until a worker, the catalog or this process knows the graph.
+   *
+   * @throws `Unavailable`, since the graph's first worker may be starting.
+   */
+  async checkGraphIsKnown(id: string, graph: string): Promise<void> {
+    const { zones, region, isGraphServed } = this.#options;
+    const { region: storeRegion } = await this.#stores.locate(id);
+    const [from, to] = [region, storeRegion].map((name) => zones.zoneOf(name) ?? normalizeRegion(name));
+    if (!from || !to || from === to || this.hasGraph(graph) || isGraphServed?.(graph)) return;
+    if ((await this.#readCatalog(id, graph)).length > 0) return;
+    const text = `graph: the residency rule of "${graph}" is not known yet, so its input cannot be sent from ${region} to the store in ${storeRegion}. Start one of its workers or register the graph, then retry.`;
+    throw new AgentmaticError("Unavailable", text, { retryAfterMs: 1_000, details: { reason: "graph-rule-unknown" } });
   }
 
   /** Logs a warning if the region of this process or its store is in no zone, which is usually a typo. */
@@ -120,6 +165,7 @@ export class ResidencyEnforcer {
   /** A schedule holds its runs' input. Throws `ResidencyViolation` if the store is outside their rule or their graph's. */
   async checkSchedule({ scheduleId, run }: ScheduleView): Promise<void> {
     const { region } = await this.#stores.locate(scheduleId);
+    if (!run.context?.residency) await this.checkGraphIsKnown(scheduleId, run.graph);
     for (const rule of [
       this.read(run.context?.residency),
       await this.#readGraphRule(scheduleId, run.graph, run.version),
@@ -172,8 +218,13 @@ export class ResidencyEnforcer {
         "NotFound",
         `Run ${runId} was not found. Check the ID; its thread may have been deleted.`,
       );
-    const { threadId, residency } = record.spec;
-    return intersectRules(residency, await this.threadRule(threadId));
+    const { threadId, residency, graph } = record.spec;
+    // If admission did not know the graph's rule, only the first claim binds the thread to it.
+    const isUnbound = !residency && record.state.claimSeq === null;
+    return intersectRules(
+      isUnbound ? await this.graphRule(threadId, graph.name, graph.version) : residency,
+      await this.threadRule(threadId),
+    );
   }
 
   async threadRule(threadId: string): Promise<ResidencyRule | undefined> {
@@ -192,10 +243,15 @@ export class ResidencyEnforcer {
   }
 
   async #readGraphRule(id: string, graph: string, version?: string): Promise<ResidencyRule | undefined> {
-    const { store } = this.#options;
-    const catalog = await readCatalog(store.zones?.get(zoneOf(id)) ?? store, graph);
+    const catalog = await this.#readCatalog(id, graph);
     const requested = version === undefined ? undefined : catalog[indexOfVersion(catalog, version)];
-    return this.read((requested ?? catalog.find(({ current }) => current))?.residency);
+    const recorded = (requested ?? catalog.find(({ current }) => current) ?? catalog.at(-1))?.residency;
+    return intersectRules(this.read(recorded), this.read(this.#localGraphs.get(graph)));
+  }
+
+  #readCatalog(id: string, graph: string): Promise<GraphCatalog> {
+    const { store } = this.#options;
+    return readCatalog(store.zones?.get(zoneOf(id)) ?? store, graph);
   }
 
   #check(rule: ResidencyRule | undefined, storeRegion: string): void {

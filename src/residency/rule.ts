@@ -46,6 +46,11 @@ export function allowsRegion({ regions }: ResidencyRule, region: string): boolea
   return region !== "" && includesRegion(regions, region);
 }
 
+/** Whether a rule allows a reader that is in a region, or is restricted to several comma-separated ones. */
+export function allowsReader(rule: ResidencyRule, readerRegion: string): boolean {
+  return readerRegion.split(",").some((region) => allowsRegion(rule, region));
+}
+
 /** Adds the regions that the zones named in a stored rule have gained since it was stored. */
 export function withCurrentZones({ regions }: ResidencyRule, zones: Zones): ResidencyRule {
   return { regions: [...new Set(regions.flatMap((name) => zones.regionsOf(name)))] };

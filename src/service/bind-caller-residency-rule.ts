@@ -17,18 +17,24 @@ type RuleAwareRuns = RunsApi & { data?(callerRule: CallerRule): DataApi };
 
 /** Converts errors so that a rejection of the service's own credentials is not blamed on its caller. */
 export function withServiceErrors(runs: RuleAwareRuns): Required<RunsApi> {
-  return bindCallerRule(runs, undefined);
+  return bindCallerRule(runs, () => undefined);
 }
 
-export function createCallerApi(runs: RuleAwareRuns): RuledRuns & Required<RunsApi> {
-  return { ...withServiceErrors(runs), under: (rule) => bindCallerRule(runs, rule) };
+/** `withDefaultRule` adds the service's own rule to a caller's. */
+export function createCallerApi(
+  runs: RuleAwareRuns,
+  withDefaultRule: (rule: CallerRule) => CallerRule = (rule) => rule,
+): RuledRuns & Required<RunsApi> {
+  const under = (rule: CallerRule) => bindCallerRule(runs, () => withDefaultRule(rule));
+  return { ...under(undefined), under };
 }
 
-function bindCallerRule(runs: RuleAwareRuns, rule: CallerRule): Required<RunsApi> {
+function bindCallerRule(runs: RuleAwareRuns, resolveRule: () => CallerRule): Required<RunsApi> {
   return interceptCalls({
     unary(call) {
+      const rule = call.operation.permission === "run" ? resolveRule() : undefined;
       const target = call.name in runs ? runs : (runs.data?.(rule) ?? runs);
-      const extra = rule && call.operation.permission === "run" ? [rule] : [];
+      const extra = rule ? [rule] : [];
       return forward(target, call, ...extra).catch(rethrowAsServiceError);
     },
     async *stream(call) {

@@ -102,7 +102,9 @@ export interface RunsServiceOptions {
 
 export class RunsService implements RunsApi {
   /** The caller-facing API, with error conversion and per-caller residency rules. */
-  readonly api: RuledRuns & Required<RunsApi> = createCallerApi(this);
+  readonly api: RuledRuns & Required<RunsApi> = createCallerApi(this, (rule) =>
+    this.#coordinator.enforcer.withDefaultRule(rule),
+  );
   readonly #coordinator: CoordinatorCore;
   readonly #feeds: FeedRegistry;
   readonly #disconnectCanceller: DisconnectCanceller;

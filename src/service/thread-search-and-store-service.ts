@@ -11,7 +11,7 @@ import type { Ports } from "../ports.ts";
 import { replaceDocument } from "../records/declared-documents.ts";
 import { deleteThread } from "../records/delete-thread.ts";
 import type { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
-import { allowsRegion, intersectRules } from "../residency/rule.ts";
+import { allowsReader, intersectRules } from "../residency/rule.ts";
 import type { RunsPage, RunView } from "../run/api/run-response-types.ts";
 import {
   type CreateThreadRequest,
@@ -246,7 +246,7 @@ export class DataService implements DataApi {
   }
 
   #allows({ readerRegion }: DataRequest, rule: ResidencyRule | undefined): boolean {
-    return !rule || (this.#enforcer.isInside(rule) && (readerRegion === undefined || allowsRegion(rule, readerRegion)));
+    return !rule || (this.#enforcer.isInside(rule) && (readerRegion === undefined || allowsReader(rule, readerRegion)));
   }
 
   async #checkAccess(request: ThreadRequest): Promise<void> {

@@ -13,12 +13,13 @@ import { type Logger, type Ports, sleep } from "../../../src/ports.ts";
 import type { Zones } from "../../../src/residency/zones.ts";
 import { runRoutes } from "../../../src/rpc/runs/routes.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import type { ResidencyRule } from "../../../src/run/run-record.ts";
 import type { Dialer, RemoteWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import type { Spans } from "../../../src/telemetry/tracing/tracing-interface.ts";
 import type { Worker } from "../../../src/worker/worker.ts";
-import { RegionBoundary } from "../../host/auth/caller-authorization.ts";
+import { RegionBoundary, type RegionResolver } from "../../host/auth/caller-authorization.ts";
 import { localCertificateRegions } from "../../host/auth/certificate-region.ts";
 import type { PeerServer, ResolvedPeerOptions } from "../../host/config/peer-options.ts";
 import { logCallError } from "../../host/logging/log-call-error.ts";
@@ -43,6 +44,7 @@ export interface PeerCoordinatorServiceOptions {
   /** This process's region, or "" if unknown. */
   readonly region: string;
   readonly zones?: Zones | undefined;
+  readonly defaultRule?: ResidencyRule | undefined;
 }
 
 /** Retry interval while the store is unreachable at start-up. */
@@ -58,7 +60,7 @@ export class PeerCoordinatorService implements PeerServer {
   readonly routes: (router: ConnectRouter) => void;
   readonly fetch: Fallback;
   readonly handlersFor: (principal: Principal) => Handlers;
-  readonly resolveRegion: (region: string) => Promise<string | undefined>;
+  readonly resolveRegion: RegionResolver;
 
   /** Call this after the worker has reached its store. Throws the errors of `openConsensusBackend`. */
   static async open(options: PeerCoordinatorServiceOptions): Promise<PeerCoordinatorService> {
@@ -78,7 +80,7 @@ export class PeerCoordinatorService implements PeerServer {
   }
 
   private constructor(
-    { peerOptions, worker, saver, region, zones, ports, metrics, spans }: PeerCoordinatorServiceOptions,
+    { peerOptions, worker, saver, region, zones, defaultRule, ports, metrics, spans }: PeerCoordinatorServiceOptions,
     backend: ConsensusBackend,
   ) {
     const { heartbeatTimeoutMs, silentMs, takeoverMs, queue, loadBalancing, webhooks, contextOf } = peerOptions;
@@ -91,6 +93,7 @@ export class PeerCoordinatorService implements PeerServer {
       ports,
       spans,
       region,
+      defaultRule,
       ...(zones ? { zones } : {}),
       packageVersion,
       workers: discovery ? [peerOptions.self] : peerOptions.peers,

@@ -23,6 +23,7 @@ import { type LangGraphCors, toCorsRules } from "../../../src/langgraph-api/requ
 import { errorResponse } from "../../../src/langgraph-api/request/error-responses.ts";
 import type { EmbeddingIndex } from "../../../src/long-term-store/long-term-store.ts";
 import { checkOutboundCall } from "../../../src/residency/check-outbound-call.ts";
+import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
 import type { ContextOf } from "../../../src/run/api/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
@@ -30,10 +31,12 @@ import type { Owner } from "../../../src/run/owner.ts";
 import { checkOneOf } from "../../../src/run/request/field-validators.ts";
 import { normalizeRunContext } from "../../../src/run/request/normalize-run-context.ts";
 import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
+import { readProperty } from "../../../src/util/read-property.ts";
 import { identifyPrincipal, RegionBoundary } from "../../host/auth/caller-authorization.ts";
 import { endCallsOnRevocation } from "../../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../../host/logging/log-call-error.ts";
 import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
+import { createUserRuleReader } from "./user-residency-rule.ts";
 
 /** Options for `langGraphFetch`. */
 export interface LangGraphFetchOptions extends HttpGuardOptions {
@@ -120,14 +123,18 @@ function createAuthenticator(
   if (actions && memoryScope !== "user")
     ports.logger.log("warn", 'All users share the store routes, because Auth has no "store" handler', { actions });
   const boundary = new RegionBoundary(saver, enforcer);
-  const sources = { access, resolveRegion: boundary.resolveRegion };
+  for (const { plan } of options.graphs) enforcer?.declareGraph?.(plan);
+  const withUserRule = createUserRuleReader(enforcer?.zones, ports.logger);
+  const defaultRule = enforcer?.withDefaultRule?.(undefined);
   const restrict = (principal: Principal) => boundary.restrictRuns(coordinator.runs, principal, ports.ids);
   const index = saver && "listDocuments" in saver ? new RecordIndex(saver as Saver) : undefined;
   const resolveZone = createZoneResolver(saver);
   return async ({ url, method, headers }, needed) => {
-    const granted = await identifyPrincipal(sources, withApiKeyAsBearer(headers), needed);
+    const granted = await identifyPrincipal({ access }, withApiKeyAsBearer(headers), needed);
     const auth = handlers ? await authenticateUser(handlers, new Request(url, { method, headers })) : allowAll;
-    const principal: Principal = { ...granted, user: auth.user?.identity };
+    const residency = withUserRule(granted.residency, readProperty(auth.user, "residency"));
+    const resolvedRegion = await boundary.resolveRegion(headers.get(regionHeader), residency);
+    const principal: Principal = { ...granted, user: auth.user?.identity, residency, resolvedRegion };
     const { tenant, reauthorize } = principal;
     const known = await contextOf?.(headers);
     const context = normalizeRunContext({
@@ -136,7 +143,7 @@ function createAuthenticator(
       ...(memoryScope && (auth.user || known?.user) && { memoryScope }),
       ...known,
     });
-    const rules = [context.residency?.regions, principal.residency].filter((names) => names !== undefined);
+    const rules = [context.residency?.regions, residency, defaultRule?.regions].filter((names) => names !== undefined);
     const zone = await resolveZone(rules.flat());
     const runs = restrict(principal);
     return {

@@ -5,7 +5,13 @@ import { authenticate, type Principal, restrictToPrincipal } from "../../../src/
 import type { Saver, StoreIdentity } from "../../../src/checkpoint/saver.ts";
 import type { Ids } from "../../../src/ports.ts";
 import { filterRunsByRegion, type RuleLookup } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
-import { redactedRuns, regionHeader, storeAccessSuffix } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
+import {
+  redactedRuns,
+  regionHeader,
+  storeAccessSuffix,
+  unknownRegion,
+} from "../../../src/residency/cross-zone/redacted-runs-api.ts";
+import { allowsReader, allowsRegion } from "../../../src/residency/rule.ts";
 import type { RuledRuns, RunsApi } from "../../../src/run/api/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
 import type { ResidencyRule } from "../../../src/run/run-record.ts";
@@ -13,12 +19,14 @@ import { isSameRegion } from "../../../src/util/region-names.ts";
 
 const maxRegionChars = 64;
 
+export type RegionResolver = (declared: string | null, residency?: readonly string[]) => Promise<string | undefined>;
+
 /** How a server identifies its callers. */
 export interface PrincipalSources {
   /** Authenticates each request. Without it, anyone who can reach the server has full access. */
   readonly access?: Access | undefined;
-  /** Maps a request's region header to `Principal.resolvedRegion`. */
-  readonly resolveRegion?: (region: string) => Promise<string | undefined>;
+  /** Maps a request's region header and its credentials' residency rule to `Principal.resolvedRegion`. */
+  readonly resolveRegion?: RegionResolver;
 }
 
 /** Builds a request's principal from its credentials and declared region. Throws `Unauthenticated`, `PermissionDenied`. */
@@ -28,8 +36,7 @@ export async function identifyPrincipal(
   needed: readonly Action[],
 ): Promise<Principal> {
   const granted = access && (await authenticate(access, headers, needed));
-  const region = headers.get(regionHeader);
-  return { ...granted, resolvedRegion: region === null ? undefined : await resolveRegion?.(region) };
+  return { ...granted, resolvedRegion: await resolveRegion?.(headers.get(regionHeader), granted?.residency) };
 }
 
 /** Restricts the run data visible to applications that declare a region other than the store's. */
@@ -50,20 +57,41 @@ export class RegionBoundary {
   }
 
   /**
+   * Returns the regions by which a caller's reads are filtered. A caller that is restricted to a residency rule is taken to
+   * be inside it, whatever it declares, so it reads only data whose rule shares a region with its own.
+   */
+  resolveRegion: RegionResolver = async (declared, residency) => {
+    const resolved = declared === null ? undefined : await this.#resolveDeclared(declared);
+    if (residency === undefined || resolved === "" || !this.#rules) return resolved;
+    const own = this.#rules.read({ regions: residency })!;
+    const { region, zone } = await this.#locateStore();
+    // Every rule in a store includes the store's region.
+    if (!this.#saver?.zones && (region === "" || allowsRegion(own, region))) return resolved;
+    if (resolved !== undefined) return allowsRegion(own, resolved) ? resolved : unknownRegion;
+    const isOutsideZone =
+      zone !== "" && !this.#saver?.zones && !allowsReader(this.#rules.read({ regions: [zone] })!, own.regions.join());
+    return isOutsideZone ? "" : own.regions.join();
+  };
+
+  async #locateStore(): Promise<Pick<StoreIdentity, "region" | "zone">> {
+    this.#storeLocation ??= (await this.#saver?.identity().catch(rethrowAsServiceError)) ?? { region: "", zone: "" };
+    return this.#storeLocation;
+  }
+
+  /**
    * Maps a caller's declared region to the region by which runs are filtered. Returns undefined (no filter) if the
    * caller is in the store's region, which satisfies every stored run's rule, or if the store has neither region nor
    * zone and so accepts no runs with a rule. Returns "" (metadata only) for a zoned store, whose run state never leaves
    * the zone.
    */
-  resolveRegion = async (declared: string): Promise<string | undefined> => {
+  async #resolveDeclared(declared: string): Promise<string | undefined> {
     const region = declared.replace(storeAccessSuffix, "");
-    this.#storeLocation ??= (await this.#saver?.identity().catch(rethrowAsServiceError)) ?? { region: "", zone: "" };
-    const { region: storeRegion, zone } = this.#storeLocation;
+    const { region: storeRegion, zone } = await this.#locateStore();
     if (storeRegion !== "" && isSameRegion(region, storeRegion)) return undefined;
     const isZoned = !this.#saver || zone !== "" || this.#saver.zones !== undefined;
     if (storeRegion === "" && !isZoned) return undefined;
     return this.#rules && (!isZoned || region !== declared) ? region.slice(0, maxRegionChars) : "";
-  };
+  }
 
   /** Returns the runs API restricted to what this caller may see and do. */
   restrictRuns(runs: RunsApi | RuledRuns, principal: Principal, ids: Ids): RunsApi {

@@ -6,6 +6,7 @@ import { type AgentmaticError, invalid } from "../../../src/errors.ts";
 import type { LoadBalancing, Strategy } from "../../../src/placement/strategies.ts";
 import type { ContextOf } from "../../../src/run/api/runs-api.ts";
 import type { WebhookSettings } from "../../../src/service/webhooks/webhook-settings.ts";
+import type { RegionResolver } from "../auth/caller-authorization.ts";
 import type { JwtIssuer } from "../auth/jwt.ts";
 import type { TlsOptions } from "../auth/tls.ts";
 import { parseAddress } from "../network/address.ts";
@@ -78,7 +79,7 @@ export interface PeerServer {
   readonly fetch: Fallback;
   /** Builds handlers restricted to a caller's tenant, residency rule and region. */
   readonly handlersFor: (principal: Principal) => Handlers;
-  readonly resolveRegion: (region: string) => Promise<string | undefined>;
+  readonly resolveRegion: RegionResolver;
   /** The reason this peer is not ready, or undefined if it is ready. */
   readonly problem: string | undefined;
   /** This peer's Raft status, or undefined with another consensus backend. */

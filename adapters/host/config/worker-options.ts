@@ -31,6 +31,8 @@ export interface ServeWorkerOptions extends CorsOptions {
    * certificate.
    */
   region?: string;
+  /** A residency rule for all of `graphs`, in addition to their own. Default: `AGENTMATIC_RESIDENCY`. */
+  residency?: string | readonly string[] | undefined;
   /** Returns a JWT that attests `region` to coordinators. Called for every connection. */
   regionToken?: (() => string) | undefined;
   /** Maps zone names such as `eu` to regions. Default: the regions of the major cloud providers. */
@@ -91,6 +93,7 @@ const optionNames: OptionNames<ServeWorkerOptions> = {
   graphs: true,
   store: true,
   region: true,
+  residency: true,
   regionToken: true,
   zones: true,
   labels: true,

@@ -5,7 +5,7 @@ import { mergeConfigs, type RunnableConfig } from "@langchain/core/runnables";
 import { AsyncLocalStorageProviderSingleton } from "@langchain/core/singletons";
 import type { NodeContext } from "../../../src/graph/nodes/node-context.ts";
 import { ambientRun } from "../../../src/residency/ambient-run.ts";
-import { recordOutboundEvent } from "../../../src/residency/outbound/check-request.ts";
+import { checkAndRecordRequest, recordOutboundEvent } from "../../../src/residency/outbound/check-request.ts";
 import { findClientEndpoint } from "../../../src/residency/outbound/client-endpoint.ts";
 import { describeHostDeclaration, outboundSettings } from "../../../src/residency/outbound/outbound-settings.ts";
 import { readProperty } from "../../../src/util/read-property.ts";
@@ -69,6 +69,8 @@ export class ModelRegionCheck extends BaseCallbackHandler {
     const url = findClientEndpoint(readProperty(model, "kwargs"));
     const declared = metadata[regionKey];
     if (!url && !declared && guard === "enforce" && fetchProviders.includes(metadata.ls_provider)) return;
+    // The guard would block the request anyway, but LangChain retries what the provider's client reports as a network error.
+    if (url && guard === "enforce" && hosts.regionOf(url) === undefined) await checkAndRecordRequest(url);
     // Metadata can be inherited from the whole graph, so the model's own host is the more specific declaration.
     const region = (url && hosts.regionOf(url)) ?? (typeof declared === "string" ? declared : "");
     const className = String(model.id.at(-1));

@@ -7,6 +7,8 @@ import { collectPlans } from "../../../adapters/host/config/exported-graphs.ts";
 import { zonesFrom } from "../../../adapters/host/config/residency-zones.ts";
 import { packageVersion } from "../../../adapters/host/package-info.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
+import { readDefaultRule } from "../../../src/residency/environment-settings.ts";
+import { outboundSettings } from "../../../src/residency/outbound/outbound-settings.ts";
 import { Zones } from "../../../src/residency/zones.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
 import { graphRefOf } from "../../../src/run/graph-version.ts";
@@ -14,6 +16,7 @@ import type { RemoteWorker, StoreRef, ToWorker, WorkerInfo } from "../../../src/
 import { loadGraphs } from "../../loader/load-graphs.ts";
 import { withConfiguredStore } from "../../settings/configured-store.ts";
 import { credentials } from "../cluster/server-connection.ts";
+import { checkOutbound } from "./outbound-checks.ts";
 import { type Check, checkSetup, connectionFailure, failed, type ReachedWorker } from "./setup-checks.ts";
 
 export interface SetupFlags {
@@ -49,7 +52,11 @@ export async function inspectSetup(flags: SetupFlags): Promise<Check[]> {
   failures.push(...results.filter((result) => "status" in result));
   const workers = results.filter((result) => "info" in result);
   const location = { region: env.AGENTMATIC_REGION ?? "", zones: new Zones(zonesFrom(env)) };
-  return [...checkSetup({ store, workers, graphs, packageVersion, ...location }), ...failures];
+  const hasRules =
+    readDefaultRule() !== undefined || workers.some(({ info }) => info.graphs.some(({ residency }) => residency));
+  const region = (store ?? workers[0]?.info.store)?.region || location.region;
+  const outbound = checkOutbound({ ...outboundSettings(), env, zones: location.zones, region, hasRules });
+  return [...checkSetup({ store, workers, graphs, packageVersion, ...location }), ...outbound, ...failures];
 }
 
 async function identifyStore(flags: SetupFlags): Promise<StoreRef> {

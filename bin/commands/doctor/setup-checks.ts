@@ -8,7 +8,7 @@ import { isSameStore } from "../../../src/run/store/check-same-store.ts";
 import type { StoreRef, WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
 
 export interface Check {
-  readonly area: "store" | "workers" | "credentials" | "versions" | "regions";
+  readonly area: "store" | "workers" | "credentials" | "versions" | "regions" | "outbound";
   readonly status: "ok" | "warning" | "failed";
   readonly message: string;
 }
@@ -125,11 +125,11 @@ function checkGraphRules({ workers, zones }: ObservedSetup, store: StoreRef): Ch
   });
 }
 
-function ok(area: Check["area"], message: string): Check {
+export function ok(area: Check["area"], message: string): Check {
   return { area, status: "ok", message };
 }
 
-function warning(area: Check["area"], message: string): Check {
+export function warning(area: Check["area"], message: string): Check {
   return { area, status: "warning", message };
 }
 

@@ -62,7 +62,7 @@ export class ResidencyReadGuard {
   runViolation({ spec, state }: RunRecord): AgentmaticError | undefined {
     const { enforcer, fleet } = this.#options;
     try {
-      for (const rule of [spec.residency, ...fleet.graphResidencyRules(currentGraph({ spec, state }))])
+      for (const rule of [spec.residency, ...fleet.graphResidencyRules(currentGraph({ spec, state }), spec.threadId)])
         enforcer.checkReader(enforcer.read(rule));
       return undefined;
     } catch (thrown) {

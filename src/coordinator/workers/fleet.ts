@@ -7,6 +7,7 @@ import { replacementsFor } from "../../placement/served-versions.ts";
 import type { Discovery } from "../../placement/worker-discovery-interface.ts";
 import type { Ports } from "../../ports.ts";
 import { servesVersion } from "../../run/graph-version.ts";
+import { zoneOf } from "../../run/ids.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 import type { Dialer, GraphRef, StoreRef, ToCoordinator } from "../../run/worker-protocol-types.ts";
 import { DiscoveryPoller } from "./discovery-poller.ts";
@@ -121,9 +122,11 @@ export class Fleet {
    * Returns the distinct residency rules that known workers declare on the graph. They all apply, because a rollout can
    * change the rule without changing the version. Unreachable workers count too, so that a crash cannot lift a rule.
    */
-  graphResidencyRules(graph: GraphRef): readonly ResidencyRule[] {
+  graphResidencyRules(graph: GraphRef, threadId: string): readonly ResidencyRule[] {
     const rules = new Map<string, ResidencyRule>();
     for (const view of this.views()) {
+      // Each zone is deployed with a rule of its own.
+      if (this.#options.saver.zones && view.info.store.zone !== zoneOf(threadId)) continue;
       const rule = findServedGraph(view, graph)?.residency;
       if (rule) rules.set(rule.regions.join(), rule);
     }

@@ -15,15 +15,19 @@ import type { JoinFrame, RunsApi } from "../../run/api/runs-api.ts";
 import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 import { checkEachEvent } from "../check-each-event.ts";
-import { allowsRegion } from "../rule.ts";
+import { allowsReader } from "../rule.ts";
+import type { Zones } from "../zones.ts";
 import { redactSchedules } from "./redact-schedules.ts";
 import { redactedRuns, redactFrame, redactResult, redactRun } from "./redacted-runs-api.ts";
 
-/** The `ResidencyEnforcer` methods that the filter uses. */
+/** The `ResidencyEnforcer` methods that servers use. */
 export interface RuleLookup {
+  readonly zones?: Zones;
   ruleOf(runId: string): Promise<ResidencyRule | undefined>;
   threadRule(threadId: string): Promise<ResidencyRule | undefined>;
   graphRule?(id: string, graph: string, version?: string): Promise<ResidencyRule | undefined>;
+  declareGraph?(graph: { readonly name: string; readonly residency?: ResidencyRule }): void;
+  withDefaultRule?(rule: ResidencyRule | undefined): ResidencyRule | undefined;
   /** Expands the zone names in a rule to regions. */
   read(rule: ResidencyRule | undefined): ResidencyRule | undefined;
 }
@@ -31,7 +35,7 @@ export interface RuleLookup {
 /** Costs two reads of the store for each call, and as many for each run of a list and each batch of events. */
 export function filterRunsByRegion(runs: RunsApi, region: string, rules: RuleLookup): RunsApi {
   const redacted = redactedRuns(runs);
-  const allowsCaller = (rule: ResidencyRule | undefined) => !rule || allowsRegion(rule, region);
+  const allowsCaller = (rule: ResidencyRule | undefined) => !rule || allowsReader(rule, region);
   const isRunVisible = async (runId: string) => allowsCaller(await rules.ruleOf(runId));
   const isThreadVisible = async (call: Call) => {
     // The request's own rule is checked first, so that no run data can reach a caller it excludes.

@@ -50,6 +50,13 @@ export function checkRequest(url: URL): RequestDecision {
   return { recorded, error };
 }
 
+/** Resolves once the request may be sent and is audited. Throws `ResidencyViolation`. */
+export async function checkAndRecordRequest(url: URL): Promise<void> {
+  const { error, recorded } = checkRequest(url);
+  await recorded;
+  if (error) throw error;
+}
+
 /** Audits the first event for each target in an attempt, and logs it if it breaks the rule. */
 export function recordOutboundEvent(run: AmbientRun, given: OutboundEvent): Promise<void> | undefined {
   const known = recordedEvents.get(run) ?? new Map<string, Promise<void> | undefined>();

@@ -1,5 +1,5 @@
 /** Checks the requests of `fetch`. It follows redirects itself, because the runtime would send them unchecked. */
-import { checkRequest, isGuarded } from "./check-request.ts";
+import { checkAndRecordRequest, isGuarded } from "./check-request.ts";
 
 type FetchInput = string | URL | Request;
 
@@ -23,7 +23,7 @@ async function fetchChecked(send: typeof fetch, input: FetchInput, init?: Reques
   let url = new URL(request?.url ?? String(input));
   // The caller may change its objects while the audit entry is written.
   let options: RequestInit = { ...init, headers: new Headers(init?.headers ?? request?.headers) };
-  await checkAndRecord(url);
+  await checkAndRecordRequest(url);
   if ((options.redirect ?? request?.redirect ?? "follow") !== "follow") return await send(request ?? url.href, options);
 
   const unread = request?.body && !options.body ? request.clone() : undefined;
@@ -37,18 +37,12 @@ async function fetchChecked(send: typeof fetch, input: FetchInput, init?: Reques
     if (redirects === maxRedirects) throw new TypeError(`fetch failed: more than ${maxRedirects} redirects`);
     const next = new URL(response.headers.get("location")!, url);
     if (!/^https?:$/.test(next.protocol)) throw new TypeError("fetch failed: redirected to a URL that is not HTTP(S)");
-    await checkAndRecord(next);
+    await checkAndRecordRequest(next);
     options = redirectedOptions(options, response.status, next.origin !== url.origin);
     url = next;
     response = await send(url.href, options);
   }
   return Object.defineProperty(response, "redirected", { value: true, configurable: true });
-}
-
-async function checkAndRecord(url: URL): Promise<void> {
-  const { error, recorded } = checkRequest(url);
-  await recorded;
-  if (error) throw error;
 }
 
 function isRedirect({ status, headers }: Response): boolean {

@@ -10,6 +10,8 @@ import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { DueDocuments } from "../../records/due-documents.ts";
 import { IndexRepair } from "../../records/index-repair.ts";
+import { outsideRun } from "../../residency/ambient-run.ts";
+import { outboundSettings } from "../../residency/outbound/outbound-settings.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { allowsRegion } from "../../residency/rule.ts";
 import type { RunResult, RunsApi, RunView } from "../../run/api/runs-api.ts";
@@ -191,8 +193,10 @@ export class Webhooks {
     const tried: Webhook = { runId, url, tries: tries + 1, nextMs: ports.clock.wallMs() + responseTimeoutMs + waitMs };
     if (!(await this.#collection.put(runId, tried, entry))) return;
     const result = await runs.wait(runId);
-    const isInside = !residency || allowsRegion(residency, regions[hostOf(url)] ?? "");
-    const problem = await this.#send(url, result, isInside);
+    const isInside =
+      !residency ||
+      allowsRegion(residency, regions[hostOf(url)] ?? outboundSettings().hosts.regionOf(new URL(url)) ?? "");
+    const problem = await outsideRun(() => this.#send(url, result, isInside));
     if (this.#closing.signal.aborted && problem !== undefined) return;
     const current = await this.#collection.get(runId);
     if (!current || current.value.tries !== tried.tries) return;

@@ -10,7 +10,9 @@ const agent = createAgent();
 function createAgent() {
   if (!env.AGENTMATIC_WORKERS) {
     console.log("AGENTMATIC_WORKERS is not set: the agent runs in this process and keeps its threads in memory.");
-    return supportAgent().checkpoint(new MemorySaver()).build();
+    return supportAgent()
+      .checkpoint(new MemorySaver({ region: env.AGENTMATIC_REGION }))
+      .build();
   }
   const workers = env.AGENTMATIC_WORKERS.split(",");
   const cluster = new ClusterConfig({

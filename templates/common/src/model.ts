@@ -15,5 +15,5 @@ export const demoModel = scriptedModel(({ prompt }) => {
 /** Set MODEL in .env to use a real model. Any AI SDK provider can replace `openai`. */
 export const model = env.MODEL ? openai.chat(env.MODEL) : demoModel;
 
-/** Where prompts are processed, for runs with a residency rule. The demo model runs inside the worker. */
-export const modelRegion = (env.MODEL ? env.MODEL_REGION : env.AGENTMATIC_REGION) || undefined;
+/** The demo model runs in the worker's region. A real model has the region of its host in AGENTMATIC_HOST_REGIONS. */
+export const modelRegion = env.MODEL ? undefined : env.AGENTMATIC_REGION || undefined;

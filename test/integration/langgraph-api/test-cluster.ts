@@ -19,7 +19,10 @@ export interface Api {
 
 export interface TestCluster {
   readonly saver: MemorySaver;
-  replica(options?: Partial<LangGraphFetchOptions>, cluster?: Pick<ClusterOptions, "ports" | "webhooks">): Api;
+  replica(
+    options?: Partial<LangGraphFetchOptions>,
+    cluster?: Pick<ClusterOptions, "residency" | "ports" | "webhooks">,
+  ): Api;
   close(): Promise<void>;
 }
 

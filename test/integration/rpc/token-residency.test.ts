@@ -13,6 +13,8 @@ const tokenList = `
 app       ${token("app")}       read,run,work
 acme      ${token("acme")}      read,run        acme    eu
 globex    ${token("globex")}    read,run        globex  us
+us-staff  ${token("us-staff")}  read            *       us
+se-staff  ${token("se-staff")}  read            *       eu-north-1
 auditor   ${token("auditor")}   read,run,work   *       eu-west-1,eu-north-1
 `;
 const cleanups: (() => Promise<unknown> | unknown)[] = [];
@@ -26,25 +28,38 @@ const echo = new StateGraph({ text: Annotation<string>() })
   .addEdge(START, "echo")
   .compile({ name: "echo" });
 
-async function start(region: string) {
+async function start(region: string, rules: { worker?: string; server?: string } = {}) {
   const store = new MemorySaver({ store: new MemoryStore(), region });
   const access = tokenAccess(parseTokens(tokenList));
-  const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [echo], store, access, region });
+  const worker = await serveWorker({
+    listen: "127.0.0.1:0",
+    graphs: [echo],
+    store,
+    access,
+    region,
+    residency: rules.worker,
+  });
   const workers = [formatAddress(worker.address)];
-  const config = new ClusterConfig({ topology: "coordinator-worker", workers, token: token("app"), region });
+  const config = new ClusterConfig({
+    topology: "coordinator-worker",
+    workers,
+    token: token("app"),
+    region,
+    residency: rules.server,
+  });
   const server = await serveRuns({ listen: "127.0.0.1:0", coordinator: config.coordinator(store), access });
   cleanups.push(
     () => worker.close({ drainMs: 0 }),
     () => config.close(),
     () => server.close(),
   );
-  const runs = (name: string) => {
-    const client = connectRuns(formatAddress(server.address), { token: token(name) });
+  const runs = (name: string, declared: { region?: string } = {}) => {
+    const client = connectRuns(formatAddress(server.address), { token: token(name), ...declared });
     cleanups.push(() => client.close());
     return client;
   };
   const ruleOf = async (runId: string) => (await store.getRun(runId))?.spec.residency?.regions;
-  return { runs, ruleOf, store, worker: workers[0]! };
+  return { runs, ruleOf, store, local: config.coordinator(store).runs, worker: workers[0]! };
 }
 
 const run = { graph: "echo", input: { text: "x" } };
@@ -125,5 +140,71 @@ it("applies to a token without a tenant, and denies it direct access to workers"
   await expect(remote.describe()).rejects.toMatchObject({
     code: "PermissionDenied",
     details: { action: "work" },
+  });
+});
+
+it("hides pinned content from a reader that is restricted to other regions, whatever region it declares", async () => {
+  const { runs } = await start("eu-west-1");
+  const app = runs("app");
+  for (const [id, context] of [
+    ["pinned", { residency: "eu" }],
+    ["free", {}],
+  ] as const) {
+    const input = { text: `${id} content` };
+    await app.submit({ graph: "echo", runId: id, threadId: id, input, metadata: input, context });
+    await app.wait(id);
+    await app.putItem({ namespace: ["notes"], key: id, value: input, context });
+    await app.putSchedule({ scheduleId: id, cron: "0 0 1 1 *", run: { graph: "echo", input, context } });
+  }
+  const canRead = async (reader: typeof app, id: string) => {
+    const thread = { threadId: id };
+    const reads = [
+      reader.wait(id),
+      reader.getState(thread),
+      reader.getHistory(thread),
+      reader.searchRuns({}),
+      reader.searchItems({}),
+      reader.schedules(),
+    ];
+    return new Set((await Promise.allSettled(reads)).map((read) => JSON.stringify(read).includes(`${id} content`)));
+  };
+  for (const declared of [{}, { region: "eu-west-1" }, { region: "eu-north-1" }]) {
+    expect(await canRead(runs("us-staff", declared), "pinned")).toEqual(new Set([false]));
+    expect(await canRead(runs("us-staff", declared), "free")).toEqual(new Set([true]));
+  }
+  expect(await canRead(runs("se-staff"), "pinned")).toEqual(new Set([true]));
+});
+
+it.each(["worker", "server"])("a %s's default rule binds runs that ask for none", async (where) => {
+  const { runs, ruleOf } = await start("eu-west-1", { [where]: "eu" });
+  await runs("app").submit({ ...run, runId: "a" });
+  expect((await runs("app").wait("a")).run.status).toBe("succeeded");
+  expect(await ruleOf("a")).toContain("eu");
+  const violation = { code: "ResidencyViolation" };
+  await expect(runs("app").submit({ ...run, context: { residency: ["eu", "us"] } })).rejects.toMatchObject(violation);
+  const abroad = (await start("us-east-1", { [where]: "eu" })).runs("app");
+  await expect(abroad.submit(run)).rejects.toMatchObject(violation);
+  await expect(abroad.putSchedule({ scheduleId: "s", cron: "0 0 1 1 *", run })).rejects.toMatchObject(violation);
+});
+
+it("a server's default rule binds memories", async () => {
+  const { runs } = await start("eu-west-1", { server: "eu" });
+  await runs("app").putItem({ namespace: ["notes"], key: "k", value: {} });
+  expect(await runs("us-staff").searchItems({})).toEqual([]);
+  expect(await runs("se-staff").searchItems({})).toHaveLength(1);
+});
+
+it.each(["remote", "local"])("a run that a node submits to a %s runs API inherits its rule and owner", async (kind) => {
+  const { runs, local, store } = await start("eu-west-1");
+  const api = kind === "local" ? local : runs("app");
+  const owner = { tenant: "acme", user: "ilse" };
+  await new StateGraph({ text: Annotation<string>() })
+    .addNode("submit", () => api.submit({ ...run, runId: "child" }).then(() => ({})))
+    .addEdge(START, "submit")
+    .compile({ name: "parent", region: "eu-west-1", residency: "eu" })
+    .invoke({}, owner);
+  expect((await store.getRun("child"))?.spec).toMatchObject({
+    ...owner,
+    residency: { regions: expect.arrayContaining(["eu"]) },
   });
 });

@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { Annotation, encodeValue, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { anyone } from "../../../src/run/run-record.ts";
 import type { Dialer, NewRun } from "../../../src/run/worker-protocol-types.ts";
@@ -106,6 +107,7 @@ test("a worker binds the thread of a run that was admitted without the graph's r
   expect((await workers.b!.take(dispatch).end).status).toBe("succeeded");
   expect(ran).toEqual(["bound in eu-west-1"]);
   expect(await saver.getDocument("residency/t")).toBeDefined();
+  expect(await auditRun(saver, "r")).toMatchObject({ regions: ["eu-west-1"], problems: [] });
 });
 
 test("an unplaceable run does not bind its thread, and a run that expires in the queue reports why", async () => {
@@ -140,12 +142,32 @@ test("fails a run accepted outside the region once a worker reports the graph's 
     await saver.deleteDocument(key, version);
   }
   const outside = serve("us-east-1", ["later"]);
+  // This application's own copy of the graph has no rule.
+  outside.coordinator.serve({ name: "bound", version: "1" });
   const { runId } = await outside.submit({ graph: "bound", version: "1", threadId: "t", input: { text: "a secret" } });
   workers.later = workers.b!;
   const result = await outside.wait(runId);
   expect(result).toMatchObject({ run: { status: "failed", error: violation }, output: {} });
   expect(ran).toEqual([]);
   expect(await saver.getDocument("residency/t")).toBeUndefined();
+});
+
+test("before a graph's first worker, its input crosses no zone and gets every rule that is known", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { saver, serve } = await setUp(stack);
+  const [inside, outside] = [serve("eu-north-1", ["later"]), serve("us-east-1", ["later"])];
+  const run = { graph: "new", version: "1" };
+  const unknown = errorWith("Unavailable", { reason: "graph-rule-unknown" });
+  await expect(outside.submit(run)).rejects.toThrow(unknown);
+  await expect(outside.putSchedule({ scheduleId: "s", cron: "0 0 1 1 *", run })).rejects.toThrow(unknown);
+  await expect(outside.submit({ graph: "bound", version: "2" })).rejects.toMatchObject(violation);
+  expect(await saver.listRuns({ limit: 1 })).toEqual([]);
+
+  await inside.submit({ ...run, runId: "early" });
+  inside.coordinator.serve({ name: "new", version: "1", residency: { regions: ["eu"] } });
+  await inside.submit({ ...run, runId: "declared" });
+  expect((await saver.getRun("declared"))?.spec.residency?.regions).toContain("eu");
+  expect((await inside.coordinator.enforcer.ruleOf("early"))?.regions).toContain("eu");
 });
 
 test("an out-of-region coordinator releases an adopted run once it learns the graph's rule", async () => {

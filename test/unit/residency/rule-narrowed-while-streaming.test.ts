@@ -1,17 +1,30 @@
 /** A subscriber is following a run when another run narrows the thread's rule. */
 import { expect, test } from "vitest";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
-import { AgentmaticError, Annotation, MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import {
+  AgentmaticError,
+  Annotation,
+  encodeValue,
+  MemorySaver,
+  START,
+  StateGraph,
+  systemPorts,
+} from "../../../src/mod.ts";
 import { checkEachEvent, maxReadAhead } from "../../../src/residency/check-each-event.ts";
 import { filterRunsByRegion } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
-import type { Dialer } from "../../../src/run/worker-protocol-types.ts";
+import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
+import type { Dialer, ToCoordinator } from "../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { Worker } from "../../../src/worker/worker.ts";
 import { collect } from "../../support/collect.ts";
 
 const secret = "written after the rule changed";
+
+function frameText(frame: unknown): string {
+  return JSON.stringify(frame, (_, value) => (value instanceof Uint8Array ? new TextDecoder().decode(value) : value));
+}
 
 async function startCluster(stack: AsyncDisposableStack) {
   const saver = Object.assign(new MemorySaver({ region: "eu-west-1" }), { shared: true });
@@ -28,15 +41,24 @@ async function startCluster(stack: AsyncDisposableStack) {
   const worker = new Worker({ graphs: [plan], saver, ports: systemPorts, region: "eu-west-1" });
   await worker.start();
   stack.defer(() => worker.drain(0));
-  const dialer: Dialer = {
+  /** The text of all frames that went to coordinators in each region. */
+  const sent: Record<string, string> = {};
+  async function* record(region: string, frames: AsyncIterable<ToCoordinator>) {
+    for await (const frame of frames) {
+      sent[region] += frameText(frame);
+      yield frame;
+    }
+  }
+  const dialerIn = (region: string): Dialer => ({
     dial: () => ({
       describe: () => worker.endpoint.describe(),
-      link: (outbound, signal) => worker.endpoint.link(outbound, signal),
+      link: (outbound, signal) => record(region, worker.endpoint.link(outbound, signal)),
       execute: (run, signal) => worker.endpoint.execute(run, signal),
       close: async () => {},
     }),
-  };
+  });
   const serve = (region: string) => {
+    const dialer = dialerIn(region);
     const coordinator = stack.use(new CoordinatorCore({ saver, dialer, workers: ["a"], region, ports: systemPorts }));
     const service = new RunsService(coordinator);
     stack.defer(() => service.close());
@@ -55,7 +77,7 @@ async function startCluster(stack: AsyncDisposableStack) {
     await home.runs.submit({ graph: "g", threadId: "t", context: { residency: { regions: ["eu"] } } });
     gate.resolve();
   };
-  return { saver, home, serve, subscribe, narrow, finish: gate.resolve };
+  return { saver, worker, sent, home, serve, subscribe, narrow, finish: gate.resolve };
 }
 
 test("a remote caller outside the new rule gets only redacted events and results", async () => {
@@ -69,12 +91,34 @@ test("a remote caller outside the new rule gets only redacted events and results
 
 test("a coordinator outside the new rule ends its streams, and the run finishes", async () => {
   await using stack = new AsyncDisposableStack();
-  const { home, serve, subscribe, narrow } = await startCluster(stack);
+  const { home, sent, serve, subscribe, narrow } = await startCluster(stack);
   const { frames, result } = await subscribe(serve("us-east-1").runs);
   await narrow();
   await expect(frames.next()).rejects.toMatchObject({ code: "ResidencyViolation" });
   expect(await result).toMatchObject({ code: "ResidencyViolation" });
   expect((await home.runs.wait("r")).output).toEqual({ text: secret });
+  expect(sent["us-east-1"]).toContain("public");
+  expect(sent["us-east-1"]).not.toContain(secret);
+});
+
+test.each([
+  ["us-east-1", false],
+  ["", false],
+  ["eu-north-1", true],
+])("a dispatch outside a session from region %j gets later data: %s", async (coordinatorRegion, isSent) => {
+  await using stack = new AsyncDisposableStack();
+  const { saver, worker, narrow } = await startCluster(stack);
+  const run = { runId: "r", threadId: "t", graph: worker.info.graphs[0]!, context: { correlationId: "r" } };
+  const spec = buildRunSpec({ ...run, kind: "input", input: encodeValue({}) }, systemPorts);
+  await saver.admit({ spec, coordinator: "other", whenBusy: "enqueue" });
+  const dispatch = { ...run, type: "dispatch", attempt: 1, events: ["custom"], coordinatorRegion } as const;
+  let received = "";
+  for await (const frame of worker.endpoint.execute(dispatch, new AbortController().signal)) {
+    received += frameText(frame);
+    if (frameText(frame).includes("public")) await narrow();
+  }
+  expect(received).toContain("public");
+  expect(received.includes(secret)).toBe(isSent);
 });
 
 test("a subscriber inside the new rule gets everything", async () => {

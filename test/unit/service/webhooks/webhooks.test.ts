@@ -7,6 +7,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { webhookNetwork } from "../../../../adapters/cluster/transport/dns-pinned-webhook-network.ts";
 import { AgentmaticError, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
+import { configureOutbound } from "../../../../src/residency/outbound/outbound-guard.ts";
 import type { RunResult, RunView } from "../../../../src/run/api/runs-api.ts";
 import { storeWebhook } from "../../../../src/run/store/webhook-documents.ts";
 import { RunsService } from "../../../../src/service/runs-service.ts";
@@ -217,6 +218,22 @@ test.each([
   expect(payloads[0]).toContain("NodeFailed");
   expect(payloads[0]!.includes(mark)).toBe(isUnredacted);
   runs.close();
+});
+
+test.each([
+  ["eu", true],
+  ["us", false],
+])("a host that the host table places in %s gets content: %s", async (region, hasContent) => {
+  using _ = configureOutbound({ hosts: { "*.example.com": region } });
+  await using stack = new AsyncDisposableStack();
+  const delivered = Promise.withResolvers<string>();
+  const send: typeof fetch = async (_url, init) => {
+    delivered.resolve(String(init!.body));
+    return new Response();
+  };
+  const { runs } = await startCluster(stack, { webhooks: { secret, fetch: send } });
+  await runs.submit({ graph: "eu-only", input: { text: "sick note" }, webhook: "https://hooks.example.com/done" });
+  expect((await delivered.promise).includes("sick note")).toBe(hasContent);
 });
 
 test("rejects invalid host regions", () => {
