@@ -1,18 +1,18 @@
 /** A run's events as server-sent events of the native HTTP API. */
-import { serverSentEvents } from "./server-sent-events.ts";
+
 import { AgentmaticError } from "../errors.ts";
 import type { Timers } from "../ports.ts";
 import type { JoinFrame } from "../run/api/runs-api.ts";
 import { heartbeatIntervalMs } from "../util/stream-keepalive.ts";
 import { maskUnexpectedError } from "./error-response.ts";
 import { MessageChunkCompactor } from "./message-chunk-compactor.ts";
+import { serverSentEvents } from "./server-sent-events.ts";
 
 /** The ID of the final event. A browser that sends it as `Last-Event-ID` gets a response that stops it reconnecting. */
 export const finalEventId = "end";
 
 /** How long a browser waits before it reconnects. */
 const retryMs = 1_000;
-
 
 interface EventStreamOptions {
   readonly compact?: boolean;

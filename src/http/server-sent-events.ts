@@ -1,6 +1,7 @@
 /** Writes server-sent events (https://html.spec.whatwg.org/multipage/server-sent-events.html) for every protocol. */
-import { orTimeout } from "../util/stream-keepalive.ts";
+
 import type { Timers } from "../ports.ts";
+import { orTimeout } from "../util/stream-keepalive.ts";
 
 export interface EventStreamOptions<Item> {
   readonly items: AsyncIterator<Item>;
@@ -52,7 +53,8 @@ export function serverSentEvents<Item>(options: EventStreamOptions<Item>): Reada
         pending ??= items.next();
         const result = await orTimeout(pending, timers, heartbeat.intervalMs);
         if (result) pending = undefined;
-        if (!result?.done) return controller.enqueue(encoder.encode(result ? options.format(result.value) : heartbeat.text));
+        if (!result?.done)
+          return controller.enqueue(encoder.encode(result ? options.format(result.value) : heartbeat.text));
       } catch (thrown) {
         release();
         // Writing to a cancelled stream throws, which is not a server fault.

@@ -1,5 +1,5 @@
 /** The HTTP routes that submit, read, stream and control runs. */
-import { eventStreamHeaders } from "../server-sent-events.ts";
+
 import type { Hono } from "hono";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Timers } from "../../ports.ts";
@@ -19,6 +19,7 @@ import {
 } from "../parse-run-options.ts";
 import { omitUndefined, parseQueryInteger, readBody } from "../request-body.ts";
 import { eventStream, finalEventId } from "../run-event-stream.ts";
+import { eventStreamHeaders } from "../server-sent-events.ts";
 
 interface RunRoutesOptions {
   readonly timers: Timers;

@@ -20,7 +20,9 @@ const format: MessageFormat<FlatMessage, Draft, FlatMessage> = {
     const content = suffixAfter(draft.text, textOfContent(message.content));
     const reasoning = suffixAfter(draft.reasoning, reasoningOf(message));
     if (message.type !== "ai" || (!content && !reasoning)) return [];
-    return [{ type: "ai", id: message.id, content, additional_kwargs: reasoning ? { reasoning_content: reasoning } : {} }];
+    return [
+      { type: "ai", id: message.id, content, additional_kwargs: reasoning ? { reasoning_content: reasoning } : {} },
+    ];
   },
 };
 

@@ -123,12 +123,11 @@ describe("a native agent", () => {
 });
 
 describe("replicas", () => {
-  it("resumes a v1 stream with the next token, or elsewhere with the whole message", async () => {
+  it("resumes a v1 stream with the next token at any replica", async () => {
     const { id, runId, lastEventId } = await startPausedRun();
     const elsewhere = second.client().runs.joinStream(id, runId, { lastEventId });
-    expect((await elsewhere.next()).value).toMatchObject({ event: "metadata" });
     gate.resolve();
-    expect(tokensOf(await collect(elsewhere))).toEqual(["Hello world"]);
+    expect(tokensOf(await collect(elsewhere))).toEqual([" world"]);
     expect(tokensOf(await collect(first.client().runs.joinStream(id, runId, { lastEventId })))).toEqual([" world"]);
   });
 

@@ -12,8 +12,8 @@ import { detailsOf, failureOf, wireStatuses } from "../../runs/run-views.ts";
 import { toCheckpoint } from "../../threads/state-views.ts";
 import { ChunkDecoder, type DecodedChunk, type MessageTuple } from "../chunk-decoder.ts";
 import type { ServerSentEvent } from "../event-stream-response.ts";
-import { mergeMessageChunks } from "../merge-message-chunks.ts";
 import { FlatMessageTracker, type FlatUpdate } from "../flat-message-tracker.ts";
+import { mergeMessageChunks } from "../merge-message-chunks.ts";
 
 interface Origin {
   readonly path: readonly string[];

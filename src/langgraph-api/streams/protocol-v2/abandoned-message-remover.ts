@@ -75,7 +75,11 @@ export class AbandonedMessageRemover {
     if (!this.#values || attempt <= this.#cleanAttempt) return [];
     this.#cleanAttempt = attempt;
     const lost = this.#started.filter((message) => message.attempt < attempt);
-    return this.#remove(lost.map(({ id }) => id), attempt, seq);
+    return this.#remove(
+      lost.map(({ id }) => id),
+      attempt,
+      seq,
+    );
   }
 
   #remove(ids: readonly string[], attempt: number, seq: number): SequencedEvent[] {

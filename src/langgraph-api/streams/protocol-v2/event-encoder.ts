@@ -2,7 +2,7 @@
  * Stream protocol v2 for one run. A client reconnects without a cursor and drops repeated IDs, so the IDs of stored events
  * depend only on the store.
  */
-import { FlatMessageTracker } from "../flat-message-tracker.ts";
+
 import type { CheckpointEventData } from "../../../checkpoint/checkpoint-body.ts";
 import { type Cursor, readCursor } from "../../../feed/cursor.ts";
 import type { JoinedEvent, RunResult } from "../../../run/api/runs-api.ts";
@@ -13,6 +13,7 @@ import type { ServedGraph } from "../../graphs/served-graph-inspector.ts";
 import { detailsOf, failureOf, type RunSummary } from "../../runs/run-views.ts";
 import { toWireStep } from "../../threads/state-views.ts";
 import { ChunkDecoder, type DecodedChunk, type MessageTuple } from "../chunk-decoder.ts";
+import { FlatMessageTracker } from "../flat-message-tracker.ts";
 import { type EventDraft, type EventSource, MessageEventBuilder } from "./message-event-builder.ts";
 
 export interface SequencedEvent extends EventDraft {
@@ -99,14 +100,21 @@ export class V2EventEncoder {
     switch (mode) {
       case "retract": {
         const resets = this.#tracker.retract((data as { messageId?: string }).messageId);
-        return [...resets.flatMap((reset) => this.#messages.encode(source, reset)), ...this.#messages.abandonForwarded()];
+        return [
+          ...resets.flatMap((reset) => this.#messages.encode(source, reset)),
+          ...this.#messages.abandonForwarded(),
+        ];
       }
       case "gap":
         this.#tracker.gap(event.attempt);
         return this.#messages.abandonForwarded();
       case "messages": {
         const [chunk, { langgraph_node: node, langgraph_checkpoint_ns: task }] = data as MessageTuple;
-        const origin = { ...source, node: String(node), namespace: typeof task === "string" ? task.split("|") : namespace };
+        const origin = {
+          ...source,
+          node: String(node),
+          namespace: typeof task === "string" ? task.split("|") : namespace,
+        };
         const updates = this.#tracker.append(chunk, event.attempt);
         return updates.flatMap((update) => this.#messages.encode(origin, update, event.attempt > 1));
       }

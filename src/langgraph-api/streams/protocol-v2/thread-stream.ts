@@ -77,7 +77,9 @@ async function* encodeRun(
 ): AsyncGenerator<SequencedEvent[], void> {
   const graph = call.graphs.get(run.graph.name);
   const encoder = new V2EventEncoder(run, graph, ordinal);
-  const abandoned = showsMessages ? new AbandonedMessageRemover(call, run.runId, graph?.plan.hosted === true) : undefined;
+  const abandoned = showsMessages
+    ? new AbandonedMessageRemover(call, run.runId, graph?.plan.hosted === true)
+    : undefined;
   await abandoned?.load();
   const earlierMessages = new EarlierMessageReader(call, run);
   // A queued run is not `running` until its first event.
