@@ -179,6 +179,10 @@ test("semantic search ranks with pgvector, and is unsupported without it", async
   ]);
   expect(await store.search(["n"], { query: "tea", filter: { length: 4 }, limit: 1 })).toMatchObject([{ key: "rain" }]);
 
+  const adas = longTermStore(saver, { index, user: "ada" });
+  await adas.put(["n"], "tea", { notes: [{ text: "tea, rain and rain" }] });
+  expect((await adas.search([], { query: "tea" })).map(({ key }) => key)).toEqual(["tea in the rain", "tea", "rain"]);
+
   const embeddings = { embedDocuments: index.embed, embedQuery: async (text: string) => countWords(text) } as never;
   const baseStore = new AgentmaticStore(saver, { index: { embeddings } });
   await baseStore.put(["n"], "tea", {}, false);

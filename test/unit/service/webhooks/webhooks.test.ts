@@ -332,6 +332,25 @@ test.each([
   expect(await saver.listDocuments({ prefix: "webhook/", limit: 1 })).toEqual([]);
 });
 
+test.each([
+  [{}, true],
+  [{ caller: "acme" }, false],
+  [{ user: "ada" }, false],
+])("the webhook of a failed run of %j has a stack trace: %s", async (context, hasStack) => {
+  await using stack = new AsyncDisposableStack();
+  const body = Promise.withResolvers<unknown>();
+  const fetch = async (_target: unknown, init?: RequestInit) => {
+    body.resolve(init?.body);
+    return new Response();
+  };
+  const { runs } = await startCluster(stack, { webhooks: { secret, fetch } });
+  const run = { graph: "g", threadId: "acme/t", input: { text: "twice" }, context };
+  await runs.submit(run);
+  await runs.submit({ ...run, runId: "acme/r", webhook: url });
+  const { cause } = JSON.parse(String(await body.promise)).data.run.error;
+  expect([cause.message, "stack" in cause]).toEqual(["already set to twice", hasStack]);
+});
+
 test("a run does not report to the URL that another submission left under its ID", async () => {
   await using stack = new AsyncDisposableStack();
   const { runs, saver } = await startCluster(stack, { webhooks: { secret } });
