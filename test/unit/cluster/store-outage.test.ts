@@ -12,8 +12,8 @@ import { Annotation, END, encodeValue, START, StateGraph } from "../../../src/mo
 import { bindStoreToCluster } from "../../../src/peer/membership/bind-store-to-cluster.ts";
 import { type Ids, systemPorts } from "../../../src/ports.ts";
 import { redactedRuns } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
-import type { DataMethod } from "../../../src/run/api/intercept-data-api-calls.ts";
 import type { JoinFrame, RunsApi } from "../../../src/run/api/runs-api.ts";
+import type { DataApi } from "../../../src/run/api/thread-search-and-store-api.ts";
 import type { WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { RemoteRunner } from "../../../src/service/remote-runner.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
@@ -303,7 +303,7 @@ test("every service call reports rejected store credentials as Unavailable, not 
   const { api } = new RunsService(coordinator);
   const thread = { threadId: "t" };
   // `workers` does not query the store.
-  const all: Record<Exclude<keyof RunsApi, "workers" | DataMethod>, () => Promise<unknown>> = {
+  const all: Record<Exclude<keyof RunsApi, "workers" | keyof DataApi>, () => Promise<unknown>> = {
     submit: () => api.submit({ graph: "steps" }),
     wait: () => api.wait("r"),
     join: () => api.join("r")[Symbol.asyncIterator]().next(),
