@@ -44,6 +44,11 @@ export function applyProjectEnv(source: string | Readonly<Variables>): void {
   }
 }
 
+/** Compares values, because Bun, `node --env-file` and task runners load `./.env` into the real environment. */
+export function isSetByDotEnv(name: string): boolean {
+  return process.env[name] !== undefined && process.env[name] === readDotEnv()[name];
+}
+
 function readDotEnv(): Variables {
   try {
     // In a Python project, .env is often a virtual environment.

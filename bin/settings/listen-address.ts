@@ -1,4 +1,6 @@
+import { createServer } from "node:net";
 import type { Env } from "../../adapters/host/config/environment.ts";
+import { parseAddress } from "../../adapters/host/network/address.ts";
 import { invalid } from "../../src/errors.ts";
 import type { Flags } from "../worker-cli/flags.ts";
 import { isListenerExposed } from "./auth-options.ts";
@@ -17,9 +19,37 @@ export function addressFromPort(flags: Flags, env: Env): string | undefined {
   return isListenerExposed({ ...flags, listen }, env) ? `127.0.0.1:${port}` : listen;
 }
 
+/**
+ * A worker often shares `./.env` with a web application. Returns why its `PORT` cannot be the worker's, or undefined if it
+ * can.
+ */
+export async function explainForeignPort(flags: Flags, env: Env): Promise<string | undefined> {
+  const { PORT: port, AGENTMATIC_WORKERS: workers } = env;
+  if (!port) return undefined;
+  if (!isPort(port)) return "it is not a port number";
+  const dialed = [...(flags.peers ?? []), ...(workers?.split(",") ?? [])].map((address) =>
+    address.trim().split(":").at(-1),
+  );
+  if (dialed.includes(flags.listen.split(":").at(-1)) && !dialed.includes(port))
+    return "the cluster expects the default port";
+  return (await canListen(addressFromPort(flags, env)!)) ? undefined : "the port is not available";
+}
+
 /** Throws `InvalidArgument` if `PORT` is set to anything but a port number. */
 export function portFrom({ PORT: port }: Env): string | undefined {
   if (!port) return undefined;
-  if (!/^\d{1,5}$/.test(port) || Number(port) > 65_535) throw invalid("PORT", "must be a number from 0 to 65535");
+  if (!isPort(port)) throw invalid("PORT", "must be a number from 0 to 65535");
   return port;
+}
+
+function isPort(text: string): boolean {
+  return /^\d{1,5}$/.test(text) && Number(text) <= 65_535;
+}
+
+function canListen(address: string): Promise<boolean> {
+  const { host, port } = parseAddress("PORT", address);
+  const server = createServer((socket) => socket.destroy());
+  return new Promise<boolean>((resolve, reject) => {
+    server.once("error", reject).listen(port, host, () => server.close(() => resolve(true)));
+  }).catch(() => false);
 }

@@ -20,7 +20,7 @@ import { installOutboundGuard } from "../../src/residency/outbound/outbound-guar
 import { handleClosedPipes } from "../closed-pipes.ts";
 import { isProjectConfig, readProjectConfig } from "../langgraph-json/project-config.ts";
 import { loadProjectEnv } from "../langgraph-json/project-loader.ts";
-import { loadEnvFiles } from "../loader/env-files.ts";
+import { isSetByDotEnv, loadEnvFiles } from "../loader/env-files.ts";
 import { findDefaultModule } from "../loader/load-graphs.ts";
 import {
   accessFrom,
@@ -30,7 +30,7 @@ import {
   regionTokenFrom,
 } from "../settings/auth-options.ts";
 import { storeSetting } from "../settings/configured-store.ts";
-import { addressFromPort } from "../settings/listen-address.ts";
+import { addressFromPort, explainForeignPort } from "../settings/listen-address.ts";
 import { tlsFrom } from "../settings/tls-options.ts";
 import { type Flags, labelsFrom, parseFlags } from "./flags.ts";
 import { migrateStore } from "./migrate-store.ts";
@@ -84,20 +84,29 @@ function readFlags({ dotEnv }: { dotEnv: boolean }): Flags | undefined {
   loadEnvFiles(flags.envFile, { dotEnv });
   const module = flags.graphs ?? (dotEnv ? findDefaultModule(environment(), process.cwd()) : undefined);
   if (module && isProjectConfig(module)) loadProjectEnv(readProjectConfig(module));
-  if (args.some((arg) => arg.trim().startsWith("--listen"))) return flags;
-  return { ...flags, listen: addressFromPort(flags, environment()) ?? flags.listen };
+  return flags;
+}
+
+/** Returns the address of `--listen`, of `PORT` or the default, in that order. */
+async function chooseAddress(flags: Flags): Promise<string> {
+  if (process.argv.slice(2).some((arg) => arg.trim().startsWith("--listen"))) return flags.listen;
+  const problem = isSetByDotEnv("PORT") ? await explainForeignPort(flags, environment()) : undefined;
+  if (!problem) return addressFromPort(flags, environment()) ?? flags.listen;
+  process.stderr.write(`warning: ignoring PORT in .env because ${problem}; set the address with --listen\n`);
+  return flags.listen;
 }
 
 async function main(embeddedGraphs: EmbeddedGraphs | undefined): Promise<void> {
   // An executable can be started from any directory, so it loads only the env files that are named.
-  const flags = readFlags({ dotEnv: embeddedGraphs === undefined });
-  if (!flags) return;
+  const given = readFlags({ dotEnv: embeddedGraphs === undefined });
+  if (!given) return;
   runtime = await currentRuntime();
   const slot = takeProcessSlot();
   const parentAccess = takeParentAccess();
   const hasParent = slot !== undefined || parentAccess !== undefined;
   const onStopRequest = hasParent ? stopWithParent : listenToSignals();
-  if (flags.migrate) return await migrate(flags);
+  if (given.migrate) return await migrate(given);
+  const flags = slot ? given : { ...given, listen: await chooseAddress(given) };
   if (!slot) checkSecure(flags, runtime.env);
   if (flags.processes !== undefined && !slot) return await serveProcesses(flags, flags.processes, onStopRequest);
   const options = await buildWorkerOptions(flags, embeddedGraphs, hasParent, parentAccess);
