@@ -5,7 +5,7 @@
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { isThenable, type JsonSchema } from "../../graph/standard-schema.ts";
 import { findClientRegion } from "../../residency/outbound/client-endpoint.ts";
-import { isObject } from "../../run/request/field-validators.ts";
+import { checkOneOf, isObject } from "../../run/request/field-validators.ts";
 import {
   policyNames,
   readPolicies,
@@ -14,7 +14,7 @@ import {
   type ToolPolicies,
   toolOptionHints,
 } from "../tools/tool.ts";
-import { McpConnection } from "./mcp-connection.ts";
+import { isSessionLostError, McpConnection } from "./mcp-connection.ts";
 import { convertMcpResult } from "./mcp-result.ts";
 
 /** A tool definition from the server's `tools/list` response. */
@@ -77,6 +77,11 @@ export interface McpToolsOptions extends ToolPolicies {
   readonly filter?: readonly string[] | ((tool: McpTool) => boolean);
   /** See `ToolOptions.approval`. The function also receives the MCP tool definition, including its `annotations`. */
   readonly approval?: boolean | ((input: unknown, context: ToolContext, tool: McpTool) => boolean | Promise<boolean>);
+  /**
+   * What a tool call does if the session is lost and cannot be replaced: `fail` fails the run, and `report` returns the
+   * error to the model. Default: `fail`.
+   */
+  readonly onSessionLost?: "fail" | "report";
   /** Aborts the requests that list the tools. */
   readonly signal?: AbortSignal;
 }
@@ -84,7 +89,13 @@ export interface McpToolsOptions extends ToolPolicies {
 /** The `_meta` key that carries a tool call's idempotency key. */
 export const idempotencyKeyName = "agentmatic/idempotencyKey";
 
-const names: OptionNames<McpToolsOptions> = { ...policyNames, prefix: true, filter: true, signal: true };
+const names: OptionNames<McpToolsOptions> = {
+  ...policyNames,
+  prefix: true,
+  filter: true,
+  onSessionLost: true,
+  signal: true,
+};
 const maxPages = 100;
 const maxListedTools = 100_000;
 const maxTools = 1_000;
@@ -98,7 +109,7 @@ const maxRequestMs = 2 ** 31 - 1;
  * input. Error results and connection failures during a tool call are reported to the model.
  *
  * Pass a function that returns a newly connected client to reconnect after a server restart. With a plain client, a
- * lost session fails the run.
+ * lost session fails the run, unless `onSessionLost` is `report`.
  *
  * The list is a snapshot. If the server's tools change, call this again and rebuild the agent.
  *
@@ -123,6 +134,7 @@ export async function mcpTools(
     throw invalid("filter", "must be a list of names or a function");
   }
   checkNames("", options, names, toolOptionHints);
+  checkOneOf("onSessionLost", options.onSessionLost, ["fail", "report"]);
   const policies = readPolicies({ ...options, timeoutMs }, (of) => of);
   const connect = async () => checkClient(typeof source === "function" ? await source() : source);
   const client = await connect();
@@ -151,7 +163,11 @@ export async function mcpTools(
     execute: async (input: Record<string, unknown>, context: ToolContext) =>
       convertMcpResult(
         mcpTool.name,
-        await connection.request((current) => callMcpTool(current, mcpTool.name, input, context)),
+        await connection
+          .request((current) => callMcpTool(current, mcpTool.name, input, context))
+          .catch((thrown) => {
+            throw options.onSessionLost === "report" && isSessionLostError(thrown) ? thrown.cause : thrown;
+          }),
       ),
   }));
 }

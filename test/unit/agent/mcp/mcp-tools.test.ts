@@ -433,6 +433,7 @@ test.each(clients)(
       return connect(url);
     });
     const plain = await mcpTools(await connect(url));
+    const reporting = await mcpTools(await connect(url), { onSessionLost: "report" });
     forgetSessions();
     const llm = scripted([[toolCallPart("1", "work", {}), toolCallPart("2", "work", {})], "done"]);
     await createReactAgent({ name: "a", llm, tools: reconnecting }).invoke(question);
@@ -442,6 +443,8 @@ test.each(clients)(
       code: "NodeFailed",
       cause: { details: { reason: "mcp-session-lost" } },
     });
+    await createReactAgent({ name: "a", llm, tools: reporting }).invoke(question);
+    expect(lastToolResults(llm.calls.at(-1)!.prompt)).toMatchObject(Array(2).fill({ output: { type: "error-text" } }));
   },
 );
 
