@@ -30,7 +30,7 @@ export function limitRequestValues(handler: UniversalHandler, decompress?: Decom
     const inspect: Inspect = async (chunks, compressed) => {
       const bytes = compressed && decompress ? await decompress(concat(chunks)) : concat(chunks);
       try {
-        if (isJson) checkValueCount("request", bytes);
+        if (isJson) checkValueCount("request", bytes, 1);
         else if (countProtobufValues(input, bytes, maxInputValues) > maxInputValues)
           throw inputTooLarge("request", "values", maxInputValues);
       } catch (thrown) {

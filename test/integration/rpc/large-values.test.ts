@@ -69,6 +69,15 @@ test("the limit counts values exactly, and ignores punctuation in strings", () =
   );
 });
 
+test("a number in a vector counts as an eighth of a value, unless the vector holds anything larger", () => {
+  const check = (rows: number, row: unknown[]) => () =>
+    checkValueCount("input", Buffer.from(`[${new Array(rows).fill(JSON.stringify(row))}]`));
+  expect(check(4_000, zeros(1_536))).not.toThrow();
+  expect(check(6_000, zeros(1_536))).toThrow(errorWith("ResourceExhausted"));
+  for (const other of [{}, [], ""])
+    expect(check(700, [other, ...zeros(1_536)])).toThrow(errorWith("ResourceExhausted"));
+});
+
 test("HTTP answers 413 for too many values or bytes", async () => {
   const responses = {
     values: await fetch(post("/runs", wideJson)),
