@@ -83,6 +83,8 @@ export interface CheckpointBody {
   readonly output?: readonly string[];
   /** Channels that the writer did not know and carried over unchanged. Always comes with an `output` that omits them. */
   readonly preserved?: readonly string[] | undefined;
+  /** For versions that the thread has left, the channels that nothing has written since. They need no migration back. */
+  readonly migrated?: readonly (readonly [version: string, channels: readonly string[]])[] | undefined;
   /** Writes of finished tasks to channels that the writer did not know, and therefore could not apply. */
   readonly held?: readonly (readonly [channel: string, value: unknown])[] | undefined;
   /** The number of supersteps that the run has executed so far. */

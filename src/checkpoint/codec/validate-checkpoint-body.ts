@@ -17,6 +17,7 @@ export function isCheckpointBody(value: unknown): boolean {
     Object.values(joins).every(isNames) &&
     (output === undefined || isNames(output)) &&
     (preserved === undefined || isNames(preserved)) &&
+    (value.migrated === undefined || (Array.isArray(value.migrated) && value.migrated.every(isMigrated))) &&
     (held === undefined || (Array.isArray(held) && held.every(Array.isArray))) &&
     (deferred === undefined || isNames(deferred)) &&
     (caller === undefined || typeof caller === "string") &&
@@ -24,6 +25,10 @@ export function isCheckpointBody(value: unknown): boolean {
     (atMs === undefined || typeof atMs === "number") &&
     (updates === null || (Array.isArray(updates) && updates.every(isUpdate)))
   );
+}
+
+function isMigrated(value: unknown): boolean {
+  return Array.isArray(value) && typeof value[0] === "string" && isNames(value[1]);
 }
 
 function isCall(value: unknown): boolean {

@@ -21,7 +21,8 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { applyHeldWrites } from "../state/hold-writes-to-unknown-channels.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
-import { adaptSnapshot, scheduledTaskIds } from "../state/version-migration.ts";
+import { forgetWritten } from "../state/repeated-migration.ts";
+import { type AdaptedSnapshot, adaptSnapshot, scheduledTaskIds } from "../state/version-migration.ts";
 import type { SubgraphInvocation } from "../subgraphs/invocation-identity.ts";
 import type { TaskResult } from "../tasks/task-result.ts";
 import { omitUntrackedFromSends } from "./omit-untracked-channels.ts";
@@ -84,6 +85,7 @@ export class CheckpointBuilder {
   readonly #entries: Map<string, StoredChannel> = new Map();
   /** What new checkpoints record about the graph. Differs from the plan after loading another version's state. */
   #header: { version: string; output?: readonly string[] | undefined; preserved?: readonly string[] };
+  #migrated: AdaptedSnapshot["migrated"];
 
   /** `deltasPerRead` is the store's preferred limit on deltas per value. */
   constructor(plan: Plan, deltasPerRead: number = piecesMax) {
@@ -112,12 +114,14 @@ export class CheckpointBuilder {
     const { source, taken, updates, caller, atMs } = fields;
     const { version, output, preserved } = this.#header;
     const waiting = deferred.length > 0 ? deferred : undefined;
+    this.#migrated &&= forgetWritten(this.#migrated, fields.changed);
     const body = encodeBody({
       source,
       asNode: fields.asNode,
       version,
       output,
       preserved,
+      migrated: this.#migrated,
       held: snapshot.held,
       taken,
       takenBefore: fields.takenBefore,
@@ -155,7 +159,8 @@ export class CheckpointBuilder {
     const { next, sends, joins, deferred = [] } = body;
     const { checkpointId, step } = checkpoint;
     const stored: Snapshot = { checkpointId, step, values, next, sends, joins, deferred };
-    const { snapshot: adapted, converted, preserved, version } = adaptSnapshot(plan, stored, body);
+    const { snapshot: adapted, converted, preserved, version, migrated } = adaptSnapshot(plan, stored, body);
+    this.#migrated = migrated;
     const { snapshot, changed } = applyHeldWrites(plan, adapted, body.held);
     this.#header =
       preserved.length > 0

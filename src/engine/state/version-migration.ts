@@ -7,6 +7,7 @@ import type { Plan, StoredState } from "../../graph/execution-plan.ts";
 import { isPlainObject } from "../../run/request/field-validators.ts";
 import { discardIfPromise } from "../../util/discard-if-promise.ts";
 import { initialSnapshot, type Snapshot } from "./in-memory-snapshot.ts";
+import { migrateOnce, recordMigrated } from "./repeated-migration.ts";
 
 /** A stored snapshot as this version of the graph sees it. */
 export interface AdaptedSnapshot {
@@ -17,6 +18,7 @@ export interface AdaptedSnapshot {
   readonly preserved: readonly string[];
   /** The version to record in later checkpoints. */
   readonly version: string;
+  readonly migrated: CheckpointBody["migrated"];
 }
 
 /**
@@ -30,12 +32,15 @@ export function adaptSnapshot(plan: Plan, stored: Snapshot, body: CheckpointBody
   const order = from === plan.version ? 0 : compareVersions(from, plan.version);
   const unknown = Object.keys(stored.values).filter((name) => !plan.channels.has(name));
   const defaults = initialSnapshot(plan).values;
+  const isUnordered = order === 0 && from !== plan.version;
+  const migrated = isUnordered ? recordMigrated(body, plan.version, Object.keys(stored.values)) : body.migrated;
   const unconverted: AdaptedSnapshot = {
     snapshot: { ...stored, values: { ...defaults, ...omit(stored.values, unknown) } },
     converted: false,
     preserved: unknown,
     // The state still has the newer shape. Recording the older version would make the newer one migrate it twice.
     version: order > 0 ? from : plan.version,
+    migrated,
   };
   if (!plan.migrate || from === plan.version) return unconverted;
 
@@ -49,13 +54,14 @@ export function adaptSnapshot(plan: Plan, stored: Snapshot, body: CheckpointBody
     ),
   };
   const preserved = order < 0 ? [] : unknown;
-  const result = runMigrate(plan, input, from, preserved);
+  const alreadyMigrated = body.migrated?.find(([version]) => version === plan.version)?.[1] ?? [];
+  const result = migrateOnce(input, alreadyMigrated, (state) => runMigrate(plan, state, from, preserved));
   const restored = Object.entries(stored.values).filter(
     ([name]) => alreadyPreserved.includes(name) && plan.channels.has(name),
   );
   const snapshot = { ...result, values: { ...defaults, ...Object.fromEntries(restored), ...result.values } };
   if (order > 0 && isUnchanged(unconverted.snapshot, snapshot)) return unconverted;
-  return { snapshot, converted: true, preserved, version: plan.version };
+  return { snapshot, converted: true, preserved, version: plan.version, migrated };
 }
 
 function omit(values: StoredState["values"], names: readonly string[]): StoredState["values"] {

@@ -74,3 +74,27 @@ test.each([
   ["a2", "b1", 0],
   ["h-2000000000000000", "h-1000000000000000", 0],
 ])("version %s compared with %s is %i", (a, b, order) => expect(Math.sign(compareVersions(a, b))).toBe(order));
+
+test("after a rollback, a hashed version converts only what the older one wrote", async () => {
+  const checkpointer = new MemorySaver();
+  const money = { price: Annotation<number>, tip: Annotation<number> };
+  const dollars = new StateGraph(money)
+    .addNode("work", () => ({}))
+    .addEdge(START, "work")
+    .compile({ checkpointer });
+  const migrate: Migrate = ({ values: { price, tip }, next }) => ({
+    values: { price: Number(price) * 100, tip: Number(tip) * 100, tipped: tip !== 0 },
+    next,
+  });
+  const cents = new StateGraph({ ...money, tipped: Annotation<boolean> })
+    .addNode("work", () => ({}))
+    .addEdge(START, "work")
+    .compile({ checkpointer, migrate });
+  await dollars.invoke({ price: 5, tip: 0 }, thread);
+  expect(await cents.invoke({}, thread)).toEqual({ price: 500, tip: 0, tipped: false });
+  for (const tip of [1, 2]) {
+    await dollars.invoke({}, thread);
+    await dollars.invoke({ tip }, thread);
+    expect(await cents.invoke({}, thread)).toEqual({ price: 500, tip: tip * 100, tipped: true });
+  }
+});
