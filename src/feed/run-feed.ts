@@ -315,8 +315,8 @@ export class RunFeed {
         const gapId = reader.takeGap();
         if (gapId !== undefined) yield await this.#notice("gap", gapId);
       }
-      if (!reader.skipIfSentEarly(event, position)) yield* reader.takeStored(event, position);
       if (signal?.aborted) return;
+      if (!reader.skipIfSentEarly(event, position)) yield* reader.takeStored(event, position);
     }
   }
 
