@@ -39,6 +39,7 @@ export type { ApplicationLogger } from "../host/logging/application-logger.ts";
 export { ClusterConfig } from "./cluster-config.ts";
 export type { ClusterOptions, FromDnsOptions } from "./cluster-options.ts";
 export { Coordinator } from "./coordinator.ts";
+export { registerGraphs, retireGraph } from "./graph-catalog.ts";
 export { connectRuns, type RunsClient } from "./runs-client.ts";
 export { type LangGraphFetchOptions, langGraphFetch } from "./server/langgraph-fetch-handler.ts";
 export { runsFetch } from "./server/runs-fetch-handler.ts";

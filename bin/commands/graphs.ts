@@ -1,30 +1,40 @@
-/** `agentmatic graphs …`: lists and draws a module's graphs. */
+/** `agentmatic graphs …`: lists and draws a module's graphs, and manages their versions in the store. */
 
 import { writeFile } from "node:fs/promises";
 import process from "node:process";
 import { type Command, Option } from "commander";
+import { registerGraphs, retireGraph } from "../../adapters/cluster/graph-catalog.ts";
 import { collectPlans } from "../../adapters/host/config/exported-graphs.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { invalid } from "../../src/errors.ts";
+import type { GraphDescription } from "../../src/run/api/timeline-and-graph-api.ts";
 import { graphRefOf } from "../../src/run/graph-version.ts";
+import type { GraphRef } from "../../src/run/worker-protocol-types.ts";
+import { listGraphs } from "../../src/service/operations/list-graphs.ts";
 import { loadGraphs } from "../loader/load-graphs.ts";
-import { outputFor } from "./output.ts";
+import { withConfiguredStore } from "../settings/configured-store.ts";
+import { formatTable, outputFor } from "./output.ts";
 
 interface DrawOptions {
   readonly format: "mermaid" | "svg";
   readonly out?: string;
 }
 
+interface StoreOptions {
+  readonly store?: string;
+}
+
+const storeOption = ["--store <url>", "store URL (default: the same as for agentmatic-worker)"] as const;
+
 export function addGraphs(program: Command): void {
-  const graphs = program.command("graphs").description("list and draw a module's graphs");
+  const graphs = program.command("graphs").description("list, draw, register and retire graphs");
 
   graphs
     .command("list <module>")
     .description("list graph names and versions")
     .action(async (module: string, _options: object, command: Command) => {
       const plans = collectPlans(await loadGraphs(module, process.cwd()), module);
-      const refs = plans.map(graphRefOf);
-      outputFor(command).print(refs, () => refs.map(({ name, version }) => `${name} ${version}`).join("\n"));
+      printVersions(command, plans.map(graphRefOf));
     });
 
   graphs
@@ -47,4 +57,45 @@ export function addGraphs(program: Command): void {
       if (out === undefined) process.stdout.write(`${escapeControls(picture.trimEnd())}\n`);
       else await writeFile(out, picture);
     });
+
+  addCatalogCommands(graphs);
+}
+
+function addCatalogCommands(graphs: Command): void {
+  graphs
+    .command("versions")
+    .description("list the graph versions that the store has recorded")
+    .option(...storeOption)
+    .action(async (options: StoreOptions, command: Command) => {
+      const recorded = await withConfiguredStore(options, listGraphs);
+      const rows = recorded.map((graph) => ({ name: graph.name, version: graph.version, status: statusOf(graph) }));
+      outputFor(command).print(rows, () => formatTable(["GRAPH", "VERSION", "STATUS"], rows.map(Object.values)));
+    });
+
+  graphs
+    .command("register <module>")
+    .description("accept runs of a module's graphs before their workers start, or again after retiring them")
+    .option(...storeOption)
+    .action(async (module: string, options: StoreOptions, command: Command) => {
+      const exported = await loadGraphs(module, process.cwd());
+      printVersions(command, await withConfiguredStore(options, (store) => registerGraphs(store, exported)));
+    });
+
+  graphs
+    .command("retire <graph> [version]")
+    .description("reject new runs of a graph, or of one of its versions")
+    .option(...storeOption)
+    .action(async (name: string, version: string | undefined, options: StoreOptions, command: Command) => {
+      printVersions(command, await withConfiguredStore(options, (store) => retireGraph(store, name, { version })));
+    });
+}
+
+function printVersions(command: Command, refs: readonly GraphRef[]): void {
+  outputFor(command).print(refs, () => refs.map(({ name, version }) => `${name} ${version}`).join("\n"));
+}
+
+function statusOf({ retired, pending, current }: GraphDescription): string {
+  if (retired) return "retired";
+  if (pending) return "pending";
+  return current ? "current" : "deployed";
 }

@@ -100,6 +100,7 @@ export class StateGraph<
   ): CompiledGraph<SpecOf<I>, InputOf<SpecOf<I>, In>, OutputOf<SpecOf<I>, Out>, ContextInputOf<C>> {
     const plan = this.plan(options);
     checkNames("", options, compileOptionNames, { checkpointSaver: "checkpointer", recursionLimit: "maxSteps" });
-    return new CompiledGraph(plan, options);
+    const zones = options.zones ?? options.cluster?.zones ?? {};
+    return new CompiledGraph(Object.keys(zones).length > 0 ? { ...plan, zones } : plan, options);
   }
 }

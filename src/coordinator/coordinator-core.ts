@@ -67,6 +67,7 @@ export class CoordinatorCore implements Runner {
   #starting: Promise<void> | undefined;
   readonly #queue: QueueOptions;
   readonly #spans: Spans;
+  /** @internal */
   readonly enforcer: ResidencyEnforcer;
   #closed = false;
 
@@ -146,6 +147,7 @@ export class CoordinatorCore implements Runner {
       queue: this.#queue,
       metrics,
       regionChecker,
+      zones: zones.custom,
       auditWriter: this.enforcer.auditWriter,
       enforcer: this.enforcer,
       spans: this.#spans,
@@ -219,7 +221,11 @@ export class CoordinatorCore implements Runner {
     return this.#dispatcher.placer.queueDepth;
   }
 
-  /** Calls `listener` whenever a run that this coordinator follows ends as `interrupted`. */
+  /**
+   * Calls `listener` whenever a run that this coordinator follows ends as `interrupted`.
+   *
+   * @internal
+   */
   onInterrupted(listener: (end: RunEnd) => void): void {
     this.onEnded((end) => end.status === "interrupted" && listener(end));
   }
@@ -279,6 +285,7 @@ export class CoordinatorCore implements Runner {
     checkValueCount("input", request.input);
     const requestedSpec = buildRunSpec(request, this.ports);
     await this.connect();
+    await this.#dispatcher.planner.checkNotRetired(requestedSpec);
     const { runId, threadId, graph } = requestedSpec;
     const recorded = this.#fleet.serves(graph)
       ? undefined

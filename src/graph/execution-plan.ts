@@ -173,6 +173,8 @@ export interface Plan {
   readonly versionSalt?: string;
   /** Set if another engine executes the graph. See `HostedPlan`. */
   readonly hosted?: true;
+  /** The custom zones of the graph's options or its cluster. */
+  readonly zones?: Readonly<Record<string, readonly string[]>>;
   /** The allowed zones and regions as configured, before zones are expanded. */
   readonly residency?: { readonly regions: readonly string[] };
   /** Stores the results of nodes that have a cache policy. Defaults to an in-memory cache. */

@@ -48,6 +48,7 @@ export function obstacleToAutomaticMove(move: Move): string | undefined {
   const { catalog, from, to, position } = move;
   const [fromIndex, toIndex] = [indexOfVersion(catalog, from), indexOfVersion(catalog, to)];
   const [source, target] = [catalog[fromIndex], catalog[toIndex]];
+  if (target?.retired && !source?.retired) return "it is retired";
   if (source?.pinned || target?.pinned) return "runs are pinned to their version (--pin-versions)";
   const obstacle = obstacleToForcedMove(move);
   // Only tools differ between equal base versions, and the run carries its caller's tool settings with it.

@@ -5,7 +5,7 @@ import type { ScheduleView } from "../run/api/runs-api.ts";
 import { zoneOf } from "../run/ids.ts";
 import type { ResidencyRule, RunSpec } from "../run/run-record.ts";
 import type { DocumentStore } from "../run/store/document-store-interface.ts";
-import { type GraphCatalog, indexOfVersion, readCatalog } from "../run/store/graph-version-catalog.ts";
+import { defaultEntry, type GraphCatalog, indexOfVersion, readCatalog } from "../run/store/graph-version-catalog.ts";
 import type { GraphRef } from "../run/worker-protocol-types.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
 import { normalizeRegion } from "../util/region-names.ts";
@@ -245,7 +245,7 @@ export class ResidencyEnforcer {
   async #readGraphRule(id: string, graph: string, version?: string): Promise<ResidencyRule | undefined> {
     const catalog = await this.#readCatalog(id, graph);
     const requested = version === undefined ? undefined : catalog[indexOfVersion(catalog, version)];
-    const recorded = (requested ?? catalog.find(({ current }) => current) ?? catalog.at(-1))?.residency;
+    const recorded = (requested ?? defaultEntry(catalog))?.residency;
     return intersectRules(this.read(recorded), this.read(this.#localGraphs.get(graph)));
   }
 

@@ -80,6 +80,11 @@ export class Zones {
     return [name.trim(), ...(this.#regions.get(normalizeRegion(name)) ?? [])];
   }
 
+  /** Adds zones that were configured elsewhere. This instance's custom zones take precedence. */
+  withDefaults(others: ZoneTable | undefined): Zones {
+    return others ? new Zones({ ...others, ...this.custom }) : this;
+  }
+
   /** Undefined for a region that is in no zone. */
   zoneOf(region: string): string | undefined {
     for (const [zone, regions] of this.#regions) {

@@ -75,6 +75,8 @@ export interface Dispatch {
   readonly omitOutput?: boolean;
   /** The `region` of `hello`, for a dispatch that is sent outside a session. */
   readonly coordinatorRegion?: string | undefined;
+  /** The coordinator's custom zones, which the residency rules of subgraphs may name. Sent only for a run with a rule. */
+  readonly zones?: Readonly<Record<string, readonly string[]>>;
 }
 
 export interface InlineRun {

@@ -4,7 +4,7 @@ import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import { compareVersions } from "../graph/compiler/graph-version.ts";
 import { END, type Plan, START } from "../graph/execution-plan.ts";
-import type { Ports } from "../ports.ts";
+import type { Ids, Ports } from "../ports.ts";
 import { baseVersion, graphRefOf } from "../run/graph-version.ts";
 import {
   type CatalogEntry,
@@ -31,9 +31,8 @@ export async function registerGraphsInCatalog(
   // Coordinators only place runs on workers that have the store of a single zone.
   if (store.zones) return;
   const register = async (plan: Plan) => {
-    const isNewer = (version: string) => compareVersions(baseVersion(version), plan.version) > 0;
     try {
-      await registerVersion(store, ports.ids, plan.name, catalogEntryOf(plan, pinned), isNewer);
+      await registerVersion(store, ports.ids, plan.name, catalogEntryOf(plan, pinned), newerThan(plan));
       // A key rotation restarts the workers, so the catalog stops using the old key before that is dropped.
       if ("transforms" in store) await rewriteCatalog(store, ports.ids, plan.name);
     } catch (thrown) {
@@ -46,6 +45,15 @@ export async function registerGraphsInCatalog(
     }
   };
   await Promise.all(plans.map(register));
+}
+
+/** Records a version that workers will serve later. */
+export function registerBeforeDeployment(store: Saver, ids: Ids, plan: Plan): Promise<void> {
+  return registerVersion(store, ids, plan.name, { ...catalogEntryOf(plan, false), pending: true }, newerThan(plan));
+}
+
+function newerThan(plan: Plan): (version: string) => boolean {
+  return (version) => compareVersions(baseVersion(version), plan.version) > 0;
 }
 
 function catalogEntryOf(root: Plan, pinned: boolean): CatalogEntry {

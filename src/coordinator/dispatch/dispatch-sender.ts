@@ -4,6 +4,8 @@ import type { WorkerView } from "../../placement/placement-input-types.ts";
 import type { Ports } from "../../ports.ts";
 import type { AuditWriter } from "../../residency/audit/audit-writer.ts";
 import type { RegionChecker } from "../../residency/enforcement-points.ts";
+import { allowsRegion } from "../../residency/rule.ts";
+import type { ZoneTable } from "../../residency/zones.ts";
 import { splitFingerprint } from "../../run/graph-version.ts";
 import { ownerOf } from "../../run/owner.ts";
 import { currentGraph, logNames } from "../../run/run-record.ts";
@@ -18,6 +20,8 @@ import type { DispatchLatency, TrackedRun } from "./tracked-run.ts";
 
 export interface DispatchSenderOptions {
   readonly regionChecker: RegionChecker;
+  /** The zones that this coordinator adds to the built-in ones. */
+  readonly zones: ZoneTable;
   readonly metrics: Metrics;
   readonly ports: Ports;
   readonly spans: Spans;
@@ -93,6 +97,12 @@ export class DispatchSender {
     const { spec, state } = tracked.record;
     const { runId, threadId, correlationId, residency, deadlineMs } = spec;
     const trace = span.trace ?? spec.trace;
+    // A rule lists the zones that it was expanded from, but may also name just some regions of a zone.
+    const zones =
+      residency &&
+      Object.entries(this.#options.zones).filter(([name, regions]) =>
+        [name, ...regions].some((region) => allowsRegion(residency, region)),
+      );
     const graph = currentGraph(tracked.record);
     return {
       type: "dispatch",
@@ -107,6 +117,7 @@ export class DispatchSender {
         ...(trace ? { trace } : {}),
       },
       events: spec.streams ? [...new Set([...tracked.events.kinds, ...spec.streams])] : tracked.events.kinds,
+      ...(zones?.length ? { zones: Object.fromEntries(zones) } : {}),
       ...(inline ? { inline } : {}),
       // A caller that joins later reads the state from the store, which is impossible if that is private to the worker.
       ...(tracked.wantsOutput || inline ? {} : { omitOutput: true }),

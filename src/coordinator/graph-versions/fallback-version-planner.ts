@@ -13,11 +13,12 @@ import type { Clock } from "../../ports.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { servesVersion } from "../../run/graph-version.ts";
 import { zoneOf } from "../../run/ids.ts";
-import type { RunRecord } from "../../run/run-record.ts";
+import type { RunRecord, RunSpec } from "../../run/run-record.ts";
 import {
   type CatalogEntry,
   type GraphCatalog,
   indexOfVersion,
+  isRetired,
   readCatalog,
 } from "../../run/store/graph-version-catalog.ts";
 import type { GraphRef, WorkerInfo } from "../../run/worker-protocol-types.ts";
@@ -37,7 +38,7 @@ const maxCacheEntries = 1_000;
 
 export class FallbackVersionPlanner {
   readonly #options: FallbackVersionPlannerOptions;
-  readonly #catalogs: Map<string, { readonly catalog: GraphCatalog; readonly expiresMs: number }> = new Map();
+  readonly #catalogs: Map<string, { readonly catalog: Promise<GraphCatalog>; readonly expiresMs: number }> = new Map();
   /** Versions known to have been deployed. Workers of earlier releases are not in the catalog. */
   readonly #deployed: Set<string> = new Set();
 
@@ -50,8 +51,8 @@ export class FallbackVersionPlanner {
     for (const graph of graphs) this.#noteDeployed(graph);
   }
 
-  /** The graph's catalog in the store that holds the thread. */
-  async catalog(graphName: string, threadId: string): Promise<GraphCatalog> {
+  /** The graph's catalog in the store that holds the thread. Concurrent calls share one read. */
+  catalog(graphName: string, threadId: string): Promise<GraphCatalog> {
     const { saver, clock } = this.#options;
     const zone = zoneOf(threadId);
     const key = JSON.stringify([zone, graphName]);
@@ -59,7 +60,8 @@ export class FallbackVersionPlanner {
     const cached = this.#catalogs.get(key);
     if (cached && nowMs < cached.expiresMs) return cached.catalog;
     const store = saver.zones ? saver.zones.get(zone) : saver;
-    const catalog = store ? await readCatalog(store, graphName).catch(emptyIfUnreadable) : [];
+    const catalog = store ? readCatalog(store, graphName).catch(emptyIfUnreadable) : Promise.resolve([]);
+    catalog.catch(() => this.#catalogs.delete(key));
     if (this.#catalogs.size >= maxCacheEntries) this.#catalogs.clear();
     this.#catalogs.set(key, { catalog, expiresMs: nowMs + catalogTtlMs });
     return catalog;
@@ -70,6 +72,16 @@ export class FallbackVersionPlanner {
     return catalog[indexOfVersion(catalog, version)];
   }
 
+  /** Throws `FailedPrecondition` for new work on a retired version. Work that was accepted before may continue. */
+  async checkNotRetired({ runId, threadId, kind, chain, graph }: RunSpec): Promise<void> {
+    // If the store is failing, admission reports that, with advice on how to retry.
+    const catalog = await this.catalog(graph.name, threadId).catch(() => []);
+    if (kind !== "input" || chain || !isRetired(catalog, graph.version) || (await this.#options.saver.getRun(runId)))
+      return;
+    const text = `Version ${graph.version} of graph "${graph.name}" is retired. Use another version, or reinstate it with "agentmatic graphs register".`;
+    throw new AgentmaticError("FailedPrecondition", text, { details: { field: "graph", reason: "retired" } });
+  }
+
   /** The other versions that could take the run now. Empty while its own version is available. */
   alternatives(run: Placeable): readonly string[] {
     const versions = availableVersions(this.#options.workers(), run);
@@ -78,16 +90,15 @@ export class FallbackVersionPlanner {
 
   /**
    * For a new run whose version no known worker serves: the version's catalog entry if the run should still be accepted,
-   * because all of the graph's workers are down or because the run can move.
+   * because the version awaits its deployment, all of the graph's workers are down, or the run can move.
    */
   async admissible(run: Placeable): Promise<CatalogEntry | undefined> {
     const { name, version: from } = run.graph;
     const catalog = await this.catalog(name, run.threadId);
     const isPoolUnreachable = servedVersions(this.#options.workers(), name).length === 0;
     const canMoveTo = (to: string) => !obstacleToAutomaticMove({ catalog, from, to, position: startPosition });
-    return isPoolUnreachable || this.alternatives(run).some(canMoveTo)
-      ? catalog[indexOfVersion(catalog, from)]
-      : undefined;
+    const entry = catalog[indexOfVersion(catalog, from)];
+    return entry?.pending || isPoolUnreachable || this.alternatives(run).some(canMoveTo) ? entry : undefined;
   }
 
   /**
@@ -103,12 +114,13 @@ export class FallbackVersionPlanner {
     const { name, version: from } = graph;
     const catalog = await this.catalog(name, record.spec.threadId);
     if (record.state.claimSeq !== null) this.#noteDeployed(graph);
-    if (mode === "automatic" && indexOfVersion(catalog, from) < 0 && !this.#deployed.has(versionKey(graph))) {
+    const entry = catalog[indexOfVersion(catalog, from)];
+    if (mode === "automatic" && (!entry || entry.pending) && !this.#deployed.has(versionKey(graph))) {
       // The application was probably deployed before its workers, and its runs must not execute older code.
       return { obstacle: "The run's version has not been deployed to any worker yet." };
     }
     await this.#options.enforcer.checkRunReader(record.spec);
-    const position = await readRunPosition(this.#options.saver, record, catalog[indexOfVersion(catalog, from)]);
+    const position = await readRunPosition(this.#options.saver, record, entry);
     const findObstacle = mode === "forced" ? obstacleToForcedMove : obstacleToAutomaticMove;
     const obstacles: string[] = [];
     for (const to of [...versions].sort((a, b) => indexOfVersion(catalog, b) - indexOfVersion(catalog, a))) {

@@ -194,10 +194,10 @@ export class SubgraphRunner {
 /** A run's residency rule is fixed when it is admitted, so it must already be at least as strict as the subgraph's. */
 function checkResidency({ plan, scope: { residency, zones } }: SubgraphCall): void {
   if (!plan.residency) return;
-  const allowed = expandRule(plan.residency, zones ?? new Zones());
+  const allowed = expandRule(plan.residency, (zones ?? new Zones()).withDefaults(plan.zones));
   const outside = residency ? residency.regions.find((region) => !allowsRegion(allowed, region)) : "any region";
   if (outside === undefined) return;
-  const text = `graph "${plan.name}": this subgraph is restricted to ${plan.residency.regions.join(", ")}, but the calling run may use ${outside}; compile the parent graph with the same \`residency\`, and define custom zones on the workers too`;
+  const text = `graph "${plan.name}": this subgraph is restricted to ${plan.residency.regions.join(", ")}, but the calling run may use ${outside}; compile the parent graph with the same \`residency\`, and define custom zones in the ClusterConfig or with AGENTMATIC_ZONES`;
   throw tagSubgraphError(new AgentmaticError("ResidencyViolation", text, { details: { graph: plan.name } }));
 }
 

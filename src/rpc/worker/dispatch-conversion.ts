@@ -29,6 +29,7 @@ export function dispatchToWire(dispatch: Dispatch): worker.Dispatch {
     inline: dispatch.inline && inlineToWire(dispatch.inline),
     ...(dispatch.leftMs === undefined ? {} : { leftMs: BigInt(dispatch.leftMs) }),
     ...(dispatch.coordinatorRegion !== undefined && { coordinatorRegion: dispatch.coordinatorRegion }),
+    zones: Object.entries(dispatch.zones ?? {}).map(([name, regions]) => ({ name, regions: [...regions] })),
     omitOutput: dispatch.omitOutput ?? false,
     epoch: BigInt(dispatch.epoch ?? 0),
   });
@@ -50,6 +51,9 @@ export function dispatchFromWire(path: string, message: worker.Dispatch): Dispat
     ...(message.inline ? { inline: inlineFromWire(`${path}.inline`, message.inline) } : {}),
     ...(message.leftMs === undefined ? {} : { leftMs: toSafeInteger(`${path}.left_ms`, message.leftMs) }),
     ...(message.coordinatorRegion !== undefined && { coordinatorRegion: message.coordinatorRegion }),
+    ...(message.zones.length === 0
+      ? {}
+      : { zones: Object.fromEntries(message.zones.map(({ name, regions }) => [name, regions])) }),
     ...(message.omitOutput ? { omitOutput: true } : {}),
     ...(message.epoch === 0n ? {} : { epoch: toSafeInteger(`${path}.epoch`, message.epoch) }),
   };

@@ -86,6 +86,10 @@ export interface GraphDescription {
   readonly version: string;
   /** Whether the worker that started last serves this version. */
   readonly current: boolean;
+  /** True if the version is registered, but no worker has served it yet. */
+  readonly pending?: boolean | undefined;
+  /** True if the version accepts no new runs. */
+  readonly retired?: boolean | undefined;
   readonly nodes: readonly string[];
   /** Includes `__start__` and `__end__`. Conditional edges that declare no targets are missing. */
   readonly edges: readonly { readonly source: string; readonly target: string; readonly conditional: boolean }[];

@@ -1,5 +1,5 @@
 /**
- * The versions of a graph that workers have served, in the order of their first deployment. It is kept in the store, so a
+ * The versions of a graph that workers have served or will serve, in deployment order. It is kept in the store, so a
  * coordinator can compare versions after the last worker of one is gone.
  */
 
@@ -50,6 +50,10 @@ export interface CatalogEntry {
   readonly current?: true;
   /** Set if the graph has a cleanup handler. */
   readonly cleanup?: true;
+  /** Set on a version that was registered before its deployment, until a worker serves it. */
+  readonly pending?: true;
+  /** Set on a version that accepts no new runs. */
+  readonly retired?: true;
   readonly residency?: ResidencyRule;
   /** The plan's `ToolManifest`, which only workers read. Absent if it is too large to record. */
   readonly tools?: object;
@@ -78,31 +82,81 @@ export function indexOfVersion(catalog: GraphCatalog, version: string): number {
   return catalog.findIndex((entry) => servesVersion(entry.version, version));
 }
 
+/** The version for a run that names none while no worker is available. A retired one is the last resort. */
+export function defaultEntry(catalog: GraphCatalog): CatalogEntry | undefined {
+  const current = catalog.find((entry) => entry.current);
+  if (current && !current.retired) return current;
+  return catalog.findLast(({ pending, retired }) => pending && !retired) ?? current ?? catalog.at(-1);
+}
+
+/** A version without a tool fingerprint is retired once it is with every fingerprint. */
+export function isRetired(catalog: GraphCatalog, version: string): boolean {
+  const entries = catalog.filter((entry) => servesVersion(entry.version, version));
+  return entries.length > 0 && entries.every(({ retired }) => retired);
+}
+
 /**
- * Adds or updates a version, dropping the oldest others if the catalog is full. Writes nothing if it is up to date.
- * A version that is added goes last, unless `isNewer` says that a recorded one has a higher number.
+ * Adds or updates a version, dropping the oldest others if the catalog is full. A version that is added goes last, unless
+ * `isNewer` says that a recorded one has a higher number. A worker's entry becomes the current one but stays retired, so
+ * that a restart does not undo the retirement. A `pending` entry only reinstates a version that workers have served.
  */
-export async function registerVersion(
+export function registerVersion(
   store: DocumentStore,
   ids: Ids,
   graphName: string,
   given: CatalogEntry,
   isNewer: (version: string) => boolean,
 ): Promise<void> {
-  const key = keyOf(graphName);
-  const entry: CatalogEntry = { ...trimToFit(given), current: true };
-  for (let attempt = 1; ; attempt++) {
-    const stored = await store.getDocument(key);
-    const catalog = decode(stored);
-    const index = catalog.findIndex(({ version }) => version === entry.version);
-    if (JSON.stringify(catalog[index]) === JSON.stringify(entry)) return;
-    const versions: CatalogEntry[] = catalog.map(({ current: _current, ...other }) => other);
+  return updateCatalog(store, ids, graphName, (catalog) => {
+    const index = catalog.findIndex(({ version }) => version === given.version);
+    const { retired, ...recorded } = catalog[index] ?? given;
+    if (given.pending && !recorded.pending) return catalog.with(index, recorded);
+    const entry: CatalogEntry = given.pending
+      ? trimToFit(given)
+      : { ...trimToFit(given), current: true, ...(retired && { retired }) };
+    const versions: CatalogEntry[] = given.pending
+      ? [...catalog]
+      : catalog.map(({ current: _current, ...other }) => other);
     const firstNewer = versions.findIndex(({ version }) => isNewer(version));
     if (index >= 0) versions[index] = entry;
     else versions.splice(firstNewer < 0 ? versions.length : firstNewer, 0, entry);
-    while (versions.length > maxVersions || (versions.length > 1 && encode(versions).length > maxDocumentBytes)) {
+    // Leaves room to retire every version.
+    const maxBytes = maxDocumentBytes - maxVersions * ',"retired":true'.length;
+    while (versions.length > maxVersions || (versions.length > 1 && encode(versions).length > maxBytes)) {
       versions.splice(versions[0] === entry ? 1 : 0, 1);
     }
+    return versions;
+  });
+}
+
+/** Retires a version, or all versions of the graph, and returns those that the catalog has. */
+export async function retireVersions(
+  store: DocumentStore,
+  ids: Ids,
+  graphName: string,
+  version?: string,
+): Promise<string[]> {
+  let matches: GraphCatalog = [];
+  await updateCatalog(store, ids, graphName, (catalog) => {
+    matches = catalog.filter((entry) => version === undefined || servesVersion(entry.version, version));
+    return catalog.map((entry) => (matches.includes(entry) ? { ...entry, retired: true } : entry));
+  });
+  return matches.map((entry) => entry.version);
+}
+
+/** Writes nothing if `change` leaves the catalog as it is. */
+async function updateCatalog(
+  store: DocumentStore,
+  ids: Ids,
+  graphName: string,
+  change: (catalog: GraphCatalog) => GraphCatalog,
+): Promise<void> {
+  const key = keyOf(graphName);
+  for (let attempt = 1; ; attempt++) {
+    const stored = await store.getDocument(key);
+    const catalog = decode(stored);
+    const versions = change(catalog);
+    if (JSON.stringify(versions) === JSON.stringify(catalog)) return;
     try {
       return await writeDocument(store, {
         key,

@@ -13,11 +13,16 @@ export async function listGraphs(saver: Saver): Promise<GraphDescription[]> {
   return [...graphs.values()].sort((a, b) => a.name.localeCompare(b.name));
 }
 
-function describe(name: string, { version, current, parts = [], outline }: CatalogEntry): GraphDescription {
+function describe(
+  name: string,
+  { version, current, pending, retired, parts = [], outline }: CatalogEntry,
+): GraphDescription {
   return {
     name,
     version,
     current: current === true,
+    ...(pending && { pending }),
+    ...(retired && { retired }),
     nodes: parts.filter(({ kind, path }) => kind === "node" && path === "").map((part) => part.name),
     edges: (outline?.edges ?? []).map(([source, target, conditional]) => ({ source, target, conditional })),
     inputs: outline?.inputs ?? [],

@@ -7,7 +7,7 @@ import { acceptsRuns, servedVersions } from "../../placement/served-versions.ts"
 import { servesVersion } from "../../run/graph-version.ts";
 import { zoneOf } from "../../run/ids.ts";
 import { currentGraph } from "../../run/run-record.ts";
-import { indexOfVersion } from "../../run/store/graph-version-catalog.ts";
+import { defaultEntry, indexOfVersion, isRetired } from "../../run/store/graph-version-catalog.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 
 const maxPendingRuns = 100;
@@ -15,7 +15,8 @@ const maxPendingRuns = 100;
 /**
  * A new thread gets the version that most available workers serve. An existing thread keeps its version while that is
  * available, and otherwise gets a newer one. It gets an older one only when no worker of its own is known any more.
- * If all workers of the graph are unreachable, the run gets the version they served and waits for them.
+ * If all workers of the graph are unreachable, the run gets the version they served and waits for them. New work
+ * gets a retired version only if there is no other, and admission then rejects it.
  *
  * @param continues The version of the run that this one resumes or retries.
  * @throws `FailedPrecondition` if the graph was never served, or `Unavailable` if no worker has been reached yet either.
@@ -27,13 +28,18 @@ export async function resolveGraphVersion(
   continues?: string,
 ): Promise<GraphRef> {
   const workers = preferZone(coordinator.workers(), name, zoneOf(threadId));
-  const known = servedVersions(workers, name);
-  // Outside a deploy there is nothing to choose, and no reason to read the store.
+  const served = servedVersions(workers, name);
+  const catalog = await coordinator.catalog(name, threadId).catch((thrown) => {
+    if (served.length === 1) return [];
+    throw thrown;
+  });
+  const isUsable = (version: string) => continues !== undefined || !isRetired(catalog, version);
+  const known = served.filter(isUsable);
+  // Outside a deploy there is nothing to choose, and no reason to read the thread.
   if (known.length === 1) return { name, version: known[0]! };
 
-  const catalog = await coordinator.catalog(name, threadId);
-  const available = servedVersions(workers.filter(acceptsRuns), name);
-  const defaultVersion = available[0] ?? catalog.find(({ current }) => current)?.version ?? known[0];
+  const available = servedVersions(workers.filter(acceptsRuns), name).filter(isUsable);
+  const defaultVersion = available[0] ?? defaultEntry(catalog)?.version ?? known[0];
   if (defaultVersion === undefined) throw unknownGraph(workers, name);
   const previous = continues ?? (await threadVersion(coordinator.saver, name, threadId));
   if (previous === undefined) return { name, version: defaultVersion };

@@ -10,6 +10,7 @@ import { AgentmaticError, type ErrorValue, errorValue } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { Ports } from "../../ports.ts";
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
+import { Zones } from "../../residency/zones.ts";
 import { handOff } from "../../run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../../run/request/build-run-spec.ts";
 import { isTerminal, logNames, type ResidencyRule, type RunState } from "../../run/run-record.ts";
@@ -43,6 +44,7 @@ export class AttemptExecutor {
   readonly #worker: ExecutingWorker;
   readonly #options: WorkerOptions;
   readonly #quarantine: CrashQuarantine;
+  readonly #zones: Zones;
   readonly #metrics: Metrics;
   readonly #leases: LeaseKeeper;
   readonly #checkpointCache: CheckpointCache = new CheckpointCache();
@@ -51,6 +53,7 @@ export class AttemptExecutor {
     this.#worker = worker;
     this.#options = options;
     this.#quarantine = quarantine;
+    this.#zones = options.zones ?? new Zones();
     this.#metrics = options.metrics ?? noMetrics;
     this.#leases = new LeaseKeeper(worker.saver, worker.ports, { leaseMs: worker.leaseMs });
   }
@@ -145,7 +148,7 @@ export class AttemptExecutor {
       cancellation,
       draining: () => this.#worker.draining && this.#worker.drainPolicy.shouldHandOff(dispatch.graph.name, residency),
       residency,
-      zones: this.#options.zones,
+      zones: this.#zones.withDefaults(plan.zones).withDefaults(dispatch.zones),
       region,
       audit: (event) => enforcer.auditWriter.record(claim.record, { ...event, worker: id }),
       spans: this.#options.spans ?? noSpans,

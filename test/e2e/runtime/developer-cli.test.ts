@@ -1,12 +1,14 @@
+import { once } from "node:events";
 import { writeFileSync } from "node:fs";
+import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
 import { expect, it } from "vitest";
 import { connectRuns } from "../../../adapters/cluster/mod.ts";
 import { parseJson } from "../../../bin/commands/cluster/json-arguments.ts";
-import { addressFromPort } from "../../../bin/settings/listen-address.ts";
+import { addressFromPort, explainForeignPort } from "../../../bin/settings/listen-address.ts";
 import { parseFlags } from "../../../bin/worker-cli/flags.ts";
 import { bundled } from "../../support/bundle.ts";
-import { start } from "../../support/process.ts";
+import { run, start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { waitForDevServer, waitForReload, waitForWorker } from "../../support/readiness.ts";
 import { runtimes } from "../../support/runtimes.ts";
@@ -29,6 +31,30 @@ it("binds PORT on all interfaces only with authentication", () => {
   expect(() => addressFromPort(parse()!, { PORT: "http" })).toThrow(
     expect.objectContaining({ code: "InvalidArgument" }),
   );
+});
+
+it("leaves the PORT of .env to a web application that has it", async () => {
+  await using web = createServer().listen(0, "127.0.0.1");
+  await once(web, "listening");
+  const cwd = createProject({ ".env": `PORT=${(web.address() as AddressInfo).port}` });
+  // Without graphs the worker exits before it binds the default port, which may be taken on this machine.
+  for (const { command } of runtimes()) {
+    const { cmd, args } = command([bundled("bin/agentmatic-worker.ts")]);
+    expect((await run(cmd, args, { cwd, env: { PORT: undefined } })).output).toContain("ignoring PORT");
+  }
+  expect(await explainForeignPort(parse()!, { PORT: "/run/web.sock" })).toBeDefined();
+  expect(await explainForeignPort(parse()!, { PORT: "0", AGENTMATIC_WORKERS: "127.0.0.1:9090" })).toBeDefined();
+  expect(await explainForeignPort(parse()!, { PORT: "0" })).toBeUndefined();
+});
+
+it("registers, retires and lists graph versions", async () => {
+  const cwd = createProject({ "graphs.mjs": graphModule(""), ".env": "AGENTMATIC_STORE=sqlite:./runs.db" });
+  const graphs = (...args: string[]) =>
+    run(process.execPath, [bundled("bin/agentmatic.ts"), "graphs", ...args], { cwd });
+  await run(process.execPath, [bundled("bin/agentmatic-worker.ts"), "--migrate"], { cwd });
+  expect(await graphs("register", "graphs.mjs")).toMatchObject({ code: 0 });
+  expect(await graphs("retire", "g")).toMatchObject({ code: 0 });
+  expect((await graphs("versions")).output).toMatch(/^g +h-\w+ +retired/m);
 });
 
 it("reads JSON from @file", () => {

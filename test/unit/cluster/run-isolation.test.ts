@@ -26,7 +26,7 @@ test.each([
   { rule: "eu", residency: "us", region: "us-east-1", allowed: false },
   { rule: "eu-west-1", residency: "eu", region: "eu-west-1", allowed: false },
   { rule: "alps", residency: "alps", region: "zurich-1", allowed: true, workerZones: zones },
-  { rule: "alps", residency: "alps", region: "zurich-1", allowed: false },
+  { rule: "alps", residency: "alps", region: "zurich-1", allowed: true },
 ])(
   "a $rule subgraph in a $residency run (allowed: $allowed)",
   async ({ rule, residency, region, allowed, workerZones }) => {

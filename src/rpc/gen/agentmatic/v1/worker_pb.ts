@@ -14,7 +14,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file agentmatic/v1/worker.proto.
  */
 export const file_agentmatic_v1_worker: GenFile = /*@__PURE__*/
-  fileDesc("ChphZ2VudG1hdGljL3YxL3dvcmtlci5wcm90bxINYWdlbnRtYXRpYy52MSLcAwoKV29ya2VySW5mbxIRCgl3b3JrZXJfaWQYASABKAkSDAoEbmFtZRgCIAEoCRIOCgZyZWdpb24YAyABKAkSNQoGbGFiZWxzGAQgAygLMiUuYWdlbnRtYXRpYy52MS5Xb3JrZXJJbmZvLkxhYmVsc0VudHJ5Eg0KBXNsb3RzGAUgASgNEicKBmdyYXBocxgGIAMoCzIXLmFnZW50bWF0aWMudjEuR3JhcGhSZWYSJgoFc3RvcmUYByABKAsyFy5hZ2VudG1hdGljLnYxLlN0b3JlUmVmEhcKD3BhY2thZ2VfdmVyc2lvbhgIIAEoCRIUCgxoZWFydGJlYXRfbXMYCSABKA0SEgoKcHVsc2VfcG9ydBgKIAEoDRIVCg1wcm9jZXNzX2NvdW50GAsgASgNEhUKDXByb2Nlc3NfaW5kZXgYDCABKA0SFQoNdGFrZXNfYmF0Y2hlcxgNIAEoCBIUCgxyZWdpb25fdG9rZW4YDiABKAkSDwoHcnVudGltZRgPIAEoCRISCgphdXRvX3Nsb3RzGBAgASgIEhQKDGNhcGFiaWxpdGllcxgRIAMoCRotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIlIKCFN0b3JlUmVmEgoKAmlkGAEgASgJEgwKBGtpbmQYAiABKAkSDAoEem9uZRgDIAEoCRIOCgZyZWdpb24YBCABKAkSDgoGc2hhcmVkGAUgASgIIhEKD0Rlc2NyaWJlUmVxdWVzdCJPChBEZXNjcmliZVJlc3BvbnNlEikKBndvcmtlchgBIAEoCzIZLmFnZW50bWF0aWMudjEuV29ya2VySW5mbxIQCghkcmFpbmluZxgCIAEoCCKvAwoLTGlua1JlcXVlc3QSKQoFaGVsbG8YASABKAsyGC5hZ2VudG1hdGljLnYxLkxpbmtIZWxsb0gAEisKCGRpc3BhdGNoGAIgASgLMhcuYWdlbnRtYXRpYy52MS5EaXNwYXRjaEgAEioKBmNhbmNlbBgDIAEoCzIYLmFnZW50bWF0aWMudjEuQ2FuY2VsUnVuSAASKgoGYXR0YWNoGAQgASgLMhguYWdlbnRtYXRpYy52MS5BdHRhY2hSdW5IABItCgloZWFydGJlYXQYBSABKAsyGC5hZ2VudG1hdGljLnYxLkhlYXJ0YmVhdEgAEiYKBGZsb3cYBiABKAsyFi5hZ2VudG1hdGljLnYxLkZsb3dSdW5IABIsCgViYXRjaBgHIAEoCzIbLmFnZW50bWF0aWMudjEuTGlua1JlcXVlc3RzSAASMwoMcmVwbGFjZW1lbnRzGAggASgLMhsuYWdlbnRtYXRpYy52MS5SZXBsYWNlbWVudHNIABItCgZyZXBsYXkYCSABKAsyGy5hZ2VudG1hdGljLnYxLlJlcGxheUV2ZW50c0gAQgcKBWZyYW1lIjoKDExpbmtSZXF1ZXN0cxIqCgZmcmFtZXMYASADKAsyGi5hZ2VudG1hdGljLnYxLkxpbmtSZXF1ZXN0ItkDCgxMaW5rUmVzcG9uc2USLAoHd2VsY29tZRgBIAEoCzIZLmFnZW50bWF0aWMudjEuV29ya2VySW5mb0gAEikKB3Blcm1pdHMYAiABKAsyFi5hZ2VudG1hdGljLnYxLlBlcm1pdHNIABIpCgdyZWZ1c2FsGAMgASgLMhYuYWdlbnRtYXRpYy52MS5SZWZ1c2FsSAASKwoGZXZlbnRzGAQgASgLMhkuYWdlbnRtYXRpYy52MS5FdmVudEJhdGNoSAASJAoDZW5kGAUgASgLMhUuYWdlbnRtYXRpYy52MS5SdW5FbmRIABItCgloZWFydGJlYXQYBiABKAsyGC5hZ2VudG1hdGljLnYxLkhlYXJ0YmVhdEgAEisKCGRyYWluaW5nGAcgASgLMhcuYWdlbnRtYXRpYy52MS5EcmFpbmluZ0gAEisKCGFjY2VwdGVkGAggASgLMhcuYWdlbnRtYXRpYy52MS5BY2NlcHRlZEgAEi0KBWJhdGNoGAkgASgLMhwuYWdlbnRtYXRpYy52MS5MaW5rUmVzcG9uc2VzSAASMQoIcmVwbGF5ZWQYCiABKAsyHS5hZ2VudG1hdGljLnYxLlJlcGxheWVkRXZlbnRzSABCBwoFZnJhbWUiPAoNTGlua1Jlc3BvbnNlcxIrCgZmcmFtZXMYASADKAsyGy5hZ2VudG1hdGljLnYxLkxpbmtSZXNwb25zZSLhAQoJTGlua0hlbGxvEhYKDmNvb3JkaW5hdG9yX2lkGAEgASgJEiYKBXN0b3JlGAIgASgLMhcuYWdlbnRtYXRpYy52MS5TdG9yZVJlZhInCgZncmFwaHMYAyADKAsyFy5hZ2VudG1hdGljLnYxLkdyYXBoUmVmEhcKD3BhY2thZ2VfdmVyc2lvbhgEIAEoCRIVCg10YWtlc19iYXRjaGVzGAUgASgIEhsKE3Rha2VzX3BhY2tlZF90b2tlbnMYBiABKAgSEwoGcmVnaW9uGBQgASgJSACIAQFCCQoHX3JlZ2lvbiL0AgoIRGlzcGF0Y2gSDgoGcnVuX2lkGAEgASgJEhEKCXRocmVhZF9pZBgCIAEoCRIPCgdhdHRlbXB0GAMgASgNEiYKBWdyYXBoGAQgASgLMhcuYWdlbnRtYXRpYy52MS5HcmFwaFJlZhIqCgdjb250ZXh0GAUgASgLMhkuYWdlbnRtYXRpYy52MS5SdW5Db250ZXh0EigKBmV2ZW50cxgGIAMoDjIYLmFnZW50bWF0aWMudjEuRXZlbnRLaW5kEi0KBmlubGluZRgHIAEoCzIYLmFnZW50bWF0aWMudjEuSW5saW5lUnVuSACIAQESFAoHbGVmdF9tcxgIIAEoBEgBiAEBEg0KBWVwb2NoGAkgASgEEhMKC29taXRfb3V0cHV0GAogASgIEh8KEmNvb3JkaW5hdG9yX3JlZ2lvbhgVIAEoCUgCiAEBQgkKB19pbmxpbmVCCgoIX2xlZnRfbXNCFQoTX2Nvb3JkaW5hdG9yX3JlZ2lvbiKWAQoJSW5saW5lUnVuEiQKBGtpbmQYASABKA4yFi5hZ2VudG1hdGljLnYxLlJ1bktpbmQSDQoFaW5wdXQYAiABKAwSEQoJbWF4X3N0ZXBzGAMgASgNEhAKCHNldHRpbmdzGAQgASgMEhoKEmZyb21fY2hlY2twb2ludF9pZBgFIAEoCRITCgtkZWFkbGluZV9tcxgGIAEoBCIbCglDYW5jZWxSdW4SDgoGcnVuX2lkGAEgASgJIlYKCUF0dGFjaFJ1bhIOCgZydW5faWQYASABKAkSDwoHYXR0ZW1wdBgCIAEoDRIoCgZldmVudHMYAyADKA4yGC5hZ2VudG1hdGljLnYxLkV2ZW50S2luZCKXAQoMUmVwbGF5RXZlbnRzEhIKCnJlcXVlc3RfaWQYASABKAQSDgoGcnVuX2lkGAIgASgJEg8KB2F0dGVtcHQYAyABKA0SKAoGZXZlbnRzGAQgAygOMhguYWdlbnRtYXRpYy52MS5FdmVudEtpbmQSEwoLYWZ0ZXJfZXBvY2gYBSABKAQSEwoLYWZ0ZXJfaW5kZXgYBiABKAQibgoOUmVwbGF5ZWRFdmVudHMSEgoKcmVxdWVzdF9pZBgBIAEoBBInCgZldmVudHMYAiADKAsyFy5hZ2VudG1hdGljLnYxLlJ1bkV2ZW50Eg0KBWZvdW5kGAMgASgIEhAKCGhhc19tb3JlGAQgASgIIicKB0Zsb3dSdW4SDgoGcnVuX2lkGAEgASgJEgwKBG9wZW4YAiABKAgiOwoMUmVwbGFjZW1lbnRzEisKB2VudHJpZXMYASADKAsyGi5hZ2VudG1hdGljLnYxLlJlcGxhY2VtZW50IiwKC1JlcGxhY2VtZW50Eg0KBWdyYXBoGAEgASgJEg4KBnJlZ2lvbhgCIAEoCSJSCglIZWFydGJlYXQSDQoFY291bnQYASABKAQSDgoGYWN0aXZlGAIgASgNEhUKDWxvb3BfZGVsYXlfbXMYAyABKA0SDwoHd2FpdGluZxgEIAEoDSIlCgdQZXJtaXRzEgwKBHNlZW4YASABKAQSDAoEZnJlZRgCIAEoDSIrCghBY2NlcHRlZBIOCgZydW5faWQYASABKAkSDwoHYXR0ZW1wdBgCIAEoDSJSCgdSZWZ1c2FsEg4KBnJ1bl9pZBgBIAEoCRIPCgdhdHRlbXB0GAIgASgNEiYKBWVycm9yGAMgASgLMhcuYWdlbnRtYXRpYy52MS5SdW5FcnJvciJqCgpFdmVudEJhdGNoEicKBmV2ZW50cxgBIAMoCzIXLmFnZW50bWF0aWMudjEuUnVuRXZlbnQSGQoRY29udGludWVkX3J1bl9pZHMYAiADKAkSGAoQY29udGludWVkX3Rva2VucxgDIAMoCSIKCghEcmFpbmluZyLyAQoGTmV3UnVuEg4KBnJ1bl9pZBgBIAEoCRIRCgl0aHJlYWRfaWQYAiABKAkSDQoFZ3JhcGgYAyABKAkSJQoFaW5wdXQYBCABKAsyFi5nb29nbGUucHJvdG9idWYuVmFsdWUSJgoGcmVzdW1lGAUgASgLMhYuZ29vZ2xlLnByb3RvYnVmLlZhbHVlEioKB2NvbnRleHQYBiABKAsyGS5hZ2VudG1hdGljLnYxLlJ1bkNvbnRleHQSEQoJbWF4X3N0ZXBzGAcgASgNEigKBmV2ZW50cxgIIAMoDjIYLmFnZW50bWF0aWMudjEuRXZlbnRLaW5kIm4KDkV4ZWN1dGVSZXF1ZXN0EigKB25ld19ydW4YASABKAsyFS5hZ2VudG1hdGljLnYxLk5ld1J1bkgAEisKCGRpc3BhdGNoGAIgASgLMhcuYWdlbnRtYXRpYy52MS5EaXNwYXRjaEgAQgUKA3J1biJyCg9FeGVjdXRlUmVzcG9uc2USIgoDZW5kGAEgASgLMhUuYWdlbnRtYXRpYy52MS5SdW5FbmQSJgoGb3V0cHV0GAIgASgLMhYuZ29vZ2xlLnByb3RvYnVmLlZhbHVlEhMKC291dHB1dF9qc29uGAMgASgJInQKFEV4ZWN1dGVTdHJlYW1SZXF1ZXN0EigKB25ld19ydW4YASABKAsyFS5hZ2VudG1hdGljLnYxLk5ld1J1bkgAEisKCGRpc3BhdGNoGAIgASgLMhcuYWdlbnRtYXRpYy52MS5EaXNwYXRjaEgAQgUKA3J1biJzChVFeGVjdXRlU3RyZWFtUmVzcG9uc2USKwoGZXZlbnRzGAEgASgLMhkuYWdlbnRtYXRpYy52MS5FdmVudEJhdGNoSAASJAoDZW5kGAIgASgLMhUuYWdlbnRtYXRpYy52MS5SdW5FbmRIAEIHCgVmcmFtZSphCgdSdW5LaW5kEhgKFFJVTl9LSU5EX1VOU1BFQ0lGSUVEEAASEgoOUlVOX0tJTkRfSU5QVVQQARITCg9SVU5fS0lORF9SRVNVTUUQAhITCg9SVU5fS0lORF9VUERBVEUQAzLJAgoNV29ya2VyU2VydmljZRJLCghEZXNjcmliZRIeLmFnZW50bWF0aWMudjEuRGVzY3JpYmVSZXF1ZXN0Gh8uYWdlbnRtYXRpYy52MS5EZXNjcmliZVJlc3BvbnNlEkMKBExpbmsSGi5hZ2VudG1hdGljLnYxLkxpbmtSZXF1ZXN0GhsuYWdlbnRtYXRpYy52MS5MaW5rUmVzcG9uc2UoATABEkgKB0V4ZWN1dGUSHS5hZ2VudG1hdGljLnYxLkV4ZWN1dGVSZXF1ZXN0Gh4uYWdlbnRtYXRpYy52MS5FeGVjdXRlUmVzcG9uc2USXAoNRXhlY3V0ZVN0cmVhbRIjLmFnZW50bWF0aWMudjEuRXhlY3V0ZVN0cmVhbVJlcXVlc3QaJC5hZ2VudG1hdGljLnYxLkV4ZWN1dGVTdHJlYW1SZXNwb25zZTABYgZwcm90bzM", [file_agentmatic_v1_run, file_google_protobuf_struct]);
+  fileDesc("ChphZ2VudG1hdGljL3YxL3dvcmtlci5wcm90bxINYWdlbnRtYXRpYy52MSLcAwoKV29ya2VySW5mbxIRCgl3b3JrZXJfaWQYASABKAkSDAoEbmFtZRgCIAEoCRIOCgZyZWdpb24YAyABKAkSNQoGbGFiZWxzGAQgAygLMiUuYWdlbnRtYXRpYy52MS5Xb3JrZXJJbmZvLkxhYmVsc0VudHJ5Eg0KBXNsb3RzGAUgASgNEicKBmdyYXBocxgGIAMoCzIXLmFnZW50bWF0aWMudjEuR3JhcGhSZWYSJgoFc3RvcmUYByABKAsyFy5hZ2VudG1hdGljLnYxLlN0b3JlUmVmEhcKD3BhY2thZ2VfdmVyc2lvbhgIIAEoCRIUCgxoZWFydGJlYXRfbXMYCSABKA0SEgoKcHVsc2VfcG9ydBgKIAEoDRIVCg1wcm9jZXNzX2NvdW50GAsgASgNEhUKDXByb2Nlc3NfaW5kZXgYDCABKA0SFQoNdGFrZXNfYmF0Y2hlcxgNIAEoCBIUCgxyZWdpb25fdG9rZW4YDiABKAkSDwoHcnVudGltZRgPIAEoCRISCgphdXRvX3Nsb3RzGBAgASgIEhQKDGNhcGFiaWxpdGllcxgRIAMoCRotCgtMYWJlbHNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIlIKCFN0b3JlUmVmEgoKAmlkGAEgASgJEgwKBGtpbmQYAiABKAkSDAoEem9uZRgDIAEoCRIOCgZyZWdpb24YBCABKAkSDgoGc2hhcmVkGAUgASgIIhEKD0Rlc2NyaWJlUmVxdWVzdCJPChBEZXNjcmliZVJlc3BvbnNlEikKBndvcmtlchgBIAEoCzIZLmFnZW50bWF0aWMudjEuV29ya2VySW5mbxIQCghkcmFpbmluZxgCIAEoCCKvAwoLTGlua1JlcXVlc3QSKQoFaGVsbG8YASABKAsyGC5hZ2VudG1hdGljLnYxLkxpbmtIZWxsb0gAEisKCGRpc3BhdGNoGAIgASgLMhcuYWdlbnRtYXRpYy52MS5EaXNwYXRjaEgAEioKBmNhbmNlbBgDIAEoCzIYLmFnZW50bWF0aWMudjEuQ2FuY2VsUnVuSAASKgoGYXR0YWNoGAQgASgLMhguYWdlbnRtYXRpYy52MS5BdHRhY2hSdW5IABItCgloZWFydGJlYXQYBSABKAsyGC5hZ2VudG1hdGljLnYxLkhlYXJ0YmVhdEgAEiYKBGZsb3cYBiABKAsyFi5hZ2VudG1hdGljLnYxLkZsb3dSdW5IABIsCgViYXRjaBgHIAEoCzIbLmFnZW50bWF0aWMudjEuTGlua1JlcXVlc3RzSAASMwoMcmVwbGFjZW1lbnRzGAggASgLMhsuYWdlbnRtYXRpYy52MS5SZXBsYWNlbWVudHNIABItCgZyZXBsYXkYCSABKAsyGy5hZ2VudG1hdGljLnYxLlJlcGxheUV2ZW50c0gAQgcKBWZyYW1lIjoKDExpbmtSZXF1ZXN0cxIqCgZmcmFtZXMYASADKAsyGi5hZ2VudG1hdGljLnYxLkxpbmtSZXF1ZXN0ItkDCgxMaW5rUmVzcG9uc2USLAoHd2VsY29tZRgBIAEoCzIZLmFnZW50bWF0aWMudjEuV29ya2VySW5mb0gAEikKB3Blcm1pdHMYAiABKAsyFi5hZ2VudG1hdGljLnYxLlBlcm1pdHNIABIpCgdyZWZ1c2FsGAMgASgLMhYuYWdlbnRtYXRpYy52MS5SZWZ1c2FsSAASKwoGZXZlbnRzGAQgASgLMhkuYWdlbnRtYXRpYy52MS5FdmVudEJhdGNoSAASJAoDZW5kGAUgASgLMhUuYWdlbnRtYXRpYy52MS5SdW5FbmRIABItCgloZWFydGJlYXQYBiABKAsyGC5hZ2VudG1hdGljLnYxLkhlYXJ0YmVhdEgAEisKCGRyYWluaW5nGAcgASgLMhcuYWdlbnRtYXRpYy52MS5EcmFpbmluZ0gAEisKCGFjY2VwdGVkGAggASgLMhcuYWdlbnRtYXRpYy52MS5BY2NlcHRlZEgAEi0KBWJhdGNoGAkgASgLMhwuYWdlbnRtYXRpYy52MS5MaW5rUmVzcG9uc2VzSAASMQoIcmVwbGF5ZWQYCiABKAsyHS5hZ2VudG1hdGljLnYxLlJlcGxheWVkRXZlbnRzSABCBwoFZnJhbWUiPAoNTGlua1Jlc3BvbnNlcxIrCgZmcmFtZXMYASADKAsyGy5hZ2VudG1hdGljLnYxLkxpbmtSZXNwb25zZSLhAQoJTGlua0hlbGxvEhYKDmNvb3JkaW5hdG9yX2lkGAEgASgJEiYKBXN0b3JlGAIgASgLMhcuYWdlbnRtYXRpYy52MS5TdG9yZVJlZhInCgZncmFwaHMYAyADKAsyFy5hZ2VudG1hdGljLnYxLkdyYXBoUmVmEhcKD3BhY2thZ2VfdmVyc2lvbhgEIAEoCRIVCg10YWtlc19iYXRjaGVzGAUgASgIEhsKE3Rha2VzX3BhY2tlZF90b2tlbnMYBiABKAgSEwoGcmVnaW9uGBQgASgJSACIAQFCCQoHX3JlZ2lvbiKYAwoIRGlzcGF0Y2gSDgoGcnVuX2lkGAEgASgJEhEKCXRocmVhZF9pZBgCIAEoCRIPCgdhdHRlbXB0GAMgASgNEiYKBWdyYXBoGAQgASgLMhcuYWdlbnRtYXRpYy52MS5HcmFwaFJlZhIqCgdjb250ZXh0GAUgASgLMhkuYWdlbnRtYXRpYy52MS5SdW5Db250ZXh0EigKBmV2ZW50cxgGIAMoDjIYLmFnZW50bWF0aWMudjEuRXZlbnRLaW5kEi0KBmlubGluZRgHIAEoCzIYLmFnZW50bWF0aWMudjEuSW5saW5lUnVuSACIAQESFAoHbGVmdF9tcxgIIAEoBEgBiAEBEg0KBWVwb2NoGAkgASgEEhMKC29taXRfb3V0cHV0GAogASgIEh8KEmNvb3JkaW5hdG9yX3JlZ2lvbhgVIAEoCUgCiAEBEiIKBXpvbmVzGBQgAygLMhMuYWdlbnRtYXRpYy52MS5ab25lQgkKB19pbmxpbmVCCgoIX2xlZnRfbXNCFQoTX2Nvb3JkaW5hdG9yX3JlZ2lvbiIlCgRab25lEgwKBG5hbWUYASABKAkSDwoHcmVnaW9ucxgCIAMoCSKWAQoJSW5saW5lUnVuEiQKBGtpbmQYASABKA4yFi5hZ2VudG1hdGljLnYxLlJ1bktpbmQSDQoFaW5wdXQYAiABKAwSEQoJbWF4X3N0ZXBzGAMgASgNEhAKCHNldHRpbmdzGAQgASgMEhoKEmZyb21fY2hlY2twb2ludF9pZBgFIAEoCRITCgtkZWFkbGluZV9tcxgGIAEoBCIbCglDYW5jZWxSdW4SDgoGcnVuX2lkGAEgASgJIlYKCUF0dGFjaFJ1bhIOCgZydW5faWQYASABKAkSDwoHYXR0ZW1wdBgCIAEoDRIoCgZldmVudHMYAyADKA4yGC5hZ2VudG1hdGljLnYxLkV2ZW50S2luZCKXAQoMUmVwbGF5RXZlbnRzEhIKCnJlcXVlc3RfaWQYASABKAQSDgoGcnVuX2lkGAIgASgJEg8KB2F0dGVtcHQYAyABKA0SKAoGZXZlbnRzGAQgAygOMhguYWdlbnRtYXRpYy52MS5FdmVudEtpbmQSEwoLYWZ0ZXJfZXBvY2gYBSABKAQSEwoLYWZ0ZXJfaW5kZXgYBiABKAQibgoOUmVwbGF5ZWRFdmVudHMSEgoKcmVxdWVzdF9pZBgBIAEoBBInCgZldmVudHMYAiADKAsyFy5hZ2VudG1hdGljLnYxLlJ1bkV2ZW50Eg0KBWZvdW5kGAMgASgIEhAKCGhhc19tb3JlGAQgASgIIicKB0Zsb3dSdW4SDgoGcnVuX2lkGAEgASgJEgwKBG9wZW4YAiABKAgiOwoMUmVwbGFjZW1lbnRzEisKB2VudHJpZXMYASADKAsyGi5hZ2VudG1hdGljLnYxLlJlcGxhY2VtZW50IiwKC1JlcGxhY2VtZW50Eg0KBWdyYXBoGAEgASgJEg4KBnJlZ2lvbhgCIAEoCSJSCglIZWFydGJlYXQSDQoFY291bnQYASABKAQSDgoGYWN0aXZlGAIgASgNEhUKDWxvb3BfZGVsYXlfbXMYAyABKA0SDwoHd2FpdGluZxgEIAEoDSIlCgdQZXJtaXRzEgwKBHNlZW4YASABKAQSDAoEZnJlZRgCIAEoDSIrCghBY2NlcHRlZBIOCgZydW5faWQYASABKAkSDwoHYXR0ZW1wdBgCIAEoDSJSCgdSZWZ1c2FsEg4KBnJ1bl9pZBgBIAEoCRIPCgdhdHRlbXB0GAIgASgNEiYKBWVycm9yGAMgASgLMhcuYWdlbnRtYXRpYy52MS5SdW5FcnJvciJqCgpFdmVudEJhdGNoEicKBmV2ZW50cxgBIAMoCzIXLmFnZW50bWF0aWMudjEuUnVuRXZlbnQSGQoRY29udGludWVkX3J1bl9pZHMYAiADKAkSGAoQY29udGludWVkX3Rva2VucxgDIAMoCSIKCghEcmFpbmluZyLyAQoGTmV3UnVuEg4KBnJ1bl9pZBgBIAEoCRIRCgl0aHJlYWRfaWQYAiABKAkSDQoFZ3JhcGgYAyABKAkSJQoFaW5wdXQYBCABKAsyFi5nb29nbGUucHJvdG9idWYuVmFsdWUSJgoGcmVzdW1lGAUgASgLMhYuZ29vZ2xlLnByb3RvYnVmLlZhbHVlEioKB2NvbnRleHQYBiABKAsyGS5hZ2VudG1hdGljLnYxLlJ1bkNvbnRleHQSEQoJbWF4X3N0ZXBzGAcgASgNEigKBmV2ZW50cxgIIAMoDjIYLmFnZW50bWF0aWMudjEuRXZlbnRLaW5kIm4KDkV4ZWN1dGVSZXF1ZXN0EigKB25ld19ydW4YASABKAsyFS5hZ2VudG1hdGljLnYxLk5ld1J1bkgAEisKCGRpc3BhdGNoGAIgASgLMhcuYWdlbnRtYXRpYy52MS5EaXNwYXRjaEgAQgUKA3J1biJyCg9FeGVjdXRlUmVzcG9uc2USIgoDZW5kGAEgASgLMhUuYWdlbnRtYXRpYy52MS5SdW5FbmQSJgoGb3V0cHV0GAIgASgLMhYuZ29vZ2xlLnByb3RvYnVmLlZhbHVlEhMKC291dHB1dF9qc29uGAMgASgJInQKFEV4ZWN1dGVTdHJlYW1SZXF1ZXN0EigKB25ld19ydW4YASABKAsyFS5hZ2VudG1hdGljLnYxLk5ld1J1bkgAEisKCGRpc3BhdGNoGAIgASgLMhcuYWdlbnRtYXRpYy52MS5EaXNwYXRjaEgAQgUKA3J1biJzChVFeGVjdXRlU3RyZWFtUmVzcG9uc2USKwoGZXZlbnRzGAEgASgLMhkuYWdlbnRtYXRpYy52MS5FdmVudEJhdGNoSAASJAoDZW5kGAIgASgLMhUuYWdlbnRtYXRpYy52MS5SdW5FbmRIAEIHCgVmcmFtZSphCgdSdW5LaW5kEhgKFFJVTl9LSU5EX1VOU1BFQ0lGSUVEEAASEgoOUlVOX0tJTkRfSU5QVVQQARITCg9SVU5fS0lORF9SRVNVTUUQAhITCg9SVU5fS0lORF9VUERBVEUQAzLJAgoNV29ya2VyU2VydmljZRJLCghEZXNjcmliZRIeLmFnZW50bWF0aWMudjEuRGVzY3JpYmVSZXF1ZXN0Gh8uYWdlbnRtYXRpYy52MS5EZXNjcmliZVJlc3BvbnNlEkMKBExpbmsSGi5hZ2VudG1hdGljLnYxLkxpbmtSZXF1ZXN0GhsuYWdlbnRtYXRpYy52MS5MaW5rUmVzcG9uc2UoATABEkgKB0V4ZWN1dGUSHS5hZ2VudG1hdGljLnYxLkV4ZWN1dGVSZXF1ZXN0Gh4uYWdlbnRtYXRpYy52MS5FeGVjdXRlUmVzcG9uc2USXAoNRXhlY3V0ZVN0cmVhbRIjLmFnZW50bWF0aWMudjEuRXhlY3V0ZVN0cmVhbVJlcXVlc3QaJC5hZ2VudG1hdGljLnYxLkV4ZWN1dGVTdHJlYW1SZXNwb25zZTABYgZwcm90bzM", [file_agentmatic_v1_run, file_google_protobuf_struct]);
 
 /**
  * @generated from message agentmatic.v1.WorkerInfo
@@ -522,6 +522,13 @@ export type Dispatch = Message<"agentmatic.v1.Dispatch"> & {
    * @generated from field: optional string coordinator_region = 21;
    */
   coordinatorRegion?: string | undefined;
+
+  /**
+   * The coordinator's custom zones, which the residency rules of subgraphs may name.
+   *
+   * @generated from field: repeated agentmatic.v1.Zone zones = 20;
+   */
+  zones: Zone[];
 };
 
 /**
@@ -530,6 +537,28 @@ export type Dispatch = Message<"agentmatic.v1.Dispatch"> & {
  */
 export const DispatchSchema: GenMessage<Dispatch> = /*@__PURE__*/
   messageDesc(file_agentmatic_v1_worker, 9);
+
+/**
+ * @generated from message agentmatic.v1.Zone
+ */
+export type Zone = Message<"agentmatic.v1.Zone"> & {
+  /**
+   * @generated from field: string name = 1;
+   */
+  name: string;
+
+  /**
+   * @generated from field: repeated string regions = 2;
+   */
+  regions: string[];
+};
+
+/**
+ * Describes the message agentmatic.v1.Zone.
+ * Use `create(ZoneSchema)` to create a new message.
+ */
+export const ZoneSchema: GenMessage<Zone> = /*@__PURE__*/
+  messageDesc(file_agentmatic_v1_worker, 10);
 
 /**
  * @generated from message agentmatic.v1.InlineRun
@@ -579,7 +608,7 @@ export type InlineRun = Message<"agentmatic.v1.InlineRun"> & {
  * Use `create(InlineRunSchema)` to create a new message.
  */
 export const InlineRunSchema: GenMessage<InlineRun> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 10);
+  messageDesc(file_agentmatic_v1_worker, 11);
 
 /**
  * @generated from message agentmatic.v1.CancelRun
@@ -596,7 +625,7 @@ export type CancelRun = Message<"agentmatic.v1.CancelRun"> & {
  * Use `create(CancelRunSchema)` to create a new message.
  */
 export const CancelRunSchema: GenMessage<CancelRun> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 11);
+  messageDesc(file_agentmatic_v1_worker, 12);
 
 /**
  * Subscribes to the remaining events of a run, if the worker is executing it.
@@ -625,7 +654,7 @@ export type AttachRun = Message<"agentmatic.v1.AttachRun"> & {
  * Use `create(AttachRunSchema)` to create a new message.
  */
 export const AttachRunSchema: GenMessage<AttachRun> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 12);
+  messageDesc(file_agentmatic_v1_worker, 13);
 
 /**
  * Asks for the provisional events of an attempt that is executing or has recently ended.
@@ -671,7 +700,7 @@ export type ReplayEvents = Message<"agentmatic.v1.ReplayEvents"> & {
  * Use `create(ReplayEventsSchema)` to create a new message.
  */
 export const ReplayEventsSchema: GenMessage<ReplayEvents> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 13);
+  messageDesc(file_agentmatic_v1_worker, 14);
 
 /**
  * One part of the response to ReplayEvents. A GAP event stands for those that the worker no longer has.
@@ -707,7 +736,7 @@ export type ReplayedEvents = Message<"agentmatic.v1.ReplayedEvents"> & {
  * Use `create(ReplayedEventsSchema)` to create a new message.
  */
 export const ReplayedEventsSchema: GenMessage<ReplayedEvents> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 14);
+  messageDesc(file_agentmatic_v1_worker, 15);
 
 /**
  * Backpressure from event subscribers. While `open` is false, the run pauses before its next superstep.
@@ -731,7 +760,7 @@ export type FlowRun = Message<"agentmatic.v1.FlowRun"> & {
  * Use `create(FlowRunSchema)` to create a new message.
  */
 export const FlowRunSchema: GenMessage<FlowRun> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 15);
+  messageDesc(file_agentmatic_v1_worker, 16);
 
 /**
  * Sent whenever the list changes. A draining worker finishes the runs that no other worker could continue.
@@ -750,7 +779,7 @@ export type Replacements = Message<"agentmatic.v1.Replacements"> & {
  * Use `create(ReplacementsSchema)` to create a new message.
  */
 export const ReplacementsSchema: GenMessage<Replacements> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 16);
+  messageDesc(file_agentmatic_v1_worker, 17);
 
 /**
  * A region in which another worker accepts runs for the same version of one of the receiver's graphs.
@@ -774,7 +803,7 @@ export type Replacement = Message<"agentmatic.v1.Replacement"> & {
  * Use `create(ReplacementSchema)` to create a new message.
  */
 export const ReplacementSchema: GenMessage<Replacement> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 17);
+  messageDesc(file_agentmatic_v1_worker, 18);
 
 /**
  * Shows that the sender is alive. A worker also reports its load.
@@ -810,7 +839,7 @@ export type Heartbeat = Message<"agentmatic.v1.Heartbeat"> & {
  * Use `create(HeartbeatSchema)` to create a new message.
  */
 export const HeartbeatSchema: GenMessage<Heartbeat> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 18);
+  messageDesc(file_agentmatic_v1_worker, 19);
 
 /**
  * Flow control: the coordinator may send `free` dispatches beyond the `seen` that the worker has received.
@@ -834,7 +863,7 @@ export type Permits = Message<"agentmatic.v1.Permits"> & {
  * Use `create(PermitsSchema)` to create a new message.
  */
 export const PermitsSchema: GenMessage<Permits> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 19);
+  messageDesc(file_agentmatic_v1_worker, 20);
 
 /**
  * The worker has taken a dispatched or attached run into a slot.
@@ -858,7 +887,7 @@ export type Accepted = Message<"agentmatic.v1.Accepted"> & {
  * Use `create(AcceptedSchema)` to create a new message.
  */
 export const AcceptedSchema: GenMessage<Accepted> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 20);
+  messageDesc(file_agentmatic_v1_worker, 21);
 
 /**
  * The worker rejected the run without changing its record, so it can be placed elsewhere.
@@ -887,7 +916,7 @@ export type Refusal = Message<"agentmatic.v1.Refusal"> & {
  * Use `create(RefusalSchema)` to create a new message.
  */
 export const RefusalSchema: GenMessage<Refusal> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 21);
+  messageDesc(file_agentmatic_v1_worker, 22);
 
 /**
  * @generated from message agentmatic.v1.EventBatch
@@ -916,7 +945,7 @@ export type EventBatch = Message<"agentmatic.v1.EventBatch"> & {
  * Use `create(EventBatchSchema)` to create a new message.
  */
 export const EventBatchSchema: GenMessage<EventBatch> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 22);
+  messageDesc(file_agentmatic_v1_worker, 23);
 
 /**
  * The worker accepts no new runs, and is finishing or handing off its current ones.
@@ -931,7 +960,7 @@ export type Draining = Message<"agentmatic.v1.Draining"> & {
  * Use `create(DrainingSchema)` to create a new message.
  */
 export const DrainingSchema: GenMessage<Draining> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 23);
+  messageDesc(file_agentmatic_v1_worker, 24);
 
 /**
  * @generated from message agentmatic.v1.NewRun
@@ -989,7 +1018,7 @@ export type NewRun = Message<"agentmatic.v1.NewRun"> & {
  * Use `create(NewRunSchema)` to create a new message.
  */
 export const NewRunSchema: GenMessage<NewRun> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 24);
+  messageDesc(file_agentmatic_v1_worker, 25);
 
 /**
  * @generated from message agentmatic.v1.ExecuteRequest
@@ -1018,7 +1047,7 @@ export type ExecuteRequest = Message<"agentmatic.v1.ExecuteRequest"> & {
  * Use `create(ExecuteRequestSchema)` to create a new message.
  */
 export const ExecuteRequestSchema: GenMessage<ExecuteRequest> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 25);
+  messageDesc(file_agentmatic_v1_worker, 26);
 
 /**
  * @generated from message agentmatic.v1.ExecuteResponse
@@ -1049,7 +1078,7 @@ export type ExecuteResponse = Message<"agentmatic.v1.ExecuteResponse"> & {
  * Use `create(ExecuteResponseSchema)` to create a new message.
  */
 export const ExecuteResponseSchema: GenMessage<ExecuteResponse> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 26);
+  messageDesc(file_agentmatic_v1_worker, 27);
 
 /**
  * @generated from message agentmatic.v1.ExecuteStreamRequest
@@ -1078,7 +1107,7 @@ export type ExecuteStreamRequest = Message<"agentmatic.v1.ExecuteStreamRequest">
  * Use `create(ExecuteStreamRequestSchema)` to create a new message.
  */
 export const ExecuteStreamRequestSchema: GenMessage<ExecuteStreamRequest> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 27);
+  messageDesc(file_agentmatic_v1_worker, 28);
 
 /**
  * @generated from message agentmatic.v1.ExecuteStreamResponse
@@ -1107,7 +1136,7 @@ export type ExecuteStreamResponse = Message<"agentmatic.v1.ExecuteStreamResponse
  * Use `create(ExecuteStreamResponseSchema)` to create a new message.
  */
 export const ExecuteStreamResponseSchema: GenMessage<ExecuteStreamResponse> = /*@__PURE__*/
-  messageDesc(file_agentmatic_v1_worker, 28);
+  messageDesc(file_agentmatic_v1_worker, 29);
 
 /**
  * @generated from enum agentmatic.v1.RunKind
