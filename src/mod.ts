@@ -1,4 +1,5 @@
 /** The main entry point of `agentmatic`: durable agent graphs that run in one process or on a cluster. */
+
 export { Agent, AgentBuilder, type AgentInput, type AgentResult } from "./agent/agent.ts";
 export type { ContextWindowOptions, SummarizeOptions } from "./agent/context/context-window-options.ts";
 export type { Download } from "./agent/context/resolve-files.ts";
@@ -19,6 +20,7 @@ export {
   type RetrievalPolicies,
 } from "./agent/retrieval/retrieval-agent.ts";
 export type { Reranker, RetrievedDocument, RetrieveOptions, Retriever } from "./agent/retrieval/retriever-interface.ts";
+export type { TextUpdate } from "./agent/stream-text.ts";
 export type { OutputMode } from "./agent/supervisor/sub-agent-report.ts";
 export type { SupervisedAgent, SupervisedGraph } from "./agent/supervisor/sub-agents.ts";
 export { createSupervisor, type SupervisorChannels, type SupervisorOptions } from "./agent/supervisor/supervisor.ts";

@@ -41,6 +41,7 @@ import {
   type ReactAgentOptions,
 } from "./react-agent.ts";
 import { checkSharedLimit, type SharedModelLimit } from "./shared-rate-limit.ts";
+import { type TextUpdate, toTextUpdates } from "./stream-text.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
 import { checkRegionName } from "./tools/tool.ts";
 import { checkBudgetOption } from "./usage/budget.ts";
@@ -115,6 +116,20 @@ export class Agent<Output = undefined> {
     config: TypedStreamConfig<Mode, Subgraphs> = {},
   ): AsyncGenerator<StreamChunk<StreamData<AgentChannels<Output>>, Mode, Subgraphs>, void> {
     return this.graph.stream(readInput(input), config);
+  }
+
+  /**
+   * Runs the agent and yields the whole text of its answer whenever it changes. Text from a failed model call or a lost
+   * worker is withdrawn, so the last `text` is what was stored. A blank line separates the responses of several steps.
+   *
+   * @throws The same errors as `invoke`.
+   * @example
+   * ```ts
+   * for await (const { text } of agent.streamText("What do I owe?")) element.textContent = text;
+   * ```
+   */
+  streamText(input: AgentInput, config: InvokeConfig = {}): AsyncGenerator<TextUpdate, void> {
+    return toTextUpdates(this.stream(input, { ...config, streamMode: ["messages", "updates"], subgraphs: false }));
   }
 }
 

@@ -86,6 +86,7 @@ export async function* toStreamChunks(
 ): AsyncGenerator<unknown, RunEvent | undefined> {
   let unreportedGap: RunEvent | undefined;
   const updates = new UpdateDeduplicator();
+  const messageAttempts = new Map<unknown, number>();
   for await (const received of events) {
     const event = updates.filter(received);
     if (!event) continue;
@@ -96,12 +97,23 @@ export async function* toStreamChunks(
       continue;
     }
     const data = decodeEventData(format, plan, event);
+    const retraction = kind === "messages" && !format.isMultiMode && retractRestarted(data, event, messageAttempts);
+    if (retraction) yield formatChunk(format, ns, kind, retraction);
     if (format.modes.has(kind)) yield formatChunk(format, ns, kind, data);
     if (format.modes.has("debug") && (kind === "tasks" || kind === "checkpoints")) {
       yield formatChunk(format, ns, "debug", formatDebugEvent(kind, data, new Date(clock.wallMs()).toISOString()));
     }
   }
   return unreportedGap;
+}
+
+/** Returns a `retract` chunk if a hand-off has started the token's message again, just as a retried model call sends. */
+function retractRestarted(token: unknown, { attempt }: RunEvent, attempts: Map<unknown, number>): unknown {
+  const [chunk, metadata] = [token].flat();
+  if (!isObject(chunk) || !/-(delta|start)$/.test(String(chunk.type))) return undefined;
+  const previous = attempts.get(chunk.id) ?? attempt;
+  attempts.set(chunk.id, attempt);
+  return previous < attempt && [{ type: "retract", id: chunk.id, delta: "" }, metadata];
 }
 
 /** Missing tokens corrupt the text that the caller has assembled, so they are an error. Other gaps are logged. */

@@ -41,6 +41,11 @@ export class MessageTracker<Chunk extends Identified, Draft, Message extends Ide
     return this.#withheldIds.size > 0;
   }
 
+  /** By message ID, oldest first. */
+  get drafts(): ReadonlyMap<string, Draft> {
+    return this.#drafts;
+  }
+
   isStored(id: string | undefined): boolean {
     return id !== undefined && this.#storedIds.has(id);
   }
