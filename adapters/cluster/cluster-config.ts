@@ -8,18 +8,21 @@ import { readDefaultRule } from "../../src/residency/environment-settings.ts";
 import { installOutboundGuard } from "../../src/residency/outbound/outbound-guard.ts";
 import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
 import type { RunsApi } from "../../src/run/api/runs-api.ts";
+import { checkCount } from "../../src/run/request/field-validators.ts";
 import type { Runner } from "../../src/run/runner-interface.ts";
 import type { GraphRef } from "../../src/run/worker-protocol-types.ts";
 import { withServiceErrors } from "../../src/service/bind-caller-residency-rule.ts";
 import { auditKeyFrom } from "../host/config/audit-key.ts";
 import { environment } from "../host/config/environment.ts";
 import { zonesFrom } from "../host/config/residency-zones.ts";
+import { defaultDrainMs } from "../host/config/worker-options.ts";
 import { dnsDiscovery } from "../host/network/dns-discovery.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
 import { type ClusterOptions, checkClusterOptions, type FromDnsOptions, resolvePorts } from "./cluster-options.ts";
 import { Coordinator } from "./coordinator.ts";
 import { openSaverFromEnv } from "./open-saver-from-env.ts";
 import { PeerApplicationClient } from "./peers/peer-application-client.ts";
+import { ResponseDrain } from "./response-drain.ts";
 import { connectRuns, type RunsClient } from "./runs-client.ts";
 import { StartupRecovery } from "./startup-recovery.ts";
 
@@ -37,6 +40,7 @@ export class ClusterConfig implements ClusterBinding {
   /** Forwards requests for other residency zones to their gateways. Undefined if no gateways are configured. */
   readonly gateways: GatewayRouter | undefined;
   readonly #clients: ReadonlyMap<string, RunsClient>;
+  readonly #responses: ResponseDrain = new ResponseDrain();
   readonly #coordinators: Map<Saver, Coordinator> = new Map();
   readonly #recovery: StartupRecovery;
   #defaultSaver: Promise<Saver> | undefined;
@@ -162,9 +166,19 @@ export class ClusterConfig implements ClusterBinding {
     return this.#peers;
   }
 
-  /** Closes every coordinator and connection created from this config. Accepted runs stay in the store and continue. */
-  async close(): Promise<void> {
+  /** @internal */
+  keepOpen(read: Promise<unknown>): void {
+    this.#responses.track(read);
+  }
+
+  /**
+   * Closes every coordinator and connection created from this config. Accepted runs stay in the store and continue. It first
+   * waits up to `drainMs` (default: 25 s) for the chat responses whose clients do not reconnect by themselves.
+   */
+  async close({ drainMs = defaultDrainMs }: { readonly drainMs?: number } = {}): Promise<void> {
+    checkCount("drainMs", drainMs, 0, Number.MAX_SAFE_INTEGER);
     if (!releaseReused(this)) return;
+    await this.#responses.wait(drainMs);
     await this.#recovery.close();
     await this.#peers?.close();
     this.#peers = undefined;

@@ -4,11 +4,12 @@ import { toErrorResponse } from "../http/error-response.ts";
 import { type HttpGuardOptions, withHttpGuard } from "../http/http-guard.ts";
 import { checkId } from "../run/ids.ts";
 import { checkCount, isObject, isPlainObject } from "../run/request/field-validators.ts";
-import { type ChatAction, type ChatRequest, readChatRequest } from "./chat-request.ts";
+import { type ChatAction, type ChatRequest, readChatClient, readChatRequest } from "./chat-request.ts";
 import { ChatService } from "./chat-service.ts";
 import { type ChatAgent, type ChatConfig, ChatThread, configNames, graphOf } from "./chat-thread.ts";
 import { readApprovals } from "./parse-chat-submission.ts";
 import type { Visibility } from "./ui-parts.ts";
+import type { ChatClient } from "./ui-stream/assistant-answer-stream.ts";
 
 /** What a client asks to do, for the application to allow or deny. */
 export interface ChatAccess {
@@ -33,8 +34,8 @@ export interface ChatHandlerOptions extends HttpGuardOptions, Visibility {
    */
   readonly authorize: (access: ChatAccess) => Authorization | Promise<Authorization>;
   /**
-   * Whether resuming an idle chat replays its last answer instead of responding with 204. This covers an answer that
-   * ends just before the page reconnects, but calls the page's `onFinish` on every load. Default: false.
+   * Whether resuming an idle chat always replays its last answer instead of responding with 204. Only a page that does not
+   * get its history from this handler needs it. It calls the page's `onFinish` on every load. Default: false.
    */
   readonly replayFinished?: boolean;
   /**
@@ -62,6 +63,7 @@ const optionNames: OptionNames<ChatHandlerOptions> = {
   hosts: true,
   sendReasoning: true,
   sendToolErrors: true,
+  sendSubagents: true,
 };
 
 const defaultMaxWaitMs = 5_000;
@@ -106,7 +108,7 @@ export function chatHandler(agent: ChatAgent, options: ChatHandlerOptions): Fetc
         await authorize({ request, ...chatRequest, approvals: readApprovals(chatRequest.body) }),
       );
       return await ChatThread.open(graph, config.threadId ?? chatRequest.chatId, config)
-        .then((thread) => respond(chats, thread, chatRequest))
+        .then((thread) => respond(chats, thread, chatRequest, readChatClient(request)))
         .catch((thrown: unknown) => toErrorResponse(maskServerError(thrown, onError)));
     } catch (thrown) {
       if (!AgentmaticError.is(thrown)) onError(thrown);
@@ -134,15 +136,20 @@ function maskServerError(thrown: unknown, report: (error: unknown) => unknown): 
   return new AgentmaticError(AgentmaticError.from(thrown).code, "The chat request failed. See the server's log.");
 }
 
-async function respond(chats: ChatService, thread: ChatThread, { action, body }: ChatRequest): Promise<Response> {
+async function respond(
+  chats: ChatService,
+  thread: ChatThread,
+  { action, body }: ChatRequest,
+  client: ChatClient,
+): Promise<Response> {
   const headers = { "cache-control": "no-store" };
   switch (action) {
     case "send":
-      return await chats.send(thread, body);
+      return await chats.send(thread, body, client);
     case "messages":
       return Response.json(await chats.history(thread), { headers });
     case "stream":
-      return (await chats.resume(thread)) ?? new Response(null, { status: 204, headers });
+      return (await chats.resume(thread, client)) ?? new Response(null, { status: 204, headers });
     case "stop":
       await thread.stop();
       return new Response(null, { status: 204 });

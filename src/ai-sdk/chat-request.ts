@@ -1,7 +1,11 @@
 /** Routes a chat request by the end of its path, so that the handler works under any prefix. */
+
 import { AgentmaticError, invalid } from "../errors.ts";
 import { parseJsonBody } from "../http/request-body.ts";
 import { inputTooLarge } from "../run/request/input-limits.ts";
+import { readAnswerCursor } from "./ui-stream/answer-cursor.ts";
+import type { ChatClient } from "./ui-stream/assistant-answer-stream.ts";
+import { reconnectHeader } from "./ui-stream/ui-stream-protocol.ts";
 
 export type ChatAction = "send" | "messages" | "stream" | "stop";
 
@@ -23,6 +27,13 @@ export async function readChatRequest(request: Request, maxBytes: number): Promi
   }
   const body = parseJsonBody(await readBytes(request, maxBytes));
   return { action: "send", chatId: parseChatId(body.id), body };
+}
+
+/** Throws `InvalidArgument` for a malformed `Last-Event-ID`. */
+export function readChatClient({ headers, method }: Request): ChatClient {
+  const reconnects = headers.has(reconnectHeader);
+  const lastEventId = reconnects && method === "GET" && headers.get("last-event-id");
+  return { reconnects, cursor: lastEventId ? readAnswerCursor(lastEventId) : undefined };
 }
 
 /** Slashes are excluded, so that an application can safely prefix the ID with its owner. */

@@ -1,7 +1,8 @@
 import { isStaffApproval, staffOnlyError } from "../engine/interrupts/tool-approval-positions.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { removeMessage } from "../graph/state/messages-channel.ts";
-import { baseRunId } from "../run/chain-links.ts";
+import type { RunHandle } from "../run/runner-interface.ts";
+import { AnswerErrorReporter } from "./answer-error-reporter.ts";
 import type { ChatThread } from "./chat-thread.ts";
 import {
   answerTo,
@@ -11,46 +12,59 @@ import {
 } from "./parse-chat-submission.ts";
 import { type ChatConversation, lastTurn } from "./split-chat-turns.ts";
 import { toUIMessages, type UIMessage } from "./ui-messages.ts";
-import { type AnswerOptions, AssistantAnswerStream } from "./ui-stream/assistant-answer-stream.ts";
+import { approvalOf, type MessagePart, type Visibility } from "./ui-parts.ts";
+import { type AnswerOptions, AssistantAnswerStream, type ChatClient } from "./ui-stream/assistant-answer-stream.ts";
 
-interface ChatServiceOptions extends AnswerOptions {
+interface ChatServiceOptions extends Visibility {
+  readonly onError?: (error: unknown) => unknown;
+  readonly maxWaitMs: number;
   readonly replayFinished?: boolean;
 }
 
 /** A page that reconnects has asked to wait, and no `sendMessage` is pending on the response. */
 const minResumeWaitMs = 60_000;
 
-/** Carries out authorized chat requests. Only the tokens of unfinished answers are kept in this process. */
+/** Carries out authorized chat requests. */
 export class ChatService {
   readonly #options: ChatServiceOptions;
-  /** By run ID. All readers of a run share one answer, so that a reloaded page gets the earlier tokens too. */
-  readonly #answers: Map<string, AssistantAnswerStream> = new Map();
+  readonly #errors: AnswerErrorReporter;
 
   constructor(options: ChatServiceOptions) {
     this.#options = options;
+    this.#errors = new AnswerErrorReporter(options.onError);
   }
 
   async history(thread: ChatThread): Promise<readonly UIMessage[]> {
-    return toUIMessages(await thread.load(), this.#options);
+    const conversation = await thread.load();
+    // The history must stay readable while the store rejects writes.
+    if (unfinishedRunId(conversation)) await thread.loadMarker.set().catch(this.#options.onError ?? console.error);
+    return toUIMessages(conversation, this.#options);
   }
 
-  async send(thread: ChatThread, body: Readonly<Record<string, unknown>>): Promise<Response> {
+  async send(thread: ChatThread, body: Readonly<Record<string, unknown>>, client: ChatClient): Promise<Response> {
     const submission = parseChatSubmission(body);
     return await (submission.kind === "resume"
-      ? this.#answerInterrupts(thread, submission)
-      : this.#sendMessage(thread, submission));
+      ? this.#answerInterrupts(thread, submission, client)
+      : this.#sendMessage(thread, submission, client));
   }
 
   /** Returns undefined if there is nothing to resume. */
-  async resume(thread: ChatThread): Promise<Response | undefined> {
+  async resume(thread: ChatThread, client: ChatClient): Promise<Response | undefined> {
     const conversation = await thread.load();
-    const replaysFinished = this.#options.replayFinished && lastTurn(conversation).replies.length > 0;
-    return unfinishedRunId(conversation) || replaysFinished
-      ? this.#replay(thread, conversation, minResumeWaitMs)
-      : undefined;
+    const { answerId, replies } = lastTurn(conversation);
+    const { cursor } = client;
+    // Another tab has sent the next message, so this client's answer has ended.
+    if (cursor && cursor.answerId !== answerId)
+      return this.#respond(thread, { ...conversation, interrupts: [] }, { ...client, runId: undefined });
+    // An answer that ended while its client was reconnecting may have failed, which only its run shows.
+    const runId = unfinishedRunId(conversation) ?? (cursor && (await thread.findFailedRunId()));
+    const mayBeMissed = async () => this.#options.replayFinished || (await thread.loadMarker.isSet());
+    if (!runId && !cursor && !(replies.length > 0 && (await mayBeMissed()))) return undefined;
+    const maxWaitMs = Math.max(cursor ? 0 : minResumeWaitMs, this.#options.maxWaitMs);
+    return this.#respond(thread, conversation, { ...client, runId, maxWaitMs });
   }
 
-  async #sendMessage(thread: ChatThread, { kind, message }: MessageSubmission): Promise<Response> {
+  async #sendMessage(thread: ChatThread, { kind, message }: MessageSubmission, client: ChatClient): Promise<Response> {
     let conversation = await thread.load();
     const stored = conversation.messages.find(({ id }) => id === message.id);
     if (stored && stored.role !== "user")
@@ -60,7 +74,8 @@ export class ChatService {
       const { question, replies } = lastTurn(conversation);
       if (question !== stored)
         throw new AgentmaticError("AlreadyExists", "This message was already sent. Reload the chat.");
-      if (conversation.runId || replies.length > 0) return this.#replay(thread, conversation);
+      if (conversation.runId || replies.length > 0)
+        return this.#respond(thread, conversation, { ...client, runId: unfinishedRunId(conversation) });
     }
     // `useChat` only disconnects on stop(), so the previous answer may still be running.
     if (unfinishedRunId(conversation)) {
@@ -74,16 +89,10 @@ export class ChatService {
     const removals = messages.slice(kept.length + 1).map(({ id }) => removeMessage(id!));
     // Uncommitted results are added first, because only messages in the state can be removed.
     const run = await thread.send([...uncommitted, question, ...removals]);
-    const answer = new AssistantAnswerStream(
-      thread,
-      { messages: [...kept, question], uncommitted: [], interrupts: [] },
-      this.#options,
-    );
-    this.#share(answerKey(thread, run.runId), answer, answer.follow(run));
-    return answer.replay();
+    return this.#follow(thread, { messages: [...kept, question], uncommitted: [], interrupts: [] }, run, client);
   }
 
-  async #answerInterrupts(thread: ChatThread, submission: ResumeSubmission): Promise<Response> {
+  async #answerInterrupts(thread: ChatThread, submission: ResumeSubmission, client: ChatClient): Promise<Response> {
     const conversation = await thread.load();
     if (conversation.waits?.some((wait) => isStaffApproval(wait) && submission.decisions.has(wait.id)))
       throw staffOnlyError();
@@ -95,27 +104,31 @@ export class ChatService {
         "Conflict",
         "This chat has no pending interrupt or tool approval that matches the answer. Reload the chat.",
       );
-    const run = await thread.resume(Object.fromEntries(answers));
-    const answer = new AssistantAnswerStream(thread, conversation, this.#options, submission.decisions);
-    this.#share(answerKey(thread, run.runId), answer, answer.follow(run));
-    return answer.continuation();
+    const run = await thread.resume(Object.fromEntries(answers), hasNestedApproval(conversation));
+    return this.#follow(thread, conversation, run, { ...client, decisions: submission.decisions });
   }
 
-  #replay(thread: ChatThread, conversation: ChatConversation, minWaitMs = 0): Response {
-    const runId = unfinishedRunId(conversation);
-    const shared = conversation.runId && this.#answers.get(answerKey(thread, conversation.runId));
-    if (shared) return shared.replay();
-    const maxWaitMs = Math.max(minWaitMs, this.#options.maxWaitMs);
-    const answer = new AssistantAnswerStream(thread, conversation, { ...this.#options, maxWaitMs });
-    if (runId) this.#share(answerKey(thread, runId), answer, answer.join(runId));
-    else answer.finish();
-    return answer.replay();
+  #follow(
+    thread: ChatThread,
+    conversation: ChatConversation,
+    { runId, end }: RunHandle,
+    options: Partial<AnswerOptions> & ChatClient,
+  ): Response {
+    // A failure is reported even if the client has left.
+    end.then((ended) => this.#errors.reportFailure(ended)).catch(() => undefined);
+    return this.#respond(thread, conversation, { ...options, runId, isNewRun: true });
   }
 
-  #share(key: string, answer: AssistantAnswerStream, ended: Promise<void>): void {
-    this.#answers.set(key, answer);
-    const release = () => this.#answers.get(key) === answer && this.#answers.delete(key);
-    ended.then(release, release);
+  #respond(
+    thread: ChatThread,
+    conversation: ChatConversation,
+    options: Partial<AnswerOptions> & Pick<AnswerOptions, "runId" | "reconnects">,
+  ): Response {
+    return new AssistantAnswerStream(thread, conversation, {
+      ...this.#options,
+      errors: this.#errors,
+      ...options,
+    }).toResponse();
   }
 }
 
@@ -124,7 +137,11 @@ function unfinishedRunId({ runId, pausedRunId, interrupts }: ChatConversation): 
   return runId ?? (interrupts.length === 0 ? pausedRunId : undefined);
 }
 
-/** Wake runs continue the same answer. Staff see other approval requests than the customer does. */
-function answerKey({ isStaff }: ChatThread, runId: string): string {
-  return `${isStaff}/${baseRunId(runId)}`;
+/** Whether an approval request belongs to a call that the conversation does not have. */
+function hasNestedApproval(conversation: ChatConversation): boolean {
+  const parts = lastTurn(conversation).replies.flatMap(({ content }): readonly MessagePart[] => content);
+  const calls = parts.filter((part) => part.type === "tool-call");
+  return conversation.interrupts
+    .flatMap((interrupt) => approvalOf(interrupt) ?? [])
+    .some(({ toolCallId, tool }) => !calls.some((call) => call.toolCallId === toolCallId && call.toolName === tool));
 }

@@ -5,17 +5,20 @@ import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import { needsAnswer, type OpenInterrupt } from "../checkpoint/decode-stored-interrupts.ts";
 import { isStaffApproval } from "../engine/interrupts/tool-approval-positions.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
+import { FeedRegistry } from "../feed/feed-registry.ts";
 import { Command } from "../graph/command.ts";
 import { isRemoval, messagesReducer, type RemoveMessage } from "../graph/state/messages-channel.ts";
-import type { EventKind } from "../run/events/run-event.ts";
+import type { EventKind, RunEvent } from "../run/events/run-event.ts";
 import { graphRefOf } from "../run/graph-version.ts";
 import { ownerOf } from "../run/owner.ts";
 import type { RunRecord } from "../run/run-record.ts";
 import type { RunHandle, Runner } from "../run/runner-interface.ts";
 import { liveRuns } from "../run/store/run-store-interface.ts";
+import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { closesQuestions } from "../waits/chain/answer-binding.ts";
 import { readCurrentRun } from "../waits/chain/read-chain.ts";
 import { buildWakeRequest } from "../waits/wake-run-request.ts";
+import { ChatLoadMarker } from "./chat-load-marker.ts";
 import { type AfterWait, followChatWait } from "./follow-chat-wait.ts";
 import { messagesOf, messageWrites } from "./messages-from-state-update.ts";
 import type { ChatConversation } from "./split-chat-turns.ts";
@@ -54,6 +57,9 @@ export const configNames = {
 const eventKinds: readonly EventKind[] = ["messages", "updates", "custom"];
 const delivery = { output: false, mergeTokens: true, earlyUpdates: true } as const;
 
+/** Every handler of a runner shares its feeds, so that a reloaded page also gets the tokens of an in-process run. */
+const feedsByRunner: WeakMap<Runner, FeedRegistry> = new WeakMap();
+
 export function graphOf(agent: ChatAgent): CompiledGraph {
   const graph = (agent as { readonly graph?: ChatGraph } | undefined)?.graph ?? (agent as ChatGraph | undefined);
   if (typeof graph?.openThread === "function" && graph.plan.channels.has("messages")) return graph as CompiledGraph;
@@ -67,6 +73,7 @@ export class ChatThread {
   readonly #thread: OpenThread;
   readonly isStaff: boolean;
   readonly #runner: Required<Runner>;
+  readonly #feeds: FeedRegistry;
 
   /** Throws `ResidencyViolation` if this process may not read the thread. */
   static async open(graph: CompiledGraph, threadId: string, config: ChatConfig): Promise<ChatThread> {
@@ -86,6 +93,11 @@ export class ChatThread {
     this.isStaff = staff === true;
     this.#thread = thread;
     this.#runner = thread.runner as Required<Runner>;
+    const { runner, saver, ports } = thread;
+    // A finished answer is read from the store, so its feed need not linger.
+    this.#feeds =
+      feedsByRunner.get(runner) ?? new FeedRegistry({ saver, ports, join: this.#runner.join.bind(runner) }, 0);
+    feedsByRunner.set(runner, this.#feeds);
   }
 
   async load(): Promise<ChatConversation> {
@@ -112,21 +124,51 @@ export class ChatThread {
     return { messages, uncommitted, interrupts: state.interrupts.filter(mayAnswer), waits, writerId: state.runId };
   }
 
-  send(messages: readonly (AgentMessage | RemoveMessage)[]): Promise<RunHandle> {
-    return this.#graph.start({ messages } as never, { ...this.#config, whenBusy: "interrupt" }, eventKinds, delivery);
+  async send(messages: readonly (AgentMessage | RemoveMessage)[]): Promise<RunHandle> {
+    const config = { ...this.#config, whenBusy: "interrupt" } as const;
+    return this.#record(await this.#graph.start({ messages } as never, config, eventKinds, delivery));
   }
 
-  /** `resume` holds the answers by interrupt ID. */
-  resume(resume: Readonly<Record<string, unknown>>): Promise<RunHandle> {
+  /** `resume` holds the answers by interrupt ID. With `subgraphs`, the run also streams the results of nested agents. */
+  async resume(resume: Readonly<Record<string, unknown>>, subgraphs: boolean): Promise<RunHandle> {
     const { threadId, residency } = this.#config;
     const config = this.isStaff
       ? { threadId, ...ownerOf(this.#config), ...(residency && { residency }) }
       : this.#config;
-    return this.#graph.start(new Command({ resume }), { ...config, whenBusy: "reject" }, eventKinds, delivery);
+    const options = { ...config, whenBusy: "reject", ...(subgraphs && { subgraphs }) } as const;
+    return this.#record(await this.#graph.start(new Command({ resume }), options, eventKinds, delivery));
   }
 
-  join(runId: string): Promise<RunHandle> {
-    return this.#runner.join(runId, eventKinds, undefined, delivery);
+  /** Yields a run's converted events from its start, and returns its end, or undefined if `signal` aborts. */
+  read<Item>(
+    runId: string,
+    signal: AbortSignal,
+    convert: (event: RunEvent) => Item | undefined,
+  ): AsyncGenerator<Item, RunEnd | undefined> {
+    const options = { kinds: eventKinds, cursor: { position: undefined }, setsPace: false, delivery };
+    const run = { runId, threadId: this.#config.threadId };
+    return this.#feeds.read(run, { ...options, convert: ({ event }) => convert(event) }, signal);
+  }
+
+  /** Returns the thread's last run if it failed or was cancelled. */
+  async findFailedRunId(): Promise<string | undefined> {
+    const run = await readCurrentRun(this.#thread.saver, this.#config.threadId);
+    return run?.state.outcome?.error && run.spec.runId;
+  }
+
+  /** Makes the cluster's `close()` wait while a client awaits its next event. */
+  keepOpen<T>(read: Promise<T>): Promise<T> {
+    this.#thread.cluster?.keepOpen?.(read);
+    return read;
+  }
+
+  get loadMarker(): ChatLoadMarker {
+    return new ChatLoadMarker(this.#thread, this.#config.threadId);
+  }
+
+  #record(run: RunHandle): RunHandle {
+    this.#feeds.record({ runId: run.runId, threadId: this.#config.threadId }, { events: eventKinds }, run);
+    return run;
   }
 
   /** Waits for the run that continues a paused one, and starts it when it is due. */
@@ -139,9 +181,8 @@ export class ChatThread {
         const run = await this.#runner.start({ ...buildWakeRequest(waiting), ...options });
         // The run's own waits must end even if no response follows them.
         run.end.then((end) => this.#thread.waits.onTimersSet(end)).catch(() => undefined);
-        return run;
+        return this.#record(run);
       },
-      join: (runId) => this.join(runId),
     });
   }
 

@@ -10,16 +10,12 @@ export interface ChatWait {
   /** A wait can last days, so a response stays open only this long. */
   readonly maxWaitMs: number;
   readonly wake: (waiting: RunRecord) => Promise<RunHandle>;
-  readonly join: (runId: string) => Promise<RunHandle>;
 }
 
 /** The run that continues the answer, or else why there is none. */
-export type AfterWait = RunHandle | "still-waiting" | "replaced";
+export type AfterWait = Pick<RunHandle, "runId"> | "still-waiting" | "replaced";
 
-export async function followChatWait(
-  thread: OpenThread,
-  { runId, maxWaitMs, wake, join }: ChatWait,
-): Promise<AfterWait> {
+export async function followChatWait(thread: OpenThread, { runId, maxWaitMs, wake }: ChatWait): Promise<AfterWait> {
   const { saver, waits, ports } = thread;
   const limitMs = ports.clock.wallMs() + maxWaitMs;
   const timeout = new AbortController();
@@ -33,7 +29,7 @@ export async function followChatWait(
       // This is read first, so that a successor which starts in between is not mistaken for new input.
       const current = status.kind === "none" ? await readCurrentRun(saver, run.spec.threadId) : run;
       const next = await readNextRun(saver, run);
-      if (next) return await join(next.spec.runId);
+      if (next) return next.spec;
       if (current?.ticket !== run.ticket) return "replaced";
     }
     return timeout.signal.aborted ? "still-waiting" : undefined;

@@ -12,6 +12,8 @@ export interface Visibility {
   readonly sendReasoning?: boolean;
   /** Whether clients get the error messages of tools, which can contain internal details. Default: false. */
   readonly sendToolErrors?: boolean;
+  /** Whether clients see what sub-agents write and which tools they call, while they work. Default: false. */
+  readonly sendSubagents?: boolean;
 }
 
 export type MessagePart = AgentMessage["content"][number];

@@ -90,6 +90,8 @@ export interface ClusterBinding extends Readonly<Pick<CompiledGraphOptions, "reg
   defaultSaver?(): Promise<Saver>;
   /** Called when a graph is compiled, with its checkpointer if it has one. */
   onCompiled?(saver: Saver | undefined): void;
+  /** Delays closing, within a limit, until a read for a streamed response has settled. */
+  keepOpen?(read: Promise<unknown>): void;
 }
 
 export interface CompiledGraphOptions {
@@ -454,7 +456,7 @@ export class CompiledGraph<
     checkId("threadId", threadId);
     const saver = await this.#saverForReading(threadId);
     const runner = this.#runner ?? (await this.#openRunner());
-    return { saver, runner, waits: await this.#openWaits(), ports: this.#ports };
+    return { saver, runner, waits: await this.#openWaits(), ports: this.#ports, cluster: this.#cluster };
   }
 
   async #submitUpdate(config: InvokeConfig, edit: StateUpdateRequest, plan = this.plan): Promise<CheckpointConfig> {
@@ -656,6 +658,7 @@ export interface OpenThread {
   readonly saver: Saver;
   readonly runner: Runner;
   readonly waits: Pick<WaitingRunResumer, "chain" | "onTimersSet">;
+  readonly cluster?: ClusterBinding | undefined;
   readonly ports: Ports;
 }
 

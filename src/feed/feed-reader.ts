@@ -38,6 +38,8 @@ export class FeedReader {
   waitBudgetMs = 0;
   /** The last committed event that it received. */
   position: Position | undefined;
+  /** The attempt that the pending gap concerns, unless it is the current one. */
+  gapAttempt: number | undefined;
   readonly #feedId: string;
   readonly #buffer: ReplayBuffer;
   readonly #kinds: readonly EventKind[];
@@ -85,6 +87,7 @@ export class FeedReader {
     if (this.next >= first) return false;
     this.#fellBehind = lastLost >= this.next && !(lastLostStamp && this.#hasPassed(lastLostStamp));
     this.#missed ||= this.#fellBehind;
+    this.gapAttempt = undefined;
     this.next = first;
     if (this.#kinds.some(isCommitted)) this.#skipBelow = lastCommitted;
     return this.#fellBehind;
@@ -111,8 +114,9 @@ export class FeedReader {
     if (kind === "retract")
       return event.epoch >= (this.#last?.epoch ?? 0) && (this.#provisional.open || this.next >= this.#joinedAt);
     if (!(kind === "gap" ? gapAffects(event, this.#kinds) : this.#kinds.includes(kind))) return false;
-    const isSuperseded = this.next < this.#skipBelow && (this.#fellBehind || !stamp);
+    const isSuperseded = this.next < this.#skipBelow && (this.#fellBehind || (!stamp && this.#start !== undefined));
     if (!isSuperseded && (kind !== "gap" || stamp)) return true;
+    this.gapAttempt = kind === "gap" && !this.#missed ? event.attempt : undefined;
     this.#missed = true;
     return false;
   }

@@ -11,8 +11,7 @@ import type { Cursor } from "./cursor.ts";
 import type { FeedEvent } from "./feed-reader.ts";
 import { type FeedOptions, type FeedRun, type FeedSource, maxReaderWaitMs, RunFeed } from "./run-feed.ts";
 
-/** How long a feed without readers is kept. */
-const lingerMs = 30_000;
+const defaultLingerMs = 30_000;
 /** A feed with a larger result is not kept once it has been read, or each turn of a long thread would leave a copy. */
 const maxLingeringResultBytes = 128 * 1024;
 const maxTotalBytes = 128 * 1024 * 1024;
@@ -29,7 +28,8 @@ export interface ReadOptions<Event> {
   /** True for an application's stream, which applies backpressure. A browser must not stall a run. */
   readonly setsPace: boolean;
   readonly delivery?: DeliveryOptions;
-  convert(event: FeedEvent): Event;
+  /** Returns undefined to skip the event. */
+  convert(event: FeedEvent): Event | undefined;
 }
 
 interface Entry {
@@ -45,6 +45,7 @@ interface Entry {
 
 export class FeedRegistry {
   readonly #source: FeedSource;
+  readonly #lingerMs: number;
   /** Least recently used first. */
   readonly #entries: Set<Entry> = new Set();
   readonly #byRun: Map<string, readonly Entry[]> = new Map();
@@ -52,7 +53,9 @@ export class FeedRegistry {
   #bytesSinceEviction = 0;
   #closed = false;
 
-  constructor(source: FeedSource) {
+  /** `lingerMs` is how long a feed without readers is kept. */
+  constructor(source: FeedSource, lingerMs: number = defaultLingerMs) {
+    this.#lingerMs = lingerMs;
     this.#source = source;
   }
 
@@ -73,7 +76,8 @@ export class FeedRegistry {
         { kinds, cursor, waitBudgetMs, mergeTokens: delivery?.mergeTokens },
         signal,
       )) {
-        yield convert(event);
+        const converted = convert(event);
+        if (converted !== undefined) yield converted;
       }
       if (AgentmaticError.is(signal?.reason, "Unavailable")) throw signal?.reason;
       if (signal?.aborted) return undefined;
@@ -139,7 +143,8 @@ export class FeedRegistry {
     if (!entry.feed.idle || !this.#entries.delete(entry)) return;
     this.#entries.add(entry);
     entry.cancelExpiry?.();
-    if (!entry.recording) entry.cancelExpiry = this.#source.ports.timers.after(lingerMs, () => this.#remove(entry));
+    if (!entry.recording)
+      entry.cancelExpiry = this.#source.ports.timers.after(this.#lingerMs, () => this.#remove(entry));
     this.#account(entry);
   }
 

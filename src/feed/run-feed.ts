@@ -279,7 +279,10 @@ export class RunFeed {
         const hasEvent = reader.skipUnwanted();
         // A gap is sent directly before the event or the end that follows it.
         const gapId = hasEvent || (this.#ended && !this.#closing.signal.aborted) ? reader.takeGap() : undefined;
-        const events = gapId === undefined ? hasEvent && reader.takeBuffered() : [await this.#notice("gap", gapId)];
+        const events =
+          gapId === undefined
+            ? hasEvent && reader.takeBuffered()
+            : [await this.#notice("gap", gapId, reader.gapAttempt)];
         this.#notifyReaderAdvanced();
         if (events) for (const event of events) yield event;
         else if (this.#ended) break;
@@ -320,10 +323,10 @@ export class RunFeed {
     }
   }
 
-  async #notice(kind: NoticeKind, id: string): Promise<FeedEvent> {
+  async #notice(kind: NoticeKind, id: string, knownAttempt?: number): Promise<FeedEvent> {
     const { runId } = this.#options.run;
     // The run may have been handed off since this feed began.
-    const attempt = (await this.#saver.getRun(runId))?.state.attempt ?? 1;
+    const attempt = knownAttempt ?? (await this.#saver.getRun(runId))?.state.attempt ?? 1;
     return { event: createNotice(kind, runId, 0, { attempt }), id };
   }
 }

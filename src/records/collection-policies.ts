@@ -65,6 +65,13 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     },
     filter: filterInbox,
   },
+  chatload: {
+    owner: "thread",
+    deletion: "after-thread",
+    expiry: "with-owner",
+    export: "omit",
+    describe: (document) => ({ usedAtMs: Number(readDocument(document).atMs) }),
+  },
   // Applications authorize by a thread's metadata, so it goes after everything that it guards.
   thread: {
     owner: "thread",

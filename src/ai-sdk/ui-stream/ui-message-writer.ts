@@ -1,5 +1,6 @@
 import type { AgentMessage } from "../../agent/messages.ts";
 import type { OpenInterrupt } from "../../checkpoint/decode-stored-interrupts.ts";
+import type { MessageUpdate } from "../../feed/message-tracker.ts";
 import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
 import type { Decision } from "../parse-chat-submission.ts";
 import {
@@ -12,23 +13,22 @@ import {
   toUIFile,
   toWaitPart,
   type Visibility,
-  visibleParts,
 } from "../ui-parts.ts";
-import type { UIChunk } from "./ui-chunk-log.ts";
-import { UncommittedStepStream } from "./uncommitted-step-stream.ts";
+import type { NestedCall } from "./answer-cursor.ts";
+import { UIStepWriter } from "./ui-step-writer.ts";
+import type { UIChunk } from "./ui-stream-protocol.ts";
 
-/**
- * Writes tokens and stored messages as the chunks of one UI message, with a step per model response. Tokens are only a
- * preview: the stored message replaces them if they differ, so the client always ends up with what the store has.
- */
+/** Translates a message tracker's updates, and interrupts, to one UI message with a step per model response. */
 export class UIMessageWriter {
   readonly #write: (chunk: UIChunk) => void;
   readonly #visibility: Visibility;
   /** The calls without a result, by ID. The client fails on a result for a call that it does not know. */
   readonly #openCalls: Map<string, { readonly toolName: string; hasApproval?: true }> = new Map();
   readonly #shownInterrupts: Set<string> = new Set();
-  #draft: UncommittedStepStream | undefined;
-  #skipsTokens = false;
+  readonly #nestedCalls: Set<NestedCall> = new Set();
+  #step: UIStepWriter | undefined;
+  /** The message being streamed. The protocol has one current step, so parallel messages wait for their commit. */
+  #shownId: string | undefined;
   #isWaiting = false;
   #finishReason: string | undefined;
 
@@ -37,35 +37,74 @@ export class UIMessageWriter {
     this.#visibility = visibility;
   }
 
-  writeToken(chunk: MessageChunk): void {
-    if (this.#skipsTokens || (chunk.type === "reasoning-delta" && this.#visibility.sendReasoning === false)) return;
-    this.#draft ??= new UncommittedStepStream(this.#write);
-    this.#draft.add(chunk);
+  get nestedCalls(): readonly NestedCall[] {
+    return [...this.#nestedCalls];
   }
 
-  /** Withdraws the tokens of a lost attempt. */
-  retract(): void {
-    this.#draft?.reset();
-    this.#skipsTokens = false;
-  }
-
-  /** Ignores tokens until the next stored message, so that the client never shows text with a hole in it. */
-  skipTokens(): void {
-    this.#skipsTokens = true;
-  }
-
-  writeMessage(message: AgentMessage): void {
-    this.#skipsTokens = false;
-    const parts = visibleParts(message, this.#visibility);
-    if (message.role === "tool") for (const [index, part] of parts.entries()) this.#writePart(part, index);
-    if (message.role !== "assistant") return;
-    const streamedCount = (this.#draft ?? new UncommittedStepStream(this.#write)).reconcile(parts);
-    for (const [index, part] of parts.entries()) {
-      if (index >= streamedCount || part.type === "tool-call") this.#writePart(part, index);
+  writeUpdate(update: MessageUpdate<MessageChunk, AgentMessage>): void {
+    if (update.type === "start") this.#shownId ??= update.id;
+    const isShown = update.id === this.#shownId;
+    if (update.type === "complete") this.#writeMessage(update.message, isShown);
+    else if (isShown && update.type !== "reset") this.#openStep().add(update.chunk);
+    else if (isShown) {
+      this.#step?.reset();
+      this.#shownId = undefined;
     }
+  }
+
+  /** Shows a sub-agent's progress as the preliminary output of the call that runs it. */
+  writeProgress(toolCallId: string, output: unknown): void {
+    if (this.#openCalls.has(toolCallId))
+      this.#write({ type: "tool-output-available", toolCallId, output, preliminary: true });
+  }
+
+  /** Registers a nested agent's call whose approval card the client has answered. */
+  addNestedCall(call: NestedCall): void {
+    this.#nestedCalls.add(call);
+    this.#openCalls.set(call.approvalId, { toolName: "", hasApproval: true });
+  }
+
+  /** Completes the approval cards of the calls that a nested agent's message answers. */
+  writeNestedResults({ content }: AgentMessage): void {
+    for (const part of content) {
+      if (part.type !== "tool-result") continue;
+      const call = this.nestedCalls.find(({ toolCallId }) => toolCallId === part.toolCallId);
+      if (!call) continue;
+      const outcome = toToolOutcome(part, this.#visibility);
+      const isHidden = outcome.state === "output-available" && !this.#visibility.sendSubagents;
+      this.#nestedCalls.delete(call);
+      this.#closeCall(call.approvalId, isHidden ? { ...outcome, output: null } : outcome);
+    }
+  }
+
+  /** Once the answer has moved on, a card whose result was missed can only reflect the decision. */
+  #closeNestedCalls(): void {
+    for (const { approvalId: id, approved } of this.#nestedCalls) {
+      const denied = { state: "output-denied", approval: { id, approved: false, reason: undefined } } as const;
+      this.#closeCall(id, approved ? { state: "output-available", output: null } : denied);
+    }
+    this.#nestedCalls.clear();
+  }
+
+  #openStep(): UIStepWriter {
+    this.#step ??= new UIStepWriter(this.#write);
+    return this.#step;
+  }
+
+  #writeMessage({ role, content, finishReason }: AgentMessage, isShown: boolean): void {
+    if (role === "tool") for (const [index, part] of content.entries()) this.#writePart(part, index);
+    if (role !== "assistant") return;
+    const step = this.#openStep();
+    if (isShown) step.endText();
+    else step.reset();
+    for (const [index, part] of content.entries()) {
+      if (index >= step.partCount || part.type === "tool-call") this.#writePart(part, index);
+    }
+    this.#closeNestedCalls();
     this.#write({ type: "finish-step" });
-    this.#draft = undefined;
-    this.#finishReason = message.finishReason;
+    this.#step = undefined;
+    this.#shownId = undefined;
+    this.#finishReason = finishReason;
   }
 
   /** Pass `decisions` if the interrupts are being answered. */
@@ -91,8 +130,10 @@ export class UIMessageWriter {
         this.#write({ type: "tool-input-available", toolCallId, toolName: approval.tool, input: approval.input });
       }
       this.#write({ type: "tool-approval-request", approvalId, toolCallId });
-      if (decisions?.has(approvalId))
-        this.#write({ type: "tool-approval-response", approvalId, ...decisions.get(approvalId) });
+      const decision = decisions?.get(approvalId);
+      if (!decision) continue;
+      this.#write({ type: "tool-approval-response", approvalId, ...decision });
+      if (!isOwnCall) this.addNestedCall({ approvalId, toolCallId: approval.toolCallId, approved: decision.approved });
     }
   }
 
@@ -103,19 +144,22 @@ export class UIMessageWriter {
   }
 
   finish(): void {
-    this.#draft?.reset();
-    if (!this.#isWaiting) this.#abandonOpenCalls();
+    this.#step?.reset();
+    if (!this.#isWaiting) {
+      this.#closeNestedCalls();
+      this.#abandonOpenCalls();
+    }
     this.#write({ type: "finish", finishReason: this.#isWaiting ? "tool-calls" : (this.#finishReason ?? "stop") });
   }
 
   abort(): void {
-    this.#draft?.endText();
+    this.#step?.endText();
     this.#abandonOpenCalls();
     this.#write({ type: "abort" });
   }
 
   fail(errorText: string): void {
-    this.#draft?.reset();
+    this.#step?.reset();
     this.#write({ type: "error", errorText });
   }
 

@@ -7,6 +7,7 @@ import type { DocumentPut, DocumentStore } from "./document-store-interface.ts";
 export type CollectionName =
   | "cache"
   | "deletion"
+  | "chatload"
   | "due"
   | "erasure"
   | "evidence"

@@ -1,9 +1,11 @@
 /** Timers, signals, memories, thread metadata and audit links must stay readable. The release fixtures have none. */
+
 import { copyFile, mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
+import { ChatLoadMarker } from "../../../src/ai-sdk/chat-load-marker.ts";
 import { systemPorts } from "../../../src/mod.ts";
 import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
 import { erase, longTermStore } from "../../../src/savers/mod.ts";
@@ -66,4 +68,19 @@ test("erasure finds the stored audit record of an expired run", async () => {
   expect(await auditRun(saver, "expired")).toMatchObject({ status: "gone", problems: [] });
   await erase(saver, { caller: "user-1" });
   expect(await auditRun(saver, "expired")).toBeUndefined();
+});
+
+test("a stored chat load marker is valid for a minute", async () => {
+  const { saver } = await openFixture();
+  await saver.putDocument({
+    key: "chatload/t",
+    version: "1",
+    expected: null,
+    value: await readFile(join(fixtures, "chat-load.json")),
+  });
+  const isSetAfter = (ms: number) => {
+    const clock = { ...systemPorts.clock, wallMs: () => 1_798_720_000_000 + ms };
+    return new ChatLoadMarker({ saver, ports: { ...systemPorts, clock } }, "t").isSet();
+  };
+  expect([await isSetAfter(60_000), await isSetAfter(70_000)]).toEqual([true, false]);
 });

@@ -2,7 +2,17 @@ import { tool as sdkTool } from "ai";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import { type ChatHandlerOptions, chatHandler } from "../../../src/ai-sdk/mod.ts";
-import { Agent, CompiledGraph, createReactAgent, createSupervisor, MemorySaver, tool } from "../../../src/mod.ts";
+import {
+  Agent,
+  CompiledGraph,
+  createReactAgent,
+  createSupervisor,
+  MemorySaver,
+  MessagesAnnotation,
+  START,
+  StateGraph,
+  tool,
+} from "../../../src/mod.ts";
 import { type Script, type ScriptedModel, scriptedModel, toolCall } from "../../../src/testing/model/scripted-model.ts";
 import { readActiveWaits } from "../../../src/waits/read-wait-status.ts";
 import { InProcessCluster } from "../../integration/features/in-process-cluster.ts";
@@ -168,6 +178,8 @@ describe.each(["in process", "on workers", "on peers"])("chatHandler %s", (where
     const [same, other] = [await TestChat.load(handler), await TestChat.load(startReplica())];
     const resumed = Promise.all([same.resumeStream(), other.resumeStream()]);
     await eventually(() => [other.status, same.transcript[1]]).toEqual(["streaming", "tool-look: found | It is in"]);
+    // Without workers, another process has nobody to ask for the tokens.
+    if (where !== "in process") await eventually(() => other.transcript).toEqual(same.transcript);
     release();
     await resumed;
     expect(same.transcript).toEqual(["Where?", "tool-look: found | It is in the hall."]);
@@ -302,8 +314,39 @@ describe("chatHandler", () => {
     await chat.sendMessage({ text: "a" });
     expect((await TestChat.load(handler)).transcript).toEqual(chat.transcript);
     await chat.decide(true);
-    await eventually(() => chat.transcript[1]).toMatch(/Settled.*Done$/);
+    await eventually(() => chat.transcript[1]).toMatch(/Settled.*tool-pay: output-available \| Done$/);
     expect(pay).toHaveBeenCalledOnce();
+  });
+
+  it.each([true, false])(
+    "shows a sub-agent's progress, and completes its card after the decision %s",
+    async (approved) => {
+      const { graph, release } = await setUp([toolCall("pay"), "All done[pause] ."]);
+      const llm = scriptedModel([toolCall("transfer_to_chat", { task: "Pay" }), "Done"]);
+      const lead = createSupervisor({ name: "lead", llm, agents: [graph], checkpointer: new MemorySaver() });
+      const chat = await TestChat.load(chatHandler(lead, { authorize, sendSubagents: true }));
+      await chat.sendMessage({ text: "a" });
+      expect(chat.transcript[1]).toContain('{"agent":"chat","text":"","tools":["pay"]}');
+      void chat.decide(approved);
+      const card = `tool-pay: ${approved ? "paid" : "output-denied"}`;
+      await eventually(() => chat.transcript[1]).toBe(
+        `tool-transfer_to_chat: {"agent":"chat","text":"All done","tools":[]} | ${card}`,
+      );
+      release();
+      await eventually(() => chat.transcript[1]).toBe(`tool-transfer_to_chat: All done. | ${card} | Done`);
+    },
+  );
+
+  it("streams an agent that is a subgraph node", async () => {
+    const { graph, release } = await setUp([toolCall("look"), "It is in[pause]  there."]);
+    const outer = new StateGraph(MessagesAnnotation).addNode("inner", graph as never).addEdge(START, "inner");
+    const handler = chatHandler(outer.compile({ checkpointer: new MemorySaver() }), { authorize, sendSubagents: true });
+    const chat = await TestChat.load(handler);
+    const sent = chat.sendMessage({ text: "a" });
+    await eventually(() => chat.transcript[1]).toBe("It is in");
+    release();
+    await sent;
+    expect(chat.transcript).toEqual(["a", "tool-look: found | It is in there."]);
   });
 
   it("keeps error messages, and optionally reasoning, from the client", async () => {
@@ -316,17 +359,20 @@ describe("chatHandler", () => {
     expect(onError).toHaveBeenCalledOnce();
   });
 
-  it("with replayFinished, delivers an answer that ended after the history was loaded", async () => {
-    const { chat, handler, release } = await setUp(["Half and[pause]  half"], "in process", { replayFinished: true });
-    const sent = chat.sendMessage({ text: "a" });
-    await eventually(() => chat.transcript[1]).toBe("Half and");
-    const reloaded = await TestChat.load(handler);
-    release();
-    await sent;
-    await reloaded.resumeStream();
-    await reloaded.resumeStream();
-    expect(reloaded.transcript).toEqual(["a", "Half and half"]);
-  });
+  it.each([{}, { replayFinished: true }])(
+    "delivers an answer that ended after the history was loaded: %j",
+    async (options) => {
+      const { chat, startReplica, release } = await setUp(["Half and[pause]  half"], "in process", options);
+      const sent = chat.sendMessage({ text: "a" });
+      await eventually(() => chat.transcript[1]).toBe("Half and");
+      const reloaded = await TestChat.load((request) => startReplica()(request));
+      release();
+      await sent;
+      await reloaded.resumeStream();
+      await reloaded.resumeStream();
+      expect(reloaded.transcript).toEqual(["a", "Half and half"]);
+    },
+  );
 
   it.each([
     [false, 403],

@@ -7,6 +7,7 @@ import {
   type UIMessage,
   validateUIMessages,
 } from "ai";
+import { reconnectingFetch } from "../../../src/ai-sdk/client/mod.ts";
 import type { FetchHandler } from "../../../src/http/cors.ts";
 
 export const api = "http://localhost/api/chat";
@@ -14,7 +15,7 @@ export const api = "http://localhost/api/chat";
 /** The AI SDK's own chat client, which `useChat` wraps, connected directly to a handler. */
 export class TestChat extends AbstractChat<UIMessage> {
   /** Loads the history as a page does, and checks it against the AI SDK's schema. */
-  static async load(handler: FetchHandler): Promise<TestChat> {
+  static async load(handler: FetchHandler, { reconnects = false } = {}): Promise<TestChat> {
     const messages = (await (await handler(new Request(`${api}/c1/messages`))).json()) as UIMessage[];
     if (messages.length > 0) await validateUIMessages({ messages });
     const state: ChatState<UIMessage> = {
@@ -26,7 +27,8 @@ export class TestChat extends AbstractChat<UIMessage> {
       replaceMessage: (index, message) => void state.messages.splice(index, 1, structuredClone(message)),
       snapshot: (value) => structuredClone(value),
     };
-    const transport = new DefaultChatTransport({ api, fetch: (url, init) => handler(new Request(url, init)) });
+    const send: typeof fetch = (url, init) => handler(new Request(url, init));
+    const transport = new DefaultChatTransport({ api, fetch: reconnects ? reconnectingFetch({ fetch: send }) : send });
     return new TestChat({
       id: "c1",
       state,
@@ -48,6 +50,7 @@ export class TestChat extends AbstractChat<UIMessage> {
 }
 
 function describePart(part: UIMessage["parts"][number]): string[] {
+  if ("preliminary" in part && part.preliminary) return [`${part.type}: ${JSON.stringify(part.output)}`];
   if (isToolUIPart(part)) return [`${part.type}: ${part.output ?? part.state}`];
   if (part.type === "text") return [part.text];
   if (part.type === "reasoning") return [`(${part.text})`];

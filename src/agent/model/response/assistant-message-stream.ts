@@ -1,7 +1,10 @@
 /** Streams one assistant message to subscribers, across the retries, fallbacks and continuations that produce it. */
+
 import type { LanguageModelV4Content, LanguageModelV4StreamPart } from "@ai-sdk/provider";
+import type { TaskContext } from "../../../engine/tasks/task-context.ts";
 import type { NodeContext } from "../../../graph/nodes/node-context.ts";
 import type { MessageChunk } from "../../../run/events/message-chunk-type.ts";
+import { isObject } from "../../../run/request/field-validators.ts";
 import type { LanguageModel } from "../ai-sdk-version-adapter.ts";
 
 export class AssistantMessageStream {
@@ -20,7 +23,14 @@ export class AssistantMessageStream {
   }
 
   startAttempt({ modelId, provider }: LanguageModel): void {
-    this.#metadata = { model: modelId, provider, retryAttempt: this.#context.retryAttempt, try: ++this.#attempts };
+    const parentToolCallId = findParentToolCallId(this.#context);
+    this.#metadata = {
+      model: modelId,
+      provider,
+      retryAttempt: this.#context.retryAttempt,
+      try: ++this.#attempts,
+      ...(parentToolCallId && { parentToolCallId }),
+    };
     if (!this.#hasChunks) this.writeContent(this.#accepted);
   }
 
@@ -55,6 +65,17 @@ export class AssistantMessageStream {
     if (chunk.type === "tool-input-start") this.#startedCalls++;
     this.#context.streamMessage(chunk, this.#metadata);
   }
+}
+
+/** Returns the outermost tool call within which a nested agent runs. */
+function findParentToolCallId(context: NodeContext): string | undefined {
+  const outer = (context as TaskContext).outer as TaskContext | undefined;
+  if (!outer) return undefined;
+  const { input } = outer;
+  return (
+    findParentToolCallId(outer) ??
+    (isObject(input) && typeof input.toolCallId === "string" ? input.toolCallId : undefined)
+  );
 }
 
 /** Converts a stream part to a chunk for subscribers. Returns undefined if the part has no new content. */

@@ -1,0 +1,2 @@
+/** The browser's side of `chatHandler`. */
+export { type ReconnectingFetchOptions, reconnectingFetch } from "./reconnecting-fetch.ts";
