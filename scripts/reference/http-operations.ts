@@ -27,6 +27,11 @@ export const queryParameters: Readonly<Record<string, { description: string; sch
   caller: { description: "Only runs of this caller.", schema: text },
   checkpoint: { description: "A checkpoint ID. Default: the current checkpoint.", schema: text },
   events: { description: "Comma-separated event kinds. Default: `updates,messages,custom`.", schema: text },
+  follow: {
+    description:
+      "`true` follows the run through its waits, answers and retries; `waits` stops at an answer. Default: false.",
+    schema: { ...text, enum: ["true", "false", "waits"] },
+  },
   format: {
     description: "`full` (default), or `compact` to merge and abbreviate tokens.",
     schema: { ...text, enum: ["full", "compact"] },
@@ -51,7 +56,7 @@ export const queryParameters: Readonly<Record<string, { description: string; sch
   zone: { description: "The item's residency zone. Required with several zones.", schema: text },
 };
 
-const streamQuery = ["events", "format", "output", "on_disconnect"];
+const streamQuery = ["events", "follow", "format", "output", "on_disconnect"];
 const itemQuery = ["namespace", "key", "tenant", "user", "zone"];
 
 /** The operations by OpenAPI `operationId`. */
@@ -74,13 +79,13 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
     response: "RunsPage",
   },
   searchRuns: { route: "POST /runs/search", summary: "Search runs", body: "SearchRunsRequest", response: "RunsPage" },
-  getRun: { route: "GET /runs/{id}", summary: "Get a run's status", response: "RunView" },
+  getRun: { route: "GET /runs/{id}", summary: "Get a run's status", response: "RunView", query: ["follow"] },
   cancelRun: { route: "DELETE /runs/{id}", summary: "Cancel a run", response: "RunView" },
   waitForRun: {
     route: "GET /runs/{id}/result",
     summary: "Wait for a run's result",
     description: "After 30 s the status is fixed at 200, so check the body for `error`.",
-    query: ["output", "on_disconnect"],
+    query: ["follow", "output", "on_disconnect"],
     response: "RunResult",
   },
   streamRun: {

@@ -3,7 +3,7 @@
 import type { JoinFrame, RunResult, RunView } from "../../../src/run/api/runs-api.ts";
 import { flattenCauses } from "../../../src/run/errors/serialize-error-cause.ts";
 import { isObject } from "../../../src/run/request/field-validators.ts";
-import { terminalStatuses } from "../../../src/run/run-record.ts";
+import { type RunAnswer, terminalStatuses } from "../../../src/run/run-record.ts";
 import { formatAge, previewJson } from "../output.ts";
 
 export function formatRun(run: RunView): string {
@@ -14,6 +14,8 @@ export function formatRun(run: RunView): string {
       run.cancelRequested && !terminalStatuses.has(run.status) ? `${run.status}, to be cancelled` : run.status,
     ],
     ["waits for", run.waiting && `${run.waiting.reason}: ${run.waiting.message}`],
+    ["submitted as", run.submittedRunId],
+    ["answered", run.answer && formatAnswer(run.answer)],
     ["continued by", run.nextRunId],
     ["graph", `${run.graph.name} ${run.graph.version}`],
     ["thread", run.threadId],
@@ -62,7 +64,7 @@ function formatResult({ run, output, interrupts }: RunResult): string {
     ? [`answer with: agentmatic runs resume ${run.threadId} '<json>'`]
     : [];
   const wake = interrupts.some(({ value }) => isWait(value))
-    ? [`a new run continues when the wait ends; see: agentmatic runs list --thread ${run.threadId}`]
+    ? [`it continues when the wait ends; see: agentmatic runs watch ${run.runId} --follow`]
     : [];
   const error = run.error ? [`${run.error.code}: ${run.error.message}`, ...formatCauses(run)] : [];
   return [
@@ -73,6 +75,11 @@ function formatResult({ run, output, interrupts }: RunResult): string {
     ...wake,
     ...(output === null ? [] : [JSON.stringify(output, null, 2)]),
   ].join("\n");
+}
+
+function formatAnswer({ user, caller, atMs }: RunAnswer): string {
+  const name = user ?? caller;
+  return `${new Date(atMs).toISOString()}${name ? ` by ${name}` : ""}`;
 }
 
 function formatCauses({ error }: RunView): string[] {

@@ -33,6 +33,7 @@ export function addRuns(program: Command): void {
     .option("--run <id>", "run ID, which makes the submission idempotent")
     .option("--metadata <json>", "labels to find the run by")
     .option("--wait", "stream events until the run ends")
+    .addOption(new Option("--follow", "like --wait, and also through sleeps and signal waits").implies({ wait: true }))
     .action(async (graph: string, options: SubmitOptions, command: Command) => {
       await withRunsClient(command, async (client, output) => {
         const { input, thread, run } = options;
@@ -44,7 +45,7 @@ export function addRuns(program: Command): void {
           ...(options.metadata === undefined ? {} : { metadata: parseMetadata(options.metadata) }),
           ...(options.wait && { events }),
         });
-        if (options.wait) await follow(client, output, view.runId);
+        if (options.wait) await watch(client, output, view.runId, options);
         else output.print(view, () => view.runId);
       });
     });
@@ -78,9 +79,10 @@ export function addRuns(program: Command): void {
   runs
     .command("show <run>")
     .description("show a run's status and attempt history")
-    .action(async (runId: string, _options: object, command: Command) => {
+    .option("--follow", "show where the work has got to after waits, answers and retries")
+    .action(async (runId: string, { follow }: WatchOptions, command: Command) => {
       await withRunsClient(command, async (client, output) => {
-        const run = await client.get(runId);
+        const run = await client.get(runId, { follow });
         const waitsFor = run.waiting?.message;
         output.print({ ...run, ...(waitsFor ? { waitsFor } : {}) }, () => formatRun(run));
       });
@@ -89,8 +91,9 @@ export function addRuns(program: Command): void {
   runs
     .command("watch <run>")
     .description("stream a run's events from the start until it ends")
-    .action(async (runId: string, _options: object, command: Command) => {
-      await withRunsClient(command, (client, output) => follow(client, output, runId));
+    .option("--follow", "continue through waits, answers and retries")
+    .action(async (runId: string, options: WatchOptions, command: Command) => {
+      await withRunsClient(command, (client, output) => watch(client, output, runId, options));
     });
 
   addRunSearch(runs);
@@ -129,22 +132,27 @@ export function addRuns(program: Command): void {
     .command("resume <thread> [answer]")
     .description("resume a thread, optionally with a JSON value for its pending interrupt")
     .option("--wait", "stream events until the run ends")
-    .action(async (threadId: string, answer: string | undefined, options: { wait?: boolean }, command: Command) => {
+    .addOption(new Option("--follow", "like --wait, and also through sleeps and signal waits").implies({ wait: true }))
+    .action(async (threadId: string, answer: string | undefined, options: WatchOptions, command: Command) => {
       await withRunsClient(command, async (client, output) => {
         const given = answer === undefined ? {} : { answer: parseJson("answer", answer) };
         const run = await client.resume({ threadId, ...given, ...(options.wait && { events }) });
-        if (options.wait) await follow(client, output, run.runId);
+        if (options.wait) await watch(client, output, run.runId, options);
         else output.print(run, () => run.runId);
       });
     });
 }
 
-interface SubmitOptions {
+interface WatchOptions {
+  readonly wait?: boolean;
+  readonly follow?: boolean;
+}
+
+interface SubmitOptions extends WatchOptions {
   readonly input: string;
   readonly thread?: string;
   readonly run?: string;
   readonly metadata?: string;
-  readonly wait?: boolean;
 }
 
 interface ListOptions {
@@ -160,11 +168,11 @@ const maxAttempts = 60;
 const retryDelayMs = 500;
 
 /** Prints a run's events. After a lost connection, resumes from the last printed event. */
-async function follow(client: RunsClient, output: Output, runId: string): Promise<void> {
+async function watch(client: RunsClient, output: Output, runId: string, { follow }: WatchOptions): Promise<void> {
   let after: string | undefined;
   for (let attempts = 1; ; attempts++) {
     try {
-      const options = { events, ...(after === undefined ? {} : { after }) };
+      const options = { events, follow, ...(after === undefined ? {} : { after }) };
       for await (const frame of client.join(runId, options)) {
         attempts = 1;
         if (frame.type === "event" && frame.id !== "") after = frame.id;

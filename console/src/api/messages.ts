@@ -36,3 +36,18 @@ export function statusName(status: RunStatus): string {
 export function isUnfinished({ status }: Run): boolean {
   return status === RunStatus.QUEUED || status === RunStatus.RUNNING;
 }
+
+/** The ID that was submitted, under which the console shows the whole chain of runs. */
+export function chainIdOf({ submittedRunId, runId }: Run): string {
+  return submittedRunId || runId;
+}
+
+/** Tells a run that continues by itself from one that needs a person. */
+export function runStatusName({ status, waiting }: Run): string {
+  return status === RunStatus.INTERRUPTED && waiting && waiting.reason !== "deadline" ? "waiting" : statusName(status);
+}
+
+/** Whether the run failed because its answer was invalid or late, which left the thread as it was. */
+export function isRejectedAnswer({ error }: Run): boolean {
+  return /^resume\b/.test(error?.field ?? "");
+}

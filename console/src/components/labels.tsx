@@ -6,6 +6,7 @@ const tones: Readonly<Record<string, string>> = {
   succeeded: "good",
   healthy: "good",
   running: "info",
+  waiting: "info",
   busy: "info",
   interrupted: "warn",
   draining: "warn",

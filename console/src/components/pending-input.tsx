@@ -1,10 +1,12 @@
 import type { JsonValue } from "@bufbuild/protobuf";
 import type { ReactNode } from "react";
 import { client } from "../api/client.ts";
-import { type Thread, type ThreadState, toValue } from "../api/messages.ts";
+import { isRejectedAnswer, type Thread, type ThreadState, toValue } from "../api/messages.ts";
 import { useRun } from "../api/queries.ts";
+import { sendAnswer } from "../api/run-chains.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 import { InterruptCard } from "./interrupt-card.tsx";
+import { Notice } from "./notice.tsx";
 import { Card } from "./page.tsx";
 import { WaitNotice } from "./run-notices.tsx";
 
@@ -20,7 +22,7 @@ export function PendingInput({
   const run = useRun(lastRunId);
   const waiting = run.data?.waiting;
   if (status === "busy" || run.isLoading) return null;
-  const resume = (answers: JsonValue) => client.resume({ threadId, answer: toValue(answers) });
+  const resume = (answers: JsonValue) => sendAnswer({ threadId, answer: toValue(answers) });
   const canContinue = !waiting && state.interrupts.length === 0 && state.next.length > 0;
   const continueButton = (
     <ActionDialog
@@ -35,6 +37,11 @@ export function PendingInput({
   return (
     <>
       <WaitNotice waiting={waiting} />
+      {run.data && isRejectedAnswer(run.data) && state.interrupts.length > 0 && (
+        <Notice tone="bad" title="The last answer was rejected">
+          {run.data.error?.message}
+        </Notice>
+      )}
       {state.interrupts.map((interrupt) => (
         <InterruptCard key={interrupt.id} interrupt={interrupt} resume={resume} />
       ))}

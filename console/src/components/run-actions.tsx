@@ -1,6 +1,6 @@
 import type { ReactNode } from "react";
 import { client, messageOf } from "../api/client.ts";
-import { isUnfinished, type Run, RunStatus } from "../api/messages.ts";
+import { chainIdOf, isUnfinished, type Run, RunStatus } from "../api/messages.ts";
 import { formatCount } from "../format.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 
@@ -9,7 +9,7 @@ const retryableStatuses: readonly RunStatus[] = [RunStatus.FAILED, RunStatus.CAN
 /** Retry and cancel buttons. Each acts on those of `runs` that allow it, and passes the resulting runs to `onDone`. */
 export function RunActions({ runs, onDone }: { runs: readonly Run[]; onDone: (results: Run[]) => void }): ReactNode {
   const retryable = runs.filter(({ status }) => retryableStatuses.includes(status));
-  const cancellable = runs.filter((run) => isUnfinished(run) || run.waiting);
+  const cancellable = runs.filter((run) => isUnfinished(run) || run.status === RunStatus.INTERRUPTED);
   const retry = `Retry ${formatCount(retryable.length, "run")}`;
   const cancel = `Cancel ${formatCount(cancellable.length, "run")}`;
   return (
@@ -21,7 +21,7 @@ export function RunActions({ runs, onDone }: { runs: readonly Run[]; onDone: (re
         disabled={retryable.length === 0}
         action={() => callForEach("retry", retryable).then(onDone)}
       >
-        <p>A new run continues from the last checkpoint. Finished steps do not run again.</p>
+        <p>The run continues from the last checkpoint. Finished steps do not run again.</p>
       </ActionDialog>
       <ActionDialog
         label="Cancel"
@@ -31,7 +31,7 @@ export function RunActions({ runs, onDone }: { runs: readonly Run[]; onDone: (re
         disabled={cancellable.length === 0}
         action={() => callForEach("cancel", cancellable).then(onDone)}
       >
-        <p>The current step is aborted. Checkpoints are kept, so you can retry later.</p>
+        <p>The current step is aborted, and open questions are closed. Checkpoints are kept, so you can retry later.</p>
       </ActionDialog>
     </>
   );
@@ -41,7 +41,8 @@ export function RunActions({ runs, onDone }: { runs: readonly Run[]; onDone: (re
 async function callForEach(method: "retry" | "cancel", runs: readonly Run[]): Promise<Run[]> {
   const failures: string[] = [];
   const results: Run[] = [];
-  for (const { runId } of runs) {
+  for (const run of runs) {
+    const runId = method === "cancel" ? chainIdOf(run) : run.runId;
     try {
       results.push((await client[method]({ runId })).run!);
     } catch (error) {

@@ -1,7 +1,8 @@
 import { type ReactNode, useState } from "react";
 import { client } from "../api/client.ts";
-import { type Run, RunStatus, statusName, toMs } from "../api/messages.ts";
+import { chainIdOf, type Run, RunStatus, runStatusName, statusName, toMs } from "../api/messages.ts";
 import { useSearch } from "../api/queries.ts";
+import { selectLatestRuns } from "../api/run-chains.ts";
 import { withFields } from "../components/form.tsx";
 import { IdLink, StatusBadge, Tags } from "../components/labels.tsx";
 import { Card, Page, Table } from "../components/page.tsx";
@@ -33,11 +34,13 @@ function RunList({ params }: { params: Params }): ReactNode {
   const [selectedIds, select] = useState<readonly string[]>([]);
   const query = useSearch(
     ["runs", params],
-    () =>
-      client.searchRuns({
+    async () => {
+      const { runs, next } = await client.searchRuns({
         ...toSearchRequest(params),
         statuses: statuses.filter((status) => statusName(status) === params.status),
-      }),
+      });
+      return { runs: await selectLatestRuns(runs), next };
+    },
     // Rows must not move while the user is selecting them.
     selectedIds.length > 0,
   );
@@ -69,16 +72,16 @@ function RunList({ params }: { params: Params }): ReactNode {
                   <td>
                     <input
                       type="checkbox"
-                      aria-label={`Select ${run.runId}`}
+                      aria-label={`Select ${chainIdOf(run)}`}
                       checked={selected.includes(run)}
                       onChange={() => toggle(run.runId)}
                     />
                   </td>
                   <td>
-                    <StatusBadge status={statusName(run.status)} />
+                    <StatusBadge status={runStatusName(run)} />
                   </td>
                   <td>
-                    <IdLink page="runs" id={run.runId} />
+                    <IdLink page="runs" id={chainIdOf(run)} />
                   </td>
                   <td>{run.graph?.name}</td>
                   <td>

@@ -120,6 +120,14 @@ it("approves a tool call with an edited input", async () => {
   await ui.see("Approve refund?");
   await ui.audit("inbox");
   await ui.press("Edit");
+  await ui.page.fill("textarea", '{ "order": "A-1042", "cents": "9,00" }');
+  await ui.press("Approve with changes");
+  await ui.see("input.cents");
+  await ui.open("runs");
+  await ui.see("Newest first");
+  await ui.open("inbox");
+  await ui.see("The last answer was rejected");
+  await ui.press("Edit");
   await ui.page.fill("textarea", '{ "order": "A-1042", "cents": 5000 }');
   await ui.press("Approve with changes");
   await ui.page.waitForSelector(".empty");
@@ -127,6 +135,10 @@ it("approves a tool call with an edited input", async () => {
   await ui.see("5000 cents refunded");
   await ui.see("idle", ".badge");
   await ui.audit("thread");
+  await ui.open("runs?graph=support");
+  await ui.page.click("tr:has-text('customer-42') a >> nth=0");
+  await ui.see("Answered");
+  await ui.see("Waiting");
 });
 
 it("forks a thread at an earlier checkpoint and edits the fork", async () => {

@@ -2,8 +2,9 @@ import type { JsonValue } from "@bufbuild/protobuf";
 import type { ReactNode } from "react";
 import { chatMessagesOf } from "../../api/chat-messages.ts";
 import { client } from "../../api/client.ts";
-import { type GraphDescription, statusName, toValue } from "../../api/messages.ts";
+import { type GraphDescription, runStatusName, toValue } from "../../api/messages.ts";
 import { useAction, useGraphs, useRun } from "../../api/queries.ts";
+import { sendAnswer } from "../../api/run-chains.ts";
 import { Chat } from "../../components/chat.tsx";
 import { GraphView } from "../../components/graph-view.tsx";
 import { InterruptCard } from "../../components/interrupt-card.tsx";
@@ -65,7 +66,7 @@ function Session({ graph, runId }: { graph: GraphDescription; runId: string | un
     });
   });
   const resume = async (answers: JsonValue) => {
-    setParams({ run: (await client.resume({ ...request, answer: toValue(answers) })).run?.runId });
+    setParams({ run: (await sendAnswer({ ...request, answer: toValue(answers) })).runId });
   };
   return (
     <div className="split">
@@ -75,7 +76,7 @@ function Session({ graph, runId }: { graph: GraphDescription; runId: string | un
       <div className="stack">
         <Card
           title="Output"
-          note={run && <StatusBadge status={statusName(run.status)} />}
+          note={run && <StatusBadge status={runStatusName(run)} />}
           actions={runId && <IdLink page="runs" id={runId} />}
         >
           <Output {...streamed} />

@@ -34,7 +34,10 @@ export function useStreamedRun(runId: string | undefined): StreamedRun {
 async function followRun(runId: string, update: Update, signal: AbortSignal): Promise<void> {
   for (let after = ""; !signal.aborted; await new Promise((resolve) => setTimeout(resolve, liveRefreshMs))) {
     try {
-      for await (const { frame } of client.join({ runId, after, ...streamOptions }, { signal, timeoutMs: 0 })) {
+      for await (const { frame } of client.join(
+        { runId, after, follow: true, ...streamOptions },
+        { signal, timeoutMs: 0 },
+      )) {
         if (frame.case === "end") {
           const result = frame.value;
           return update(({ values }) => ({

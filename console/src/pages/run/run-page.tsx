@@ -1,10 +1,11 @@
 import { type ReactNode, useMemo } from "react";
 import { baseVersion } from "../../../../src/run/graph-version.ts";
 import {
-  type GetTimelineResponse,
+  chainIdOf,
   type Run,
+  type RunAnswer,
   RunStatus,
-  statusName,
+  runStatusName,
   type TimelineStep,
   toMs,
 } from "../../api/messages.ts";
@@ -18,34 +19,37 @@ import { RunActions } from "../../components/run-actions.tsx";
 import { FailureNotice, WaitNotice } from "../../components/run-notices.tsx";
 import { TabCard } from "../../components/tab-card.tsx";
 import { formatCount, formatDuration, formatTime, sumOf } from "../../format.ts";
-import { href, navigate, setParams, useRoute } from "../../router.ts";
+import { href, setParams, useRoute } from "../../router.ts";
 import { ResidencyRecord } from "./residency-record.tsx";
 import { StateDiff } from "./state-diff.tsx";
 import { tracePath } from "./trace-path.ts";
-import { useTimeline } from "./use-timeline.ts";
+import { type ChainTimeline, useTimeline } from "./use-timeline.ts";
 import { timeRangeOf, Waterfall } from "./waterfall.tsx";
-import { toWaterfallRows } from "./waterfall-rows.ts";
+import { toChainRows } from "./waterfall-rows.ts";
 
 export function RunPage({ id }: { id: string }): ReactNode {
   const query = useRun(id);
-  const timeline = useTimeline(id);
   const { data } = query;
   const actions = data && (
     <>
       {data.status === RunStatus.INTERRUPTED && (
         <a href={href("threads", { id: data.threadId })}>Continue in the thread</a>
       )}
-      <RunActions runs={[data]} onDone={([result]) => navigate("runs", { id: result?.runId })} />
+      <RunActions runs={[data]} onDone={() => void query.refetch()} />
     </>
   );
   return (
-    <Page title={`Run ${id}`} note={data && <StatusBadge status={statusName(data.status)} />} actions={actions}>
+    <Page
+      title={`Run ${data ? chainIdOf(data) : id}`}
+      note={data && <StatusBadge status={runStatusName(data)} />}
+      actions={actions}
+    >
       <QueryView query={query}>
         {(run) => (
           <>
             <FailureNotice error={run.error} />
             <WaitNotice waiting={run.waiting} />
-            <QueryView query={timeline}>{(loaded) => <RunHistory run={run} timeline={loaded} />}</QueryView>
+            <RunTimeline run={run} />
           </>
         )}
       </QueryView>
@@ -53,18 +57,24 @@ export function RunPage({ id }: { id: string }): ReactNode {
   );
 }
 
+function RunTimeline({ run }: { run: Run }): ReactNode {
+  return <QueryView query={useTimeline(run)}>{(loaded) => <RunHistory run={run} timeline={loaded} />}</QueryView>;
+}
+
 function RunHistory({
   run,
-  timeline: { steps, residency, progress },
+  timeline: { steps: latestSteps, earlierRuns, residency, progress },
 }: {
   run: Run;
-  timeline: GetTimelineResponse;
+  timeline: ChainTimeline;
 }): ReactNode {
   const { params } = useRoute();
   const graph = useGraphs().data?.findLast(
     ({ name, version }) => name === run.graph?.name && baseVersion(version) === baseVersion(run.graph.version),
   );
-  const rows = useMemo(() => toWaterfallRows(run, steps, Date.now()), [run, steps]);
+  const chain = useMemo(() => [...earlierRuns, { run, steps: latestSteps }], [earlierRuns, run, latestSteps]);
+  const steps = useMemo(() => chain.flatMap((part) => part.steps), [chain]);
+  const rows = useMemo(() => toChainRows(chain, Date.now()), [chain]);
   const path = useMemo(() => tracePath(run, steps, graph), [run, steps, graph]);
   const chosen = steps.find(({ checkpointId, ns }) => checkpointId === params.checkpoint && ns === (params.ns ?? ""));
   // Following the newest step of a live run would download its state every second.
@@ -73,7 +83,11 @@ function RunHistory({
   const stepCount = formatCount(steps.filter(({ ns, nodes }) => ns === "" && nodes.length > 0).length, "step");
   return (
     <>
-      <RunFacts run={run} steps={steps} durationMs={rows.length > 0 ? timeRangeOf(rows).durationMs : 0} />
+      <RunFacts
+        runs={chain.map((part) => part.run)}
+        steps={steps}
+        durationMs={rows.length > 0 ? timeRangeOf(rows).durationMs : 0}
+      />
       <div className="split stretch">
         <Card title="Graph">
           <GraphView graph={graph} path={path} />
@@ -104,14 +118,16 @@ function RunHistory({
 }
 
 function RunFacts({
-  run,
+  runs,
   steps,
   durationMs,
 }: {
-  run: Run;
+  runs: readonly Run[];
   steps: readonly TimelineStep[];
   durationMs: number;
 }): ReactNode {
+  const run = runs.at(-1)!;
+  const answers = new Set(runs.flatMap(({ answer }) => (answer ? describeAnswer(answer) : [])));
   const spans = steps.flatMap((step) => step.spans);
   const input = sumOf(spans, ({ inputTokens }) => inputTokens);
   const output = sumOf(spans, ({ outputTokens }) => outputTokens);
@@ -124,17 +140,22 @@ function RunFacts({
           </span>
         ),
         Thread: <IdLink page="threads" id={run.threadId} />,
-        Created: formatTime(toMs(run.createdAt)),
+        Created: formatTime(toMs(runs[0]!.createdAt)),
         Duration: durationMs > 0 && formatDuration(durationMs),
         Attempts: run.attempt,
         Regions: [...new Set(steps.flatMap(({ attempt }) => attempt?.region || []))].join(", "),
         Tokens: input + output > 0 && `${input.toLocaleString()} in, ${output.toLocaleString()} out`,
         Caller: run.caller,
-        "Continued by": run.nextRunId && <IdLink page="runs" id={run.nextRunId} />,
+        Answered: [...answers].join("; "),
         Metadata: run.metadata && <Tags values={run.metadata} />,
       }}
     />
   );
+}
+
+function describeAnswer({ user, caller, at }: RunAnswer): string {
+  const name = user || caller;
+  return `${formatTime(toMs(at))}${name && ` by ${name}`}`;
 }
 
 function CheckpointState(key: StateKey): ReactNode {

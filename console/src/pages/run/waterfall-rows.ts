@@ -33,6 +33,21 @@ const handoffReasons: Readonly<Record<string, string>> = {
   drained: "worker drained",
 };
 
+/** Lists the runs of a chain in order, with a row for each pause between them. */
+export function toChainRows(
+  chain: readonly { run: Run; steps: readonly TimelineStep[] }[],
+  nowMs: number,
+): WaterfallRow[] {
+  return chain.flatMap(({ run, steps }, index) => {
+    const rows = toWaterfallRows(run, steps, nowMs);
+    const next = chain[index + 1]?.run;
+    if (!next) return rows;
+    const label = run.status === RunStatus.INTERRUPTED ? "Waiting" : "Stopped";
+    const startMs = steps.at(-1)?.atMs ?? toMs(run.createdAt);
+    return [...rows, { kind: "queue", label, tone: "warn", startMs, endMs: Math.max(startMs, toMs(next.createdAt)) }];
+  });
+}
+
 export function toWaterfallRows(run: Run, steps: readonly TimelineStep[], nowMs: number): WaterfallRow[] {
   const groups: WaterfallRow[][] = [];
   let endMs = toMs(run.createdAt);
