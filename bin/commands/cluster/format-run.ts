@@ -77,8 +77,8 @@ function formatResult({ run, output, interrupts }: RunResult): string {
   ].join("\n");
 }
 
-function formatAnswer({ user, caller, atMs }: RunAnswer): string {
-  const name = user ?? caller;
+function formatAnswer({ subject, user, caller, atMs }: RunAnswer): string {
+  const name = [...new Set([user, subject ?? caller])].filter(Boolean).join(" via ");
   return `${new Date(atMs).toISOString()}${name ? ` by ${name}` : ""}`;
 }
 

@@ -153,8 +153,8 @@ function RunFacts({
   );
 }
 
-function describeAnswer({ user, caller, at }: RunAnswer): string {
-  const name = user || caller;
+function describeAnswer({ subject, user, caller, at }: RunAnswer): string {
+  const name = [...new Set([user, subject || caller])].filter(Boolean).join(" via ");
   return `${formatTime(toMs(at))}${name && ` by ${name}`}`;
 }
 
