@@ -4,9 +4,8 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import { parseWithSchema } from "../graph/standard-schema.ts";
 import { checkOneOf, checkSignal, isObject } from "../run/request/field-validators.ts";
-import { checkSettings, type RunSettings } from "../run/request/run-settings.ts";
+import { checkSettings, type ResumeSettings, type RunSettings } from "../run/request/run-settings.ts";
 import { whenBusyNames } from "../run/runner-interface.ts";
-import type { ResumeSettings } from "../waits/chain/inherit-context.ts";
 import { type Configurable, checkOptions, type InvokeConfig } from "./invoke-config.ts";
 
 const defaultSettings: RunSettings = {};

@@ -2,8 +2,9 @@
 import { AgentmaticError } from "../errors.ts";
 import type { Ids } from "../ports.ts";
 import { mapRunViews, withMiddleware } from "../run/api/middleware.ts";
-import type { RuledRuns, RunsApi } from "../run/api/runs-api.ts";
+import type { ResumeRequest, RuledRuns, RunsApi } from "../run/api/runs-api.ts";
 import { withoutStacks } from "../run/errors/serialize-error-cause.ts";
+import { overrideMethods } from "../util/override-methods.ts";
 import { type Access, type Action, checkGrant, checkResidency } from "./grant.ts";
 import { type Permission, restrictToPermission } from "./permissions.ts";
 import { scopeRunsToTenant } from "./tenant-isolation.ts";
@@ -11,6 +12,8 @@ import type { Reauthorize } from "./watch-credential-revocation.ts";
 
 /** An absent field restricts nothing. */
 export interface Principal {
+  /** The name of the credentials, which is recorded with their answers. */
+  readonly subject?: string | undefined;
   readonly tenant?: string | undefined;
   /** The end user that the LangGraph API has authenticated. */
   readonly user?: string | undefined;
@@ -38,14 +41,27 @@ export async function authenticate(access: Access, headers: Headers, needed: rea
 }
 
 /** Equal for principals who get the same view of the runs. */
-export function restrictionsKey({ tenant, user, onlyPermission, residency, resolvedRegion }: Principal): string {
-  return JSON.stringify([tenant, user, onlyPermission, residency, resolvedRegion]);
+export function restrictionsKey({
+  subject,
+  tenant,
+  user,
+  onlyPermission,
+  residency,
+  resolvedRegion,
+}: Principal): string {
+  return JSON.stringify([subject, tenant, user, onlyPermission, residency, resolvedRegion]);
 }
 
 /** Applies a principal's residency rule, tenant and permissions. Throws `Unsupported` for a rule that `runs` cannot enforce. */
 export function restrictToPrincipal(runs: RunsApi | RuledRuns, principal: Principal, ids: Ids): RunsApi {
-  const { tenant, user, onlyPermission, residency } = principal;
+  const { subject, tenant, user, onlyPermission, residency } = principal;
   let restricted = residency === undefined ? runs : applyResidencyRule(runs, residency);
+  if (subject !== undefined) {
+    const inner = restricted;
+    const resume: RunsApi["resume"] = (request, signal) =>
+      inner.resume({ ...request, subject } as ResumeRequest, signal);
+    restricted = overrideMethods(inner, { resume });
+  }
   if (tenant !== undefined) restricted = scopeRunsToTenant(restricted, tenant, ids);
   if (tenant !== undefined || user !== undefined)
     restricted = withMiddleware(restricted, { results: mapRunViews(withoutStacks) });
@@ -61,10 +77,10 @@ async function authorize(access: Access, headers: Headers, needed: readonly Acti
   // A custom `Access` function may return nothing for an unknown caller.
   if (!grant) throw unauthenticatedError();
   checkGrant(grant, needed);
-  const { tenant, residency, actions } = grant;
+  const { subject, tenant, residency, actions } = grant;
   const hasBoth = actions.includes("read") && actions.includes("run");
   const onlyPermission = hasBoth ? undefined : needed.find((action) => action === "read" || action === "run");
-  return { tenant, residency, onlyPermission };
+  return { subject, tenant, residency, onlyPermission };
 }
 
 function applyResidencyRule(runs: RunsApi | RuledRuns, residency: readonly string[]): RunsApi {

@@ -32,6 +32,7 @@ import { registerWebhook } from "../run/store/webhook-documents.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
 import { noMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { noSpans, type Spans } from "../telemetry/tracing/tracing-interface.ts";
+import { cancelDisplacedWait } from "../waits/chain/cancel-displaced-wait.ts";
 import { linkRun } from "../waits/chain/link-run.ts";
 import type { CoordinatorEvent } from "./cluster-event-types.ts";
 import { ConsensusClient } from "./dispatch/consensus-client.ts";
@@ -310,8 +311,11 @@ export class CoordinatorCore implements Runner {
     const bound = await this.enforcer.bind(requestedSpec, within, accept);
     const spec = bound.kind === "resume" ? await linkRun(this.saver, bound, request, this.ports) : bound;
     const { whenBusy = "enqueue" } = request;
-    if (whenBusy === "interrupt" || whenBusy === "rollback") this.#dispatcher.requireSharedStore(whenBusy);
     accept(spec);
+    if (whenBusy === "interrupt" || whenBusy === "rollback") {
+      this.#dispatcher.requireSharedStore(whenBusy);
+      await cancelDisplacedWait(this.saver, spec, async (wake) => this.cancel((await this.accept(wake)).spec.runId));
+    }
     const { backlog } = this.#dispatcher;
     // Count the run while it is being stored, so that concurrent admissions respect the queue limit.
     const key = keyOf(spec);

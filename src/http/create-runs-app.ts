@@ -8,6 +8,7 @@ import { findRoute, maxBodyBytes } from "../run/api/operations.ts";
 import type { ContextOf } from "../run/api/runs-api.ts";
 import { type PolledRuns, startPollers } from "../run/api/runs-api.ts";
 import { overridingOwner } from "../run/owner.ts";
+import { pickContextFields } from "../run/request/normalize-run-context.ts";
 import { rejectIdentityKeys } from "../run/request/reject-identity-keys.ts";
 import { checkCsrf } from "./csrf.ts";
 import { toErrorResponse } from "./error-response.ts";
@@ -51,7 +52,7 @@ export function createRunsApp(api: PolledRuns, options: RunsAppOptions = {}): Ho
   app.use(async (c, next) => {
     // Applications mount this app directly, without the HTTP guard.
     checkCsrf(c.req.raw);
-    c.set("known", overridingOwner((await contextOf?.(c.req.raw.headers)) ?? {}));
+    c.set("known", overridingOwner(pickContextFields(await contextOf?.(c.req.raw.headers))));
     await next();
   });
   app.use((c, next) => limitBodySize(maxBodyBytes(findRoute(c.req.method, c.req.path), bodyMaxBytes))(c, next));

@@ -5,9 +5,9 @@ import { type DeliveryOptions, pickDelivery } from "../run/events/delivery-optio
 import { ownerFields } from "../run/owner.ts";
 import { checkOneOf } from "../run/request/field-validators.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
+import { contextFieldNames } from "../run/request/normalize-run-context.ts";
 import { runOptionNames, runSettingNames } from "../run/request/run-options.ts";
 import { traceOf } from "../run/request/trace-context.ts";
-import type { RunContext } from "../run/worker-protocol-types.ts";
 import { checkNestedObject } from "./request-body.ts";
 
 /** The Hono environment of the app that `createRunsApp` returns. */
@@ -25,6 +25,7 @@ export const optionFields: readonly (keyof NewRunOptions)[] = [
   "context",
   "whenBusy",
   "settings",
+  "timeout",
   ...runOptionNames,
 ];
 
@@ -35,12 +36,6 @@ export const submitFields: readonly (keyof SubmitRequest)[] = [
   "checkpointId",
   ...optionFields,
 ];
-const contextFields = [
-  ...ownerFields,
-  "correlationId",
-  "residency",
-  "trace",
-] as const satisfies readonly (keyof RunContext)[];
 
 export function parseDelivery(c: RunsContext): DeliveryOptions {
   const output = c.req.query("output");
@@ -57,7 +52,7 @@ export function isCompact({ req }: RunsContext): boolean {
 
 /** Rejects unknown fields, because a misspelled `residency` would silently leave the run unrestricted. */
 export function checkOptions({ context, settings }: Partial<NewRunOptions>, prefix = ""): void {
-  checkNestedObject(`${prefix}context`, context, contextFields);
+  checkNestedObject(`${prefix}context`, context, contextFieldNames);
   checkNestedObject(`${prefix}settings`, settings, runSettingNames);
 }
 

@@ -30,6 +30,7 @@ import { registerWebhook } from "../run/store/webhook-documents.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { installedMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { installedSpans } from "../telemetry/tracing/tracing-interface.ts";
+import { cancelDisplacedWait } from "../waits/chain/cancel-displaced-wait.ts";
 import { linkRun } from "../waits/chain/link-run.ts";
 import { EventBuffer } from "./event-buffer.ts";
 import { ThreadPoller } from "./thread-poller.ts";
@@ -111,6 +112,8 @@ export class LocalRunner implements Runner {
       const unbound = buildRunSpec(trace ? { ...request, context: { ...context, trace } } : request, ports);
       const bound = mayHaveResidency() ? await this.#enforcer.bind(unbound, within) : unbound;
       const spec = bound.kind === "resume" ? await linkRun(saver, bound, request, ports) : bound;
+      if (request.whenBusy === "interrupt" || request.whenBusy === "rollback")
+        await cancelDisplacedWait(saver, spec, async (wake) => void (await this.start(wake)).end.catch(noop));
       if (spec.webhook) await registerWebhook(saver, spec, ports);
       const admission = { spec, coordinator: null, whenBusy: request.whenBusy ?? "enqueue", claimer } as const;
       const admit = () => admitRun(saver, admission);

@@ -47,12 +47,13 @@ export function isResumedByCaller({ chain }: RunSpec): boolean {
 
 /** Whether the run failed because its answer or Command was invalid or late. It then left the thread as it was. */
 export function isRejectedAnswer({ spec, state }: RunRecord): boolean {
-  return spec.kind === "resume" && isAnswerRejection(state.outcome?.error);
+  const { checkpointId, error } = state.outcome ?? {};
+  return spec.kind === "resume" && isAnswerRejection(error) && (!checkpointId || checkpointId === state.base);
 }
 
 export function isAnswerRejection(error: ErrorValue | undefined): boolean {
   if (!error || !rejectionCodes.includes(error.code)) return false;
-  return /^(resume|input)\b/.test(String(error.details?.field));
+  return /^(resume|input\.update|input\.goto)\b/.test(String(error.details?.field));
 }
 
 /** Whether a run made way for a wait on its thread. Its wake run applies its input later. */

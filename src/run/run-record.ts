@@ -58,6 +58,8 @@ export type LinkKind = "wake" | "retry" | "answer" | "continue";
 
 /** Who answered an interrupt or approval, as far as the request said, and when it was accepted. */
 export interface RunAnswer {
+  /** The name of the token, or the subject of the JWT, that the server authenticated. */
+  readonly subject?: string;
   readonly caller?: string;
   readonly user?: string;
   readonly atMs: number;

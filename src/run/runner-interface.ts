@@ -52,6 +52,8 @@ export interface BoundRequest extends RunRequest {
    * than these or the thread's rule. These may be wider than the thread's.
    */
   readonly within?: readonly ResidencyRule[];
+  /** The name of the credentials that sent an answer. */
+  readonly subject?: string;
   /** A URL that the runs service has validated. */
   readonly webhook?: string;
   /** Set for wake runs and retries. Admission links a caller's resume by itself. */

@@ -3,6 +3,7 @@
  * ones.
  */
 
+import { checkOptionNames } from "../run/api/check-option-names.ts";
 import { forward, forwardStream, interceptCalls } from "../run/api/middleware.ts";
 import type { RuledRuns, RunsApi } from "../run/api/runs-api.ts";
 import type { DataApi } from "../run/api/thread-search-and-store-api.ts";
@@ -31,15 +32,15 @@ export function createCallerApi(
 
 function bindCallerRule(runs: RuleAwareRuns, resolveRule: () => CallerRule): Required<RunsApi> {
   return interceptCalls({
-    unary(call) {
+    async unary(call) {
       const rule = call.operation.permission === "run" ? resolveRule() : undefined;
       const target = call.name in runs ? runs : (runs.data?.(rule) ?? runs);
       const extra = rule ? [rule] : [];
-      return forward(target, call, ...extra).catch(rethrowAsServiceError);
+      return await forward(target, checkOptionNames(call), ...extra).catch(rethrowAsServiceError);
     },
     async *stream(call) {
       try {
-        yield* forwardStream(runs, call);
+        yield* forwardStream(runs, checkOptionNames(call));
       } catch (thrown) {
         rethrowAsServiceError(thrown);
       }

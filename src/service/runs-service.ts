@@ -325,12 +325,17 @@ export class RunsService implements RunsApi {
     });
   }
 
-  async resume(request: ResumeRequest, _signal?: AbortSignal, callerRule?: CallerRule): Promise<RunView> {
-    const { threadId, answer } = request;
+  async resume(
+    request: ResumeRequest & Pick<BoundRequest, "subject">,
+    _signal?: AbortSignal,
+    callerRule?: CallerRule,
+  ): Promise<RunView> {
+    const { threadId, answer, subject } = request;
     const answers: ResumeValues = answer === undefined ? { kind: "none" } : toResumeValues(answer);
     const runFields = { threadId, kind: "resume", input: encodeRunRequest(answers, "answer") } as const;
     return await this.#start(request, await this.#lastRun(threadId), {
       ...runFields,
+      ...(subject && { subject }),
       ...(callerRule ? { within: [callerRule] } : {}),
     });
   }
@@ -474,7 +479,10 @@ export class RunsService implements RunsApi {
   async #start(
     options: NewRunOptions & { readonly graph?: string },
     previousRun: RunRecord | undefined,
-    runFields: Pick<BoundRequest, "threadId" | "kind" | "input" | "fromCheckpointId" | "settings" | "within">,
+    runFields: Pick<
+      BoundRequest,
+      "threadId" | "kind" | "input" | "fromCheckpointId" | "settings" | "within" | "subject"
+    >,
   ): Promise<RunView> {
     const { version, settings } = options;
     const name = options.graph ?? previousRun?.spec.graph.name;

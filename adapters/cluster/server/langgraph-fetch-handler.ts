@@ -29,7 +29,7 @@ import type { ContextOf } from "../../../src/run/api/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
 import type { Owner } from "../../../src/run/owner.ts";
 import { checkOneOf } from "../../../src/run/request/field-validators.ts";
-import { normalizeRunContext } from "../../../src/run/request/normalize-run-context.ts";
+import { normalizeRunContext, pickContextFields } from "../../../src/run/request/normalize-run-context.ts";
 import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { readProperty } from "../../../src/util/read-property.ts";
 import { identifyPrincipal, RegionBoundary } from "../../host/auth/caller-authorization.ts";
@@ -136,7 +136,7 @@ function createAuthenticator(
     const resolvedRegion = await boundary.resolveRegion(headers.get(regionHeader), residency);
     const principal: Principal = { ...granted, user: auth.user?.identity, residency, resolvedRegion };
     const { tenant, reauthorize } = principal;
-    const known = await contextOf?.(headers);
+    const known = pickContextFields(await contextOf?.(headers));
     const context = normalizeRunContext({
       // An end user is never a tenant. Credentials with a tenant replace `caller` and `tenant`.
       ...(auth.user && !known?.user && { caller: auth.user.identity, user: auth.user.identity, tenant: "" }),

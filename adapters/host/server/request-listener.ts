@@ -132,10 +132,10 @@ function createAuthorizingListener(options: HandlerOptions): RequestListener {
   if (!access && !resolveRegion) return unrestricted;
   const callers = new Map<string, Responder>();
   const responderFor = (principal: Principal): Responder => {
-    const { tenant, residency, resolvedRegion, onlyPermission } = principal;
+    const { subject, tenant, residency, resolvedRegion, onlyPermission } = principal;
     const isRestricted = tenant !== undefined || residency !== undefined || resolvedRegion !== undefined;
     // A port that serves no runs needs no read-only or write-only view.
-    if (!isRestricted && !(onlyPermission && handlersFor)) return unrestricted;
+    if (!isRestricted && !((onlyPermission || subject) && handlersFor)) return unrestricted;
     if (!handlersFor)
       throw new AgentmaticError(
         "PermissionDenied",
@@ -153,7 +153,12 @@ function createAuthorizingListener(options: HandlerOptions): RequestListener {
     if (needed.length === 0) return unrestricted(request, response);
     const principal = await identifyPrincipal(options, headersOf(request), needed);
     const revoked = principal.reauthorize && watchCall(options.calls.get(request), principal.reauthorize);
-    responderFor(principal)(request, response, { revoked });
+    // Only answers record the subject, so other calls with equal restrictions can share their handlers.
+    responderFor(/\/resume$/i.test(pathOf(request)) ? principal : { ...principal, subject: undefined })(
+      request,
+      response,
+      { revoked },
+    );
   };
   return (request, response) => {
     if (!access && request.headers[regionHeader] === undefined) return unrestricted(request, response);

@@ -90,7 +90,7 @@ function deny(reason: string | undefined): ApprovalDecision {
   return { approved: false, reason: reason === undefined || reason === "" ? defaultDenialReason : reason };
 }
 
-/** An async schema settles too late to reject the resume value. Its error fails the tool call when awaited later. */
+/** An async schema settles after the interrupt has returned, so the caller handles its error. */
 function suppressUnhandledRejection(read: unknown): unknown {
   if (isThenable(read)) read.then(undefined, () => undefined);
   return read;

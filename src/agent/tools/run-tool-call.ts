@@ -119,7 +119,11 @@ async function executeIfApproved(
   if (!decision.approved) return { type: "execution-denied", reason: truncate(decision.reason) };
   if (!decision.edited)
     return toToolOutput(tool, await executeWithPolicies(tool, await tool.read(rawInput), toolContext, context));
-  const result = await executeWithPolicies(tool, await decision.read, toolContext, context);
+  const edited = await Promise.resolve(decision.read).catch((thrown: unknown) => {
+    // Workers of release 0.2 cannot reopen the request, so the model gets the error.
+    throw context.taskAttempt.rejectApproval?.(AgentmaticError.from(thrown).message) ?? thrown;
+  });
+  const result = await executeWithPolicies(tool, edited, toolContext, context);
   return toEditedToolOutput(tool, result, decision.input);
 }
 

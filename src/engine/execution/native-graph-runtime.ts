@@ -21,7 +21,7 @@ import {
 } from "../interrupts/resume-values.ts";
 import { collectApprovals } from "../interrupts/tool-approval-positions.ts";
 import { omitRolledBackWrites } from "../persistence/omit-rolled-back-writes.ts";
-import { toCommandFields } from "../persistence/pending-commands.ts";
+import { isCommandFromRun, toCommandFields, withdrawCommand } from "../persistence/pending-commands.ts";
 import { mergePendingWrites } from "../persistence/pending-writes.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
@@ -50,6 +50,8 @@ export class NativeRuntime implements GraphRuntime {
   /** Whether the run's input or resume values were accepted. */
   #hasBegun = false;
   #isOvertaken = false;
+  /** The stored `update` and `goto` of this run's Command. */
+  #commandWrites: readonly TaskWrites[] = [];
 
   /** The runtime fills `resumeValues` and `approvals`, which tasks read through the scope. */
   constructor(context: RuntimeContext, resumeValues: Map<string, unknown>, approvals: Map<string, boolean>) {
@@ -91,7 +93,10 @@ export class NativeRuntime implements GraphRuntime {
   }
 
   async abort(status: "failed" | "cancelled", error: AgentmaticError): Promise<void> {
-    await this.#loop.finish(status, error, this.#waits.omitStoredWaits(this.#loop.unsavedWrites));
+    await this.#loop.finish(status, error, [
+      ...this.#waits.omitStoredWaits(this.#loop.unsavedWrites),
+      ...(isAnswerRejection(errorValue(error)) ? this.#commandWrites.map(withdrawCommand) : []),
+    ]);
     await this.#waits.deleteUnusedTimer();
   }
 
@@ -221,6 +226,9 @@ export class NativeRuntime implements GraphRuntime {
       ? await prepareCommandWrites(plan, stored, snapshot, toCommandFields(update, goto), runId)
       : undefined;
     if (command) writes.push(...command.writes);
+    this.#commandWrites = [...stored.writes, ...writes].filter((write) =>
+      isCommandFromRun(write.checkpointId, runId, write),
+    );
     if (writes.length > 0) {
       await this.#scope.journal.save(writes);
       this.#loop.addPendingWrites(writes, command?.commands);

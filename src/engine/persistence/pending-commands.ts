@@ -59,3 +59,8 @@ function restoreTarget(target: unknown): string | Send {
   const { node, args, timeout } = target as SendTask;
   return new Send(node, args, { timeout });
 }
+
+/** Returns the write that replaces a stored Command with one that does nothing. */
+export function withdrawCommand(write: TaskWrites): TaskWrites {
+  return { ...write, data: encodeValue([[], [], []], "Command") };
+}

@@ -8,7 +8,8 @@ import { FailureLog, FailureReplay } from "../durable-calls/failure-replay.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";
 import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
-import { type InterruptSite, resumeOrInterrupt } from "../interrupts/interrupt.ts";
+import { type InterruptSite, resolveInterruptId, resumeOrInterrupt } from "../interrupts/interrupt.ts";
+import { InvalidResumeValue } from "../interrupts/resume-validation.ts";
 import { interruptId } from "../interrupts/resume-values.ts";
 import { lateApprovalIndex } from "../interrupts/tool-approval-positions.ts";
 import { checkpointIdPrefix } from "../state/in-memory-snapshot.ts";
@@ -150,6 +151,12 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   requestApproval<Answer>(request: unknown, options: InterruptOptions<Answer>): Answer {
     const late = this.#isApprovalAt(0) === false || this.#isApprovalAt(lateApprovalIndex);
     return this.#interruptAt(late ? lateApprovalIndex : this.#interruptCount++, request, options);
+  }
+
+  /** Returns the error that reopens the approval request, for an answer that an asynchronous schema rejects. */
+  rejectApproval(issue: string): Error {
+    const index = this.#isApprovalAt(lateApprovalIndex) ? lateApprovalIndex : this.#interruptCount - 1;
+    return new InvalidResumeValue(resolveInterruptId(this.#interruptSite(index)), issue);
   }
 
   #isApprovalAt(index: number): boolean | undefined {

@@ -2,6 +2,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type ErrorCause, type ErrorValue, invalid, isErrorCode } from "../../errors.ts";
+import { isAnswerRejection } from "../../run/chain-links.ts";
 import { chainCauses, flattenCauses, maxCauses } from "../../run/errors/serialize-error-cause.ts";
 import type { EventKind, EventStamp, RunEvent } from "../../run/events/run-event.ts";
 import { baseVersion, toolFingerprint, withFingerprint } from "../../run/graph-version.ts";
@@ -125,14 +126,22 @@ function traceFromWire({ traceparent, tracestate, baggage }: run.TraceContext): 
 }
 
 export function errorToWire(error: ErrorValue): run.RunError {
-  return create(run.RunErrorSchema, { code: error.code, message: error.message, causes: flattenCauses(error.cause) });
+  const { field = "", reason = "" } = (isAnswerRejection(error) && error.details) || {};
+  return create(run.RunErrorSchema, {
+    code: error.code,
+    message: error.message,
+    field: String(field),
+    reason: String(reason),
+    causes: flattenCauses(error.cause),
+  });
 }
 
 /** An unknown error code from a newer version becomes `Internal`. */
 export function errorFromWire(error: run.RunError): ErrorValue {
   if (!isErrorCode(error.code)) return { code: "Internal", message: `${error.code}: ${error.message}` };
   const cause = chainCauses(error.causes.slice(0, maxCauses).map(causeFromWire));
-  return { code: error.code, message: error.message, ...(cause ? { cause } : {}) };
+  const details = error.field && { field: error.field, ...(error.reason && { reason: error.reason }) };
+  return { code: error.code, message: error.message, ...(details && { details }), ...(cause ? { cause } : {}) };
 }
 
 function causeFromWire({ name, message, code, status, stack }: run.ErrorCause): ErrorCause {

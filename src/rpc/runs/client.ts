@@ -1,6 +1,7 @@
 /** Implements `RunsApi` for a remote coordinator over a Connect transport. */
 import { createClient, type Transport } from "@connectrpc/connect";
 import { AgentmaticError } from "../../errors.ts";
+import { withCheckedOptionNames } from "../../run/api/check-option-names.ts";
 import type { RunResult, RunsApi } from "../../run/api/runs-api.ts";
 import { toGetOptions } from "../../run/api/runs-api.ts";
 import { kindsToWire } from "../conversion/common-proto-messages.ts";
@@ -40,7 +41,8 @@ const maxMultiplexedBytes = 64 * 1024;
 export function runClient(transport: Transport, multiplex?: MultiplexOptions): Required<RunsApi> {
   const client = createClient(RunService, transport);
   const multiplexer = multiplex && new MultiplexClient(client, multiplex);
-  return {
+  // Conversion to protobuf would drop a misplaced option.
+  return withCheckedOptionNames({
     ...threadClient(client),
     ...longTermStoreClient(client),
     searchRuns: unaryMethod(async ({ statuses = [], ...request }, options) => {
@@ -167,7 +169,7 @@ export function runClient(transport: Transport, multiplex?: MultiplexOptions): R
         return schedules.map((schedule, index) => scheduleFromWire(`schedules[${index}]`, schedule));
       }),
     workers: (signal) => unaryCall(signal, async (options) => fleetFromWire(await client.workers({}, options))),
-  };
+  });
 }
 
 async function readResult(runId: string, messages: AsyncIterable<JoinResponse>): Promise<RunResult> {

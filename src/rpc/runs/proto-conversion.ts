@@ -168,8 +168,13 @@ function interruptToWire(interrupt: InterruptView, budget: ValueBudget): wire.In
   return create(wire.InterruptSchema, { id: interrupt.id, value, valueJson });
 }
 
-function answerFromWire({ caller, user, at }: wire.RunAnswer): RunAnswer {
-  return { ...optionalString("caller", caller), ...optionalString("user", user), atMs: msOf(at) };
+function answerFromWire({ subject, caller, user, at }: wire.RunAnswer): RunAnswer {
+  return {
+    ...optionalString("subject", subject),
+    ...optionalString("caller", caller),
+    ...optionalString("user", user),
+    atMs: msOf(at),
+  };
 }
 
 type WireFollow = Pick<wire.GetRequest, "follow" | "followOnlyWaits">;

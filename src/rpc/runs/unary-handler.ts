@@ -4,6 +4,7 @@ import type { HandlerContext } from "@connectrpc/connect";
 import type { ContextOf } from "../../run/api/runs-api.ts";
 import { overridingOwner } from "../../run/owner.ts";
 import type { CallerContext } from "../../run/request/normalize-run-context.ts";
+import { pickContextFields } from "../../run/request/normalize-run-context.ts";
 import { traceOf } from "../../run/request/trace-context.ts";
 import type { RunContext } from "../../run/worker-protocol-types.ts";
 import type { ErrorMapper } from "../handler-errors.ts";
@@ -39,5 +40,9 @@ export async function resolveCaller(
   contextOf: ContextOf | undefined,
 ): Promise<Caller> {
   const trace = traceOf(headers);
-  return { signal, trace: trace ? { trace } : {}, known: overridingOwner((await contextOf?.(headers)) ?? {}) };
+  return {
+    signal,
+    trace: trace ? { trace } : {},
+    known: overridingOwner(pickContextFields(await contextOf?.(headers))),
+  };
 }

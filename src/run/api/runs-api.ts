@@ -50,6 +50,8 @@ export interface NewRunOptions extends DeliveryOptions {
   readonly maxAttempts?: number;
   /** The run's timeout in milliseconds from admission. Default: none. */
   readonly deadlineMs?: number;
+  /** The same as `deadlineMs`, under the name that `invoke` uses. */
+  readonly timeout?: number;
   /** The queue key for limits and fair scheduling. Default: `context.caller`. */
   readonly key?: string;
   readonly priority?: Priority;

@@ -1,5 +1,6 @@
 /** A run's context as callers of the runs service write it, and its canonical form. */
 
+import { ownerFields } from "../owner.ts";
 import type { ResidencyRule } from "../run-record.ts";
 import type { RunContext } from "../worker-protocol-types.ts";
 import { checkContext, checkObject } from "./field-validators.ts";
@@ -7,6 +8,20 @@ import { checkContext, checkObject } from "./field-validators.ts";
 export interface CallerContext extends Partial<Omit<RunContext, "residency">> {
   /** A zone or region (`"eu"`), a list of them, or `{ regions }`. */
   readonly residency?: string | readonly string[] | ResidencyRule;
+}
+
+export const contextFieldNames: readonly (keyof CallerContext)[] = [
+  ...ownerFields,
+  "correlationId",
+  "residency",
+  "trace",
+];
+
+/** Keeps the fields that a run uses. An application's `contextOf` may return a whole session. */
+export function pickContextFields(context: CallerContext | undefined): CallerContext {
+  return Object.fromEntries(
+    Object.entries(context ?? {}).filter(([name]) => contextFieldNames.includes(name as never)),
+  );
 }
 
 export function isResidencyShorthand(residency: unknown): residency is string | readonly string[] {

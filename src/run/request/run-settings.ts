@@ -22,6 +22,14 @@ export interface RunSettings {
   readonly subgraphs?: boolean;
 }
 
+export interface ResumeSettings extends RunSettings {
+  /**
+   * The part of `context` that the caller stated, if the rest is the defaults of a schema or an assistant. The paused run's
+   * context then overrides those defaults, and is overridden key by key.
+   */
+  readonly contextOverrides?: RunSettings["context"];
+}
+
 const concurrencyLimit = 100_000;
 
 /** Throws `InvalidArgument`, naming the field. */

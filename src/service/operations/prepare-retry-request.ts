@@ -5,7 +5,7 @@ import { readPublishedDetails } from "../../checkpoint/langgraph/hosted-graph-ch
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { ResumeValues } from "../../engine/interrupts/resume-values.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { retryRunId } from "../../run/chain-links.ts";
+import { isHeldRun, retryRunId, submittedRunId } from "../../run/chain-links.ts";
 import { currentGraph, isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import { hasDelivered } from "../../waits/chain/answer-binding.ts";
@@ -22,7 +22,10 @@ export async function prepareRetryRequest(
 ): Promise<BoundRequest> {
   const { saver } = coordinator;
   const { spec } = record;
-  const { runId, threadId, graph, kind, input, fromCheckpointId } = spec;
+  const { runId, threadId, graph } = spec;
+  const previous = spec.chain?.link === "wake" ? await saver.getRun(spec.chain.after) : undefined;
+  // The cancellation of a held run does not carry that run's input.
+  const { kind, input, fromCheckpointId } = previous && isHeldRun(previous) ? previous.spec : spec;
   const [newest] = await saver.list({ threadId, runId, limit: 1 });
   // An adopted LangGraph.js checkpoint is older than the run, and does not contain its input.
   const last = newest && readPublishedDetails(newest.checkpoint)?.adopted ? undefined : newest;
@@ -32,7 +35,9 @@ export async function prepareRetryRequest(
   }
   const resumesHead = !last && kind === "resume" && fromCheckpointId === undefined;
   const current = resumesHead ? await readCurrentRun(saver, threadId) : undefined;
-  if (current && current.ticket > record.ticket && isTerminal(current.state.status)) {
+  const isReplaced =
+    current && (current.ticket > record.ticket || (spec.chain && submittedRunId(current.spec) !== spec.chain.id));
+  if (isReplaced && isTerminal(current.state.status)) {
     const text = `Cannot retry run ${runId}: run ${current.spec.runId} has continued its thread since.`;
     throw new AgentmaticError("FailedPrecondition", text);
   }

@@ -11,6 +11,7 @@ import {
 import type { Claim, Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { isRejectedAnswer, isResumedByCaller, submittedRunId } from "../../run/chain-links.ts";
+import { findRollback } from "../../run/lifecycle/multitask-strategies.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { RunRecord, RunSpec } from "../../run/run-record.ts";
 import { currentRunOf, readThreadRuns } from "./read-chain.ts";
@@ -50,7 +51,9 @@ export async function findStaleAnswer(saver: Saver, { record, head }: Claim): Pr
   const seen = await saver.getRun(chain.after);
   if (!seen) return undefined;
   const isUndisturbed = !chain.busyTicket && seen.ticket === record.ticket - 1;
-  if (isUndisturbed) return undefined;
+  if (isUndisturbed) return closesQuestions(seen) ? cancelledError(seen.spec) : undefined;
+  // A rollback undoes the earlier answer, and so reopens its question.
+  if (await findRollback(saver, record)) return undefined;
   const stored = await saver.get(threadId, "");
   if (hasDelivered(stored, runId)) return undefined;
   const earlier = (await readThreadRuns(saver, threadId)).filter(({ ticket }) => ticket < record.ticket);
@@ -60,7 +63,10 @@ export async function findStaleAnswer(saver: Saver, { record, head }: Claim): Pr
   if (!chain.busyTicket && current.ticket === seen.ticket) return undefined;
   const pending = new Set(stored && pendingInterrupts(stored).map(({ id }) => id));
   // LangGraph.js gives all interrupts of a task one ID, so an ID can be pending again for the next question.
-  const rivals = earlier.filter((run) => run.ticket >= (chain.busyTicket ?? seen.ticket + 1) && !isRejectedAnswer(run));
+  const rivals = earlier.filter(
+    (run) =>
+      run.ticket >= (chain.busyTicket ?? seen.ticket + 1) && !isRejectedAnswer(run) && run.state.status !== "cancelled",
+  );
   for (const id of rivals.flatMap(({ spec }) => spec.chain?.questions ?? [])) pending.delete(id);
   const isOpen = questions.length > 0 && questions.every((id) => pending.has(id));
   if (isOpen && submittedRunId(current.spec) === chain.id) return undefined;

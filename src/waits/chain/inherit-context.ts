@@ -4,17 +4,9 @@
  */
 import { isObject } from "../../run/request/field-validators.ts";
 import { identityKeyPrefix } from "../../run/request/reject-identity-keys.ts";
-import type { RunSettings } from "../../run/request/run-settings.ts";
+import type { ResumeSettings } from "../../run/request/run-settings.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
-
-export interface ResumeSettings extends RunSettings {
-  /**
-   * The part of `context` that the caller stated, if the rest is the defaults of a schema or an assistant. The paused run's
-   * context then overrides those defaults, and is overridden key by key.
-   */
-  readonly contextOverrides?: Fields | undefined;
-}
 
 /** What a hosted graph's nodes can read of their config. `labels` holds the tags and the run's name. */
 type HostedConfig = Readonly<Record<"context" | "configurable" | "metadata" | "labels", Fields>>;

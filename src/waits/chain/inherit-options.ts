@@ -11,9 +11,9 @@ import {
   runOptions,
   runSettings,
 } from "../../run/request/run-options.ts";
-import { type RunSettings, readSettings } from "../../run/request/run-settings.ts";
+import { type ResumeSettings, type RunSettings, readSettings } from "../../run/request/run-settings.ts";
 import type { ChainLink, LinkKind, RunSpec } from "../../run/run-record.ts";
-import { inheritContext, type ResumeSettings } from "./inherit-context.ts";
+import { inheritContext } from "./inherit-context.ts";
 
 type Options = RunOptions & Pick<SpecFields, "context" | "settings" | "streams">;
 

@@ -4,9 +4,9 @@ import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts"
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { Ports } from "../../ports.ts";
 import { zoneOf } from "../../run/ids.ts";
-import { ownerOf } from "../../run/owner.ts";
 import { buildRunSpec, type SpecFields } from "../../run/request/build-run-spec.ts";
 import { isTerminal, type LinkKind, type RunRecord, type RunSpec } from "../../run/run-record.ts";
+import type { BoundRequest } from "../../run/runner-interface.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
 import { decodeTimer, timerPrefix } from "../../run/store/timer-documents.ts";
 import { readHeldWebhook } from "../../run/store/webhook-documents.ts";
@@ -22,6 +22,7 @@ interface Resume {
   readonly redirects: boolean;
 }
 
+type LinkRequest = SpecFields & Pick<BoundRequest, "subject" | "whenBusy">;
 type Continuation = Partial<SpecFields>;
 
 /** A deferred cancellation is due at once, so it is among the first timers. */
@@ -34,7 +35,7 @@ const maxCheckedTimers = 100;
  * @param request The fields that `spec` was built from, which show what the caller set.
  * @throws `FailedPrecondition` if the resume answers work that was cancelled.
  */
-export async function linkRun(saver: Saver, spec: RunSpec, request: SpecFields, ports: Ports): Promise<RunSpec> {
+export async function linkRun(saver: Saver, spec: RunSpec, request: LinkRequest, ports: Ports): Promise<RunSpec> {
   const wake = wakeInputOf(spec);
   if (!wake && (spec.chain || spec.kind !== "resume")) return spec;
   const continuation = wake ? await continueWait(saver, spec, wake.after) : await continueThread(saver, spec, request);
@@ -51,7 +52,7 @@ async function continueWait(saver: Saver, spec: RunSpec, waitingRunId: string): 
   return await inherit(saver, waiting.spec, "wake", {});
 }
 
-async function continueThread(saver: Saver, spec: RunSpec, request: SpecFields): Promise<Continuation | undefined> {
+async function continueThread(saver: Saver, spec: RunSpec, request: LinkRequest): Promise<Continuation | undefined> {
   const { threadId, fromCheckpointId } = spec;
   const resume = readResume(spec);
   const previous = await readCurrentRun(saver, threadId);
@@ -74,14 +75,18 @@ async function continueThread(saver: Saver, spec: RunSpec, request: SpecFields):
   const link = busyTicket || previous.state.status === "interrupted" ? "answer" : "continue";
   const options = await inherit(saver, previous.spec, link, request);
   if (!resume.answer && !(isAtBreakpoint && previous.state.status === "interrupted")) return options;
-  const { tenant: _tenant, memoryScope: _memoryScope, ...approver } = ownerOf(spec);
+  const [{ caller, user }, { subject }] = [spec, request];
+  const approver = { ...(subject && { subject }), ...(caller && { caller }), ...(user && { user }) };
   const questions = resume.answer && findQuestions(head, resume.answer.values ?? resume.answer.value);
-  const binding = questions && { questions, ...(busyTicket && { busyTicket }) };
+  // As in LangGraph, a caller may deliberately queue an answer behind the input that is going to ask for it.
+  const isAhead =
+    request.whenBusy === "enqueue" && !previous.spec.chain && previous.spec.kind === "input" && questions?.length === 0;
+  const binding = questions && { questions, ...(busyTicket && !isAhead && { busyTicket }) };
   return { ...options, chain: { ...options.chain, answer: { ...approver, atMs: spec.createdAtMs }, ...binding } };
 }
 
 /** An answer at an earlier checkpoint starts a chain of its own, with the options of the run that paused there. */
-async function continueFork(saver: Saver, spec: RunSpec, request: SpecFields): Promise<Continuation | undefined> {
+async function continueFork(saver: Saver, spec: RunSpec, request: LinkRequest): Promise<Continuation | undefined> {
   const stored = await saver.get(spec.threadId, "", spec.fromCheckpointId);
   const paused = stored && (await saver.getRun(stored.checkpoint.runId));
   if (paused?.spec.threadId !== spec.threadId || !isSameOwner(paused.spec, spec)) return undefined;

@@ -5,6 +5,7 @@ import { groupIntoChains, linkKindOf, submittedRunId, wakeRunId } from "../../ru
 import { zoneOf } from "../../run/ids.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
+import { wakeInputOf } from "../wake-run-request.ts";
 
 /** Returns the run's whole chain in order. It is empty for a run that belongs to none, such as a rejected answer. */
 export async function readChain(saver: Saver, { spec }: RunRecord): Promise<readonly RunRecord[]> {
@@ -41,8 +42,12 @@ export async function readCurrentRun(saver: Saver, threadId: string): Promise<Ru
 
 /** Like `readCurrentRun`, among the given runs of one thread. */
 export function currentRunOf(runs: readonly RunRecord[]): RunRecord | undefined {
-  const started = groupIntoChains(runs).filter((chain) => chain.some(mayChangeThread));
-  return started.map((chain) => chain.at(-1)!).sort((a, b) => b.ticket - a.ticket)[0];
+  // A chain that new input replaced can still get a wake run, which then changes nothing.
+  const changedAt = (chain: readonly RunRecord[]) =>
+    chain.findLast((run) => mayChangeThread(run) && (isTerminal(run.state.status) || !wakeInputOf(run.spec)?.cancel))
+      ?.ticket ?? 0;
+  const [current = []] = groupIntoChains(runs).sort((a, b) => changedAt(b) - changedAt(a));
+  return changedAt(current) > 0 ? current.at(-1) : undefined;
 }
 
 export async function readThreadRuns(saver: Saver, threadId: string): Promise<RunRecord[]> {

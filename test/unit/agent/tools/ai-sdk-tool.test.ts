@@ -37,6 +37,14 @@ test.each([
   expect(messages[2]?.content).toMatchObject([{ output }]);
 });
 
+test("an edit that an asynchronous schema rejects leaves the approval pending", async () => {
+  const agent = agentWith({ needsApproval: true, inputSchema: inputSchema.refine(async ({ amount }) => amount > 0) });
+  const edit = (amount: number) => agent.invoke(new Command({ resume: { approved: true, input: { amount } } }), config);
+  await agent.invoke("Refund", config);
+  await expect(edit(-1)).rejects.toMatchObject({ code: "InvalidArgument" });
+  expect((await edit(1)).messages[2]?.content).toMatchObject([{ output: { value: { editedInput: { amount: 1 } } } }]);
+});
+
 const reference = { openai: "file-1" };
 const providerOptions = { openai: { imageDetail: "low" } };
 

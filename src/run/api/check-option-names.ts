@@ -1,0 +1,131 @@
+/** Keeps the runs API from ignoring an option, above all one that `invoke` or LangGraph spells differently. */
+import { invalid } from "../../errors.ts";
+import { checkCount, isObject } from "../request/field-validators.ts";
+import { contextFieldNames } from "../request/normalize-run-context.ts";
+import { runOptionNames, runSettingNames } from "../request/run-options.ts";
+import { type Call, type CallRequest, forward, forwardStream, interceptCalls } from "./middleware.ts";
+import type { OperationName } from "./operations.ts";
+import type { RunsApi } from "./runs-api.ts";
+
+const delivery = ["events", "output", "mergeTokens"];
+const newRun = [
+  "graph",
+  "threadId",
+  "runId",
+  "version",
+  "context",
+  "whenBusy",
+  "settings",
+  "timeout",
+  ...runOptionNames,
+  ...delivery,
+];
+const submit = [...newRun, "input", "checkpointId", "encoded"];
+const observe = ["runId", "follow", "onDisconnect", "encoded", "after", "awaited", ...delivery];
+
+/** The other operations often get an earlier response as their request. */
+const optionNames: Partial<Record<OperationName, readonly string[]>> = {
+  submit,
+  resume: [...newRun, "answer", "subject"],
+  updateState: [...newRun, "values", "asNode", "checkpointId"],
+  get: ["runId", "follow"],
+  wait: observe,
+  join: observe,
+};
+
+/** Where the runs API takes the options of `invoke`, `stream` and LangGraph's client. */
+const hints: ReadonlyMap<string, string> = new Map([
+  ...runSettingNames.map((name) => [name, `settings.${name}`] as const),
+  ...contextFieldNames.map((name) => [name, `context.${name}`] as const),
+  ...Object.entries({
+    config: "settings.context",
+    configurable: "settings.context",
+    command: "the answer of resume()",
+    resume: "the answer of resume()",
+    answer: "resume()",
+    input: "submit()",
+    checkpointId: "submit()",
+    deadline: "timeout",
+    timeout: "an AbortSignal to limit the call",
+    timeoutMs: "timeout",
+    idempotencyKey: "runId",
+    multitaskStrategy: "whenBusy",
+    onWait: "follow in wait() or join()",
+    follow: "it in get(), wait() or join()",
+    recursionLimit: "maxSteps",
+    streamMode: "events",
+    webhookUrl: "webhook",
+  }),
+]);
+
+/** Returns `runs` with `checkOptionNames` applied to every call. */
+export function withCheckedOptionNames(runs: RunsApi): Required<RunsApi> {
+  return interceptCalls({
+    unary: async (call) => await forward(runs, checkOptionNames(call)),
+    async *stream(call) {
+      yield* forwardStream(runs, checkOptionNames(call));
+    },
+  });
+}
+
+/**
+ * Returns the call with `timeout` and `signal` in their usual places. Throws `InvalidArgument` for a misplaced or misspelled
+ * option. Fields that resemble no option are allowed, as in earlier releases.
+ */
+export function checkOptionNames(call: Call): Call {
+  const { signal, ...request } = call.request;
+  if (call.name === "putSchedule" && isObject(request.run))
+    return {
+      ...call,
+      request: { ...request, run: checkRequest("run.", request.run as object as CallRequest, submit) as never },
+    };
+  const names = optionNames[call.name];
+  if (!names) return call;
+  return {
+    ...call,
+    request: checkRequest("", request, names),
+    signal: call.signal ?? (signal as AbortSignal | undefined),
+  };
+}
+
+function checkRequest(prefix: string, request: CallRequest, names: readonly string[]): CallRequest {
+  for (const name of unknownNames(request, names)) {
+    const hint =
+      names.find((known) => resembles(name, known)) ?? [...hints].find(([other]) => resembles(name, other))?.[1];
+    if (hint) throw invalid(prefix + name, `is not an option of this call; use ${hint}`);
+  }
+  const [value] = unknownNames(request.context, contextFieldNames);
+  if (value !== undefined)
+    throw invalid(
+      `${prefix}context.${value}`,
+      `is not one of ${contextFieldNames.join(", ")}; put values for nodes in settings.context`,
+    );
+  const [setting] = unknownNames(request.settings, [...runSettingNames, "contextOverrides"]);
+  if (setting !== undefined)
+    throw invalid(`${prefix}settings.${setting}`, `is not one of ${runSettingNames.join(", ")}`);
+  const { timeout, ...others } = request;
+  if (timeout === undefined) return request;
+  checkCount(`${prefix}timeout`, timeout, 1, Number.MAX_SAFE_INTEGER);
+  return { ...others, deadlineMs: Math.min(timeout, request.deadlineMs ?? timeout) };
+}
+
+function unknownNames(options: unknown, names: readonly string[]): string[] {
+  return isObject(options)
+    ? Object.keys(options).filter((name) => options[name] !== undefined && !names.includes(name))
+    : [];
+}
+
+/** Ignores case and underscores, and allows one wrong, missing, extra or swapped letter in a name of six or more. */
+function resembles(given: string, known: string): boolean {
+  const [a, b] = [given.replaceAll("_", "").toLowerCase(), known.toLowerCase()];
+  if (a === b || b.length < 6) return a === b;
+  let at = 0;
+  while (a[at] === b[at]) at++;
+  const matchesAfter = (inA: number, inB: number) => a.slice(at + inA) === b.slice(at + inB);
+  return (
+    matchesAfter(1, 1) ||
+    matchesAfter(0, 1) ||
+    matchesAfter(1, 0) ||
+    (a[at] === b[at + 1] && a[at + 1] === b[at] && matchesAfter(2, 2))
+  );
+}

@@ -1,0 +1,215 @@
+/** Inheritance, cancellation, answers, `follow` and webhooks along a chain of runs, in virtual time. */
+import { expect, onTestFinished, test } from "vitest";
+import { z } from "zod";
+import { restrictToPrincipal } from "../../../src/auth/principal.ts";
+import { Annotation, Command, END, MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import type { JoinedEvent, RunView, SubmitRequest } from "../../../src/run/api/runs-api.ts";
+import { RunsService } from "../../../src/service/runs-service.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
+import { listChannel, TestCluster } from "./test-cluster.ts";
+
+type Step = "work" | "sleep" | "ask" | "ask briefly" | "fail once" | "ask and fail once";
+
+async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
+  const all: T[] = [];
+  for await (const item of items) all.push(item);
+  return all;
+}
+
+function script() {
+  const failed = new Set<number>();
+  return new StateGraph({ steps: Annotation<Step[]>, log: listChannel() })
+    .addNode("step", async ({ steps, log }, ctx) => {
+      const step = steps[log.length]!;
+      if (step === "sleep") await ctx.sleep(1_000);
+      const limit = step === "ask briefly" ? { timeoutMs: 60_000, onTimeout: "late" } : {};
+      const result = step.startsWith("ask") ? ctx.interrupt("OK?", { schema: z.string(), ...limit }) : step;
+      if (step.endsWith("fail once") && !failed.has(log.length) && failed.add(log.length)) throw new Error("planned");
+      return { log: [`${result} for ${ctx.context.customer}`] };
+    })
+    .addEdge(START, "step")
+    .addConditionalEdges("step", ({ steps, log }) => (log.length < steps.length ? "step" : END), ["step", END]);
+}
+
+async function start(steps: Step[], options: Partial<SubmitRequest> = {}) {
+  const cluster = new TestCluster(script().plan({ name: "script" }));
+  await cluster.addWorker("w0");
+  const { coordinator } = cluster.addCoordinator();
+  const hooks: RunView[] = [];
+  const receiver = { status: 200 };
+  const fetch = async (_url: unknown, init?: RequestInit) => {
+    hooks.push(JSON.parse(init!.body as string).data.run);
+    return new Response(null, receiver);
+  };
+  const service = new RunsService(coordinator, { webhooks: { secret: `whsec_${btoa("s".repeat(32))}`, fetch } });
+  service.startBackgroundJobs();
+  onTestFinished(() => service.close());
+  const runs = service.api;
+  const settle = <T>(work: Promise<T>) => cluster.settle(work, 200_000);
+  const follow = () => settle(runs.wait("r", { follow: true }));
+  const answer = (value: unknown, more = {}) =>
+    runs.resume({ threadId: "r", answer: value as string, ...more }).then(({ runId }) => runs.wait(runId));
+  /** Signing takes real time, so the virtual clock advances in steps. */
+  const deliveredHooks = async () => {
+    const pending = () =>
+      cluster.sim.sleep(2_000).then(() => coordinator.saver.listDocuments({ prefix: "webhook/", limit: 1 }));
+    await expect.poll(() => settle(pending()), { interval: 2, timeout: 20_000 }).toEqual([]);
+    return hooks.map(({ submittedRunId, status }) => `${submittedRunId} ${status}`);
+  };
+  const request = { graph: "script", runId: "r", input: { steps }, webhook: "http://127.0.0.1/hook" };
+  await settle(
+    runs.submit({ ...request, context: { user: "ann" }, settings: { context: { customer: "ann" } }, ...options }),
+  );
+  return { runs, settle, follow, answer, deliveredHooks, receiver, hooks, saver: coordinator.saver };
+}
+
+test("work keeps its options, owner and webhook through sleeps, answers and retries", async () => {
+  const options = { metadata: { order: 7 }, priority: "high", maxSteps: 9, timeout: 50_000 } as const;
+  const { runs, settle, follow, deliveredHooks, saver } = await start(
+    ["sleep", "ask and fail once", "sleep", "fail once"],
+    options,
+  );
+  expect((await follow()).interrupts).toMatchObject([{ value: "OK?" }]);
+  const desk = restrictToPrincipal(runs, { subject: "desk" }, systemPorts.ids);
+  await settle(desk.resume({ threadId: "r", answer: "yes", context: { user: "sam" } }));
+  for (let failures = 0; failures < 2; failures++) {
+    expect((await follow()).run.status).toBe("failed");
+    await settle(runs.retry("r"));
+  }
+  const { run, output } = await follow();
+  expect(output).toMatchObject({ log: ["sleep for ann", "yes for ann", "sleep for ann", "fail once for ann"] });
+  expect(run).toMatchObject({
+    submittedRunId: "r",
+    user: "ann",
+    metadata: { order: 7 },
+    answer: { user: "sam", subject: "desk" },
+  });
+  expect((await settle(saver.getRun(run.runId)))?.spec).toMatchObject({
+    priority: "high",
+    maxSteps: 9,
+    deadlineMs: 50_000,
+  });
+  expect(await settle(runs.get("r", { follow: true }))).toEqual(run);
+  expect(await settle(runs.get("r", { follow: "waits" }))).toMatchObject({ runId: "r~wake1" });
+  expect(await settle(runs.get("r"))).toMatchObject({ status: "interrupted" });
+  expect((await deliveredHooks()).at(-1)).toBe("r succeeded");
+});
+
+test("an answer's own context wins, and new input inherits nothing", async () => {
+  const { runs, settle, follow, answer } = await start(["ask", "ask"]);
+  await follow();
+  await settle(answer("yes", { settings: { context: { customer: "bo" } } }));
+  await settle(runs.submit({ graph: "script", threadId: "r", runId: "next", input: { steps: ["work", "ask"] } }));
+  await settle(runs.wait("next"));
+  // The first chain has been replaced, so cancelling it must not close the second one's question.
+  await settle(runs.cancel("r"));
+  const { run, output } = await settle(answer("fine"));
+  expect(output).toMatchObject({ log: ["yes for bo", "fine for undefined"] });
+  expect([run.submittedRunId, run.user]).toEqual(["next", undefined]);
+});
+
+test.each<Step>(["ask", "ask briefly"])("cancelling the submitted ID closes a later question: %s", async (ask) => {
+  const { runs, settle, follow, answer, deliveredHooks } = await start(["ask", "sleep", ask]);
+  await follow();
+  await settle(answer("one"));
+  await follow();
+  expect(await settle(runs.cancel("r"))).toMatchObject({ status: "cancelled" });
+  await expect(settle(answer("two"))).rejects.toThrow(errorWith("FailedPrecondition", { reason: "cancelled" }));
+  expect((await settle(runs.getState({ threadId: "r" }))).interrupts).toEqual([]);
+  expect((await deliveredHooks()).at(-1)).toBe("r cancelled");
+  await settle(runs.retry("r"));
+  await follow();
+  expect((await settle(answer("two"))).run.status).toBe("succeeded");
+});
+
+test("cancelling at a breakpoint keeps the next node from running", async () => {
+  const { runs, settle, follow, answer } = await start(["work"], { settings: { interruptBefore: ["step"] } });
+  await follow();
+  await settle(runs.cancel("r"));
+  await expect(settle(answer(undefined))).rejects.toThrow(errorWith("FailedPrecondition", { reason: "cancelled" }));
+});
+
+test.each([0, 1, 2, 4, 6, 9])("a cancellation is final when an answer is %i store calls ahead", async (lead) => {
+  const { runs, settle, follow, answer, saver, deliveredHooks } = await start(["ask", "ask"]);
+  await follow();
+  const cancel = async () => {
+    for (let calls = 0; calls < lead; calls++) await saver.getRun("r");
+    await runs.cancel("r");
+  };
+  await settle(Promise.all([answer("one").catch(() => undefined), cancel()]));
+  expect((await follow()).run.status).toBe("cancelled");
+  await settle(answer("two").catch(() => undefined));
+  expect(JSON.stringify((await settle(runs.getState({ threadId: "r" }))).values)).not.toContain("two");
+  expect((await deliveredHooks()).at(-1)).toBe("r cancelled");
+});
+
+test("invalid and duplicate answers are reported and change nothing", async () => {
+  const { runs, settle, follow, answer, deliveredHooks } = await start(["ask", "ask"]);
+  const inbox = async () => (await settle(runs.searchThreads({ statuses: ["interrupted"] }))).threads;
+  await follow();
+  expect((await settle(answer(7))).run.error?.code).toBe("InvalidArgument");
+  expect(await inbox()).toHaveLength(1);
+  expect((await follow()).run.runId).toBe("r");
+  const both = await settle(Promise.all([answer("one"), answer("one")]));
+  expect(both.flatMap(({ run }) => run.error?.details?.reason ?? [])).toEqual(["stale-answer"]);
+  expect(await inbox()).toHaveLength(1);
+  await settle(Promise.all([answer("two"), answer("two")]));
+  expect((await follow()).output).toMatchObject({ log: ["one for ann", "two for ann"] });
+  expect((await settle(runs.getThread({ threadId: "r" }))).status).toBe("idle");
+  expect(await deliveredHooks()).not.toContain("r failed");
+});
+
+test("a followed stream resumes after any event", async () => {
+  const { runs, settle } = await start(["work", "sleep", "work", "sleep"]);
+  const read = async (position = {}) => {
+    const frames = await settle(collect(runs.join("r", { events: ["updates"], follow: true, ...position })));
+    expect(frames.pop()).toMatchObject({ type: "end", run: { status: "succeeded" } });
+    return frames as JoinedEvent[];
+  };
+  const events = await read();
+  expect(events).toHaveLength(4);
+  for (const [index, { id }] of events.entries())
+    expect((await read({ after: id })).map(({ seq }) => seq)).toEqual(events.slice(index + 1).map(({ seq }) => seq));
+});
+
+test("a failed report of a pause is not repeated after the outcome", async () => {
+  const { settle, follow, answer, deliveredHooks, receiver, hooks } = await start(["ask"]);
+  receiver.status = 503;
+  await follow();
+  await expect.poll(() => follow().then(() => hooks.length), { interval: 2, timeout: 20_000 }).toBe(1);
+  receiver.status = 200;
+  await settle(answer("yes"));
+  expect((await deliveredHooks()).at(-1)).toBe("r succeeded");
+});
+
+test("input that interrupts a sleep cancels that work", async () => {
+  const { runs, settle, follow, deliveredHooks } = await start(["sleep"]);
+  await settle(runs.wait("r"));
+  await settle(runs.submit({ graph: "script", threadId: "r", whenBusy: "interrupt", input: { steps: ["work"] } }));
+  expect((await follow()).run.status).toBe("cancelled");
+  expect((await deliveredHooks()).at(-1)).toBe("r cancelled");
+});
+
+test("misplaced and misspelled options are rejected", async () => {
+  const { runs } = await start(["work"]);
+  for (const name of ["budget", "residency", "recursionLimit", "thread_id", "maxStep", "timeoutMs", "prioirty"])
+    await expect(runs.submit({ graph: "script", [name]: 1 })).rejects.toThrow(invalidField(name));
+  await expect(runs.submit({ graph: "script", context: { customer: 1 } as never })).rejects.toThrow(
+    invalidField("context.customer"),
+  );
+  await expect(runs.resume({ threadId: "r", resume: true } as never)).rejects.toThrow(invalidField("resume"));
+  const run = { graph: "script", settings: { timeout: 1 } as never };
+  await expect(runs.putSchedule({ scheduleId: "s", atMs: 1, run })).rejects.toThrow(
+    invalidField("run.settings.timeout"),
+  );
+});
+
+test("in process, a rejected answer leaves no update, and the next one has the context", async () => {
+  const graph = script().compile({ checkpointer: new MemorySaver() });
+  const thread = { threadId: "t" };
+  await graph.invoke({ steps: ["ask"] }, { ...thread, context: { customer: "ann" } });
+  await expect(graph.invoke(new Command({ resume: 7, update: { steps: ["ask", "work"] } }), thread)).rejects.toThrow(
+    errorWith("InvalidArgument"),
+  );
+  expect((await graph.invoke(new Command({ resume: "yes" }), thread)).log).toEqual(["yes for ann"]);
+});
