@@ -2,6 +2,7 @@ import process from "node:process";
 import { resolveLocalRegion } from "../../adapters/host/auth/certificate-region.ts";
 import { environment } from "../../adapters/host/config/environment.ts";
 import { zonesFrom } from "../../adapters/host/config/residency-zones.ts";
+import { disableStartupRecovery } from "../../adapters/host/config/startup-recovery-switch.ts";
 import { defaultBusyMs, defaultDrainMs } from "../../adapters/host/config/worker-options.ts";
 import type { Runtime, Signal } from "../../adapters/host/create-runtime.ts";
 import { handleUncaughtErrors } from "../../adapters/host/liveness/uncaught-errors.ts";
@@ -56,6 +57,7 @@ let runtime: Runtime;
 export async function runWorker(graphs?: EmbeddedGraphs): Promise<void> {
   setProcessTitle("agentmatic-worker");
   handleClosedPipes();
+  disableStartupRecovery();
   try {
     await main(graphs);
   } catch (thrown) {

@@ -47,6 +47,7 @@ export const configNames = {
   key: true,
   priority: true,
   budget: true,
+  chainLimits: true,
   maxSteps: true,
   timeout: true,
   metadata: true,

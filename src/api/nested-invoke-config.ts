@@ -42,7 +42,7 @@ export async function checkNoSelfDeadlock(saver: Saver | undefined, config: Invo
   const { whenBusy = "enqueue" } = config;
   const { threadId } = parseCheckpointRef(config);
   const parent = currentContextOrNone();
-  const queues = whenBusy === "enqueue" || whenBusy === "wait";
+  const queues = whenBusy === "enqueue" || whenBusy === "hold";
   if (!parent || parent.threadId !== threadId || !queues || hasNodeEnded(parent)) return;
   const host = getWorkerAccess(parent);
   if (!host || !saver) return;

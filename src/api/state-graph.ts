@@ -1,9 +1,10 @@
 import type { Saver } from "../checkpoint/saver.ts";
 import { checkNames, type OptionNames } from "../errors.ts";
 import type { CompileOptions } from "../graph/compiler/graph-draft.ts";
+import type { CleanupHandler } from "../graph/execution-plan.ts";
 import { GraphBuilder } from "../graph/graph-builder.ts";
 import type { StandardSchema } from "../graph/standard-schema.ts";
-import type { AnnotationRoot, ChannelSpec } from "../graph/state/channels.ts";
+import type { AnnotationRoot, ChannelSpec, StateOf } from "../graph/state/channels.ts";
 import type {
   ContextInit,
   ContextInputOf,
@@ -34,6 +35,11 @@ export interface StateGraphCompileOptions extends CompileOptions {
   zones?: ZoneTable;
   /** Replaces the clock, timers, IDs, randomness and logger. Defaults to `systemPorts`. */
   ports?: Ports;
+}
+
+/** Types the handler's state. It is a method, so that plain `StateGraphCompileOptions` are accepted too. */
+interface CompileOptionsFor<State> extends StateGraphCompileOptions {
+  cleanup?(...args: Parameters<CleanupHandler<State>>): unknown;
 }
 
 export const compileOptionNames: OptionNames<StateGraphCompileOptions> = {
@@ -96,7 +102,7 @@ export class StateGraph<
    * @throws `InvalidGraph` if the structure is invalid; `InvalidArgument` for an unknown or invalid option.
    */
   compile(
-    options: StateGraphCompileOptions = {},
+    options: CompileOptionsFor<StateOf<SpecOf<I>>> = {},
   ): CompiledGraph<SpecOf<I>, InputOf<SpecOf<I>, In>, OutputOf<SpecOf<I>, Out>, ContextInputOf<C>> {
     const plan = this.plan(options);
     checkNames("", options, compileOptionNames, { checkpointSaver: "checkpointer", recursionLimit: "maxSteps" });

@@ -10,11 +10,11 @@ import type { GraphRef, RunContext, RunEnd } from "./worker-protocol-types.ts";
 /**
  * What a new run does if its thread has an unfinished one. `reject` fails with `ThreadBusy`, and `enqueue` waits.
  * `interrupt` cancels that run and continues from its last checkpoint. `rollback` cancels it and continues from the
- * state before it. `wait` is like `enqueue`, and also queues input for a thread that is already in a durable wait.
+ * state before it. `hold` is like `enqueue`, and also queues input for a thread that is already in a durable wait.
  */
-export type WhenBusy = "reject" | "enqueue" | "interrupt" | "rollback" | "wait";
+export type WhenBusy = "reject" | "enqueue" | "interrupt" | "rollback" | "hold";
 
-export const whenBusyNames: readonly WhenBusy[] = ["reject", "enqueue", "interrupt", "rollback", "wait"];
+export const whenBusyNames: readonly WhenBusy[] = ["reject", "enqueue", "interrupt", "rollback", "hold"];
 
 export interface RunRequest extends SubscriptionOptions {
   /** An idempotency key: repeating a call with the same ID returns the same run. Default: generated. */

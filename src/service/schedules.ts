@@ -152,7 +152,7 @@ export class Schedules {
     try {
       // Nobody is there to send a tick again, so it queues behind a durable wait too.
       const queues = run.threadId !== undefined && (run.whenBusy ?? "enqueue") === "enqueue";
-      await runs.submit({ ...run, ...(queues && { whenBusy: "wait" }), runId, threadId: run.threadId ?? runId });
+      await runs.submit({ ...run, ...(queues && { whenBusy: "hold" }), runId, threadId: run.threadId ?? runId });
     } catch (thrown) {
       // The next poll retries the submission.
       if (isInfrastructureError(thrown)) return;

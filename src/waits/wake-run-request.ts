@@ -56,5 +56,5 @@ export function buildWakeRequest(waiting: RunRecord, cancel: boolean = waiting.s
 }
 
 function heldInput({ kind, input, fromCheckpointId }: RunSpec): Partial<BoundRequest> {
-  return { kind, input, whenBusy: "wait", ...(fromCheckpointId !== undefined && { fromCheckpointId }) };
+  return { kind, input, whenBusy: "hold", ...(fromCheckpointId !== undefined && { fromCheckpointId }) };
 }

@@ -41,7 +41,7 @@ export async function holdIfWaiting(
 }
 
 function waitingError({ kind, threadId }: RunSpec, { node, owner, wait }: WaitInterrupt): AgentmaticError {
-  const fix = kind === "update" ? "invoke it with new Command({ update })" : 'pass whenBusy: "wait" or "interrupt"';
+  const fix = kind === "update" ? "invoke it with new Command({ update })" : 'pass whenBusy: "hold" or "interrupt"';
   const text = `Thread ${threadId} is waiting in node "${node}". Cancel run ${owner}, or ${fix}.`;
   return new AgentmaticError("ThreadBusy", text, { details: { waiting: wait.kind } });
 }

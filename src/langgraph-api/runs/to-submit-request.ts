@@ -72,7 +72,8 @@ export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
       checkpoint.string("checkpoint_id") ??
       fields.string("checkpoint_id") ??
       config.nested("configurable").string("checkpoint_id"),
-    whenBusy: strategy,
+    // Clients see a waiting thread as busy, so a run that asks for the queue also waits for that.
+    whenBusy: fields.string("multitask_strategy") === "enqueue" ? "hold" : strategy,
     maxSteps: config.integer("recursion_limit", 1) ?? config.integer("recursionLimit", 1),
     webhook: fields.string("webhook"),
     context: call.context,

@@ -39,7 +39,7 @@ const whenBusyNumbers: Readonly<Record<WhenBusy, WireWhenBusy>> = {
   enqueue: WireWhenBusy.ENQUEUE,
   interrupt: WireWhenBusy.INTERRUPT,
   rollback: WireWhenBusy.ROLLBACK,
-  wait: WireWhenBusy.WAIT,
+  hold: WireWhenBusy.HOLD,
 };
 
 const whenBusyNames = byNumber(whenBusyNumbers);

@@ -32,7 +32,7 @@ export function admitRun(store: RunStore, request: AdmissionRequest): Promise<Ad
   if (whenBusy === "reject") return store.admit({ ...request, whenBusy });
   if (spec.kind !== "input") return store.admit({ ...request, whenBusy: "enqueue" });
   const enqueue = () => store.admit({ ...request, spec: { ...spec, holdable: true }, whenBusy: "enqueue" });
-  if (whenBusy === "wait") return enqueue();
+  if (whenBusy === "hold") return enqueue();
   // Only the store can tell whether the run has to queue, and its record must say so from the start.
   return store.admit({ ...request, whenBusy: "reject" }).catch((thrown: unknown) => {
     if (AgentmaticError.is(thrown, "ThreadBusy")) return enqueue();

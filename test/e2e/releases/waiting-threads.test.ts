@@ -70,7 +70,7 @@ test("threads that release 0.2 left waiting finish under their submitted IDs", a
   const { runs } = cleanup
     .use(new api.ClusterConfig({ topology: "coordinator-worker", workers: [listen] }))
     .coordinator(saver);
-  await runs.submit({ graph: "order", threadId: "signal", runId: "queued", input: "queued", whenBusy: "wait" });
+  await runs.submit({ graph: "order", threadId: "signal", runId: "queued", input: "queued", whenBusy: "hold" });
   await runs.signal({ threadId: "signal", name: "go", payload: "went" });
   await runs.resume({ threadId: "approval", answer: "yes" });
   await runs.cancel("cancelled");

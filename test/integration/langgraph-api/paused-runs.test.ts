@@ -71,6 +71,19 @@ it("shows a run that sleeps as one run in every protocol", async () => {
   expect(events.at(-1).event_id).toContain(`${streamed[0].data.run_id}:`);
 });
 
+it("keeps an enqueued run pending while the run ahead sleeps", async () => {
+  const { runs } = api.client();
+  const threadId = await newThread();
+  const first = await runs.create(threadId, "napper", { input: { ms: 3_600_000 } });
+  await expect.poll(async () => (await cluster.saver.getRun(first.run_id))?.state.status).toBe("interrupted");
+  const { run_id } = await runs.create(threadId, "napper", { input: { ms: 1 }, multitaskStrategy: "enqueue" });
+  await expect.poll(async () => (await cluster.saver.getRun(run_id))?.state.status).toBe("interrupted");
+  expect(await runs.list(threadId)).toMatchObject([{ run_id, status: "pending" }, { status: "running" }]);
+  await runs.cancel(threadId, first.run_id);
+  expect(await runs.join(threadId, run_id)).toEqual({ ms: 1, out: "rested" });
+  expect(await runs.list(threadId)).toMatchObject([{ run_id, status: "success" }, { status: "interrupted" }]);
+});
+
 it("reports a sleeping run as running, and cancels it", async () => {
   const { runs, threads } = api.client();
   const threadId = await newThread();

@@ -92,6 +92,16 @@ describe.each([await startCluster("coordinator-worker"), await startCluster("p2p
       expect(await runs.signal({ threadId: "http", ...signal })).toEqual({ duplicate: true });
     });
 
+    it("holds input until the work ahead has timed out, and follows it through its own wait", async () => {
+      const settings = { chainLimits: { timeoutMs: 700 } };
+      await runs.submit({ graph: "order", runId: "held", input: { napMs: hour }, settings });
+      await graph.signal("held", "paid", 3);
+      expect(await collect(graph.stream({ napMs: 0 }, { threadId: "held", whenBusy: "hold" }))).toEqual([
+        { pay: { paid: 3 } },
+      ]);
+      expect((await runs.wait("held", { follow: true })).run.error?.code).toBe("DeadlineExceeded");
+    });
+
     it("cancels a wait, and retries it", async () => {
       await startWaiting(runs, "cancelled");
       const { runId } = await runs.cancel("cancelled");

@@ -170,7 +170,7 @@ test.each(seeds)("every run behind a sleep gets its turn, once and in order (see
   const clients = threads.map(async (threadId) => {
     for (const job of numbers) {
       const request = { graph: "jobs", threadId, runId: threadId + job, input: { job }, maxAttempts: 100 };
-      await cluster.call((api) => api.submit({ ...request, whenBusy: "wait" }));
+      await cluster.call((api) => api.submit({ ...request, whenBusy: "hold" }));
       await sim.sleep(sim.between(0, waitMs));
     }
   });

@@ -9,7 +9,7 @@ import { collect } from "../../support/collect.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 
 const napMs = 10_000;
-const wait = { whenBusy: "wait" } as const;
+const hold = { whenBusy: "hold" } as const;
 const builder = new StateGraph({ name: Annotation<string>(), log: listChannel() })
   .addNode("job", async ({ name }, ctx) => {
     await sleep(ctx.ports.timers, 1_000);
@@ -74,7 +74,7 @@ test("input for a waiting thread fails unless it asks to wait or comes from a sc
   const { cluster, runs, request, submit, get, logAfter } = await setup();
   await logAfter(2_000);
   await submit("late");
-  await submit("patient", wait);
+  await submit("patient", hold);
   await logAfter(1_000);
   await cluster.settle(runs.putSchedule({ scheduleId: "once", atMs: 1, run: request("tick") }));
   expect(await logAfter(napMs + 4_000)).toEqual(["nap", "patient", "tick"]);
@@ -118,7 +118,7 @@ test("in one process, queued calls resolve in order, and a restart finds the hel
   expect((await ports.settle(Promise.all(calls))).at(-1)?.log).toEqual(["nap", "nap2", "c"]);
 
   await ports.settle(graph.invoke({ name: "nap3" }, { ...thread, onWait: "return" }));
-  await (await graph.start({ name: "d" }, { ...thread, ...wait }, [])).end;
+  await (await graph.start({ name: "d" }, { ...thread, ...hold }, [])).end;
   await graph.stopTimers();
   await builder.compile(options).startTimers();
   await ports.advance(2 * napMs);
