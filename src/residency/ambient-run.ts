@@ -20,6 +20,8 @@ export interface AmbientRun {
   readonly metrics: Metrics;
   /** Includes the tenant, which may have to be read from the store. */
   resolveOwner(): Promise<Owner>;
+  /** Call this before using a cache, which may hold the results of someone who has been erased. Absent without a store. */
+  readonly clearIfErased?: ((cache: { clear(erasureId: string): Promise<void> }) => Promise<void>) | undefined;
   /** Adds an entry to the run's audit record, if it has one. Never rejects. */
   readonly audit: ((event: OutboundEvent) => Promise<void>) | undefined;
 }

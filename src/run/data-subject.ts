@@ -60,7 +60,8 @@ export function hashSubjectKey(key: string): string {
 
 /** Returns the part of an ID that would be its tenant's name. Any ID may contain a slash, so this alone proves nothing. */
 export function tenantPrefixOf(id: string): string | undefined {
-  return /^([^/]+)\//.exec(withoutZone(id))?.[1];
+  // The key of a private memory has a hash of its user after the tenant.
+  return /^([^/]*?)(?:~[0-9a-f]{32})?\//.exec(withoutZone(id))?.[1] || undefined;
 }
 
 function userKey(tenant: string | undefined, user: string): string {

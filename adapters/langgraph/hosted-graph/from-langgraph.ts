@@ -25,12 +25,13 @@ import {
 } from "../../../src/errors.ts";
 import { END, INTERRUPT, type Plan } from "../../../src/graph/execution-plan.ts";
 import type { GraphInspector } from "../../../src/langgraph-api/graphs/served-graph-inspector.ts";
+import { ThreadDeletion } from "../../../src/records/delete-thread.ts";
 import { parseRuleNames } from "../../../src/residency/rule.ts";
 import { checkOneOf, isObject } from "../../../src/run/request/field-validators.ts";
 import { hostedUpdateKey, langgraphFeed } from "../../../src/run/store/langgraph-thread-ids.ts";
-import { deleteThreadRecord } from "../../../src/run/store/thread-record.ts";
 import type { AgentmaticStoreOptions } from "../agentmatic-store.ts";
 import { AgentmaticSaver } from "../checkpointer/agentmatic-saver.ts";
+import { cancelClaims } from "../checkpointer/claim-thread.ts";
 import { type CompiledLangGraph, copyGraph } from "./definition/compiled-graph-helpers.ts";
 import { describeForAssistantApi } from "./definition/describe-for-assistant-api.ts";
 import { graphVersion } from "./definition/graph-version.ts";
@@ -224,16 +225,14 @@ export class LangGraphGraph {
   }
 
   /**
-   * Deletes the thread's runs, and then its LangGraph state. After an error the state may remain intact, so call it
-   * again.
+   * Deletes the thread with its runs, LangGraph state, metadata and schedules. After an error, call it again.
    *
    * @throws `ThreadBusy` if the thread has an unfinished run.
    */
   async deleteThread(threadId: string): Promise<void> {
     const store = await this.#requireStore("deleteThread");
-    await store.deleteThread(threadId);
-    await new AgentmaticSaver(store).deleteThread(threadId);
-    await deleteThreadRecord(store, threadId);
+    const stopRuns = (id: string) => cancelClaims(store, id);
+    await new ThreadDeletion(store, threadId, { includesCompanion: true, stopRuns }).run();
   }
 
   async *#callbackEvents(input: unknown, config: EventsConfig, filter: EventFilter): AsyncGenerator<StreamEvent, void> {

@@ -1,5 +1,7 @@
 /** Keeps the `cachePolicy` results of hosted graphs apart by tenant and residency rule, as the native engine does. */
 import { BaseCache, type CacheFullKey, type CacheNamespace } from "@langchain/langgraph-checkpoint";
+import type { ErasableCache } from "../../../src/checkpoint/erasable-caches.ts";
+import { AgentmaticError } from "../../../src/errors.ts";
 import { type AmbientRun, ambientRun } from "../../../src/residency/ambient-run.ts";
 import { allowsRegion } from "../../../src/residency/rule.ts";
 import { memoryUserOf } from "../../../src/run/owner.ts";
@@ -14,6 +16,7 @@ interface PregelPrototype {
 }
 
 const scopeHashDigits = 32;
+const erasableCaches: WeakMap<BaseCache, ErasableCache> = new WeakMap();
 
 /**
  * Makes every LangGraph.js graph that a run invokes use its cache through `RunScopedCache`. Passing `cache` to the root
@@ -47,6 +50,7 @@ function mayUseCache({ residency }: AmbientRun, cache: BaseCache): boolean {
 class RunScopedCache extends BaseCache {
   readonly #cache: BaseCache;
   readonly #run: AmbientRun;
+  #isUsable: Promise<boolean> | undefined;
 
   constructor(cache: BaseCache, run: AmbientRun) {
     super(cache.serde);
@@ -55,12 +59,14 @@ class RunScopedCache extends BaseCache {
   }
 
   async get(keys: CacheFullKey[]): ReturnType<BaseCache["get"]> {
+    if (!(await this.#checkErasure())) return [];
     const prefix = await this.#keyPrefix();
     const found = await this.#cache.get(keys.map(([namespace, key]) => [namespace, prefix + key]));
     return found.map(({ key: [namespace, key], value }) => ({ key: [namespace, key.slice(prefix.length)], value }));
   }
 
   async set(entries: Parameters<BaseCache["set"]>[0]): Promise<void> {
+    if (!(await this.#checkErasure())) return;
     const prefix = await this.#keyPrefix();
     await this.#cache.set(
       entries.map(({ key: [namespace, key], ...entry }) => ({ ...entry, key: [namespace, prefix + key] })),
@@ -69,6 +75,19 @@ class RunScopedCache extends BaseCache {
 
   clear(namespaces: CacheNamespace[]): Promise<void> {
     return this.#cache.clear(namespaces);
+  }
+
+  /** Resolves with false if erased results may remain. The invocation then bypasses the cache. */
+  #checkErasure(): Promise<boolean> {
+    this.#isUsable ??= Promise.resolve(this.#run.clearIfErased?.(toErasable(this.#cache))).then(
+      () => true,
+      (thrown) => {
+        const { code } = AgentmaticError.from(thrown);
+        this.#run.logger.log("warn", "Failed to check a cache for erased results; continuing without it", { code });
+        return false;
+      },
+    );
+    return this.#isUsable;
   }
 
   /** Namespaces stay as they are, so that the application can still clear them. */
@@ -80,4 +99,18 @@ class RunScopedCache extends BaseCache {
       ? ""
       : `${hashJson([tenant, user, regions], scopeHashDigits)}:`;
   }
+}
+
+/** Clearing leaves a note, so that a shared cache is cleared once and not by every process that starts. */
+function toErasable(cache: BaseCache): ErasableCache {
+  const erasable = erasableCaches.get(cache) ?? {
+    async clear(erasureId: string) {
+      const key: CacheFullKey = [["__agentmatic_erased__"], erasureId];
+      if ((await cache.get([key])).length > 0) return;
+      await cache.clear([]);
+      await cache.set([{ key, value: true }]);
+    },
+  };
+  erasableCaches.set(cache, erasable);
+  return erasable;
 }

@@ -1,3 +1,4 @@
+import { clearIfErased } from "../../checkpoint/erasable-caches.ts";
 import { findTenant } from "../../long-term-store/store-for-run.ts";
 import { type AmbientRun, ambientRun, withAmbientRun } from "../../residency/ambient-run.ts";
 import { inheritOwner } from "../../residency/inherit-owner.ts";
@@ -25,6 +26,7 @@ export function enterAmbientRun<T>(scope: RunScope, { region = "", audit }: Ambi
     logger: parent?.logger ?? ports.logger,
     metrics: parent?.metrics ?? metrics,
     audit: audit ?? parent?.audit,
+    clearIfErased: saver ? (cache) => clearIfErased(saver, threadId, cache) : parent?.clearIfErased,
     resolveOwner: async () => (owner ??= await resolveOwner(scope, parent)),
   };
   return withAmbientRun(run, body);

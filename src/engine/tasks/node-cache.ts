@@ -124,8 +124,11 @@ class GraphEntries implements ErasableCache {
   }
 
   /** Resolves with false if erased results may remain. The attempt then bypasses the cache. */
-  check(saver: Saver, { cancellation, threadId, ports }: RunScope, node: string): Promise<boolean> {
-    const request = () => clearIfErased(saver, threadId, this).then(() => true);
+  check({ saver, cancellation, threadId, ports }: RunScope, node: string): Promise<boolean> {
+    // A graph without a checkpointer follows the store of the run that called it.
+    const clear = saver ? clearIfErased.bind(undefined, saver, threadId) : ambientRun()?.clearIfErased;
+    if (!clear) return Promise.resolve(true);
+    const request = () => clear(this).then(() => true);
     const check = this.#checks.get(cancellation.root) ?? tryCacheRequest(request, { ports, node }).then(Boolean);
     this.#checks.set(cancellation.root, check);
     return check;
@@ -156,7 +159,7 @@ export async function runWithCache<T>(
   const cache = getCache(plan);
   if (!residencyAllowsCache(scope, cache)) return await work();
   const owner = scope.saver ? await findOwner(scope.saver, scope) : ((await ambientRun()?.resolveOwner()) ?? {});
-  const isUsable = owner && (!scope.saver || (await entriesOf(plan).check(scope.saver, scope, node)));
+  const isUsable = owner && (await entriesOf(plan).check(scope, node));
   scope.cancellation.throwIfStopped();
   if (!isUsable) return await work();
   // If the run or the enclosing attempt is cancelled, a task waiting for the same entry takes over the work.

@@ -83,7 +83,7 @@ export class DueTimePoller {
     try {
       if (beforePoll && !(await beforePoll(store))) return Number.POSITIVE_INFINITY;
       for (let after: string = keyPrefix; !this.#closed; ) {
-        const listed = await store.listDocuments({ prefix, after, limit: pageSize, strict: false });
+        const listed = await store.listDocuments({ prefix, within: keyPrefix, after, limit: pageSize, strict: false });
         const page = listed.filter(({ key }) => key.startsWith(keyPrefix));
         const due = page.filter(({ key }) => dueTimeOf(key) <= cutoffMs);
         await Promise.all(due.map((entry) => this.#fireOrPostpone(store, entry, cutoffMs, retries)));

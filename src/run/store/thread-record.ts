@@ -5,7 +5,7 @@ import { isObject } from "../request/field-validators.ts";
 import type { JsonObject } from "../request/json-types.ts";
 import { metadataTerms } from "../request/metadata.ts";
 import type { DocumentWrite } from "./collections.ts";
-import { deleteByKey, putIfAbsent, readVersionedDocument } from "./document-scans-and-updates.ts";
+import { putIfAbsent, readVersionedDocument } from "./document-scans-and-updates.ts";
 import { type DocumentStore, damagedDocument, type StoredDocument } from "./document-store-interface.ts";
 
 export const threadRecordPrefix = "thread/";
@@ -67,8 +67,4 @@ export async function forkThreadRecord(
   if (!source) return;
   const nowMs = ports.clock.wallMs();
   await inheritThreadRecord(store, forkId, { ...source, createdAtMs: nowMs, updatedAtMs: nowMs }, ports.ids.next());
-}
-
-export function deleteThreadRecord(store: DocumentStore, threadId: string): Promise<void> {
-  return deleteByKey(store, threadRecordPrefix + threadId);
 }

@@ -66,7 +66,7 @@ async function isFinished(saver: Saver, thread: ThreadView, beforeMs: number): P
   const { threadId, status, updatedAtMs, lastRunId } = thread;
   const head = await saver.head(threadId);
   const current = await saver.get(threadId, "");
-  if (status === "busy" || Math.max(updatedAtMs, current?.checkpoint.atMs ?? 0) >= beforeMs) return false;
+  if (status === "busy" || Math.max(updatedAtMs, current?.checkpoint.atMs ?? 0) > beforeMs) return false;
   if (lastRunId !== undefined && (await saver.getDocument(`webhook/${lastRunId}`))) return false;
   if ((await readActiveWaits(saver, threadId, current)).length > 0) return false;
   // A wake run may have ended those waits and begun another since the checkpoint was read.

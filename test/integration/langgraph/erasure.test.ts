@@ -1,5 +1,6 @@
 /** Erasing a tenant or caller also erases their LangGraph threads. */
 import { Annotation, DeltaChannel, END, START, StateGraph } from "@langchain/langgraph";
+import { InMemoryCache } from "@langchain/langgraph-checkpoint";
 import { expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
@@ -58,4 +59,19 @@ it.each([
   const history = await saver.list({ threadId: "lg/t", limit: 100 });
   expect(new Set(history.map(({ checkpoint }) => checkpoint.runId)).size).toBe(runsInHistory);
   expect(await graph.invoke({ log: ["d"] }, { threadId: "t" })).toEqual({ log: ["a", "b", "c", "d"] });
+});
+
+it("clears a hosted graph's node cache", async () => {
+  const saver = new MemorySaver();
+  let calls = 0;
+  const cached = new StateGraph(Annotation.Root({ text: Annotation<string> }))
+    .addNode("count", () => ({ text: `call ${++calls}` }), { cachePolicy: true })
+    .addEdge(START, "count")
+    .compile({ cache: new InMemoryCache() });
+  const graph = fromLangGraph(cached, { name: "cached", checkpointer: saver });
+  const run = (threadId: string) => graph.invoke({ text: "hi" }, { threadId, user: "mia" });
+  await run("first");
+  expect(await run("second")).toEqual({ text: "call 1" });
+  await erase(saver, { user: "mia" });
+  expect(await run("third")).toEqual({ text: "call 2" });
 });

@@ -1,9 +1,13 @@
 import { expect, test, vi } from "vitest";
-import { START, StateGraph } from "../../../src/mod.ts";
+import type { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
+import { MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { temporaryKey } from "../../../src/run/store/thread-record.ts";
 import { searchIndexOf } from "../../../src/search/execute-search.ts";
+import { BackgroundCleanup } from "../../../src/service/background-cleanup.ts";
 import { deleteTemporaryThreads } from "../../../src/service/operations/delete-temporary-threads.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
+import { virtualPorts } from "../../../src/testing/mod.ts";
+import { openDataApi } from "../../support/data-api.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 
 const dayMs = 86_400_000;
@@ -43,4 +47,20 @@ test.each(["a scan", "an index"])("deletes only the finished threads of stateles
   vi.spyOn(ports.clock, "wallMs").mockReturnValue(atMs - dayMs);
   expect(await cluster.settle(sweep())).toEqual(["delayed", "fork", "sleeping"]);
   runs.close();
+});
+
+test("the due-time index finds a temporary thread between the daily searches", async () => {
+  const ports = virtualPorts();
+  const saver = new MemorySaver();
+  const data = openDataApi(saver, { ports });
+  const enforcer = { isInside: () => true, threadRule: async () => undefined };
+  const cleanup = new BackgroundCleanup({ saver, ports, enforcer } as unknown as CoordinatorCore, () => data);
+  cleanup.start();
+  await ports.advance(dayMs / 8);
+  await data.createThread({ threadId: "temporary", metadata: { [temporaryKey]: true } });
+  await data.createThread({ threadId: "kept" });
+  await ports.advance(dayMs / 8);
+  expect((await data.searchThreads({})).threads).toMatchObject([{ threadId: "kept" }]);
+  expect(await saver.listDocuments({ prefix: "due/", limit: 1 })).toEqual([]);
+  await cleanup.close();
 });
