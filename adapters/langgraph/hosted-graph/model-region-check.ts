@@ -8,6 +8,7 @@ import { ambientRun } from "../../../src/residency/ambient-run.ts";
 import { checkAndRecordRequest, recordOutboundEvent } from "../../../src/residency/outbound/check-request.ts";
 import { findClientEndpoint } from "../../../src/residency/outbound/client-endpoint.ts";
 import { describeHostDeclaration, outboundSettings } from "../../../src/residency/outbound/outbound-settings.ts";
+import { readEnvironmentVariable } from "../../../src/util/optional-runtime-apis.ts";
 import { readProperty } from "../../../src/util/read-property.ts";
 
 /** The key in a model's `metadata` that declares its region. */
@@ -15,6 +16,13 @@ const regionKey = "agentmatic_region";
 
 /** The `ls_provider` of models whose requests the outbound guard sees. Bedrock's HTTP/2, for example, would escape it. */
 const fetchProviders: readonly unknown[] = ["openai", "azure", "anthropic", "mistral", "ollama"];
+
+/** Where these models send requests if their options name no URL: to that of the first variable that is set, or a default. */
+const defaultEndpoints: Readonly<Record<string, { readonly variables: readonly string[]; readonly url: string }>> = {
+  ChatOpenAI: { variables: ["OPENAI_API_BASE", "OPENAI_BASE_URL"], url: "https://api.openai.com" },
+  ChatAnthropic: { variables: ["ANTHROPIC_API_URL", "ANTHROPIC_BASE_URL"], url: "https://api.anthropic.com" },
+  ChatMistralAI: { variables: [], url: "https://api.mistral.ai" },
+};
 
 type ModelStart = [
   model: Serialized,
@@ -66,14 +74,16 @@ export class ModelRegionCheck extends BaseCallbackHandler {
 
   override async handleLLMStart(...[model, , , , , , metadata = {}]: ModelStart): Promise<void> {
     const { hosts, guard } = outboundSettings();
-    const url = findClientEndpoint(readProperty(model, "kwargs"));
+    const className = String(model.id.at(-1));
     const declared = metadata[regionKey];
+    // A default may be wrong, so it counts only while the guard checks the real request.
+    const assumed = guard === "enforce" && !declared ? findDefaultEndpoint(className) : undefined;
+    const url = findClientEndpoint(readProperty(model, "kwargs")) ?? assumed;
     if (!url && !declared && guard === "enforce" && fetchProviders.includes(metadata.ls_provider)) return;
     // The guard would block the request anyway, but LangChain retries what the provider's client reports as a network error.
     if (url && guard === "enforce" && hosts.regionOf(url) === undefined) await checkAndRecordRequest(url);
     // Metadata can be inherited from the whole graph, so the model's own host is the more specific declaration.
     const region = (url && hosts.regionOf(url)) ?? (typeof declared === "string" ? declared : "");
-    const className = String(model.id.at(-1));
     const alternative = url ? `, or ${describeHostDeclaration(url)}` : "";
     const hint = region
       ? ""
@@ -86,4 +96,9 @@ export class ModelRegionCheck extends BaseCallbackHandler {
       throw thrown;
     }
   }
+}
+
+function findDefaultEndpoint(className: string): URL | undefined {
+  const { variables = [], url = "" } = defaultEndpoints[className] ?? {};
+  return URL.parse(variables.map(readEnvironmentVariable).find(Boolean) ?? url) ?? undefined;
 }

@@ -29,6 +29,7 @@ export const fieldLimits: Readonly<Record<string, number>> = {
     "user",
     "checkpoint_id",
     "coordinator_id",
+    "coordinator_region",
     "correlation_id",
     "cron",
     "disk",

@@ -1,3 +1,4 @@
+// @isolate the guard replaces the global fetch
 import { SimpleChatModel } from "@langchain/core/language_models/chat_models";
 import { FakeLLM } from "@langchain/core/utils/testing";
 import { Annotation, START, StateGraph } from "@langchain/langgraph";
@@ -111,4 +112,17 @@ test.each([
   const graph = host(graphOf(() => computed++, new RemoteCache()));
   for (const threadId of ["a", "b"]) await graph.invoke({ text: "" }, { threadId });
   expect(computed).toBe(expected);
+});
+
+test("under the guard, a model's host from the environment is checked before its client can retry", async () => {
+  class ChatOpenAI extends CountingModel {}
+  using _ = configureOutbound({ guard: "enforce", hosts: { "eu.test": "eu" } });
+  const model = new ChatOpenAI({});
+  const run = (url: string) => {
+    vi.stubEnv("OPENAI_BASE_URL", url);
+    return host(graphOf(() => model.invoke("secret"))).invoke({ text: "" }, { threadId: "t" });
+  };
+  await expect(run("https://other.test")).rejects.toThrow(errorWith("ResidencyViolation", { host: "other.test" }));
+  await run("https://eu.test");
+  expect(model.calls).toBe(1);
 });
