@@ -23,7 +23,6 @@ import { admitRun } from "../run/lifecycle/multitask-strategies.ts";
 import { end as endState, requestCancel } from "../run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import { checkContext, checkMs } from "../run/request/field-validators.ts";
-import { checkValueCount } from "../run/request/input-limits.ts";
 import { anyone, isTerminal, keyOf, logNames, type RunRecord, type RunSpec } from "../run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-interface.ts";
 import type { GraphCatalog } from "../run/store/graph-version-catalog.ts";
@@ -283,7 +282,6 @@ export class CoordinatorCore implements Runner {
   }
 
   async #storeRun(request: BoundRequest, coordinator: string): Promise<Admitted> {
-    checkValueCount("input", request.input);
     const requestedSpec = buildRunSpec(request, this.ports);
     await this.connect();
     await this.#dispatcher.planner.checkNotRetired(requestedSpec);

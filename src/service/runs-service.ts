@@ -57,6 +57,7 @@ import { pickDelivery } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.ts";
 import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/request/field-validators.ts";
+import { checkValueCount } from "../run/request/input-limits.ts";
 import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import { pickRunOptions } from "../run/request/run-options.ts";
 import { checkSettings } from "../run/request/run-settings.ts";
@@ -531,6 +532,8 @@ export class RunsService implements RunsApi {
   }
 
   async #accept(request: BoundRequest): Promise<RunView> {
+    // A retry repeats an input that was accepted before, perhaps through `invoke`, which has no such limit.
+    if (!request.chain) checkValueCount("input", request.input);
     const handle = await this.#coordinator.start(request);
     handle.end.catch(() => undefined);
     const { record } = handle;

@@ -7,13 +7,16 @@ import { isLong } from "../../support/seed.ts";
 import { knownDifferences } from "./known-differences.ts";
 import { ReleasedSuite } from "./released-suite.ts";
 
-/** Patterns below the release's `test/`. A long run executes every group but `sample`. */
+/**
+ * Patterns below the release's `test/`. A long run executes every group but `sample`. Left out are fault injection, packaging,
+ * and the conformance suites, whose cases come from the installed packages rather than from the release.
+ */
 const groups: Record<Release, Record<string, readonly string[]>> = {
   "0.1.0": {
     sample: ["features/{human,streaming}", "unit/agent/{approval,react}"],
     features: ["features/*"],
     units: ["unit/*/*", "unit/{options,ports}"],
-    servers: ["rpc/*", "langgraph/*"],
+    servers: ["rpc/*", "langgraph/!(validation-*)"],
   },
   "0.2.0": {
     sample: [
@@ -24,9 +27,9 @@ const groups: Record<Release, Record<string, readonly string[]>> = {
     ],
     features: ["integration/features/*"],
     units: ["unit/*/**/*", "unit/{deprecated-aliases,option-validation,system-ports}"],
-    servers: ["integration/{langgraph,langgraph-api,rpc}/*", "e2e/serve/*"],
-    stores: ["integration/conformance/**/*"],
-    clusters: ["e2e/cluster/*"],
+    servers: ["integration/{langgraph,langgraph-api,rpc}/!(validation-*)", "e2e/serve/*"],
+    stores: ["integration/conformance/{durable-waits,set-region,thread-transfer}"],
+    clusters: ["e2e/cluster/{cli,dead-letter,drain,graph-versions,residency,streams}"],
   },
 };
 const timeoutMs = isLong ? 3_600_000 : 600_000;

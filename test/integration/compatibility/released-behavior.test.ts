@@ -10,7 +10,7 @@ import { errorWith } from "../../support/error-matchers.ts";
 import { InProcessCluster } from "../features/in-process-cluster.ts";
 
 test.each([
-  ["bind", new Array(700).fill(new Array(1_536).fill(0.5))],
+  ["bind", new Array(700 * 1_536).fill(1)],
   ["asClient", new Array(700).fill(new Array(1_536).fill(1))],
 ] as const)("700 embeddings pass through invoke on a cluster: %s", async (connect, data) => {
   const graph = new StateGraph({ data: Annotation<unknown[]> })
