@@ -31,6 +31,7 @@ import { scopeCachesToRuns } from "./run-scoped-cache.ts";
 import { readUntrackedOutput, trackStructuredResponse } from "./state/untracked-output.ts";
 import { readClientUpdate, updateHostedState } from "./state/update-hosted-state.ts";
 import { emitChunk } from "./streaming/emit-chunk.ts";
+import { retractionCallbacks } from "./streaming/retraction-callbacks.ts";
 import { timelineCallbacks } from "./streaming/timeline-callbacks.ts";
 
 export interface AttemptExecutorOptions {
@@ -181,7 +182,9 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       ...(checkpointMap && { checkpoint_map: checkpointMap }),
     };
     const config = {
-      ...(scope.timeline && { callbacks: [timelineCallbacks(scope.timeline)] }),
+      ...(scope.timeline && {
+        callbacks: [timelineCallbacks(scope.timeline), ...retractionCallbacks(scope, settings)],
+      }),
       ...settings.config,
       configurable: { ...configurable, ...start },
       signal: scope.cancellation.signal,

@@ -72,7 +72,7 @@ export class V2EventEncoder {
     if (!chunk) return events;
     if (chunk.mode === "commit" && event.ns === "") {
       const unstored = this.#tracker.endStep().flatMap((id) => this.#messages.finish(id));
-      events.push(...this.#assignSeqs([...unstored, ...this.#messages.abandonForwarded()]));
+      events.push(...this.#assignSeqs([...unstored, ...this.#messages.abandonForwarded("erase")]));
       this.#seq = (Math.floor(this.#seq / seqsPerSuperstep) + 1) * seqsPerSuperstep;
     }
     return [...events, ...this.#assignSeqs(this.#convert(event, chunk))];
@@ -99,15 +99,16 @@ export class V2EventEncoder {
     const source = { key: this.#keyOf(event, mode), namespace };
     switch (mode) {
       case "retract": {
-        const resets = this.#tracker.retract((data as { messageId?: string }).messageId);
+        const { messageId, callId } = data as { messageId?: string; callId?: string };
+        const resets = this.#tracker.retract(messageId);
         return [
           ...resets.flatMap((reset) => this.#messages.encode(source, reset)),
-          ...this.#messages.abandonForwarded(),
+          ...this.#messages.abandonForwarded("erase", callId),
         ];
       }
       case "gap":
         this.#tracker.gap(event.attempt);
-        return this.#messages.abandonForwarded();
+        return this.#messages.abandonForwarded("keep");
       case "messages": {
         const [chunk, { langgraph_node: node, langgraph_checkpoint_ns: task }] = data as MessageTuple;
         const origin = {

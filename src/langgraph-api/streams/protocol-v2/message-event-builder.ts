@@ -26,13 +26,21 @@ interface OpenMessage {
   message?: FlatMessage;
 }
 
+interface ForwardedMessage {
+  readonly source: EventSource;
+  readonly id: string;
+  readonly callId: unknown;
+  /** The indexes of its content blocks. */
+  readonly blocks: Set<number>;
+}
+
 const abandoned = { event: "error", code: "aborted", message: "The attempt that streamed this message was abandoned." };
 
 export class MessageEventBuilder {
   /** The messages that are being built from chunks, by ID. */
   readonly #open: Map<string, OpenMessage> = new Map();
-  /** The start events of the messages that LangGraph is streaming, by namespace and model call. */
-  readonly #forwarding: Map<string, EventDraft> = new Map();
+  /** The messages that LangGraph is streaming, by namespace and model call. */
+  readonly #forwarding: Map<string, ForwardedMessage> = new Map();
   readonly #finishCounts: Map<string, number> = new Map();
 
   /** Translates a tracker's update. `mayRestart` says that the client can have an unfinished copy from a lost attempt. */
@@ -54,23 +62,31 @@ export class MessageEventBuilder {
 
   /** Passes on an event that LangGraph made, unless an earlier event of its message was missed. */
   forward(draft: EventDraft): EventDraft[] {
-    const { event, run_id } = draft.data as Fields;
+    const { event, run_id, id, index } = draft.data as Fields;
     const stream = `${draft.namespace.join("|")}/${run_id}`;
-    if (event === "message-start") this.#forwarding.set(stream, draft);
-    const start = this.#forwarding.get(stream);
-    if (!start) return [];
+    if (event === "message-start")
+      this.#forwarding.set(stream, { source: draft, id: String(id), callId: run_id, blocks: new Set() });
+    const message = this.#forwarding.get(stream);
+    if (!message) return [];
+    if (typeof index === "number") message.blocks.add(index);
     if (event !== "message-finish") return [draft];
     this.#forwarding.delete(stream);
-    return [{ ...draft, key: this.#finishKey(String((start.data as Fields).id)) }];
+    return [{ ...draft, key: this.#finishKey(message.id) }];
   }
 
-  /** Ends the unfinished messages that LangGraph was streaming. A stored one is later sent whole. */
-  abandonForwarded(): EventDraft[] {
-    const starts = [...this.#forwarding.values()];
-    this.#forwarding.clear();
-    return starts.map(({ key, data, ...start }) => {
-      const { run_id, id } = data as Fields;
-      return { ...start, key: `${key}.retract`, data: { ...abandoned, run_id, message_id: id } };
+  /**
+   * Ends the unfinished messages that LangGraph was streaming, or only the one with this message or call ID. A stored one
+   * is later sent whole.
+   */
+  abandonForwarded(text: "keep" | "erase", onlyId?: string): EventDraft[] {
+    return [...this.#forwarding].flatMap(([stream, { source, id, callId, blocks }]) => {
+      if (onlyId !== undefined && onlyId !== id && onlyId !== callId) return [];
+      this.#forwarding.delete(stream);
+      return toDrafts(
+        { ...source, key: `${source.key}.${text}` },
+        callId,
+        abandonEvents(id, text === "erase" ? [...blocks] : []),
+      );
     });
   }
 
@@ -110,16 +126,18 @@ export class MessageEventBuilder {
     if (this.#finishCounts.has(message.id)) return [];
     const [start, ...events] = [...this.append(source, message), ...this.finish(message.id, message)];
     const end = events.pop()!;
-    return [{ ...start!, key: end.key }, ...events, { ...end, key: start!.key }];
+    return [
+      ...this.abandonForwarded("keep", message.id),
+      { ...start!, key: end.key },
+      ...events,
+      { ...end, key: start!.key },
+    ];
   }
 
-  /** Empties the message's blocks first, because clients keep showing a message that ends with an error. */
   #reset(id: string): EventDraft[] {
     const { source, blocks } = this.#open.get(id)!;
     this.#open.delete(id);
-    const content = { type: "text", text: "" };
-    const emptied = [...blocks].map((_, index) => ({ event: "content-block-finish", index, content }));
-    return toDrafts({ ...source, key: `${source.key}.retract` }, id, [...emptied, { ...abandoned, message_id: id }]);
+    return toDrafts({ ...source, key: `${source.key}.retract` }, id, abandonEvents(id, [...[...blocks].keys()]));
   }
 
   #finishKey(id: string): string {
@@ -149,6 +167,16 @@ export class MessageEventBuilder {
   }
 }
 
+/** Empties the blocks first, because clients keep showing a message that ends with an error. */
+function abandonEvents(id: string, blocks: readonly number[]): Fields[] {
+  const emptied = blocks.map((index) => ({
+    event: "content-block-finish",
+    index,
+    content: { type: "text", text: "" },
+  }));
+  return [...emptied, { ...abandoned, message_id: id }];
+}
+
 function textsOf(message: FlatMessage): [type: string, text: string][] {
   return Object.entries({ reasoning: reasoningOf(message), text: textOfContent(message.content) }).filter(
     ([, text]) => text !== "",
@@ -156,11 +184,11 @@ function textsOf(message: FlatMessage): [type: string, text: string][] {
 }
 
 /** Clients use `run_id` to tell apart the messages that one node streams in parallel. */
-function toDrafts(source: EventSource, messageId: string, events: readonly Fields[]): EventDraft[] {
+function toDrafts(source: EventSource, callId: unknown, events: readonly Fields[]): EventDraft[] {
   return events.map((event, index) => ({
     ...source,
     key: `${source.key}.${index}`,
     method: "messages",
-    data: { ...event, run_id: messageId },
+    data: { ...event, run_id: callId },
   }));
 }

@@ -1,0 +1,234 @@
+/** Each stock client is disconnected after every new event and reconnects to the next replica. */
+// @isolate It shortens the LangGraph SDK's reconnection delay, which has no option in protocol v1.
+import { connect, createServer, type Socket } from "node:net";
+import { pipeline } from "node:stream";
+import type { CallbackManagerForLLMRun } from "@langchain/core/callbacks/manager";
+import { AIMessageChunk } from "@langchain/core/messages";
+import { ChatGenerationChunk } from "@langchain/core/outputs";
+import { FakeListChatModel } from "@langchain/core/utils/testing";
+import { MessagesAnnotation, START, StateGraph } from "@langchain/langgraph";
+import { Client } from "@langchain/langgraph-sdk";
+import { describe, expect, it, onTestFinished, vi } from "vitest";
+import { ClusterConfig, langGraphFetch } from "../../../adapters/cluster/mod.ts";
+import { bind } from "../../../adapters/host/network/bind.ts";
+import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
+import { serveWorker } from "../../../adapters/node/mod.ts";
+import { chatHandler } from "../../../src/ai-sdk/mod.ts";
+import { Agent, CompiledGraph, createReactAgent, MemorySaver, MemoryStore, type TextUpdate } from "../../../src/mod.ts";
+import { scriptedModel } from "../../../src/testing/mod.ts";
+import { TestChat } from "../../unit/ai-sdk/test-chat.ts";
+import type { Wire } from "../langgraph-api/test-cluster.ts";
+import { answersIn, clientOptions, graphName, type OpenChat, stockClients, threadId } from "./stock-clients.ts";
+
+type Fault = "no fault" | "a model retry" | "a lost worker";
+type Engine = "native" | "hosted";
+type Scene = Awaited<ReturnType<typeof setUp>>;
+
+const faults: readonly Fault[] = ["no fault", "a model retry", "a lost worker"];
+const eventually = <T>(read: () => T) => expect.poll(read, { timeout: 20_000, interval: 10 });
+
+const realSetTimeout = setTimeout;
+vi.stubGlobal("setTimeout", (run: () => void, ms = 0) =>
+  realSetTimeout(run, ms >= 1_000 && /streamWithRetry/.test(new Error().stack!) && !Number.isInteger(ms) ? 0 : ms),
+);
+
+/** A model whose words and failures the test supplies. */
+class Speaker {
+  readonly calls: ReadableStreamDefaultController<string>[] = [];
+
+  open(): ReadableStream<string> {
+    return new ReadableStream({ start: (controller) => void this.calls.push(controller) });
+  }
+
+  async say(call: number, ...words: string[]): Promise<void> {
+    await eventually(() => this.calls.length).toBe(call);
+    for (const word of words) this.calls.at(-1)!.enqueue(word);
+  }
+}
+
+function nativeGraph(speaker: Speaker) {
+  const llm = scriptedModel([]);
+  const usage = { inputTokens: {}, outputTokens: {} };
+  const toParts: Transformer = {
+    start: (parts) => parts.enqueue({ type: "text-start", id: "t" }),
+    transform: (delta, parts) => parts.enqueue({ type: "text-delta", id: "t", delta }),
+    flush: (parts) => parts.enqueue({ type: "finish", finishReason: { unified: "stop" }, usage }),
+  };
+  llm.doStream = async () => ({ stream: speaker.open().pipeThrough(new TransformStream(toParts)) });
+  return createReactAgent({ name: graphName, llm });
+}
+
+function hostedGraph(speaker: Speaker) {
+  class Model extends FakeListChatModel {
+    override async *_streamResponseChunks(_messages: unknown, _options: unknown, run?: CallbackManagerForLLMRun) {
+      for await (const text of speaker.open()) {
+        const chunk = new ChatGenerationChunk({ text, message: new AIMessageChunk(text) });
+        yield chunk;
+        await run?.handleLLMNewToken(text, undefined, undefined, undefined, undefined, { chunk });
+      }
+    }
+  }
+  const retryPolicy = { initialInterval: 1, jitter: false, logWarning: false };
+  const graph = new StateGraph(MessagesAnnotation)
+    .addNode("answer", async ({ messages }) => ({ messages: [await new Model({ responses: [] }).invoke(messages)] }), {
+      retryPolicy,
+    })
+    .addEdge(START, "answer");
+  return fromLangGraph(graph.compile(), { name: graphName });
+}
+
+/** `kill` cuts a worker off for good. Its model call never continues, so nothing tells it from a dead process. */
+async function startWorker(graphs: Wire[], store: MemoryStore) {
+  const worker = await serveWorker({ listen: "127.0.0.1:0", graphs, store: new MemorySaver({ store }) });
+  const sockets: Socket[] = [];
+  const proxy = createServer({ noDelay: true }, (socket) => {
+    sockets.push(socket);
+    pipeline(socket, connect({ ...worker.address, noDelay: true }), socket, () => socket.destroy());
+  });
+  const { port } = await bind(proxy, { host: "127.0.0.1", port: 0 });
+  const kill = () => {
+    proxy.close();
+    for (const socket of sockets) socket.destroy();
+  };
+  onTestFinished(() => worker.close({ drainMs: 0 }).finally(kill));
+  return { address: `127.0.0.1:${port}`, kill };
+}
+
+async function setUp(engine: Engine) {
+  const speaker = new Speaker();
+  const native = nativeGraph(speaker);
+  const graphs = [engine === "native" ? native : hostedGraph(speaker)];
+  const store = new MemoryStore();
+  const workers = [await startWorker(graphs, store), await startWorker(graphs, store)];
+  const replicas: ReturnType<typeof addReplica>[] = [];
+  function addReplica() {
+    const checkpointer = new MemorySaver({ store });
+    const cluster = new ClusterConfig({
+      topology: "coordinator-worker",
+      workers: workers.map(({ address }) => address),
+    });
+    onTestFinished(() => cluster.close({ drainMs: 0 }));
+    const coordinator = cluster.coordinator(checkpointer);
+    const agent = new Agent(new CompiledGraph(native.plan, { checkpointer, cluster }) as typeof native);
+    const chat = chatHandler(agent, { authorize: () => true });
+    const api = langGraphFetch(coordinator, { graphs, basePath: "/langgraph" });
+    const handle = (request: Request) => (request.url.includes("/api/chat") ? chat : api)(request);
+    return { cluster, coordinator, agent, handle };
+  }
+  replicas.push(addReplica(), addReplica());
+  const killOwner = () => {
+    const busy = replicas.flatMap(({ coordinator }) => coordinator.workers()).find(({ active }) => active > 0);
+    workers.find(({ address }) => address === busy!.address)!.kill();
+  };
+  return { speaker, replicas, killOwner, addReplica: () => replicas.push(addReplica()) };
+}
+
+/** Sends each request to the next replica, and ends its stream after the first event that gets the client further. */
+function hoppingFetch({ replicas }: Scene): { send: typeof fetch; cuts(): number } {
+  const seen = new Set<string>();
+  let turn = 0;
+  async function* cutAfterNewEvent(body: ReadableStream<Uint8Array>, subscription: string, isChat: boolean) {
+    for await (const bytes of body) {
+      for (const event of new TextDecoder().decode(bytes).split(/(?<=\n\n)/)) {
+        yield new TextEncoder().encode(event);
+        const key = isChat ? event : /^id: (.*)/m.exec(event)?.[1];
+        if (!key || key === "end" || seen.has(subscription + key)) continue;
+        seen.add(subscription + key);
+        // A stream that fails loses what its reader has not taken yet.
+        await new Promise(setImmediate);
+        throw new TypeError("network error");
+      }
+    }
+  }
+  const send: typeof fetch = async (url, init) => {
+    const request = new Request(url, init);
+    const response = await replicas[turn++ % replicas.length]!.handle(request);
+    if (response.headers.get("content-type") !== "text/event-stream") return response;
+    const subscription = request.url.endsWith("/events") ? String(init?.body) : "";
+    return new Response(
+      cutAfterNewEvent(response.body!, subscription, request.url.includes("/api/chat")) as Wire,
+      response,
+    );
+  };
+  return { send, cuts: () => seen.size };
+}
+
+/** Checks what the client shows while the model is still writing, and returns the final text. */
+async function playAnswer(
+  { speaker, killOwner, addReplica }: Scene,
+  fault: Fault,
+  { texts, ended }: OpenChat,
+): Promise<string> {
+  await speaker.say(1, "You ", "owe ", "12");
+  await eventually(texts).toEqual(["You owe 12"]);
+  if (fault === "a lost worker") killOwner();
+  if (fault === "a model retry")
+    speaker.calls[0]!.error(
+      Object.assign(new Error("overloaded"), { statusCode: 503, responseHeaders: { "retry-after": "0" } }),
+    );
+  const [call, words, text] =
+    fault === "no fault" ? [1, ["0"], "You owe 120"] : [2, ["It ", "is ", "120"], "It is 120"];
+  await speaker.say(call, ...words);
+  // This replica knows nothing of the first attempt, and the next one joins as the answer ends.
+  addReplica();
+  await eventually(() => texts().filter(Boolean)).toEqual([text]);
+  await speaker.say(call, " eu", "ros", ".");
+  speaker.calls.at(-1)!.close();
+  addReplica();
+  await ended;
+  await eventually(texts).toEqual([`${text} euros.`]);
+  return `${text} euros.`;
+}
+
+describe.each(["native", "hosted"] as const)("a %s graph", (engine) => {
+  const names = Object.keys(stockClients).filter((name) => engine === "native" || name !== "useChat");
+  it.each(names.flatMap((name) => faults.map((fault) => [name as keyof typeof stockClients, fault] as const)))(
+    "%s ends with the stored message after %s",
+    async (name, fault) => {
+      const scene = await setUp(engine);
+      const { send, cuts } = hoppingFetch(scene);
+      const text = await playAnswer(scene, fault, await stockClients[name](send));
+      const { values } = await new Client(clientOptions(send)).threads.getState<Wire>(threadId);
+      expect(answersIn(values.messages)).toEqual([text]);
+      expect(cuts()).toBeGreaterThan(6);
+    },
+  );
+});
+
+it.each(faults)("streamText shows only the current response after %s", async (fault) => {
+  const scene = await setUp("native");
+  const updates: TextUpdate[] = [];
+  const read = async () => {
+    for await (const update of scene.replicas[0]!.agent.streamText("Hi", { threadId })) updates.push(update);
+  };
+  const text = await playAnswer(scene, fault, {
+    ended: read(),
+    texts: () => updates.slice(-1).map(({ text }) => text),
+  });
+  expect(updates.map(({ committed }) => committed).join("")).toBe(text);
+});
+
+it("a single-mode stream gets a retract chunk after a hand-off", async () => {
+  const scene = await setUp("native");
+  let text = "";
+  const read = async () => {
+    const chunks: AsyncIterable<Wire> = scene.replicas[0]!.agent.stream("Hi", { threadId, streamMode: "messages" });
+    for await (const [{ type, delta }] of chunks) text = type === "retract" ? "" : text + delta;
+  };
+  await playAnswer(scene, "a lost worker", { ended: read(), texts: () => [text] });
+});
+
+it.each([false, true])("a chat continues while its replica shuts down (reconnecting: %s)", async (reconnects) => {
+  const { speaker, replicas } = await setUp("native");
+  const chat = await TestChat.load((request) => replicas[0]!.handle(request), { reconnects });
+  const sent = chat.sendMessage({ text: "Hi" });
+  await speaker.say(1, "You ");
+  await eventually(() => chat.transcript[1]).toBe("You ");
+  const closed = replicas.shift()!.cluster.close();
+  if (reconnects) await closed;
+  await speaker.say(1, "owe.");
+  await eventually(() => chat.transcript[1]).toBe("You owe.");
+  speaker.calls[0]!.close();
+  await Promise.all([sent, closed]);
+  expect([chat.status, ...chat.transcript]).toEqual(["ready", "Hi", "You owe."]);
+});
