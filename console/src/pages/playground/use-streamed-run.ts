@@ -1,5 +1,6 @@
 import type { JsonValue } from "@bufbuild/protobuf";
 import { useEffect, useState } from "react";
+import { MessageTracker } from "../../../../src/feed/message-tracker.ts";
 import { toChatMessage } from "../../api/chat-messages.ts";
 import { client, isDisconnected } from "../../api/client.ts";
 import { EventKind, fromValue, isObject, type JoinedEvent, type RunResult } from "../../api/messages.ts";
@@ -14,6 +15,7 @@ export interface StreamedRun {
   readonly error?: unknown;
 }
 
+type TextTracker = MessageTracker<{ readonly id: string; readonly text: string }, string, never>;
 type Update = (change: (current: StreamedRun) => StreamedRun) => void;
 
 export const streamOptions = { events: [EventKind.VALUES, EventKind.MESSAGES], mergeTokens: true };
@@ -32,6 +34,11 @@ export function useStreamedRun(runId: string | undefined): StreamedRun {
 
 /** Streams until the run ends, and resumes after the last event if the connection breaks. */
 async function followRun(runId: string, update: Update, signal: AbortSignal): Promise<void> {
+  // Stored messages arrive with the state, so no draft is ever completed.
+  const tracker: TextTracker = new MessageTracker({
+    append: (draft = "", { text }) => draft + text,
+    remainder: () => [],
+  });
   for (let after = ""; !signal.aborted; await new Promise((resolve) => setTimeout(resolve, liveRefreshMs))) {
     try {
       for await (const { frame } of client.join(
@@ -46,9 +53,13 @@ async function followRun(runId: string, update: Update, signal: AbortSignal): Pr
             result,
           }));
         }
-        if (frame.case !== "event") continue;
+        if (frame.case !== "event" && frame.case !== "gap") continue;
         after = frame.value.id || after;
-        update((current) => applyEvent(current, frame.value));
+        const event = frame.value;
+        const data = fromValue(event.data, event.dataJson);
+        trackEvent(tracker, event, data);
+        const draft = [...tracker.drafts.values()].filter(Boolean).join("\n\n");
+        update(({ values }) => ({ values: event.kind === EventKind.VALUES ? data : values, draft }));
       }
     } catch (error) {
       if (!signal.aborted) update((current) => ({ ...current, error }));
@@ -57,12 +68,17 @@ async function followRun(runId: string, update: Update, signal: AbortSignal): Pr
   }
 }
 
-function applyEvent({ values, draft }: StreamedRun, event: JoinedEvent): StreamedRun {
-  const data = fromValue(event.data, event.dataJson);
-  if (event.kind === EventKind.VALUES) return { values: data, draft: "" };
-  if (event.kind === EventKind.RETRACT) return { values, draft: "" };
+function trackEvent(tracker: TextTracker, { kind, attempt, taskId }: JoinedEvent, data: JsonValue): void {
   const chunk = Array.isArray(data) ? data[0] : data;
-  if (!isObject(chunk)) return { values, draft };
-  if (chunk.type === "retract") return { values, draft: "" };
-  return { values, draft: draft + (chunk.type === "text-delta" ? chunk.delta : toChatMessage(chunk, "").text) };
+  if (kind === EventKind.VALUES || kind === EventKind.RETRACT) tracker.endStep();
+  else if (kind === EventKind.GAP) tracker.gap(attempt);
+  else if (isObject(chunk)) {
+    const id = String(chunk.id ?? taskId);
+    if (chunk.type === "retract") tracker.retract(id);
+    else
+      tracker.append(
+        { id, text: chunk.type === "text-delta" ? String(chunk.delta) : toChatMessage(chunk, "").text },
+        attempt,
+      );
+  }
 }
