@@ -1,6 +1,8 @@
 import { useChat } from "@ai-sdk/react";
+import { reconnectingFetch } from "agentmatic/ai-sdk/client";
 import {
   type ChatAddToolApproveResponseFunction,
+  DefaultChatTransport,
   getToolName,
   isToolUIPart,
   lastAssistantMessageIsCompleteWithApprovalResponses,
@@ -9,11 +11,15 @@ import {
 import { useRef } from "react";
 import { createRoot } from "react-dom/client";
 
+// Continues an answer at another replica if the connection breaks.
+const transport = new DefaultChatTransport({ fetch: reconnectingFetch() });
+
 function Chat({ id, history }: { id: string; history: UIMessage[] }) {
   const chat = useChat({
     id,
     messages: history,
     resume: true,
+    transport,
     sendAutomaticallyWhen: lastAssistantMessageIsCompleteWithApprovalResponses,
   });
   const upload = useRef<HTMLInputElement>(null);

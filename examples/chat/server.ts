@@ -14,7 +14,7 @@ export function createApp(agent: Agent, script: string): Hono {
       const visitor = visitorOf(request);
       return visitor !== undefined && { threadId: `${visitor}/${chatId}` };
     },
-    replayFinished: true,
+    sendSubagents: true,
   });
   return new Hono()
     .all("/api/chat/*", (context) => chat(context.req.raw))
