@@ -5,6 +5,7 @@ import { createFetchHandler } from "@connectrpc/connect/protocol";
 import { toConnectError } from "./conversion/errors.ts";
 import { maxMessageBytes } from "./limits/request-field-limits.ts";
 import { limitRequestValues } from "./limits/request-value-count-limit.ts";
+import { withUnaryHeartbeats } from "./unary-heartbeats.ts";
 
 /**
  * The handler returns undefined for other paths. Native gRPC is unavailable because fetch lacks HTTP trailers. If
@@ -25,7 +26,10 @@ export function rpcFetch(
   // Many backends buffer the whole request first, so a bidirectional stream would hang.
   const supported = router.handlers.filter(({ method }) => method.methodKind !== "bidi_streaming");
   const handlers = new Map(
-    supported.map((handler) => [handler.requestPath, createFetchHandler(limitRequestValues(handler))]),
+    supported.map((handler) => [
+      handler.requestPath,
+      createFetchHandler(withUnaryHeartbeats(limitRequestValues(handler))),
+    ]),
   );
   return (request) => handlers.get(new URL(request.url).pathname)?.(request);
 }

@@ -23,6 +23,7 @@ import { toConnectError } from "../../../src/rpc/conversion/errors.ts";
 import { alwaysReady, healthRoutes, type Readiness } from "../../../src/rpc/health-service.ts";
 import { limitRequestValues } from "../../../src/rpc/limits/request-value-count-limit.ts";
 import { reflectionRoutes } from "../../../src/rpc/reflection-service.ts";
+import { withUnaryHeartbeats } from "../../../src/rpc/unary-heartbeats.ts";
 import { identifyPrincipal, type PrincipalSources } from "../auth/caller-authorization.ts";
 import { limitHttpBody, limitRpcBody } from "./body-quota-and-deadline.ts";
 import type { CallLimiter, LimitedCall, RequestListener } from "./call-limiter.ts";
@@ -199,7 +200,10 @@ function createResponder(portHandlers: Handlers, options: HandlerOptions, gzip: 
   reflectionRoutes(router);
   const decompress = (bytes: Uint8Array) => gzip.decompress(bytes, options.readMaxBytes);
   const handlers = new Map(
-    router.handlers.map((handler) => [handler.requestPath, limitRequestValues(handler, decompress)]),
+    router.handlers.map((handler) => [
+      handler.requestPath,
+      withUnaryHeartbeats(limitRequestValues(handler, decompress)),
+    ]),
   );
   const fetch: Fallback = portHandlers.fallback ?? (() => new Response(null, { status: 404 }));
   const fallback = (shutdown: AbortSignal) =>
@@ -217,7 +221,7 @@ function createResponder(portHandlers: Handlers, options: HandlerOptions, gzip: 
       const error = thrown instanceof Error ? thrown.message : String(thrown);
       options.logger.log("debug", "RPC ended without a response", { method: handler.method.name, error });
       // A malformed request, such as one with an invalid host, still needs a response.
-      if (response.headersSent) return;
+      if (response.headersSent) return void response.destroy(new Error("The response was cut short."));
       response.statusCode = 400;
       response.end();
     });
