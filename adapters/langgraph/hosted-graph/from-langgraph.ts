@@ -283,10 +283,10 @@ export class LangGraphGraph {
       else yield* [...interrupts.splice(0), [path, mode, data] as const];
     }
     yield* interrupts;
-    // With other modes as well, the caller does not depend on tokens alone for the answer.
-    if (hasGap && stream.modes?.length === 1 && stream.modes[0] === "messages") {
+    // The chunks of every mode travel as provisional events, and LangGraph's streams have no place for a notice.
+    if (hasGap) {
       const text =
-        "The run has ended and its state is saved, but tokens may be missing. Read the answer with getState().";
+        "The run has ended and its state is saved, but stream chunks may be missing. Read the result with getState().";
       throw new AgentmaticError("DataLoss", text, { details: { reason: "gap" } });
     }
   }

@@ -63,7 +63,14 @@ export async function createRun(
 
   const { events, ...modes } = planStreaming(fields, delivery);
   const ordinal = existing?.lastRunId ? await nextOrdinal(call, existing) : 1;
-  const draft = { assistant, fields, metadata: event.metadata, ordinal, ...modes };
+  const draft = {
+    assistant,
+    fields,
+    metadata: event.metadata,
+    ordinal,
+    isThreadBusy: existing?.status === "busy",
+    ...modes,
+  };
   const request = toSubmitRequest(call, delaySeconds > 0 ? draft : { ...draft, runId });
 
   const labels = { graph_id: assistant.graph_id, assistant_id: assistant.assistant_id };

@@ -23,6 +23,8 @@ export type RunDetails = {
   readonly subgraphs?: boolean;
   /** The run's position on its thread, from 1. */
   readonly ordinal?: number;
+  /** True if the run was enqueued while an earlier one was unfinished. */
+  readonly wasQueued?: boolean;
   /** The checkpoint that a hosted graph continues from without changing it. */
   readonly resumedFrom?: string;
   /** The IDs of the interrupts that the run answers. */

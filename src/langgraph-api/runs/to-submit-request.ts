@@ -27,6 +27,7 @@ export interface RunDraft {
   /** The ID as the client knows it. Absent for a cron. */
   readonly runId?: string;
   readonly ordinal?: number;
+  readonly isThreadBusy?: boolean;
 }
 
 /** The worker reads a hosted graph's options from these context keys, including who the user is. */
@@ -45,6 +46,7 @@ export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
     streamModes,
     subgraphs,
     ordinal,
+    wasQueued: (draft.isThreadBusy && strategy === "enqueue") || undefined,
   });
   const breakpoints = (name: string) => {
     const nodes = fields.strings(name);

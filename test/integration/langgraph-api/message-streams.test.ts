@@ -186,3 +186,20 @@ it.each(["chat", "repeating"])("replays only the answer of an earlier run of %s"
   const replayed = await collect(cluster.replica().client().runs.joinStream(id, live[0].data.run_id));
   expect(tokensOf(replayed)).toEqual(tokensOf(live));
 });
+
+it("replays the end of the run that the current one was queued behind", async () => {
+  const { runs, threads } = api.client();
+  const { thread_id: id } = await threads.create();
+  const hold = Promise.withResolvers<void>();
+  questionGate = hold;
+  const first = await runs.create(id, "repeating", { input });
+  await runs.create(id, "parallel", { input });
+  hold.resolve();
+  await runs.join(id, first.run_id);
+  const events = await collect(
+    await subscribe(cluster.replica(), id),
+    ({ params }) => params.data.delta?.text === "Hello",
+  );
+  gate.resolve();
+  expect(events.filter(isRunEnd).map(({ event_id }) => event_id)).toEqual([`synth:${first.run_id}:end`]);
+});

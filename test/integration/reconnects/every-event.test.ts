@@ -17,7 +17,7 @@ import { chatHandler } from "../../../src/ai-sdk/mod.ts";
 import { Agent, CompiledGraph, createReactAgent, MemorySaver, MemoryStore, type TextUpdate } from "../../../src/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { TestChat } from "../../unit/ai-sdk/test-chat.ts";
-import type { Wire } from "../langgraph-api/test-cluster.ts";
+import { collect, type Wire } from "../langgraph-api/test-cluster.ts";
 import { answersIn, clientOptions, graphName, type OpenChat, stockClients, threadId } from "./stock-clients.ts";
 
 type Fault = "no fault" | "a model retry" | "a lost worker";
@@ -231,4 +231,25 @@ it.each([false, true])("a chat continues while its replica shuts down (reconnect
   speaker.calls[0]!.close();
   await Promise.all([sent, closed]);
   expect([chat.status, ...chat.transcript]).toEqual(["ready", "Hi", "You owe."]);
+});
+
+it("a hosted stream with several modes fails if its chunks are no longer available", async () => {
+  const graph = new StateGraph(MessagesAnnotation)
+    .addNode("answer", () => ({}))
+    .addEdge(START, "answer")
+    .compile();
+  const store = new MemoryStore();
+  const { address, kill } = await startWorker([fromLangGraph(graph, { name: graphName })], store);
+  await using cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [address] });
+  const hosted = fromLangGraph(graph, { name: graphName, cluster, checkpointer: new MemorySaver({ store }) });
+  const config: Wire = {
+    configurable: { thread_id: threadId },
+    runId: crypto.randomUUID(),
+    streamMode: ["messages", "updates"],
+  };
+  const read = async () => await collect(await hosted.stream({ messages: [] }, config));
+  const live = await read();
+  expect(await read()).toEqual(live);
+  kill();
+  await expect(read()).rejects.toMatchObject({ code: "DataLoss", details: { reason: "gap" } });
 });

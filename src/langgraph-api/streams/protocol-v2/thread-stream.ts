@@ -46,9 +46,7 @@ export async function* streamThreadV2(
   let ordinal = 0;
   let isReplay = true;
   for await (const runs of batches) {
-    // The SDK would mistake an earlier run's end for that of the run it has just started.
-    const first =
-      isReplay && subscription.since === undefined ? runs.findIndex(({ status }) => !isTerminal(status)) : 0;
+    const first = isReplay && subscription.since === undefined ? firstToReplay(runs) : 0;
     const unsent: ServerSentEvent[] = [];
     for (const [index, run] of runs.entries()) {
       ordinal = Math.max(ordinal + 1, detailsOf(run).ordinal ?? 0);
@@ -67,6 +65,16 @@ export async function* streamThreadV2(
     if (unsent.length > 0) yield unsent;
     isReplay = false;
   }
+}
+
+/**
+ * The SDK would mistake an earlier run's end for that of the run it has just started, so a busy thread's finished runs are
+ * left out. Those that the current run was queued behind are not, because a reconnecting client may still await their end.
+ */
+function firstToReplay(runs: readonly FoundRun[]): number {
+  let first = runs.findIndex(({ status }) => !isTerminal(status));
+  while (first > 0 && detailsOf(runs[first]!).wasQueued) first--;
+  return first;
 }
 
 async function* encodeRun(
