@@ -4,9 +4,9 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { deleteUnusedThreadDocuments, finishThreadDeletions } from "../../records/delete-thread.ts";
 import { deleteOrphanedDocuments, findThreadsWithPendingWork } from "../../records/expire-documents.ts";
-import { stateThreadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import { awaitsResume, awaitsTimer, loadThreadRuns } from "./cleanup-eligibility.ts";
+import { expireOwnerOfCompanion, refreshCompanions } from "./companion-expiry.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
 import { fitRefreshInterval, withoutRefresh } from "./ttl-refreshing-saver.ts";
 
@@ -44,11 +44,7 @@ export class ThreadExpiry extends PeriodicSweep {
     const nowMs = this.ports.clock.wallMs();
     const beforeMs = nowMs - this.ttlMs;
     await releaseIdleClaims(this.#saver, Math.min(beforeMs, nowMs - defaultReleaseAfterMs));
-    for await (const run of eachRun(this.#saver, { statuses: ["queued", "running"], limit: maxRunsPerQuery })) {
-      // The store keeps a busy thread, but its companion looks idle while the run waits.
-      const companion = run.active && stateThreadOf(run.spec.threadId);
-      if (companion) await this.#saver.touch(companion, nowMs);
-    }
+    await refreshCompanions(this.#saver, beforeMs, nowMs);
     await this.#keepInterruptedThreads(beforeMs, nowMs);
     const pendingThreads = await findThreadsWithPendingWork(this.#saver);
     for (const threadId of pendingThreads) await touchThread(this.#saver, threadId, nowMs);
@@ -57,6 +53,7 @@ export class ThreadExpiry extends PeriodicSweep {
     for (let batch = 0; batch < maxBatches; batch++) {
       const threadIds = await this.#saver.expire({ beforeMs, limit: batchSize });
       await Promise.all(threadIds.map((threadId) => deleteUnusedThreadDocuments(this.#saver, threadId, beforeMs)));
+      await Promise.all(threadIds.map((id) => expireOwnerOfCompanion(this.#saver, id, beforeMs, this.ports)));
       deleted += threadIds.length;
       if (threadIds.length < batchSize) break;
     }

@@ -5,7 +5,8 @@ import { expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import { MemorySaver, systemPorts } from "../../../src/mod.ts";
-import { erase, RunExpiry, type Whose } from "../../../src/savers/mod.ts";
+import { erase, RunExpiry, ThreadExpiry, type Whose } from "../../../src/savers/mod.ts";
+import { portsAt, seedRun } from "../../support/data-api.ts";
 
 const builder = new StateGraph(Annotation.Root({ text: Annotation<string> }))
   .addNode("shout", ({ text }) => ({ text: text.toUpperCase() }))
@@ -74,4 +75,28 @@ it("clears a hosted graph's node cache", async () => {
   expect(await run("second")).toEqual({ text: "call 1" });
   await erase(saver, { user: "mia" });
   expect(await run("third")).toEqual({ text: "call 2" });
+});
+
+it.each([
+  ["stay after a run that was cancelled before its first step", true, ["lg/t", "t"]],
+  ["go if the cutoff falls between their last writes", false, []],
+])("a hosted thread and its companion both %s", async (_, hasCancelledRun, remaining) => {
+  const saver = new MemorySaver();
+  const commit = saver.commit.bind(saver);
+  const copiedAtMs = Date.now() + 3_600_000;
+  saver.commit = (batch) =>
+    commit(
+      batch.map((entry) =>
+        entry.fence.threadId === "t" && entry.checkpoint
+          ? { ...entry, checkpoint: { ...entry.checkpoint, atMs: copiedAtMs } }
+          : entry,
+      ),
+    );
+  await fromLangGraph(builder.compile(), { name: "shout", checkpointer: saver }).invoke(
+    { text: "hi" },
+    { threadId: "t" },
+  );
+  if (hasCancelledRun) await seedRun(saver, { runId: "late", threadId: "t", atMs: copiedAtMs, status: "cancelled" });
+  await new ThreadExpiry(saver, { ttlMs: 1_000, ports: portsAt(() => copiedAtMs + 1_000) }).sweep();
+  expect(await saver.threads({ limit: 10 })).toEqual(remaining);
 });
