@@ -73,6 +73,8 @@ export const rawStores: Readonly<Record<string, (cleanup: AsyncDisposableStack) 
     const { url } = cleanup.use(await startRedis());
     const client = await createClient({ url }).connect();
     cleanup.defer(() => client.destroy());
+    // Keeps strings searchable in a dump.
+    await client.configSet("rdbcompression", "no");
     const binary = client.withTypeMapping({ [RESP_TYPES.BLOB_STRING]: Buffer });
     return {
       open: (api) => new api.RedisSaver({ url, region }),
