@@ -138,7 +138,7 @@ test("only codes and statuses cross the border, not messages, interrupts or othe
   expect(await runs.wait("eu::ask")).toMatchObject({ run: { status: "interrupted" }, interrupts: [] });
   await collect(runs.join("eu::bad"));
   await collect(runs.join("eu::ask", { events: ["values", "updates", "custom", "tasks", "checkpoints"] }));
-  expect(await runs.cancel("eu::ask")).toMatchObject({ status: "interrupted" });
+  expect(await runs.cancel("eu::ask")).toMatchObject({ status: "cancelled" });
   expect((await runs.retry("eu::bad")).runId).toBe("eu::bad~retry");
   const rejected: (() => Promise<unknown>)[] = [
     () => runs.getState({ threadId }),
