@@ -53,7 +53,7 @@ export function addServeFlags(command: Command): Command {
     .option("--attested", "trust a worker's region only if its certificate or a token from --jwt-issuer attests it")
     .addOption(new Option("--load-balancing <strategy>", balancing).choices(loadBalancings))
     .addOption(integerOption("--takeover-ms <ms>", takeover, maxMs))
-    .addOption(integerOption("--max-connections <n>", "maximum open connections (default: 1000)", maxConnections))
+    .addOption(integerOption("--max-connections <n>", "maximum open connections (default: 5000)", maxConnections))
     .addOption(integerOption("--max-client-connections <n>", perClient, maxConnections))
     .addOption(integerOption("--drain-ms <ms>", "time for local workers to drain (default: 25000)", maxMs, 0))
     .addOption(durationOption("--thread-ttl <time>", "have local workers delete threads unused for this long"))

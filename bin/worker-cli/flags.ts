@@ -188,7 +188,7 @@ export function createWorkerCommand(version: string): Command {
     .addOption(
       integerOption(
         "--max-connections <n>",
-        "maximum open connections (default: 1000, or twice the per-client limit)",
+        "maximum open connections (default: 5000, or twice the per-client limit)",
         maxConnections,
       ),
     )

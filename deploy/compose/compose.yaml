@@ -54,7 +54,7 @@ services:
     <<: *service
     entrypoint: [agentmatic, serve]
     # Behind a published port or a proxy, all connections come from one address.
-    command: ["--listen=0.0.0.0:9095", "--metrics=0.0.0.0:9091", "--dns=worker:9090", "--max-client-connections=1000"]
+    command: ["--listen=0.0.0.0:9095", "--metrics=0.0.0.0:9091", "--dns=worker:9090"]
     environment:
       <<: *environment
       AGENTMATIC_TOKEN: ${WORKER_TOKEN:?set it in .env}

@@ -32,7 +32,7 @@ import { createRequestListener, type HandlerOptions } from "./request-listener.t
 
 /** Resource limits for a port. The defaults are well above what coordinators and browsers need. */
 export interface PortLimits {
-  /** Maximum open connections. Further ones are closed immediately. Default: 1,000, or twice `clientConnectionsMax` if more. */
+  /** Maximum open connections. Further ones are closed immediately. Default: 5,000, or twice `clientConnectionsMax` if more. */
   readonly connectionsMax?: number | undefined;
   /** Maximum open connections from one address, such as a reverse proxy. Default: `callerShare` of `connectionsMax`. */
   readonly clientConnectionsMax?: number | undefined;
@@ -83,7 +83,8 @@ export interface RpcListener extends Listener {
 }
 
 export const defaultMaxMessageBytes: number = maxMessageBytes;
-const defaultMaxConnections = 1000;
+/** A browser tab holds two or three streams, and a proxy gets half of the connections. */
+const defaultMaxConnections = 5000;
 const defaultMaxStreams = 1000;
 export const defaultFirstBytesMs = 10_000;
 const defaultKeepaliveMs = 30_000;
