@@ -55,7 +55,10 @@ export async function loadApiOptions(
   { path, config }: ServedProject,
   importFile: ModuleLoader = importModule,
 ): Promise<LangGraphFetchOptions> {
-  if (!config) return { graphs: collectGraphs(await importGraphs(path, importFile), path) };
+  const stoppedText = environment().AGENTMATIC_STOPPED_TEXT || undefined;
+  checkOneOf("AGENTMATIC_STOPPED_TEXT", stoppedText, ["keep", "discard"]);
+  const keepStoppedText = stoppedText !== "discard";
+  if (!config) return { graphs: collectGraphs(await importGraphs(path, importFile), path), keepStoppedText };
   const memoryScope = environment().AGENTMATIC_MEMORY_SCOPE || undefined;
   checkOneOf("AGENTMATIC_MEMORY_SCOPE", memoryScope, ["tenant", "user"]);
   const load = createProjectLoader(config, importFile);
@@ -63,6 +66,7 @@ export async function loadApiOptions(
   return {
     graphs: await hostGraphs(config, load),
     disable: disabledRoutes,
+    keepStoppedText,
     ...(memoryScope && { memoryScope: memoryScope as LangGraphFetchOptions["memoryScope"] }),
     ...(cors && { cors }),
     ...(auth && { auth: (await loadExport(auth, load)) as LangGraphFetchOptions["auth"] }),

@@ -18,6 +18,8 @@ export type AgentMessage = Exclude<LanguageModelV4Message, { role: "system" }> &
   readonly id?: string;
   /** Set on a model response that did not end normally, such as at the token limit or by a content filter. */
   readonly finishReason?: FinishReason;
+  /** Set on the text that a model had streamed when its run was cancelled. */
+  readonly stopped?: true;
   /** Set on a model response if the agent changed what it leaves out of prompts. The latest value applies. */
   readonly promptEdits?: PromptEdits;
   /** Tools that this response calls although `activeTools` excluded them. Those calls get an error result. */

@@ -4,12 +4,12 @@ import { toErrorResponse } from "../http/error-response.ts";
 import { type HttpGuardOptions, withHttpGuard } from "../http/http-guard.ts";
 import { checkId } from "../run/ids.ts";
 import { checkCount, isObject, isPlainObject } from "../run/request/field-validators.ts";
-import { type ChatAction, type ChatRequest, readChatClient, readChatRequest } from "./chat-request.ts";
+import type { ConversationSettings } from "../run/request/run-settings.ts";
+import { type ChatAction, type ChatRequest, readChatClient, readChatRequest, readHistoryPage } from "./chat-request.ts";
 import { ChatService } from "./chat-service.ts";
 import { type ChatAgent, type ChatConfig, ChatThread, configNames, graphOf } from "./chat-thread.ts";
 import { readApprovals } from "./parse-chat-submission.ts";
 import type { Visibility } from "./ui-parts.ts";
-import type { ChatClient } from "./ui-stream/assistant-answer-stream.ts";
 
 /** What a client asks to do, for the application to allow or deny. */
 export interface ChatAccess {
@@ -43,6 +43,13 @@ export interface ChatHandlerOptions extends HttpGuardOptions, Visibility {
    * server, and `resumeStream()` or a reload shows it. Default: 5 seconds.
    */
   readonly maxWaitMs?: number;
+  /** Whether the text of a stopped answer stays in the conversation, for the page and the model. Default: true. */
+  readonly keepStoppedText?: boolean;
+  /**
+   * Whether a message that is sent during an answer reaches the agent before its next model call, instead of cancelling the
+   * answer. If there is no further call, it becomes the next turn. Default: false.
+   */
+  readonly steering?: boolean;
   /** The maximum size of a request body, including uploads. Default: 16 MiB. */
   readonly bodyMaxBytes?: number;
   /**
@@ -57,6 +64,8 @@ const optionNames: OptionNames<ChatHandlerOptions> = {
   authorize: true,
   replayFinished: true,
   maxWaitMs: true,
+  keepStoppedText: true,
+  steering: true,
   bodyMaxBytes: true,
   onError: true,
   origins: true,
@@ -75,7 +84,7 @@ const defaultMaxBodyBytes = 16 * 1024 * 1024;
  * on a cluster. The handler serves these routes under any path:
  *
  * - `POST {api}` sends, edits or regenerates a message, or answers approvals.
- * - `GET {api}/{id}/messages` returns the history as UI messages.
+ * - `GET {api}/{id}/messages` returns the history as UI messages, or a page of it with `?limit=N&before=ID`.
  * - `GET {api}/{id}/stream` replays and follows the answer in progress.
  * - `POST {api}/{id}/stop` cancels it.
  *
@@ -100,6 +109,7 @@ export function chatHandler(agent: ChatAgent, options: ChatHandlerOptions): Fetc
   const graph = graphOf(agent);
   const { maxWaitMs = defaultMaxWaitMs } = options;
   checkCount("maxWaitMs", maxWaitMs, 0, longestMaxWaitMs);
+  const settings = readConversationSettings(options);
   const chats = new ChatService({ ...options, maxWaitMs });
   return withHttpGuard({ origins, hosts }, async (request) => {
     try {
@@ -107,14 +117,22 @@ export function chatHandler(agent: ChatAgent, options: ChatHandlerOptions): Fetc
       const config = requireAccess(
         await authorize({ request, ...chatRequest, approvals: readApprovals(chatRequest.body) }),
       );
-      return await ChatThread.open(graph, config.threadId ?? chatRequest.chatId, config)
-        .then((thread) => respond(chats, thread, chatRequest, readChatClient(request)))
+      return await ChatThread.open(graph, config.threadId ?? chatRequest.chatId, config, settings)
+        .then((thread) => respond(chats, thread, chatRequest, request))
         .catch((thrown: unknown) => toErrorResponse(maskServerError(thrown, onError)));
     } catch (thrown) {
       if (!AgentmaticError.is(thrown)) onError(thrown);
       return toErrorResponse(thrown);
     }
   });
+}
+
+function readConversationSettings(options: ChatHandlerOptions): ConversationSettings {
+  const { keepStoppedText = true, steering = false, sendSubagents } = options;
+  for (const [name, value] of Object.entries({ keepStoppedText, steering }))
+    if (typeof value !== "boolean") throw invalid(name, "must be true or false");
+  // Text that the page never got must not appear in its history.
+  return { ...(keepStoppedText && { keepStoppedText: sendSubagents ? "all" : "root" }), ...(steering && { steering }) };
 }
 
 function requireAccess(authorization: Authorization): ChatConfig {
@@ -140,14 +158,15 @@ async function respond(
   chats: ChatService,
   thread: ChatThread,
   { action, body }: ChatRequest,
-  client: ChatClient,
+  request: Request,
 ): Promise<Response> {
+  const client = readChatClient(request);
   const headers = { "cache-control": "no-store" };
   switch (action) {
     case "send":
       return await chats.send(thread, body, client);
     case "messages":
-      return Response.json(await chats.history(thread), { headers });
+      return Response.json(await chats.history(thread, readHistoryPage(request)), { headers });
     case "stream":
       return (await chats.resume(thread, client)) ?? new Response(null, { status: 204, headers });
     case "stop":

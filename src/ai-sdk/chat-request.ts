@@ -36,6 +36,20 @@ export function readChatClient({ headers, method }: Request): ChatClient {
   return { reconnects, cursor: lastEventId ? readAnswerCursor(lastEventId) : undefined };
 }
 
+/** The last `limit` UI messages that precede the message `before`. By default, all of them. */
+export interface HistoryPage {
+  readonly limit: number;
+  readonly before: string | undefined;
+}
+
+/** Throws `InvalidArgument`. */
+export function readHistoryPage({ url }: Request): HistoryPage {
+  const query = new URL(url).searchParams;
+  const limit = query.get("limit");
+  if (limit !== null && !/^[1-9]\d*$/.test(limit)) throw invalid("limit", "must be a whole number above 0");
+  return { limit: Number(limit ?? Number.POSITIVE_INFINITY), before: query.get("before") || undefined };
+}
+
 /** Slashes are excluded, so that an application can safely prefix the ID with its owner. */
 function parseChatId(id: unknown): string {
   if (typeof id === "string" && /^[\w.:@-]{1,128}$/.test(id)) return id;

@@ -3,6 +3,7 @@ import { AgentmaticError, invalid } from "../errors.ts";
 import { removeMessage } from "../graph/state/messages-channel.ts";
 import type { RunHandle } from "../run/runner-interface.ts";
 import { AnswerErrorReporter } from "./answer-error-reporter.ts";
+import type { HistoryPage } from "./chat-request.ts";
 import type { ChatThread } from "./chat-thread.ts";
 import {
   answerTo,
@@ -10,7 +11,13 @@ import {
   parseChatSubmission,
   type ResumeSubmission,
 } from "./parse-chat-submission.ts";
-import { type ChatConversation, lastTurn } from "./split-chat-turns.ts";
+import {
+  type ChatConversation,
+  currentTurn,
+  lastTurn,
+  undeliveredQuestion,
+  unfinishedRunId,
+} from "./split-chat-turns.ts";
 import { toUIMessages, type UIMessage } from "./ui-messages.ts";
 import { approvalOf, type MessagePart, type Visibility } from "./ui-parts.ts";
 import { type AnswerOptions, AssistantAnswerStream, type ChatClient } from "./ui-stream/assistant-answer-stream.ts";
@@ -19,10 +26,12 @@ interface ChatServiceOptions extends Visibility {
   readonly onError?: (error: unknown) => unknown;
   readonly maxWaitMs: number;
   readonly replayFinished?: boolean;
+  readonly steering?: boolean;
 }
 
 /** A page that reconnects has asked to wait, and no `sendMessage` is pending on the response. */
 const minResumeWaitMs = 60_000;
+const maxUndeliveredMessages = 20;
 
 /** Carries out authorized chat requests. */
 export class ChatService {
@@ -34,11 +43,15 @@ export class ChatService {
     this.#errors = new AnswerErrorReporter(options.onError);
   }
 
-  async history(thread: ChatThread): Promise<readonly UIMessage[]> {
+  async history(thread: ChatThread, { limit, before }: HistoryPage): Promise<readonly UIMessage[]> {
     const conversation = await thread.load();
     // The history must stay readable while the store rejects writes.
-    if (unfinishedRunId(conversation)) await thread.loadMarker.set().catch(this.#options.onError ?? console.error);
-    return toUIMessages(conversation, this.#options);
+    if (!before && isBusy(conversation)) await thread.loadMarker.set().catch(this.#options.onError ?? console.error);
+    const messages = toUIMessages(conversation, this.#options);
+    const end = before === undefined ? messages.length : messages.findIndex(({ id }) => id === before);
+    if (end < 0)
+      throw invalid("before", "is not a message of this chat; it may have been edited away, so reload the chat");
+    return messages.slice(Math.max(0, end - limit), end);
   }
 
   async send(thread: ChatThread, body: Readonly<Record<string, unknown>>, client: ChatClient): Promise<Response> {
@@ -50,16 +63,17 @@ export class ChatService {
 
   /** Returns undefined if there is nothing to resume. */
   async resume(thread: ChatThread, client: ChatClient): Promise<Response | undefined> {
-    const conversation = await thread.load();
-    const { answerId, replies } = lastTurn(conversation);
     const { cursor } = client;
+    const mayBeMissed = this.#options.replayFinished || (await thread.loadMarker.isSet());
+    if (!cursor && !mayBeMissed && (await thread.isIdle())) return undefined;
+    const conversation = await thread.load();
+    const { answerId, replies } = currentTurn(conversation);
     // Another tab has sent the next message, so this client's answer has ended.
-    if (cursor && cursor.answerId !== answerId)
+    if (cursor && cursor.answerId !== answerId && !undeliveredQuestion(conversation, cursor.answerId))
       return this.#respond(thread, { ...conversation, interrupts: [] }, { ...client, runId: undefined });
     // An answer that ended while its client was reconnecting may have failed, which only its run shows.
     const runId = unfinishedRunId(conversation) ?? (cursor && (await thread.findFailedRunId()));
-    const mayBeMissed = async () => this.#options.replayFinished || (await thread.loadMarker.isSet());
-    if (!runId && !cursor && !(replies.length > 0 && (await mayBeMissed()))) return undefined;
+    if (!runId && !cursor && !conversation.undelivered && !(replies.length > 0 && mayBeMissed)) return undefined;
     const maxWaitMs = Math.max(cursor ? 0 : minResumeWaitMs, this.#options.maxWaitMs);
     return this.#respond(thread, conversation, { ...client, runId, maxWaitMs });
   }
@@ -74,11 +88,13 @@ export class ChatService {
       const { question, replies } = lastTurn(conversation);
       if (question !== stored)
         throw new AgentmaticError("AlreadyExists", "This message was already sent. Reload the chat.");
-      if (conversation.runId || replies.length > 0)
+      if (conversation.runId || conversation.undelivered || replies.length > 0)
         return this.#respond(thread, conversation, { ...client, runId: unfinishedRunId(conversation) });
     }
+    if (this.#options.steering && kind === "send" && conversation.interrupts.length === 0)
+      return await this.#steer(thread, conversation, message, client);
     // `useChat` only disconnects on stop(), so the previous answer may still be running.
-    if (unfinishedRunId(conversation)) {
+    if (isBusy(conversation)) {
       await thread.stop();
       conversation = await thread.load();
     }
@@ -90,6 +106,22 @@ export class ChatService {
     // Uncommitted results are added first, because only messages in the state can be removed.
     const run = await thread.send([...uncommitted, question, ...removals]);
     return this.#follow(thread, { messages: [...kept, question], uncommitted: [], interrupts: [] }, run, client);
+  }
+
+  /** An idle chat takes this path too, so that two simultaneous messages cannot cancel each other. */
+  async #steer(
+    thread: ChatThread,
+    { messages, undelivered = 0 }: ChatConversation,
+    message: MessageSubmission["message"],
+    client: ChatClient,
+  ): Promise<Response> {
+    if (undelivered >= maxUndeliveredMessages) {
+      const text = `${undelivered} messages are already waiting for the agent. Wait for its answer, or stop it.`;
+      throw new AgentmaticError("ResourceExhausted", text);
+    }
+    const run = await thread.send([message], "hold");
+    const conversation = { messages: [...messages, message], uncommitted: [], interrupts: [], undelivered: 1 };
+    return this.#follow(thread, conversation, run, { ...client, isNewRun: false, queuedRunId: run.runId });
   }
 
   async #answerInterrupts(thread: ChatThread, submission: ResumeSubmission, client: ChatClient): Promise<Response> {
@@ -116,7 +148,7 @@ export class ChatService {
   ): Response {
     // A failure is reported even if the client has left.
     end.then((ended) => this.#errors.reportFailure(ended)).catch(() => undefined);
-    return this.#respond(thread, conversation, { ...options, runId, isNewRun: true });
+    return this.#respond(thread, conversation, { isNewRun: true, ...options, runId });
   }
 
   #respond(
@@ -132,9 +164,8 @@ export class ChatService {
   }
 }
 
-/** Returns the run of an answer that will continue without this client. */
-function unfinishedRunId({ runId, pausedRunId, interrupts }: ChatConversation): string | undefined {
-  return runId ?? (interrupts.length === 0 ? pausedRunId : undefined);
+function isBusy(conversation: ChatConversation): boolean {
+  return Boolean(unfinishedRunId(conversation) || conversation.undelivered);
 }
 
 /** Whether an approval request belongs to a call that the conversation does not have. */

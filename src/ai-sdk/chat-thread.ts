@@ -3,6 +3,7 @@ import type { CompiledGraph, OpenThread } from "../api/compiled-graph.ts";
 import type { InvokeConfig } from "../api/invoke-config.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import { needsAnswer, type OpenInterrupt } from "../checkpoint/decode-stored-interrupts.ts";
+import { isAnswered, listHeldRuns, steeringMessageOf } from "../engine/conversation/steering-runs.ts";
 import { isStaffApproval } from "../engine/interrupts/tool-approval-positions.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { FeedRegistry } from "../feed/feed-registry.ts";
@@ -11,12 +12,13 @@ import { isRemoval, messagesReducer, type RemoveMessage } from "../graph/state/m
 import type { EventKind, RunEvent } from "../run/events/run-event.ts";
 import { graphRefOf } from "../run/graph-version.ts";
 import { ownerOf } from "../run/owner.ts";
-import type { RunRecord } from "../run/run-record.ts";
+import type { ConversationSettings } from "../run/request/run-settings.ts";
+import { isTerminal, type RunRecord } from "../run/run-record.ts";
 import type { RunHandle, Runner } from "../run/runner-interface.ts";
 import { liveRuns } from "../run/store/run-store-interface.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { closesQuestions } from "../waits/chain/answer-binding.ts";
-import { readCurrentRun } from "../waits/chain/read-chain.ts";
+import { currentRunOf, readCurrentRun, readThreadRuns } from "../waits/chain/read-chain.ts";
 import { buildWakeRequest } from "../waits/wake-run-request.ts";
 import { ChatLoadMarker } from "./chat-load-marker.ts";
 import { type AfterWait, followChatWait } from "./follow-chat-wait.ts";
@@ -72,23 +74,31 @@ export class ChatThread {
   readonly #graph: CompiledGraph;
   readonly #config: ChatConfig & { readonly threadId: string };
   readonly #thread: OpenThread;
+  readonly #settings: ConversationSettings;
   readonly isStaff: boolean;
   readonly #runner: Required<Runner>;
   readonly #feeds: FeedRegistry;
 
   /** Throws `ResidencyViolation` if this process may not read the thread. */
-  static async open(graph: CompiledGraph, threadId: string, config: ChatConfig): Promise<ChatThread> {
+  static async open(
+    graph: CompiledGraph,
+    threadId: string,
+    config: ChatConfig,
+    settings: ConversationSettings,
+  ): Promise<ChatThread> {
     const thread = await graph.openThread(threadId);
     if (!thread.runner.join || !thread.runner.cancel)
       throw new AgentmaticError("Unsupported", "Chats need a cluster whose runner implements join() and cancel().");
-    return new ChatThread(graph, { ...config, threadId }, thread);
+    return new ChatThread(graph, { ...config, threadId }, thread, settings);
   }
 
   private constructor(
     graph: CompiledGraph,
     { staff, ...config }: ChatConfig & { threadId: string },
     thread: OpenThread,
+    settings: ConversationSettings,
   ) {
+    this.#settings = settings;
     this.#graph = graph;
     this.#config = config;
     this.isStaff = staff === true;
@@ -104,12 +114,42 @@ export class ChatThread {
   async load(): Promise<ChatConversation> {
     // Runs are read first. In the other order, a run that ends in between would leave no trace of its answer.
     const runs = await this.#unfinishedRuns();
+    if (this.#settings.steering) return await this.#loadSteered(runs);
     const stored = await this.loadCheckpoint();
-    if (runs.length === 0) return await this.#withPausedRun(stored);
-    const unapplied = runs.slice(runs.findIndex(({ spec }) => spec.runId === stored.writerId) + 1);
-    const inputs = unapplied.filter(({ spec }) => spec.kind === "input").map(({ spec }) => decodeValue(spec.input));
-    const messages = inputs.reduce<readonly AgentMessage[]>(previewInput, stored.messages);
-    return { ...stored, messages, interrupts: [], waits: [], runId: runs.at(-1)!.spec.runId };
+    return runs.length === 0 ? await this.#withPausedRun(stored) : withUnfinishedRuns(stored, runs);
+  }
+
+  async #loadSteered(live: readonly RunRecord[]): Promise<ChatConversation> {
+    const held = await this.#heldRuns();
+    const stored = await this.loadCheckpoint();
+    const queued = [...held, ...live].flatMap((run) => {
+      const message = run.spec.runId !== stored.writerId && (steeringMessageOf(run.spec) as AgentMessage | undefined);
+      return message ? [{ run, message }] : [];
+    });
+    const queuedRuns = queued.map(({ run }) => run);
+    const open = queued.filter(({ message }) => !isAnswered(message, stored.messages));
+    const ahead = live.filter((run) => !queuedRuns.includes(run));
+    const next = open.find(({ run }) => !held.includes(run) && (held.length === 0 || run.spec.chain));
+    let base = ahead.length > 0 ? withUnfinishedRuns(stored, ahead) : await this.#withPausedRun(stored, queuedRuns);
+    if (next && !base.runId && !base.waits?.some(({ wait }) => wait)) base = withUnfinishedRuns(stored, [next.run]);
+    const messages = messagesReducer(
+      base.messages,
+      open.map(({ message }) => message),
+    );
+    return { ...base, messages, undelivered: messages.length - base.messages.length };
+  }
+
+  /** Whether no answer is running or paused. It reads no checkpoint. */
+  async isIdle(): Promise<boolean> {
+    const { saver } = this.#thread;
+    const { threadId } = this.#config;
+    if ((await this.#unfinishedRuns()).length > 0) return false;
+    const writerId = (await saver.head(threadId))?.runId;
+    if (!writerId) return true;
+    const writer = await saver.getRun(writerId);
+    if (writer?.state.status === "succeeded" && writer.spec.kind !== "update") return true;
+    const status = (await readCurrentRun(saver, threadId))?.state.status ?? "succeeded";
+    return isTerminal(status) && status !== "interrupted";
   }
 
   /** Reads a checkpoint, by default the latest. `writerId` is the run that wrote it. */
@@ -125,19 +165,27 @@ export class ChatThread {
     return { messages, uncommitted, interrupts: state.interrupts.filter(mayAnswer), waits, writerId: state.runId };
   }
 
-  async send(messages: readonly (AgentMessage | RemoveMessage)[]): Promise<RunHandle> {
-    const config = { ...this.#config, whenBusy: "interrupt" } as const;
-    return this.#record(await this.#graph.start({ messages } as never, config, eventKinds, delivery));
+  async send(
+    messages: readonly (AgentMessage | RemoveMessage)[],
+    whenBusy: "interrupt" | "hold" = "interrupt",
+  ): Promise<RunHandle> {
+    const config = { ...this.#config, whenBusy };
+    return this.#record(await this.#graph.start({ messages } as never, config, eventKinds, delivery, this.#settings));
   }
 
   /** `resume` holds the answers by interrupt ID. With `subgraphs`, the run also streams the results of nested agents. */
   async resume(resume: Readonly<Record<string, unknown>>, subgraphs: boolean): Promise<RunHandle> {
+    // The runs of delivered messages hold the thread for a moment after a pause.
+    if (this.#settings.steering)
+      await this.#waitForRuns((await this.#unfinishedRuns()).filter(({ spec }) => steeringMessageOf(spec)));
     const { threadId, residency } = this.#config;
     const config = this.isStaff
       ? { threadId, ...ownerOf(this.#config), ...(residency && { residency }) }
       : this.#config;
     const options = { ...config, whenBusy: "reject", ...(subgraphs && { subgraphs }) } as const;
-    return this.#record(await this.#graph.start(new Command({ resume }), options, eventKinds, delivery));
+    return this.#record(
+      await this.#graph.start(new Command({ resume }), options, eventKinds, delivery, this.#settings),
+    );
   }
 
   /** Yields a run's converted events from its start, and returns its end, or undefined if `signal` aborts. */
@@ -189,6 +237,7 @@ export class ChatThread {
 
   /** Cancels the answer, whether it is running or paused. */
   async stop(): Promise<void> {
+    if (this.#settings.steering) for (const run of await this.#heldRuns()) await this.#thread.waits.chain.cancel(run);
     await this.#cancelRuns();
     const { pausedRunId, runId = pausedRunId } = await this.load();
     const run = runId && (await this.#thread.saver.getRun(runId));
@@ -198,9 +247,14 @@ export class ChatThread {
   }
 
   /** A checkpoint keeps its interrupts after the work was cancelled, so only the runs show whether they are still open. */
-  async #withPausedRun(stored: ChatConversation): Promise<ChatConversation> {
+  async #withPausedRun(stored: ChatConversation, queued: readonly RunRecord[] = []): Promise<ChatConversation> {
     if (stored.interrupts.length === 0 && !stored.waits?.length) return stored;
-    const current = await readCurrentRun(this.#thread.saver, this.#config.threadId);
+    const [{ saver }, { threadId }] = [this.#thread, this.#config];
+    const isAhead = ({ ticket }: RunRecord) => !queued.some((run) => run.ticket === ticket);
+    const current =
+      queued.length > 0
+        ? currentRunOf((await readThreadRuns(saver, threadId)).filter(isAhead))
+        : await readCurrentRun(saver, threadId);
     if (!current) return stored;
     if (closesQuestions(current)) return { ...stored, interrupts: [], waits: [] };
     return current.state.outcome?.error ? { ...stored, waits: [] } : { ...stored, pausedRunId: current.spec.runId };
@@ -208,9 +262,17 @@ export class ChatThread {
 
   /** Cancels the unfinished runs and waits until they have ended. */
   async #cancelRuns(): Promise<void> {
-    const runIds = (await this.#unfinishedRuns()).map(({ spec }) => spec.runId);
-    for (const runId of runIds.toReversed()) await this.#runner.cancel(runId);
-    for (const runId of runIds) await (await this.#runner.join(runId, [], undefined, delivery)).end;
+    const runs = await this.#unfinishedRuns();
+    for (const { spec } of runs.toReversed()) await this.#runner.cancel(spec.runId);
+    await this.#waitForRuns(runs);
+  }
+
+  async #waitForRuns(runs: readonly RunRecord[]): Promise<void> {
+    for (const { spec } of runs) await (await this.#runner.join(spec.runId, [], undefined, delivery)).end;
+  }
+
+  #heldRuns(): Promise<readonly RunRecord[]> {
+    return listHeldRuns(this.#thread.saver, this.#config.threadId, this.#thread.ports.ids);
   }
 
   async #unfinishedRuns(): Promise<readonly RunRecord[]> {
@@ -220,6 +282,16 @@ export class ChatThread {
     }
     return runs.sort((a, b) => a.ticket - b.ticket);
   }
+}
+
+function withUnfinishedRuns(
+  stored: ChatConversation & { readonly writerId?: string },
+  runs: readonly RunRecord[],
+): ChatConversation {
+  const unapplied = runs.slice(runs.findIndex(({ spec }) => spec.runId === stored.writerId) + 1);
+  const inputs = unapplied.filter(({ spec }) => spec.kind === "input").map(({ spec }) => decodeValue(spec.input));
+  const messages = inputs.reduce<readonly AgentMessage[]>(previewInput, stored.messages);
+  return { ...stored, messages, interrupts: [], waits: [], runId: runs.at(-1)!.spec.runId };
 }
 
 /** Applies a queued run's input ahead of time. Unlike the reducer, it tolerates the removal of unknown messages. */

@@ -15,6 +15,8 @@ export interface ChatConversation {
   readonly pausedRunId?: string;
   /** The newest unfinished run, if any. */
   readonly runId?: string | undefined;
+  /** How many of the last `messages` are steering messages that no run has taken yet. `runId` does not cover them. */
+  readonly undelivered?: number;
 }
 
 /** A user message and everything that follows it up to the next one. The UI shows `replies` as one message. */
@@ -37,4 +39,23 @@ export function splitChatTurns(messages: readonly AgentMessage[]): readonly Chat
 
 export function lastTurn({ messages }: ChatConversation): ChatTurn {
   return splitChatTurns(messages).at(-1)!;
+}
+
+/** Returns the turn that the agent is working on, or has last worked on. */
+export function currentTurn({ messages, undelivered = 0 }: ChatConversation): ChatTurn {
+  return splitChatTurns(messages).at(-1 - undelivered)!;
+}
+
+/** Returns the question of this answer if it has yet to reach the agent. */
+export function undeliveredQuestion(
+  { messages, undelivered }: ChatConversation,
+  answerId: string,
+): AgentMessage | undefined {
+  if (!undelivered) return undefined;
+  return splitChatTurns(messages.slice(-undelivered)).find((turn) => turn.answerId === answerId)?.question;
+}
+
+/** Returns the run of an answer that will continue without this client. */
+export function unfinishedRunId({ runId, pausedRunId, interrupts }: ChatConversation): string | undefined {
+  return runId ?? (interrupts.length === 0 ? pausedRunId : undefined);
 }

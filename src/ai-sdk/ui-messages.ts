@@ -26,15 +26,21 @@ interface UIPart {
 }
 
 export function toUIMessages(
-  { messages, interrupts, waits = [], runId }: ChatConversation,
+  { messages, interrupts, waits = [], runId, undelivered = 0 }: ChatConversation,
   visibility: Visibility,
 ): UIMessage[] {
   return splitChatTurns(messages).flatMap(({ question, answerId, replies }, index, turns) => {
-    const isUnfinished = index === turns.length - 1 && (runId !== undefined || interrupts.length + waits.length > 0);
+    const isUnfinished =
+      index === turns.length - 1 - undelivered && (runId !== undefined || interrupts.length + waits.length > 0);
     const parts = toAnswerParts(replies, visibility);
     if (isUnfinished) addInterrupts(parts, interrupts);
     else for (const call of parts.filter(isOpenCall)) Object.assign(call, abandoned);
-    const answer: UIMessage = { id: answerId, role: "assistant", parts };
+    const answer: UIMessage = {
+      id: answerId,
+      role: "assistant",
+      parts,
+      ...(replies.at(-1)?.stopped && { metadata: { stopped: true } }),
+    };
     return [...(question ? [toUserMessage(question)] : []), ...(parts.length > 0 ? [answer] : [])];
   });
 }

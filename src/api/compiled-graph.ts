@@ -33,6 +33,7 @@ import { checkCopy, checkId } from "../run/ids.ts";
 import { ownerOf } from "../run/owner.ts";
 import { checkCount, checkObject } from "../run/request/field-validators.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
+import type { ConversationSettings } from "../run/request/run-settings.ts";
 import type { SignalOptions, SignalReceipt } from "../run/request/signal-request.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner } from "../run/runner-interface.ts";
@@ -288,6 +289,7 @@ export class CompiledGraph<
     config: InvokeConfig & { context?: Context },
     events: readonly EventKind[],
     delivery?: SubscriptionOptions,
+    conversation?: ConversationSettings,
   ): Promise<RunHandle> {
     const subgraphs = (config as StreamConfig).subgraphs === true;
     const resumes = input === null || (isCommand(input) && input.answers);
@@ -297,7 +299,7 @@ export class CompiledGraph<
     const { tools } = this.plan;
     // The tool manifest is stored with the run, so that it still applies if the run moves to another release.
     const stored = tools ? { ...checked, tools } : checked;
-    const settings = encodeSettings(stored);
+    const settings = encodeSettings(conversation ? { ...stored, ...conversation } : stored);
     const built = this.#buildRequest(encodeInput(this.plan, input, !this.#cluster), config, events);
     const request = delivery ? { ...built, ...pickDelivery(delivery), earlyUpdates: delivery.earlyUpdates } : built;
     if (config.control && this.#cluster)

@@ -10,14 +10,14 @@ import { notFound } from "./request/api-errors.ts";
 import { errorResponse } from "./request/error-responses.ts";
 import { runRoutes } from "./runs/run-routes.ts";
 import { storeRoutes } from "./store-routes.ts";
-import { NewRunNotifier } from "./streams/new-run-notifier.ts";
 import { threadStreamRoutes } from "./streams/thread-stream-routes.ts";
 import { stateRoutes } from "./threads/state-routes.ts";
 import { threadRoutes } from "./threads/thread-routes.ts";
 
 export type RouteGroup = "assistants" | "threads" | "runs" | "store" | "meta";
 
-export interface LangGraphAppOptions extends Pick<ApiCall, "graphs" | "ports" | "storeIndex" | "onError"> {
+export interface LangGraphAppOptions
+  extends Pick<ApiCall, "graphs" | "ports" | "storeIndex" | "keepStoppedText" | "onError"> {
   readonly disable: readonly RouteGroup[];
   /** Throws unless the request has valid credentials with the needed permissions. */
   authenticate(request: Request, needed: readonly Action[]): Promise<CallerScope>;
@@ -46,7 +46,6 @@ const readOnlyPosts = [
 
 export function createLangGraphApp({ disable, authenticate, ...server }: LangGraphAppOptions): Hono<ApiEnv> {
   for (const group of disable) checkOneOf("disable", group, Object.keys(routeGroups));
-  const notifier = new NewRunNotifier();
   const respondWithError = (thrown: unknown) => errorResponse(thrown, server.onError);
   const app = new Hono<ApiEnv>();
   app.onError(respondWithError);
@@ -59,7 +58,6 @@ export function createLangGraphApp({ disable, authenticate, ...server }: LangGra
   app.use(async (c, next) => {
     c.set("call", {
       ...server,
-      notifier,
       ...(await authenticate(c.req.raw, requiredActions(c.req.method, c.req.path))),
     });
     await next();

@@ -15,6 +15,7 @@ import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
 import { decodeNamespace } from "../checkpoint/langgraph/namespace-encoding.ts";
 import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
+import { withStoppedMessages } from "../checkpoint/stopped-messages.ts";
 import type { TaskView, ThreadState } from "../run/api/runs-api.ts";
 import { isObject } from "../run/request/field-validators.ts";
 import { interruptView, stateToJson, threadState } from "./response-views.ts";
@@ -31,7 +32,7 @@ export function publishedThreadState(stored: StoredCheckpoint, isHistorical: boo
     selectOutputValues(decodeBody(checkpoint), applyPendingState(decodeChannelValues(checkpoint), pending));
   return {
     ...state,
-    values: pending.changes.length > 0 ? stateToJson(applyChanges()) : state.values,
+    values: pending.changes.length > 0 ? stateToJson(withStoppedMessages(applyChanges(), stored)) : state.values,
     next: pending.next,
     tasks: tasks.map((task) => ({ ...task, interrupts: task.interrupts.filter(({ id }) => open.has(id)) })),
   };

@@ -9,6 +9,7 @@ import { type OpenInterrupt, pendingInterrupts } from "../checkpoint/decode-stor
 import { wrapperOutput } from "../checkpoint/langgraph/legacy-wrapper-state.ts";
 import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
+import { withStoppedMessages } from "../checkpoint/stopped-messages.ts";
 import { sendTaskPath } from "../engine/tasks/plan-superstep-tasks.ts";
 import type { FeedEvent } from "../feed/feed-reader.ts";
 import { END, nodePath } from "../graph/execution-plan.ts";
@@ -100,7 +101,7 @@ export function threadState(stored: StoredCheckpoint, isHistorical: boolean): Th
     runId,
     step,
     source,
-    values: stateToJson(selectOutputValues(body, decodeChannelValues(checkpoint))),
+    values: stateToJson(selectOutputValues(body, withStoppedMessages(decodeChannelValues(checkpoint), stored))),
     next: scheduled.filter(({ path }) => !done.has(path)).map(({ name }) => name),
     interrupts: pendingInterrupts(stored).map(interruptView),
     ns,

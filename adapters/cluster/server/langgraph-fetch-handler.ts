@@ -21,6 +21,7 @@ import {
 } from "../../../src/langgraph-api/request/authorizer.ts";
 import { type LangGraphCors, toCorsRules } from "../../../src/langgraph-api/request/cors.ts";
 import { errorResponse } from "../../../src/langgraph-api/request/error-responses.ts";
+import { threadChangeFeedOf } from "../../../src/langgraph-api/streams/thread-change-feed.ts";
 import type { EmbeddingIndex } from "../../../src/long-term-store/long-term-store.ts";
 import { checkOutboundCall } from "../../../src/residency/check-outbound-call.ts";
 import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
@@ -55,6 +56,8 @@ export interface LangGraphFetchOptions extends HttpGuardOptions {
    * readable. It applies to requests for which `auth` or `contextOf` names a user. Default: `tenant`.
    */
   readonly memoryScope?: Owner["memoryScope"] | undefined;
+  /** Whether the text that a cancelled run had streamed stays in `messages`. Default: true. */
+  readonly keepStoppedText?: boolean | undefined;
   /** Groups of routes to leave out. Default: none. */
   readonly disable?: readonly RouteGroup[] | undefined;
   /** Enables semantic search in the store routes. */
@@ -72,6 +75,7 @@ const optionNames: OptionNames<LangGraphFetchOptions> = {
   cors: true,
   disable: true,
   memoryScope: true,
+  keepStoppedText: true,
   storeIndex: true,
   contextOf: true,
 };
@@ -92,6 +96,8 @@ export function langGraphFetch(
   checkNames("", options, optionNames);
   checkOneOf("memoryScope", options.memoryScope, ["tenant", "user"]);
   const { basePath, origins, hosts, cors, disable = [], storeIndex } = options;
+  const { keepStoppedText = true } = options;
+  if (typeof keepStoppedText !== "boolean") throw invalid("keepStoppedText", "must be true or false");
   const { ports } = coordinator;
   const onError = (thrown: unknown) => logCallError(ports.logger, "service", thrown);
   const app = createLangGraphApp({
@@ -99,6 +105,7 @@ export function langGraphFetch(
     ports,
     disable,
     storeIndex,
+    keepStoppedText,
     authenticate: createAuthenticator(coordinator, options),
     onError,
   });
@@ -128,6 +135,7 @@ function createAuthenticator(
   const defaultRule = enforcer?.withDefaultRule?.(undefined);
   const restrict = (principal: Principal) => boundary.restrictRuns(coordinator.runs, principal, ports.ids);
   const index = saver && "listDocuments" in saver ? new RecordIndex(saver as Saver) : undefined;
+  const changes = threadChangeFeedOf(saver && "listRuns" in saver ? (saver as Saver) : undefined, ports);
   const resolveZone = createZoneResolver(saver);
   return async ({ url, method, headers }, needed) => {
     const granted = await identifyPrincipal({ access }, withApiKeyAsBearer(headers), needed);
@@ -155,6 +163,7 @@ function createAuthenticator(
         context,
         index,
       ),
+      notifier: changes.notifierFor(tenant === undefined ? undefined : new TenantNamespace(tenant).toStoredId),
       auth,
       context,
       zone,

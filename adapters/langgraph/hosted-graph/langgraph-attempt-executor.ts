@@ -28,6 +28,7 @@ import { CompanionThreadSync } from "./persistence/companion-thread-sync.ts";
 import { toWrapperResult } from "./persistence/legacy-wrapper-threads.ts";
 import { parseCheckpointMap } from "./persistence/subgraph-checkpoint-map.ts";
 import { scopeCachesToRuns } from "./run-scoped-cache.ts";
+import { copyStoppedWrites, HostedTextRecorder, resolveStoppedText } from "./state/stopped-text.ts";
 import { readUntrackedOutput, trackStructuredResponse } from "./state/untracked-output.ts";
 import { readClientUpdate, updateHostedState } from "./state/update-hosted-state.ts";
 import { emitChunk } from "./streaming/emit-chunk.ts";
@@ -55,6 +56,7 @@ const backoff: BackoffPolicy = { initialMs: 250, maxMs: 4_000 };
 export class LangGraphAttemptExecutor implements GraphRuntime {
   readonly #run: RuntimeContext;
   readonly #options: AttemptExecutorOptions;
+  readonly #text: HostedTextRecorder;
   #opened: OpenedGraph | undefined;
   #modelCheck: ModelRegionCheck | undefined;
   #hasInvoked = false;
@@ -63,6 +65,7 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
   constructor(run: RuntimeContext, options: AttemptExecutorOptions) {
     this.#run = run;
     this.#options = options;
+    this.#text = new HostedTextRecorder(run.scope);
   }
 
   get snapshot(): Snapshot {
@@ -94,8 +97,9 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       await journal.finish({ ns: "", build: () => ({ finish: buildRunFinish(runId, status, this.snapshot, error) }) });
       return;
     }
+    const stopped = status === "cancelled" ? this.#text.toWrites(this.#opened!.graph, thread.snapshot) : [];
     // As in LangGraph, an interrupt whose task did not finish can be answered again.
-    await thread.finish(status, await createLedger(interruptsOf(await thread.readTuple())), error);
+    await thread.finish(status, await createLedger(interruptsOf(await thread.readTuple())), error, stopped);
   }
 
   async #open(context: NodeContext): Promise<OpenedGraph> {
@@ -144,6 +148,8 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
     await thread.finish(
       "succeeded",
       isSubgraphEdit && thread.ledger ? { ...thread.ledger, isEdited: true } : undefined,
+      undefined,
+      await copyStoppedWrites(this.#run, thread.snapshot),
     );
     return { status: "succeeded", interrupts: [] };
   }
@@ -159,7 +165,7 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       if (prepared.input.kind === "look") {
         return await finish(thread, thread.ledger?.interrupts.length ? "interrupted" : "succeeded", thread.ledger);
       }
-      const result = await this.#invoke(opened, prepared);
+      const result = await this.#invoke(opened, await resolveStoppedText(scope, thread, prepared));
       scope.cancellation.throwIfStopped();
       if (result.end === "failed") throw this.#graphError(result.thrown);
       if (result.end !== "drained") return await this.#complete(opened, result);
@@ -201,7 +207,10 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       config: this.#modelCheck?.addTo(config) ?? config,
       stream: settings.stream,
       draining: () => scope.draining() || scope.control?.stopsHere() === true,
-      onChunk: (chunk) => emitChunk(scope, settings, chunk),
+      onChunk: (chunk) => {
+        this.#text.record(chunk);
+        return emitChunk(scope, settings, chunk);
+      },
       afterCheckpoint: async (superstep) => {
         await thread.publish(superstep);
         const backpressure = scope.backpressure();

@@ -13,6 +13,8 @@ import { type AgentMessage, getToolCalls } from "../messages.ts";
 type AssistantMessage = Extract<LanguageModelV4Message, { role: "assistant" }>;
 type ToolMessage = Extract<LanguageModelV4Message, { role: "tool" }>;
 
+const stoppedNote = { type: "text", text: "\n[This response was stopped before it was complete.]" } as const;
+
 /**
  * Returns the system prompt and the messages, repairing histories that providers would reject:
  *
@@ -41,7 +43,7 @@ export function buildPrompt(system: string | undefined, messages: readonly Agent
     pendingCalls = [];
     const content =
       message.role === "assistant"
-        ? sanitizeContent(message.content)
+        ? sanitizeContent(message.stopped ? [...message.content, stoppedNote] : message.content)
         : message.content.filter((part) => !isBlankText(part));
     // Models sometimes return empty messages, which some providers reject as input.
     if (content.length === 0) continue;

@@ -2,12 +2,21 @@ import { AgentmaticError } from "../../errors.ts";
 import { eventStreamHeaders, serverSentEvents } from "../../http/server-sent-events.ts";
 import { systemPorts } from "../../ports.ts";
 import { isAnswerRejection } from "../../run/chain-links.ts";
+import type { RunEvent } from "../../run/events/run-event.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import type { AnswerErrorReporter } from "../answer-error-reporter.ts";
 import type { ChatThread } from "../chat-thread.ts";
 import type { Decision } from "../parse-chat-submission.ts";
-import { type ChatConversation, lastTurn } from "../split-chat-turns.ts";
+import {
+  type ChatConversation,
+  currentTurn,
+  lastTurn,
+  splitChatTurns,
+  undeliveredQuestion,
+  unfinishedRunId,
+} from "../split-chat-turns.ts";
 import type { Visibility } from "../ui-parts.ts";
+import { deliveredMessageId, waitForDelivery } from "../wait-for-delivery.ts";
 import type { AnswerCursor } from "./answer-cursor.ts";
 import { AnswerEncoder } from "./answer-encoder.ts";
 import { doneEvent, formatChunk } from "./ui-stream-protocol.ts";
@@ -25,6 +34,8 @@ export interface AnswerOptions extends Visibility, ChatClient {
   readonly runId: string | undefined;
   /** True if this request started the run, so that its events are complete. */
   readonly isNewRun?: boolean;
+  /** The run that holds this request's steering message. */
+  readonly queuedRunId?: string;
   /** Set if the request answers interrupts. The client then already shows the stored part of the answer. */
   readonly decisions?: ReadonlyMap<string, Decision>;
 }
@@ -43,12 +54,19 @@ export class AssistantAnswerStream {
   readonly #options: AnswerOptions;
   readonly #encoder: AnswerEncoder;
   readonly #opening: string;
-  readonly #disconnected: AbortController = new AbortController();
+  readonly #answerId: string;
+  /** The user messages up to this answer's question. Undefined until that has reached the agent. */
+  #questionIds: ReadonlySet<string | undefined> | undefined;
+  /** Set once the agent has taken a later message, whose own stream has the rest of the run. */
+  #isSuperseded = false;
+  readonly #reading: AbortController = new AbortController();
 
   constructor(thread: ChatThread, conversation: ChatConversation, options: AnswerOptions) {
     const { cursor = { answerId: lastTurn(conversation).answerId, steps: 0, nestedCalls: [] }, decisions } = options;
     this.#thread = thread;
     this.#options = options;
+    this.#answerId = cursor.answerId;
+    if (!undeliveredQuestion(conversation, cursor.answerId)) this.#questionIds = deliveredQuestionIds(conversation);
     const encoder = new AnswerEncoder(cursor, options, options.reconnects);
     const start = encoder.startEvent();
     encoder.writeStored(conversation);
@@ -73,7 +91,7 @@ export class AssistantAnswerStream {
       opening: this.#opening,
       heartbeat,
       timers: systemPorts.timers,
-      onDisconnect: () => this.#disconnected.abort(),
+      onDisconnect: () => this.#reading.abort(),
     });
     return new Response(body, { headers });
   }
@@ -81,11 +99,14 @@ export class AssistantAnswerStream {
   async *#events(): AsyncGenerator<string, void> {
     const encoder = this.#encoder;
     let end: RunEnd | undefined;
-    for (let { runId } = this.#options; runId !== undefined; ) {
-      const ended = yield* this.#thread.read(runId, this.#disconnected.signal, (event) => {
-        encoder.writeEvent(event);
-        return encoder.take() || undefined;
-      });
+    let { runId } = this.#options;
+    if (!this.#questionIds) {
+      runId = await this.#waitForTurn();
+      yield encoder.take() || heartbeat.text;
+    }
+    while (runId !== undefined) {
+      const ended = yield* this.#thread.read(runId, this.#reading.signal, (event) => this.#encode(event));
+      if (this.#isSuperseded) break;
       if (!ended) return;
       if (!end || !isAnswerRejection(ended.error)) end = ended;
       const waitMs = await this.#writeResult(end);
@@ -102,6 +123,34 @@ export class AssistantAnswerStream {
     yield encoder.take() + doneEvent;
   }
 
+  #encode(event: RunEvent): string | undefined {
+    const deliveredId = deliveredMessageId(event);
+    this.#isSuperseded ||= deliveredId !== undefined && !this.#questionIds?.has(deliveredId);
+    if (this.#isSuperseded) this.#reading.abort();
+    else this.#encoder.writeEvent(event);
+    return this.#encoder.take() || undefined;
+  }
+
+  /** Waits until the question has reached the agent, and returns the run to follow from there. */
+  async #waitForTurn(): Promise<string | undefined> {
+    const { writer } = this.#encoder;
+    const conversation = await waitForDelivery(
+      this.#thread,
+      this.#answerId,
+      this.#options.maxWaitMs,
+      this.#reading.signal,
+    );
+    this.#questionIds = deliveredQuestionIds(conversation);
+    this.#encoder.writeStored(conversation);
+    if (undeliveredQuestion(conversation, this.#answerId)) writer.writeWaits(conversation.waits ?? []);
+    // Only its own run can say why a message was dropped.
+    if (!splitChatTurns(conversation.messages).some(({ answerId }) => answerId === this.#answerId))
+      return this.#options.queuedRunId;
+    if (currentTurn(conversation).answerId !== this.#answerId) return undefined;
+    writer.writeInterrupts(conversation.interrupts);
+    return unfinishedRunId(conversation) ?? (await this.#thread.findFailedRunId());
+  }
+
   /** Adds what a run has stored. Returns how long to wait for the next run, unless the answer has ended or needs this client. */
   async #writeResult({ runId, status, attempt, checkpointId }: RunEnd): Promise<number | undefined> {
     const hasAllEvents = this.#options.isNewRun && runId === this.#options.runId && attempt === 1;
@@ -116,4 +165,9 @@ export class AssistantAnswerStream {
     // Without waits, either a wake run has already ended them or the run stopped at a breakpoint.
     return waits.length > 0 ? this.#options.maxWaitMs : 0;
   }
+}
+
+function deliveredQuestionIds({ messages, undelivered = 0 }: ChatConversation): ReadonlySet<string | undefined> {
+  const delivered = messages.slice(0, messages.length - undelivered);
+  return new Set(delivered.filter(({ role }) => role === "user").map(({ id }) => id));
 }

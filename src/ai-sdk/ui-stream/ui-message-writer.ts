@@ -91,7 +91,7 @@ export class UIMessageWriter {
     return this.#step;
   }
 
-  #writeMessage({ role, content, finishReason }: AgentMessage, isShown: boolean): void {
+  #writeMessage({ role, content, finishReason, stopped }: AgentMessage, isShown: boolean): void {
     if (role === "tool") for (const [index, part] of content.entries()) this.#writePart(part, index);
     if (role !== "assistant") return;
     const step = this.#openStep();
@@ -101,6 +101,7 @@ export class UIMessageWriter {
       if (index >= step.partCount || part.type === "tool-call") this.#writePart(part, index);
     }
     this.#closeNestedCalls();
+    if (stopped) this.#write({ type: "message-metadata", messageMetadata: { stopped } });
     this.#write({ type: "finish-step" });
     this.#step = undefined;
     this.#shownId = undefined;

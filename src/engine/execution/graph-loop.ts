@@ -6,6 +6,7 @@ import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { TraceContext } from "../../run/run-record.ts";
 import { noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
+import type { SteeringInbox } from "../conversation/steering-inbox.ts";
 import { emitCommitEvents, formatTaskResult } from "../events/stream-events.ts";
 import { hitsBreakpoint } from "../interrupts/breakpoints.ts";
 import { CheckpointBuilder, type CheckpointFields, collectWrittenObjects } from "../persistence/checkpoint-builder.ts";
@@ -239,7 +240,7 @@ export class GraphLoop implements Waiter {
   }
 
   /** Runs supersteps until the graph completes or is interrupted. */
-  async run(): Promise<LoopResult> {
+  async run(steering?: SteeringInbox): Promise<LoopResult> {
     const scope = this.#scope;
     const yielder = new EventLoopYielder(scope.ports);
     for (;;) {
@@ -260,6 +261,14 @@ export class GraphLoop implements Waiter {
         await yielded;
         scope.cancellation.throwIfStopped();
       }
+      // Tasks of a loaded checkpoint may have stored progress, which a new checkpoint would abandon.
+      const delivery = steering && this.#fresh && (await steering.next(this.#snapshot));
+      if (delivery) {
+        const paused = await this.#commit(delivery.transition, "update", [delivery.outcome]);
+        if (paused) return paused;
+        continue;
+      }
+      if (steering) scope.cancellation.throwIfStopped();
       const stopTimer = startStepTimer(scope);
       const superstep = this.#createSuperstep(tasks);
       try {
@@ -345,6 +354,7 @@ export class GraphLoop implements Waiter {
     this.#pendingWrites = [];
     this.#fresh = true;
     this.#scope.parentTask?.progress();
+    if (this.isRoot) this.#scope.streamedText?.clear();
     emitCommitEvents(this.#scope, this.#plan, this.#ns, seq, { source, parentId, snapshot, outcomes });
     return loopResult;
   }

@@ -4,12 +4,15 @@ import { withWrites } from "../../checkpoint/apply-commit-to-checkpoint.ts";
 import { decodeBody } from "../../checkpoint/checkpoint-body.ts";
 import { openInterrupts, pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
+import { buildStoppedWrite, isStoppedWrite } from "../../checkpoint/stopped-messages.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
+import { isMessagesChannel } from "../../graph/state/messages-channel.ts";
 import { isAnswerRejection, isHeldRun } from "../../run/chain-links.ts";
 import { findRollback, interruptsLiveRun } from "../../run/lifecycle/multitask-strategies.ts";
 import { hasDelivered } from "../../waits/chain/answer-binding.ts";
 import { wakeInputOf } from "../../waits/wake-run-request.ts";
 import { DurableCleanup } from "../cleanup/durable-cleanup.ts";
+import { SteeringInbox } from "../conversation/steering-inbox.ts";
 import { remapInterruptsAfterUpdate } from "../interrupts/resume-after-update.ts";
 import {
   buildForkWrites,
@@ -27,6 +30,7 @@ import { retryStoreCall } from "../persistence/store-retry.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
 import { applyStateUpdate, findLastWriter } from "../state/apply-state-update.ts";
 import { formatCheckpointId, type Snapshot } from "../state/in-memory-snapshot.ts";
+import { loadSnapshot } from "../state/load-snapshot.ts";
 import { commandToInput, prepareCommandWrites } from "../state/prepare-input-command.ts";
 import { selectOutput } from "../state/select-graph-output.ts";
 import { parseStateUpdate } from "../state/state-update-request.ts";
@@ -47,6 +51,7 @@ export class NativeRuntime implements GraphRuntime {
   readonly #resumeValues: Map<string, unknown>;
   readonly #approvals: Map<string, boolean>;
   readonly #cleanup: DurableCleanup | undefined;
+  readonly #steering: SteeringInbox | undefined;
   /** Whether the run's input or resume values were accepted. */
   #hasBegun = false;
   #isOvertaken = false;
@@ -63,6 +68,7 @@ export class NativeRuntime implements GraphRuntime {
     this.#resumeValues = resumeValues;
     this.#approvals = approvals;
     this.#cleanup = plan.cleanup && new DurableCleanup(plan, scope);
+    this.#steering = scope.settings.steering ? new SteeringInbox(context) : undefined;
   }
 
   get snapshot(): Snapshot {
@@ -76,7 +82,7 @@ export class NativeRuntime implements GraphRuntime {
   async run(): Promise<LoopResult> {
     const early = await this.#begin();
     this.#hasBegun = true;
-    const result = early ?? (await this.#loop.run());
+    const result = early ?? (await this.#loop.run(this.#steering));
     await this.#waits.deleteUnusedTimer();
     return result;
   }
@@ -95,9 +101,19 @@ export class NativeRuntime implements GraphRuntime {
   async abort(status: "failed" | "cancelled", error: AgentmaticError): Promise<void> {
     await this.#loop.finish(status, error, [
       ...this.#waits.omitStoredWaits(this.#loop.unsavedWrites),
+      ...(status === "cancelled" ? this.#stoppedWrites() : []),
       ...(isAnswerRejection(errorValue(error)) ? this.#commandWrites.map(withdrawCommand) : []),
     ]);
     await this.#waits.deleteUnusedTimer();
+  }
+
+  #stoppedWrites(): readonly TaskWrites[] {
+    const { streamedText, runId } = this.#scope;
+    if (!streamedText || !isMessagesChannel(this.#context.plan.channels.get("messages"))) return [];
+    const messages = streamedText
+      .draftsAfter(this.snapshot.values.messages)
+      .map(({ id, text }) => ({ id, role: "assistant", content: [{ type: "text", text }], stopped: true }));
+    return messages.length > 0 ? [buildStoppedWrite(this.snapshot.checkpointId, runId, messages)] : [];
   }
 
   /** False for a run that leaves the thread's work as it was, such as rejected input or an invalid answer. */
@@ -145,12 +161,14 @@ export class NativeRuntime implements GraphRuntime {
       );
     this.#loop.initialize();
     const head = from === claim.head.checkpointId ? stored : undefined;
+    if (this.#steering && head && !continuing) await this.#cancelIfAnswered(this.#steering, head);
     if (!continuing && spec.kind !== "resume" && (await this.#holdIfWaiting(head))) {
       await this.#loop.finish("interrupted");
       return { status: "interrupted", interrupts: [] };
     }
     if (stored) {
-      this.#loop.load(stored, continuing);
+      const writes = spec.kind === "resume" ? stored.writes.filter((write) => !isStoppedWrite(write)) : stored.writes;
+      this.#loop.load({ ...stored, writes }, continuing);
       this.#indexResumeValues(stored.writes);
       this.#cleanup?.throwIfStarted(stored);
     }
@@ -163,6 +181,15 @@ export class NativeRuntime implements GraphRuntime {
       return await this.#loop.acceptInput(this.#context.input(), keepsCompleted || interruptsLiveRun(spec));
     }
     return spec.kind === "resume" ? await this.#resume(stored, rolledBack !== undefined) : await this.#update(stored);
+  }
+
+  /** A run that succeeded instead would count as the end of the work that may still be paused on the thread. */
+  async #cancelIfAnswered(steering: SteeringInbox, head: StoredCheckpoint): Promise<void> {
+    if (!(await steering.isInputAnswered(loadSnapshot(this.#context.plan, head).snapshot))) return;
+    const { cancellation } = this.#scope;
+    const details = { reason: "steered" };
+    cancellation.stop(new AgentmaticError("Cancelled", "An earlier run has answered this message.", { details }));
+    cancellation.throwIfStopped();
   }
 
   /** `head` is undefined if the run starts from an earlier checkpoint, which discards a wait unless the run was queued. */
@@ -226,6 +253,7 @@ export class NativeRuntime implements GraphRuntime {
       ? await prepareCommandWrites(plan, stored, snapshot, toCommandFields(update, goto), runId)
       : undefined;
     if (command) writes.push(...command.writes);
+    writes.push(...stored.writes.filter(isStoppedWrite).map(withdrawCommand));
     this.#commandWrites = [...stored.writes, ...writes].filter((write) =>
       isCommandFromRun(write.checkpointId, runId, write),
     );

@@ -26,6 +26,7 @@ import { noSpan, noSpans, type Span, type Spans } from "../../telemetry/tracing/
 import type { Mutable } from "../../util/mutable-type.ts";
 import { findStaleAnswer } from "../../waits/chain/answer-binding.ts";
 import { submittedGraph, wakeInputOf } from "../../waits/wake-run-request.ts";
+import { StreamedText } from "../conversation/streamed-text.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { runAttributes, runIdAttributes } from "../events/tracing-span-attributes.ts";
 import { openJournal } from "../persistence/buffered-journals.ts";
@@ -174,6 +175,7 @@ class RunAttempt {
       onCommit: options.onCommit,
       config: options.config ?? {},
       settings: this.#settings,
+      streamedText: (this.#settings.keepStoppedText ?? "none") === "none" ? undefined : new StreamedText(),
       deadlineMs: this.#startDeadlineTimer(),
       spans,
       content: this.#span.recording ? content : undefined,

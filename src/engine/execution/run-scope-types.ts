@@ -15,6 +15,7 @@ import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
 import type { Metrics } from "../../telemetry/metrics/metrics-interface.ts";
 import type { ContentRecorder } from "../../telemetry/tracing/content-recorder.ts";
 import type { Spans } from "../../telemetry/tracing/tracing-interface.ts";
+import type { StreamedText } from "../conversation/streamed-text.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";
 import type { DurableWaitManager } from "../waits/durable-wait-manager.ts";
@@ -67,6 +68,8 @@ export interface RunScope extends Owned {
   readonly onCommit?: ((seq: number) => void) | undefined;
   readonly config: Readonly<Record<string, unknown>>;
   readonly settings: RunSettings;
+  /** Present if the run keeps its text when it is cancelled. */
+  readonly streamedText?: StreamedText | undefined;
   readonly deadlineMs: number | undefined;
   /** Is `noSpans` if the run's span is not recorded, which also disables its child spans. */
   readonly spans: Spans;

@@ -2,13 +2,15 @@
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { readResumeValues } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
+import { stoppedCommandId } from "../../checkpoint/stopped-messages.ts";
 import { isCommandFromRun } from "./pending-commands.ts";
 
 export function omitRolledBackWrites(stored: StoredCheckpoint, runIds: ReadonlySet<string>): StoredCheckpoint {
   const { checkpointId } = stored.checkpoint;
+  const commandIds = [...runIds].flatMap((runId) => [runId, stoppedCommandId(runId)]);
   const writes = stored.writes.flatMap((write): TaskWrites[] => {
     if (write.kind !== "resume") {
-      return [...runIds].some((runId) => isCommandFromRun(checkpointId, runId, write)) ? [] : [write];
+      return commandIds.some((id) => isCommandFromRun(checkpointId, id, write)) ? [] : [write];
     }
     const answers = readResumeValues(write);
     const remaining = answers.filter(({ runId }) => !runIds.has(runId));

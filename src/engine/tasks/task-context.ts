@@ -218,6 +218,8 @@ export class TaskContext implements NodeContext {
     this.#attempt.progress();
     if (!this.#emits("messages")) return;
     const { scope } = this.#options;
+    if (this.ns === "" || scope.settings.keepStoppedText === "all")
+      scope.streamedText?.applyChunk(chunk, this.taskId, this.retryAttempt);
     if (scope.packsTokens) this.#tokenPacker ??= new TokenEventPacker(this.#createMessageEvent.bind(this));
     scope.emit(this.#tokenPacker?.pack(chunk, metadata) ?? this.#createMessageEvent(chunk, metadata));
   }

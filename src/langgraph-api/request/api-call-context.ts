@@ -7,7 +7,7 @@ import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";
 import type { CallerContext } from "../../run/request/normalize-run-context.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import type { RecordStore } from "../record-store.ts";
-import type { NewRunNotifier } from "../streams/new-run-notifier.ts";
+import type { NewRunNotifier } from "../streams/thread-change-feed.ts";
 import type { Authorizer } from "./authorizer.ts";
 
 /** The services, restricted to a caller's tenant, permissions and residency rule. */
@@ -15,6 +15,7 @@ export interface CallerScope {
   readonly runs: RunsApi;
   readonly data: DataApi;
   readonly records: RecordStore;
+  readonly notifier: NewRunNotifier;
   readonly auth: Authorizer;
   readonly context: CallerContext;
   /** The residency zone of the caller's threads, or "". */
@@ -30,7 +31,7 @@ export interface CallerScope {
 export interface ApiCall extends CallerScope {
   readonly graphs: ReadonlyMap<string, ServedGraph>;
   readonly ports: Ports;
-  readonly notifier: NewRunNotifier;
+  readonly keepStoppedText: boolean;
   readonly storeIndex: EmbeddingIndex | undefined;
   /** Logs an unexpected error. */
   readonly onError: (thrown: unknown) => void;

@@ -62,6 +62,7 @@ export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
     context: buildContext(call, graph, draft, config),
     interruptBefore: breakpoints("interrupt_before"),
     interruptAfter: breakpoints("interrupt_after"),
+    keepStoppedText: call.keepStoppedText ? ("all" as const) : undefined,
     maxConcurrency: config.integer("max_concurrency", 1),
     subgraphs,
   });

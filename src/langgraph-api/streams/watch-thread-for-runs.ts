@@ -10,8 +10,7 @@ import { type FoundRun, listRunRecords } from "../runs/find-runs.ts";
 import { clientRunId, withLatestStatus } from "../runs/follow-run.ts";
 import { authorizeThread } from "../threads/thread-access.ts";
 
-const minPollMs = 100;
-const maxPollMs = 1_000;
+const reauthorizeMs = 2_000;
 /** The most finished runs that a new subscriber gets. Each one repeats the thread's state several times. */
 const maxReplayedRuns = 10;
 /** How many already seen runs a poll reads past. Replicas' clocks differ, so a new run may not be listed first. */
@@ -30,21 +29,29 @@ export async function* watchThreadForRuns(
   const threadId = toStoredId(call, id);
   const seen = new Set<string>();
   const streamedUntilMs = new Map<string, number>();
-  let changed = Promise.withResolvers<void>();
-  const wake = () => changed.resolve();
+  let hasChanged = true;
+  let woken = Promise.withResolvers<void>();
+  const wake = () => {
+    hasChanged = true;
+    woken.resolve();
+  };
   const unsubscribe = call.notifier.subscribe(threadId, wake);
   signal.addEventListener("abort", wake, { once: true });
   try {
-    for (let pollMs = 0; !signal.aborted; pollMs = Math.min(maxPollMs, pollMs + minPollMs)) {
-      changed = Promise.withResolvers();
+    for (let isFirst = true; !signal.aborted; isFirst = false) {
+      hasChanged = false;
       const runs = await toClientRuns(call, await findNewRuns(call, threadId, seen), streamedUntilMs);
-      if (runs.length > 0 || pollMs === 0) {
+      if (runs.length > 0 || isFirst) {
         // Checked after the listing, because another user may have created the thread since the last poll.
         if (runs.length > 0) await authorizeThread({ ...call, auth: await call.auth.refresh() }, id);
         yield runs;
-        pollMs = 0;
-      } else await orTimeout(changed.promise, call.ports.timers, pollMs);
-      await call.reauthorize?.();
+      }
+      do {
+        woken = Promise.withResolvers();
+        if (!hasChanged)
+          await (call.reauthorize ? orTimeout(woken.promise, call.ports.timers, reauthorizeMs) : woken.promise);
+        await call.reauthorize?.();
+      } while (!hasChanged);
     }
   } finally {
     unsubscribe();

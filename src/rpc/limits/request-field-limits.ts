@@ -34,6 +34,7 @@ export const fieldLimits: Readonly<Record<string, number>> = {
     "cron",
     "disk",
     "durability",
+    "keep_stopped_text",
   ),
   ...limitFields(
     maxNameLength,

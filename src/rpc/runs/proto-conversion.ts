@@ -388,6 +388,8 @@ function settingsToWire(settings: RunSettings): wire.RunSettings {
     interruptBefore: [...(interruptBefore ?? [])],
     interruptAfter: [...(interruptAfter ?? [])],
     subgraphs: subgraphs ?? false,
+    keepStoppedText: settings.keepStoppedText ?? "",
+    steering: settings.steering ?? false,
   });
 }
 
@@ -403,6 +405,8 @@ function settingsFromWire(settings: wire.RunSettings): RunSettings {
     ...(interruptBefore.length > 0 ? { interruptBefore } : {}),
     ...(interruptAfter.length > 0 ? { interruptAfter } : {}),
     ...(subgraphs ? { subgraphs } : {}),
+    ...(settings.keepStoppedText ? { keepStoppedText: settings.keepStoppedText as "none" | "root" | "all" } : {}),
+    ...(settings.steering ? { steering: true } : {}),
   };
 }
 

@@ -51,6 +51,8 @@ export const runSettings: Readonly<Record<keyof RunSettings, Inheritance>> = {
   interruptBefore: "never",
   interruptAfter: "never",
   subgraphs: "never",
+  keepStoppedText: "always",
+  steering: "always",
 };
 
 export const runOptionNames = Object.keys(runOptions) as readonly (keyof RunOptions)[];

@@ -1,7 +1,7 @@
 /** Per-run settings. They are stored in the run record, so every attempt uses the same ones. */
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { type ChainLimits, checkChainLimits, checkRunBudget } from "./chain-limits.ts";
-import { checkCount, checkObject, isObject } from "./field-validators.ts";
+import { checkCount, checkObject, checkOneOf, isObject } from "./field-validators.ts";
 
 /**
  * When a superstep is persisted. `sync`: before the next one starts, so a crash never repeats it. `async`: while the
@@ -20,6 +20,13 @@ export interface RunSettings {
   readonly interruptAfter?: readonly string[];
   /** Whether to stream the events of subgraphs too. Default: false. */
   readonly subgraphs?: boolean;
+  /** Whose streamed text a cancellation adds to `messages`: the root graph's, or that of subgraphs too. Default: `none`. */
+  readonly keepStoppedText?: "none" | "root" | "all";
+  /**
+   * Whether the run takes the user messages of the runs that are queued behind it with this setting, before its next model
+   * call. Only native graphs do. Default: false.
+   */
+  readonly steering?: boolean;
 }
 
 export interface ResumeSettings extends RunSettings {
@@ -29,6 +36,9 @@ export interface ResumeSettings extends RunSettings {
    */
   readonly contextOverrides?: RunSettings["context"];
 }
+
+/** The settings that chat servers add to their runs. */
+export type ConversationSettings = Pick<RunSettings, "keepStoppedText" | "steering">;
 
 const concurrencyLimit = 100_000;
 
@@ -49,6 +59,8 @@ export function checkSettings(settings: RunSettings): void {
     }
   }
   if (subgraphs !== undefined && typeof subgraphs !== "boolean") throw invalid("subgraphs", "must be true or false");
+  checkOneOf("keepStoppedText", settings.keepStoppedText, ["none", "root", "all"]);
+  if (typeof (settings.steering ?? false) !== "boolean") throw invalid("steering", "must be true or false");
   if (budget !== undefined) checkRunBudget("budget", budget);
   if (settings.chainLimits !== undefined) checkChainLimits(settings.chainLimits);
 }

@@ -32,6 +32,9 @@ export const knownDifferences: Record<Release, Record<string, readonly string[]>
     ],
   },
   "0.2.0": {
+    "expects stopped text to be lost": ["in process", "on workers", "on peers"].map(
+      (where) => `unit/ai-sdk/chat-handler: chatHandler ${where} cancels an answer on the stop route`,
+    ),
     "mocks an internal module": ["integration/features/runner-import:"],
   },
 };

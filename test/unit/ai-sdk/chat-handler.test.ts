@@ -197,7 +197,7 @@ describe.each(["in process", "on workers", "on peers"])("chatHandler %s", (where
     await eventually(() => chat.transcript[3]).toBe("Number 2");
     await chat.stop();
     await chat.sendMessage({ text: "c" });
-    expect(await stored()).toEqual(["a", "b", "c", "Number 3"]);
+    expect(await stored()).toEqual(["a", "Number 1", "b", "Number 2", "c", "Number 3"]);
   });
 
   it("regenerates and edits, also while an approval is pending", async () => {

@@ -14,6 +14,7 @@ import {
 } from "../../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import { hasWrapperChannels } from "../../../../src/checkpoint/langgraph/legacy-wrapper-state.ts";
 import type { RunFinish, StoredCheckpoint, TaskWrites, ThreadHead } from "../../../../src/checkpoint/saver.ts";
+import { isStoppedWrite } from "../../../../src/checkpoint/stopped-messages.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import type { CommitParts } from "../../../../src/engine/persistence/checkpoint-journal.ts";
 import type { Values } from "../../../../src/engine/state/apply-channel-writes.ts";
@@ -53,6 +54,7 @@ export class CompanionThreadSync {
   #wrapperInvocation: WrapperInvocation | undefined;
   #ledger: InterruptLedger | undefined;
   #pending: PendingState | undefined;
+  #stoppedWrites: readonly TaskWrites[] = [];
 
   constructor(run: RuntimeContext, graph: CompiledLangGraph, isLegacyCall: boolean) {
     this.#run = run;
@@ -134,6 +136,7 @@ export class CompanionThreadSync {
 
   async publish(superstep: StoredSuperstep): Promise<void> {
     await this.#publisher.publish(superstep, this.#publishOptions);
+    this.#run.scope.streamedText?.clear();
     this.#ledger = undefined;
     this.#pending = undefined;
     this.#resultCheckpointId = undefined;
@@ -150,13 +153,25 @@ export class CompanionThreadSync {
     );
   }
 
+  /** Returns the writes that hold the text of a run that was stopped at the checkpoint. */
+  async readStoppedWrites(checkpointId: string = this.snapshot.checkpointId): Promise<readonly TaskWrites[]> {
+    if (checkpointId === this.snapshot.checkpointId)
+      return this.#stoppedWrites.filter((write) => write.checkpointId === checkpointId);
+    return (await this.#run.scope.journal.load("", checkpointId))?.writes.filter(isStoppedWrite) ?? [];
+  }
+
   async saveLedger(ledger: InterruptLedger): Promise<void> {
     await this.#run.scope.journal.save(this.#toLedgerWrites(ledger));
     this.#ledger = ledger;
   }
 
   /** Finishes the run, atomically with the state of its unfinished superstep. `ledger` replaces the stored one. */
-  async finish(status: RunFinish["status"], ledger?: InterruptLedger, error?: AgentmaticError): Promise<void> {
+  async finish(
+    status: RunFinish["status"],
+    ledger?: InterruptLedger,
+    error?: AgentmaticError,
+    stoppedWrites: readonly TaskWrites[] = [],
+  ): Promise<void> {
     const { journal, runId } = this.#run.scope;
     const { checkpointId, next } = this.snapshot;
     const writes: TaskWrites[] = ledger && checkpointId ? this.#toLedgerWrites(ledger) : [];
@@ -177,6 +192,7 @@ export class CompanionThreadSync {
         data: encodeValue(this.#pending, "state"),
       });
     }
+    writes.push(...stoppedWrites);
     const finish = buildRunFinish(runId, status, this.snapshot, error);
     const build = (seq: number): CommitParts => {
       if (!this.#isLegacyCall || error || !checkpointId) return { finish, writes };
@@ -203,6 +219,7 @@ export class CompanionThreadSync {
 
   #load(stored: StoredCheckpoint | undefined): void {
     this.#publisher.load(stored);
+    this.#stoppedWrites = stored?.writes.filter(isStoppedWrite) ?? [];
     this.#ledger = stored && readLedger(stored.writes);
     this.#pending = stored && readPendingState(stored);
   }

@@ -13,6 +13,7 @@ import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 import { type CompiledLangGraph, copyGraph } from "../definition/compiled-graph-helpers.ts";
 import { type HostedSettings, hasPlainOptions, omitReservedKeys } from "../invocation/decode-run-settings.ts";
 import type { CompanionThreadSync } from "../persistence/companion-thread-sync.ts";
+import { prependStoppedMessages } from "./stopped-text.ts";
 import { fromWire, type WireValue } from "./wire-values.ts";
 
 export interface HostedUpdate {
@@ -92,12 +93,13 @@ async function applyUpdate(
     );
   }
   const isFork = checkpointId !== undefined && checkpointId !== latest?.checkpointId;
+  const stopped = ns === "" && values ? await thread.readStoppedWrites(checkpointId) : [];
   await using checkpointer = new AgentmaticSaver(saver, { invoke: { ...invoke, isFork } });
   const location = { checkpoint_ns: ns, ...(checkpointId === undefined ? {} : { checkpoint_id: checkpointId }) };
   try {
     await copyGraph(graph, { checkpointer }).updateState(
       { configurable: { ...configurable, ...location } },
-      values,
+      prependStoppedMessages(values, stopped),
       asNode,
     );
   } catch (cause) {

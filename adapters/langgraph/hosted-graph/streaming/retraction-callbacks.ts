@@ -26,6 +26,7 @@ export function retractionCallbacks(scope: RunScope, { client, stream }: HostedS
       // The call's last tokens may still be in LangGraph's stream.
       await sleep(scope.ports.timers, 0);
       if (scope.cancellation.stopped || !scope.wants("custom")) return;
+      scope.streamedText?.retract(messageId);
       scope.emit(createEvent(scope, "", "custom", { data: { langgraph: [[], "retract", { messageId, callId }] } }));
     },
   };

@@ -1,0 +1,105 @@
+/** Finds the steering messages that one attempt should commit. Every decision is made under the thread's claim. */
+
+import type { Claim, Saver } from "../../checkpoint/saver.ts";
+import type { Plan } from "../../graph/execution-plan.ts";
+import { nodeIdentifiers } from "../../graph/execution-plan.ts";
+import { submittedRunId } from "../../run/chain-links.ts";
+import { ownerOf } from "../../run/owner.ts";
+import type { RunRecord, RunSpec } from "../../run/run-record.ts";
+import { liveRuns } from "../../run/store/run-store-interface.ts";
+import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
+import type { RunScope } from "../execution/run-scope-types.ts";
+import { retryStoreCall } from "../persistence/store-retry.ts";
+import { applyCommands, type StateTransition } from "../state/apply-superstep.ts";
+import { formatCheckpointId, type Snapshot } from "../state/in-memory-snapshot.ts";
+import { inputToUpdates, validateInput } from "../state/validate-updates.ts";
+import { emptyResult, type TaskOutcome } from "../tasks/task-result.ts";
+import { type ConversationEntry, isAnswered, listHeldRuns, steeringMessageOf, steeringNode } from "./steering-runs.ts";
+
+interface SteeredRun {
+  readonly plan: Plan;
+  readonly saver: Saver;
+  readonly claim: Claim;
+  readonly scope: RunScope;
+}
+
+interface Delivery {
+  readonly transition: StateTransition;
+  readonly outcome: TaskOutcome;
+}
+
+export class SteeringInbox {
+  readonly #run: SteeredRun;
+
+  constructor(run: SteeredRun) {
+    this.#run = run;
+  }
+
+  /** Returns the commit that adds the next message, if there is one and it is the model's turn. */
+  async next(snapshot: Snapshot): Promise<Delivery | undefined> {
+    const { claim, scope } = this.#run;
+    const messages = conversationOf(snapshot);
+    // A `Send` carries its own input, so its task would not see the message.
+    if (messages.at(-1)?.role === "assistant" || snapshot.sends.length > 0) return undefined;
+    for (const { spec } of await asInfrastructureCall(retryStoreCall(scope.ports, () => this.#listQueued()))) {
+      const message = hasSameAuthority(spec, claim.record.spec) && steeringMessageOf(spec);
+      // Later messages must not overtake a run that needs its own turn.
+      if (!message) return undefined;
+      if (messages.some(({ id }) => id === message.id) || (await this.#wasDelivered(spec))) continue;
+      // A message that the graph rejects fails its own run instead of this one.
+      return await this.#prepare(spec, message, snapshot).catch(() => undefined);
+    }
+    return undefined;
+  }
+
+  /** Whether an earlier run has answered this run's own message. */
+  async isInputAnswered(snapshot: Snapshot): Promise<boolean> {
+    const { spec } = this.#run.claim.record;
+    const message = steeringMessageOf(spec);
+    if (!message) return false;
+    const messages = conversationOf(snapshot);
+    return messages.some(({ id }) => id === message.id)
+      ? isAnswered(message, messages)
+      : await this.#wasDelivered(spec);
+  }
+
+  async #listQueued(): Promise<RunRecord[]> {
+    const { saver, scope, claim } = this.#run;
+    const runs = claim.record.spec.chain ? await listHeldRuns(saver, scope.threadId, scope.ports.ids) : [];
+    const live: RunRecord[] = [];
+    for await (const run of liveRuns(saver, scope.threadId))
+      if (run.ticket > scope.ticket && !run.state.cancelRequested) live.push(run);
+    return [...runs, ...live.sort((a, b) => a.ticket - b.ticket)];
+  }
+
+  /** The checkpoint proves a delivery even if the graph has since removed the message. */
+  async #wasDelivered(spec: RunSpec): Promise<boolean> {
+    return (await this.#run.scope.journal.load("", deliveryCheckpointId(spec))) !== undefined;
+  }
+
+  async #prepare(spec: RunSpec, message: ConversationEntry, from: Snapshot): Promise<Delivery> {
+    const { plan } = this.#run;
+    const result = {
+      ...emptyResult,
+      updates: await validateInput(plan, inputToUpdates(plan, { messages: [message] })),
+    };
+    const next = { ...from, checkpointId: deliveryCheckpointId(spec), step: from.step + 1 };
+    const node = { ...plan.entry, ...nodeIdentifiers(steeringNode) };
+    return { transition: applyCommands(plan, next, [result]), outcome: { task: { node, path: node.path }, result } };
+  }
+}
+
+function deliveryCheckpointId(spec: RunSpec): string {
+  return formatCheckpointId(`${submittedRunId(spec)}~steering`, 0);
+}
+
+function conversationOf({ values: { messages } }: Snapshot): readonly ConversationEntry[] {
+  return Array.isArray(messages) ? messages : [];
+}
+
+/** A message must not be acted on with another person's identity, or under another residency rule. */
+function hasSameAuthority(queued: RunSpec, running: RunSpec): boolean {
+  const describe = (spec: RunSpec) =>
+    JSON.stringify([spec.graph.name, ownerOf(spec), spec.residency?.regions.toSorted()]);
+  return describe(queued) === describe(running);
+}
