@@ -31,8 +31,9 @@ interface AgUiAgent {
 const messageTypes: Readonly<Record<string, string>> = { user: "human", assistant: "ai" };
 
 /** Serves the chat page from its own origin, as a front end's development server would, and returns its URL. */
-export async function serveChatPage(): Promise<string> {
-  const input = join(requirePackages("langgraph-clients"), "..", "chat-page.js");
+export async function serveChatPage(
+  input: string = join(requirePackages("langgraph-clients"), "..", "chat-page.js"),
+): Promise<string> {
   const { output } = await build({ input, write: false, logLevel: "silent", output: { codeSplitting: false } });
   const server = createServer(({ url }, response) => {
     if (url === "/chat.js") response.setHeader("content-type", "text/javascript").end(output[0].code);
