@@ -126,9 +126,9 @@ it("delivers a steering message once if the attempt is lost after its commit", a
   const t = await setUp([toolCall("look"), "Done."], "on workers", { steering: true });
   await t.say("Go", "tool-look");
   await t.say("Cheap");
-  const commit = t.saver.commit.bind(t.saver);
-  const spy = vi.spyOn(t.saver, "commit").mockImplementation(async (request) => {
-    const result = await commit(request);
+  const commit = MemorySaver.prototype.commit;
+  const spy = vi.spyOn(MemorySaver.prototype, "commit").mockImplementation(async function (this: MemorySaver, request) {
+    const result = await commit.call(this, request);
     if (!request.some(({ checkpoint }) => checkpoint?.checkpointId.includes("~steering"))) return result;
     spy.mockRestore();
     throw new AgentmaticError("FencedOut", "The worker lost its claim.");
