@@ -14,6 +14,7 @@ import type { ApiCall } from "../request/api-call-context.ts";
 import { allowAll, withAuthUser } from "../request/authorizer.ts";
 import { RequestFields } from "../request/request-fields.ts";
 import { toHostedModes } from "../streams/stream-modes.ts";
+import { regenerateKey } from "../threads/stopped-answers.ts";
 import { detailsKey, type RunDetails } from "./run-views.ts";
 
 export interface RunDraft {
@@ -71,6 +72,7 @@ export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
     input: input === undefined ? undefined : fromClientInput(graph, input),
     encoded: input === undefined ? encodeCommand(call, graph, fields.nested("command")) : undefined,
     checkpointId:
+      (input === undefined ? checkpoint.nested("checkpoint_map").string(regenerateKey) : undefined) ??
       checkpoint.nested("checkpoint_map").string("") ??
       checkpoint.string("checkpoint_id") ??
       fields.string("checkpoint_id") ??

@@ -11,6 +11,7 @@ import { type RequestFields, readFields, readQuery } from "../request/request-fi
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
 import { stateUpdateMetadata } from "../runs/run-views.ts";
 import { readWireState, type StateQuery, toCheckpoint, toWireState, type WireState } from "./state-views.ts";
+import { waitForStoppedText } from "./stopped-answers.ts";
 import { authorizeThread, graphOfThread } from "./thread-access.ts";
 
 export function stateRoutes(): Hono<ApiEnv> {
@@ -18,6 +19,7 @@ export function stateRoutes(): Hono<ApiEnv> {
   app.get("/state/:checkpointId?", async (c) => {
     const { id, checkpointId } = c.req.param();
     const thread = await authorizeThread(c.var.call, id);
+    if (!checkpointId) await waitForStoppedText(c.var.call, thread);
     const subgraphs = Boolean(readQuery(c.req.raw).value("subgraphs"));
     return Response.json(await readWireState(c.var.call, thread, { checkpointId, subgraphs }));
   });
@@ -76,6 +78,7 @@ async function readHistory(call: ApiCall, thread: ThreadView, fields: RequestFie
   const { limit } = readPage(fields);
   const { ns, checkpointId } = readCheckpoint(fields);
   if (checkpointId) return [await readWireState(call, thread, { ns, checkpointId })];
+  if (!readBefore(fields)) await waitForStoppedText(call, thread);
   const states = scanPages(async (before = readBefore(fields)) => {
     const page = await call.runs.getHistory(omitUndefined({ threadId: thread.threadId, ns, before, limit }));
     return [page, page.at(-1)?.checkpointId];

@@ -10,6 +10,7 @@ import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
 import { isQuestion } from "../runs/follow-run.ts";
+import { regenerateFields } from "./stopped-answers.ts";
 import { graphOfThread } from "./thread-access.ts";
 
 export interface WireState extends Readonly<Record<string, unknown>> {
@@ -78,7 +79,9 @@ export async function toWireState(
     },
     created_at: toTimestamp(state.createdAtMs ?? thread.createdAtMs),
     checkpoint: toCheckpoint(threadId, state.checkpointId, state.ns),
-    parent_checkpoint: state.parentId ? toCheckpoint(threadId, state.parentId, state.ns) : null,
+    parent_checkpoint: state.parentId
+      ? { ...toCheckpoint(threadId, state.parentId, state.ns), ...regenerateFields(state) }
+      : null,
   };
 }
 

@@ -1,4 +1,7 @@
-/** Checks that no kind of stream keeps its request in memory. `AGENTMATIC_TEST_SOAK` sets the streams per kind. */
+/**
+ * Checks that no kind of stream keeps its request in memory. `AGENTMATIC_TEST_SOAK` sets the streams per kind. Use at
+ * least 24, because Bun's heap varies by a few megabytes.
+ */
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { run } from "../../support/process.ts";

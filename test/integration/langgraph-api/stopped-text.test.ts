@@ -57,10 +57,11 @@ beforeAll(async () => {
 afterAll(() => cluster.close());
 
 describe.each(["native", "hosted"])("a %s graph", (graph) => {
-  async function startAnswer(protocol = "v1", api = first): Promise<string> {
-    hangs = true;
+  async function startAnswer(protocol = "v1", api = first, earlier?: string): Promise<string> {
     const { runs, threads } = api.client();
     const { thread_id: id } = await threads.create();
+    if (earlier) await runs.wait(id, graph, { input: userInput(earlier) });
+    hangs = true;
     const input = userInput("Go");
     if (protocol === "v2")
       await api.request(
@@ -110,6 +111,16 @@ describe.each(["native", "hosted"])("a %s graph", (graph) => {
     const { thread_id: id } = await threads.copy(await stop(await startAnswer()));
     await threads.updateState(id, { values: userInput("Note"), asNode: "answer" });
     expect(textsOf((await threads.getState(id)).values)).toEqual(["Go", "Hi!", "Note"]);
+  });
+
+  it("shows the text to a read that races the cancellation, and regenerates it as useStream does", async () => {
+    const id = await startAnswer("v1", first, "Hello");
+    const { runs, threads } = first.client();
+    const [{ run_id }] = (await runs.list(id, { status: "running" })) as Wire;
+    const [state] = await Promise.all([threads.getState(id), runs.cancel(id, run_id)]);
+    expect(textsOf(state.values)).toEqual(["Hello", "Saw 1", "Go", "Hi!"]);
+    const output = await runs.wait(id, graph, { input: null, checkpoint: state.parent_checkpoint! });
+    expect(textsOf(output)).toEqual(["Hello", "Saw 1", "Go", "Saw 3"]);
   });
 
   it("discards the text on request", async () => {
