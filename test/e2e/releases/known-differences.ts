@@ -1,12 +1,12 @@
 /**
- * The released tests that fail against this checkout, by reason. An entry matches the start of a title. Add one only if
+ * The released tests that are skipped, by reason. An entry is a file and the start of a test's full name. Add one only if
  * the test asserts wording, internals or a wrong result: if a correct program would notice the change, fix the change.
  */
 import type { Release } from "../../support/releases.ts";
 
 export const knownDifferences: Record<Release, Record<string, readonly string[]>> = {
   "0.1.0": {
-    "mocks an internal module": ["features/runner-import:"],
+    "mocks an internal module": ["features/runner-import: where the runner's module could not be loaded"],
     "compares all details of an error, which gained `field`": ["unit/graph/builder: a node's options out of bounds"],
     "expects a default that 0.2.0 changed, and that an option restores": [
       "unit/agent/http: a service that fails again and again",
@@ -35,6 +35,10 @@ export const knownDifferences: Record<Release, Record<string, readonly string[]>
     "expects stopped text to be lost": ["in process", "on workers", "on peers"].map(
       (where) => `unit/ai-sdk/chat-handler: chatHandler ${where} cancels an answer on the stop route`,
     ),
-    "mocks an internal module": ["integration/features/runner-import:"],
+    "mocks an internal module": ["integration/features/runner-import: retries a failed import"],
+    "expects a limitation that has been lifted": [
+      "e2e/serve/serve-command: serves a LangGraph project to separate users",
+      "integration/langgraph-api/runs-and-replicas: replicas resumes a v1 stream with the next token, or elsewhere",
+    ],
   },
 };

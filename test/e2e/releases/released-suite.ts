@@ -66,12 +66,14 @@ export class ReleasedSuite implements Disposable {
     });
   }
 
-  /** Runs test files with the release's own vitest configuration. Skipped tests are left out of the result. */
-  async run(files: readonly string[], timeoutMs: number): Promise<TestResult[]> {
+  /** Runs test files with the release's own vitest configuration. `skipped` lists the starts of titles to leave out. */
+  async run(files: readonly string[], timeoutMs: number, skipped: readonly string[] = []): Promise<TestResult[]> {
     const reportFile = join(this.#folder, "report.json");
     rmSync(reportFile, { force: true });
     const vitest = [join(root, "node_modules/vitest/vitest.mjs"), "run", "--config=released.config.ts"];
     const reporters = ["--reporter=dot", "--reporter=json", `--outputFile.json=${reportFile}`];
+    const names = skipped.map((title) => escapeRegExp(title.replace(/^\S+ /, "")).replaceAll(" ", " (> )?"));
+    if (names.length > 0) vitest.push(`--testNamePattern=^(?!${names.join("|")})`);
     const env = { AGENTMATIC_TEST_TIER: undefined, AGENTMATIC_TEST_LONG: undefined, NO_COLOR: "1" };
     const options = { cwd: this.#folder, env, timeoutMs };
     const { code, output } = await run(process.execPath, [...vitest, ...reporters, ...files], options);
@@ -145,7 +147,7 @@ export const bundled = (file) => resolve(import.meta.dirname, "../..", file);
 
 /** Node loads this checkout's sources itself, which is several times faster than vitest's transform. */
 function vitestConfig(setupFiles: readonly string[]): string {
-  const sources = new RegExp(`${root.replace(/[^\w/]/g, "\\$&")}/(src|adapters|bin)/`);
+  const sources = new RegExp(`${escapeRegExp(root)}/(src|adapters|bin)/`);
   return `
 import { mergeConfig } from "vitest/config";
 import released from "./vitest.config.ts";
@@ -154,4 +156,8 @@ export default mergeConfig(released, {
   test: { setupFiles: ${JSON.stringify(setupFiles)}, server: { deps: { external: [${sources}] } } },
 });
 `;
+}
+
+function escapeRegExp(text: string): string {
+  return text.replace(/[^\w /]/g, "\\$&");
 }

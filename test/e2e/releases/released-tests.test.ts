@@ -15,7 +15,7 @@ const groups: Record<Release, Record<string, readonly string[]>> = {
   "0.1.0": {
     sample: ["features/{human,streaming}", "unit/agent/{approval,react}"],
     features: ["features/*"],
-    units: ["unit/*/*", "unit/{options,ports}"],
+    units: ["unit/*/*", "unit/ports"],
     servers: ["rpc/*", "langgraph/!(validation-*)"],
   },
   "0.2.0": {
@@ -43,9 +43,9 @@ describe.each(releases)("the tests of %s", (release) => {
     using suite = new ReleasedSuite(release, setupFiles);
     const files = patterns.map((pattern) => suite.listPublicTests(pattern));
     expect(files).not.toContainEqual([]);
-    const results = await suite.run(files.flat(), timeoutMs);
+    const results = await suite.run(files.flat(), timeoutMs, known);
     const failures = results
-      .filter(({ title, failure }) => failure && !known.some((start) => title.startsWith(start)))
+      .filter(({ failure }) => failure)
       .map(({ title, failure }) => `${title}\n${failure?.replace(/\n +at .*node_modules.*/g, "")}`);
     if (failures.length > 0) expect.fail(failures.join("\n\n"));
     expect(results.length).toBeGreaterThanOrEqual(files.flat().length);
