@@ -193,10 +193,11 @@ export class ChatThread {
     runId: string,
     signal: AbortSignal,
     convert: (event: RunEvent) => Item | undefined,
+    combine?: (items: Item[]) => Item,
   ): AsyncGenerator<Item, RunEnd | undefined> {
     const options = { kinds: eventKinds, cursor: { position: undefined }, setsPace: false, delivery };
     const run = { runId, threadId: this.#config.threadId };
-    return this.#feeds.read(run, { ...options, convert: ({ event }) => convert(event) }, signal);
+    return this.#feeds.read(run, { ...options, combine, convert: ({ event }) => convert(event) }, signal);
   }
 
   /** Returns the thread's last run if it failed or was cancelled. */

@@ -31,6 +31,8 @@ export interface FeedEvent {
 /** Replaces the feed's ID in a gap's cursor, so that no coordinator repeats the gap to a reader that resumes after it. */
 const afterGap = { feed: "gap", number: 0 } as const;
 
+const maxBatchEvents = 64;
+
 export class FeedReader {
   /** Number of the next event to read; 0 if the reader must first catch up from the store. */
   next = 0;
@@ -174,6 +176,14 @@ export class FeedReader {
       taken.push({ event: early ? toPlainUpdate(event, early) : event, id });
     }
     return taken;
+  }
+
+  /** Like `takeBuffered`, but also takes the tokens that follow, so that they can share one write. */
+  takeBatch(): FeedEvent[] {
+    const batch = this.takeBuffered();
+    const hasRoom = () => batch.length < maxBatchEvents && batch.at(-1)!.event.kind === "messages";
+    while (hasRoom() && this.skipUnwanted() && !this.#missed) batch.push(...this.takeBuffered());
+    return batch;
   }
 
   takeStored(event: RunEvent, position: Position): FeedEvent[] {

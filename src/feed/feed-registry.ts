@@ -30,6 +30,8 @@ export interface ReadOptions<Event> {
   readonly delivery?: DeliveryOptions;
   /** Returns undefined to skip the event. */
   convert(event: FeedEvent): Event | undefined;
+  /** Joins the events that are ready together. */
+  readonly combine?: ((events: Event[]) => Event) | undefined;
 }
 
 interface Entry {
@@ -65,19 +67,23 @@ export class FeedRegistry {
    */
   async *read<Event>(
     run: FeedRun,
-    { kinds, cursor, setsPace, delivery, convert }: ReadOptions<Event>,
+    { kinds, cursor, setsPace, delivery, convert, combine }: ReadOptions<Event>,
     signal: AbortSignal | undefined,
   ): AsyncGenerator<Event, RunEnd | undefined> {
     const entry = this.#find(run, kinds) ?? this.#create(run, kinds, { delivery });
     entry.cancelExpiry?.();
     try {
       const waitBudgetMs = setsPace ? Number.POSITIVE_INFINITY : maxReaderWaitMs;
-      for await (const event of entry.feed.read(
+      for await (const batch of entry.feed.read(
         { kinds, cursor, waitBudgetMs, mergeTokens: delivery?.mergeTokens },
         signal,
       )) {
-        const converted = convert(event);
-        if (converted !== undefined) yield converted;
+        if (signal?.aborted) break;
+        const events = batch.map(convert).filter((event) => event !== undefined);
+        for (const event of combine && events.length > 1 ? [combine(events)] : events) {
+          yield event;
+          if (signal?.aborted) break;
+        }
       }
       if (AgentmaticError.is(signal?.reason, "Unavailable")) throw signal?.reason;
       if (signal?.aborted) return undefined;

@@ -75,7 +75,7 @@ export class RunFeed {
   readonly #readers: Set<Reader> = new Set();
   /** A placeholder that retains events from the start of the run until the first reader joins. */
   #placeholderReader: Reader | undefined;
-  #feedChanged: PromiseWithResolvers<void> = Promise.withResolvers();
+  #feedChanged: PromiseWithResolvers<void> | undefined;
   #readerAdvanced: PromiseWithResolvers<void> | undefined;
   readonly #closing = new AbortController();
   readonly #reject: (error: unknown) => void;
@@ -190,7 +190,9 @@ export class RunFeed {
         // A cursor can point into a packed event only if its tokens are numbered.
         const { value } = next;
         for (const event of value.stamp ? [value] : unpackTokens(value, this.#options.delivery?.mergeTokens)) {
-          if (this.#backlog <= 0) await this.#makeRoom(retainedBytes(event));
+          const mayBeFull =
+            this.#buffer.bytes + retainedBytes(event) > Math.min(maxLeadBytes, this.#options.maxBytes());
+          if (mayBeFull && this.#backlog <= 0) await this.#makeRoom(retainedBytes(event));
           this.#buffer.append(event, positions.next(event));
         }
         this.#backlog--;
@@ -209,8 +211,13 @@ export class RunFeed {
   }
 
   #wake(): void {
-    this.#feedChanged.resolve();
-    this.#feedChanged = Promise.withResolvers();
+    this.#feedChanged?.resolve();
+    this.#feedChanged = undefined;
+  }
+
+  #nextChange(): Promise<void> {
+    this.#feedChanged ??= Promise.withResolvers();
+    return this.#feedChanged.promise;
   }
 
   async #makeRoom(bytes: number): Promise<void> {
@@ -250,11 +257,11 @@ export class RunFeed {
     this.#readerAdvanced = undefined;
   }
 
-  /** Yields the events after `cursor`, each committed one once, until the feed ends or `signal` aborts. */
+  /** Yields batches of the events after `cursor`, each committed one once, until the feed ends or `signal` aborts. */
   async *read(
     { kinds, cursor, waitBudgetMs, mergeTokens = this.#options.delivery?.mergeTokens ?? false }: FeedReadOptions,
     signal: AbortSignal | undefined,
-  ): AsyncGenerator<FeedEvent, void> {
+  ): AsyncGenerator<FeedEvent[], void> {
     const reader = new FeedReader(this.#id, this.#buffer, kinds, cursor, mergeTokens);
     if (!Number.isFinite(waitBudgetMs)) reader.waitBudgetMs = waitBudgetMs;
     this.#placeholderReader = undefined;
@@ -263,11 +270,11 @@ export class RunFeed {
     this.#readers.add(reader);
     try {
       await this.#subscription;
-      while (this.#backlog > 0 && !this.#ended && !signal?.aborted) await this.#feedChanged.promise;
+      while (this.#backlog > 0 && !this.#ended && !signal?.aborted) await this.#nextChange();
       if (reader.next === 0) {
         const { position, open, early, last } = cursor;
         // Without a number, this feed cannot tell which tokens followed the reader's last commit, so they start over.
-        if (open && !last) yield await this.#notice("retract", writeCursor({ position, early }));
+        if (open && !last) yield [await this.#notice("retract", writeCursor({ position, early }))];
         else if (!position && !last && this.#options.handle) reader.next = 1;
       }
       yield* this.#catchUp(reader, kinds, signal);
@@ -280,15 +287,13 @@ export class RunFeed {
         // A gap is sent directly before the event or the end that follows it.
         const gapId = hasEvent || (this.#ended && !this.#closing.signal.aborted) ? reader.takeGap() : undefined;
         const events =
-          gapId === undefined
-            ? hasEvent && reader.takeBuffered()
-            : [await this.#notice("gap", gapId, reader.gapAttempt)];
+          gapId === undefined ? hasEvent && reader.takeBatch() : [await this.#notice("gap", gapId, reader.gapAttempt)];
         this.#notifyReaderAdvanced();
-        if (events) for (const event of events) yield event;
+        if (events) yield events;
         else if (this.#ended) break;
         else {
           reader.waitBudgetMs = waitBudgetMs;
-          await this.#feedChanged.promise;
+          await this.#nextChange();
         }
       }
     } finally {
@@ -303,23 +308,23 @@ export class RunFeed {
     reader: FeedReader,
     kinds: readonly EventKind[],
     signal: AbortSignal | undefined,
-  ): AsyncGenerator<FeedEvent, void> {
+  ): AsyncGenerator<FeedEvent[], void> {
     const { run, subgraphs } = this.#options;
     const range = { kinds, subgraphs, after: reader.position, upTo: this.#buffer.floorSeq };
     // The gap for dropped events follows the commits, because it can extend into the step in progress.
     let mayReportGap = !reader.skipDropped();
     for await (const { event, position } of rebuildEventsFromCheckpoints(this.#saver, run, range)) {
-      while (reader.skipUnwanted(event.seq)) yield* reader.takeBuffered();
+      while (reader.skipUnwanted(event.seq)) yield reader.takeBuffered();
       // A run's first commit is usually its input, which no token precedes.
       const endsStep = reader.position ? event.seq > reader.position.seq : event.kind === "updates";
       if (endsStep && mayReportGap) {
         mayReportGap = false;
         reader.markGapBeforeStored(this.#lacksReplay, this.#ended);
         const gapId = reader.takeGap();
-        if (gapId !== undefined) yield await this.#notice("gap", gapId);
+        if (gapId !== undefined) yield [await this.#notice("gap", gapId)];
       }
       if (signal?.aborted) return;
-      if (!reader.skipIfSentEarly(event, position)) yield* reader.takeStored(event, position);
+      if (!reader.skipIfSentEarly(event, position)) yield reader.takeStored(event, position);
     }
   }
 

@@ -105,7 +105,12 @@ export class AssistantAnswerStream {
       yield encoder.take() || heartbeat.text;
     }
     while (runId !== undefined) {
-      const ended = yield* this.#thread.read(runId, this.#reading.signal, (event) => this.#encode(event));
+      const ended = yield* this.#thread.read(
+        runId,
+        this.#reading.signal,
+        (event) => this.#encode(event),
+        (texts) => texts.join(""),
+      );
       if (this.#isSuperseded) break;
       if (!ended) return;
       if (!end || !isAnswerRejection(ended.error)) end = ended;

@@ -122,11 +122,9 @@ describe.each(["interrupts", "fails"] as const)("when a sibling %s", (how) => {
     expect(charges).toEqual([update, { ...update, __metadata__: { cached: true } }]);
   });
 
-  it("streams an update that is ready only after its sibling has interrupted", async () => {
-    expect((await setUpSiblings("local", false)).charges).toEqual([
-      update,
-      { ...update, __metadata__: { cached: true } },
-    ]);
+  it("streams a simultaneous update at once beside an interrupt, and with the next run after a failure", async () => {
+    const repeats = how === "interrupts" ? [{ ...update, __metadata__: { cached: true } }] : [];
+    expect((await setUpSiblings("local", false)).charges).toEqual([update, ...repeats]);
   });
 
   it("keeps the mark in a replay from the store", async () => {
