@@ -1,6 +1,8 @@
 /** Loads a LangGraph project's environment and modules from disk. */
 import { existsSync } from "node:fs";
 import { extname, isAbsolute } from "node:path";
+import { pathToFileURL } from "node:url";
+import { checkLangGraphVersion } from "../../adapters/host/config/langgraph-version.ts";
 import { codeUrl } from "../../adapters/host/package-info.ts";
 import { installOutboundGuard } from "../../src/residency/outbound/outbound-guard.ts";
 import { applyProjectEnv } from "../loader/env-files.ts";
@@ -18,6 +20,7 @@ export function loadProjectEnv({ env }: ProjectConfig): void {
 }
 
 export function createProjectLoader({ path }: ProjectConfig, importFile: ModuleLoader = importModule): ModuleLoader {
+  checkLangGraphVersion(pathToFileURL(path).href);
   return async (module) => {
     if (module === adapterModule) return await import(adapterUrl);
     if (isAbsolute(module)) return await importFile(module);

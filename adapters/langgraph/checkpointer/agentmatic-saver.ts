@@ -23,7 +23,7 @@ import { buildCheckpoint, type CheckpointChannels, readChannels, serializeCheckp
 import { migratePendingSends, storedIdOf, toCheckpointTuple } from "../codec/checkpoint-tuple.ts";
 import { serializeWrites, toTaskWrites } from "../codec/pending-writes.ts";
 import { toStoredThreadId } from "../codec/stored-thread-id.ts";
-import type { ExpectedHead } from "./claim-thread.ts";
+import type { ExpectedHead, HostedAttempt } from "./claim-thread.ts";
 import { loadDeltaHistory, ReturnedCheckpoints } from "./delta-channel-history.ts";
 import { InvocationWriter } from "./invocation-writer.ts";
 import { InvocationWriterRegistry, isLoopCall } from "./invocation-writer-registry.ts";
@@ -66,6 +66,8 @@ export interface HostedInvocation {
   /** Whether the invocation starts from a checkpoint other than the latest. */
   readonly isFork?: boolean;
   readonly residency?: ResidencyRule;
+  /** @internal */
+  readonly holder?: HostedAttempt;
 }
 
 /** How many consecutive writes of older invocations a new one waits for. A live invocation could write forever. */
@@ -136,10 +138,12 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
         thread,
         this.#createWriter(thread, await this.#readExpectedHead(thread, requestedId), readRunId(config)),
       );
-    const found = await this.#saver.get(thread, ns, requestedId);
+    const writer = this.#writers.find(config, ns, thread);
+    // A hosted run claims while it reads, which saves a round trip and fences out earlier attempts before any node starts.
+    const claimed = isNewInvocation && this.#holderOf(thread) ? writer?.claim() : undefined;
+    const [found] = await Promise.all([this.#saver.get(thread, ns, requestedId), claimed]);
     if (!found) return undefined;
     const channels = readChannels(found.checkpoint);
-    const writer = this.#writers.find(config, ns, thread);
     writer?.cacheChannels(ns, channels);
     const isFork = writer?.isFork || this.#invoke?.isFork;
     if (!writer) this.#writers.recordRead(found.checkpoint, requestedId !== undefined);
@@ -330,6 +334,11 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
     ];
   }
 
+  #holderOf(thread: string): HostedAttempt | undefined {
+    const holder = this.#invoke?.holder;
+    return holder?.companionId === thread ? holder : undefined;
+  }
+
   #createWriter(threadId: string, expected: ExpectedHead, runId: string | undefined): InvocationWriter {
     const { label = runId, residency } = this.#invoke ?? {};
     return new InvocationWriter({
@@ -338,6 +347,7 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
       timers: this.#idlePorts.timers,
       threadId,
       owner: this.#owner,
+      holder: this.#holderOf(threadId),
       expected,
       releaseAfterMs: this.#releaseAfterMs,
       activeWriters: this.#activeWriters,

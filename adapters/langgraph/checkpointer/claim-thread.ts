@@ -5,8 +5,15 @@
  * LangGraph does not tell a checkpointer when an invocation ends, so a lease could only guess whether one is alive.
  * Claims are optimistic instead: an invocation may take the thread if the head has not changed since it read it. The
  * store then fences out every older invocation.
+ *
+ * A hosted run does have a lease, on its own thread. Its claim names the attempt, and lasts exactly as long as that does.
  */
 import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
+import {
+  type ClaimHolder,
+  isHolderRunning,
+  readClaimHolder,
+} from "../../../src/checkpoint/langgraph/abandoned-thread-claims.ts";
 import type { Claim, Saver, ThreadHead } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
@@ -15,7 +22,7 @@ import { invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
 import { StallDetector } from "../../../src/run/lifecycle/heartbeat-stall-detector.ts";
 import { end } from "../../../src/run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
-import { isTerminal, type ResidencyRule, type RunRecord } from "../../../src/run/run-record.ts";
+import { isTerminal, type ResidencyRule, type RunRecord, type RunSpec } from "../../../src/run/run-record.ts";
 import { activeRun, liveRuns } from "../../../src/run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../../src/run/store/update-run-record.ts";
 import { claimRunPrefix } from "./claim-run-ids.ts";
@@ -36,6 +43,15 @@ export type ExpectedHead =
 /** How long to wait for another invocation that has claimed the thread to make its first write. */
 export const firstWriteGraceMs = 2_000;
 const pollMs = 10;
+/** How often one write may claim the thread again before it fails. */
+export const maxReclaims = 3;
+
+/** The attempt that executes a hosted graph in this process. */
+export interface HostedAttempt extends ClaimHolder {
+  readonly companionId: string;
+  /** Rejects once the attempt has lost its run. */
+  checkLease(): Promise<void> | undefined;
+}
 
 export interface ClaimThreadOptions {
   readonly saver: Saver;
@@ -46,16 +62,50 @@ export interface ClaimThreadOptions {
   /** Identifies the invocation in the placeholder run's ID. */
   readonly label?: string;
   readonly residency?: ResidencyRule;
+  readonly holder?: HostedAttempt | undefined;
 }
 
 /** @throws `FencedOut` if the head is not the expected one, or `ThreadBusy` if a non-LangGraph run holds the thread. */
 export async function claimThread(options: ClaimThreadOptions, expected: ExpectedHead): Promise<Claim> {
-  const { saver, ports, threadId, owner, label, residency } = options;
+  const { saver, ports, threadId, owner } = options;
+  for (let retries = 0; ; retries++) {
+    const spec = await buildClaimSpec(options);
+    const { runId } = spec;
+    const claimer = { owner, nonce: ports.ids.next() };
+    const { record, claim: taken } = await saver.admit({ spec, coordinator: null, whenBusy: "enqueue", claimer });
+    try {
+      if (!record.active) await waitUntilActive(options, runId, expected);
+      const claim = taken
+        ? { ...taken, record }
+        : await saver.claim({ threadId, runId, attempt: record.state.attempt, ...claimer });
+      await assertExpectedHead(options, expected, claim.head);
+      return claim;
+    } catch (thrown) {
+      await abandonClaim(saver, runId, thrown);
+      if (!AgentmaticError.is(thrown, "StaleAttempt", "FencedOut")) throw thrown;
+      // If this process stalled while it was claiming, a coordinator may have taken the claim for abandoned.
+      if (retries < maxReclaims && wasReleased(await saver.getRun(runId))) continue;
+      throw thrown.code === "FencedOut" ? thrown : writeConflictError(threadId, thrown);
+    }
+  }
+}
+
+async function buildClaimSpec({
+  saver,
+  ports,
+  threadId,
+  label,
+  residency,
+  holder,
+}: ClaimThreadOptions): Promise<RunSpec> {
   const name = label === undefined ? ports.ids.next() : `${label}/${ports.ids.next()}`;
   const runId = claimRunPrefix(name, threadId);
-  const input = encodeValue(null, "input");
+  const input = encodeValue(holder ? { runId: holder.runId, attempt: holder.attempt } : null, "input");
   // LangGraph's state is on a companion thread, which needs the same residency rule as the run's thread.
-  const rule = await new ThreadRuleStore(saver, ports.ids).narrow(threadId, undefined, residency);
+  const rule =
+    holder && !residency
+      ? undefined
+      : await new ThreadRuleStore(saver, ports.ids).narrow(threadId, undefined, residency);
   const context = rule ? { context: { residency: rule } } : {};
   const fields = {
     runId,
@@ -67,21 +117,14 @@ export async function claimThread(options: ClaimThreadOptions, expected: Expecte
     maxAttempts: 1,
     ...context,
   } as const;
-  const spec = buildRunSpec(fields, ports);
-  const { record } = await saver.admit({ spec, coordinator: null, whenBusy: "enqueue" });
-  try {
-    if (!record.active) await waitUntilActive(options, runId, expected);
-    const nonce = ports.ids.next();
-    const claim = await saver.claim({ threadId, runId, attempt: record.state.attempt, owner, nonce });
-    await assertExpectedHead(options, expected, claim.head);
-    return claim;
-  } catch (thrown) {
-    await abandonClaim(saver, runId, thrown);
-    throw AgentmaticError.is(thrown, "StaleAttempt") ? writeConflictError(threadId, thrown) : thrown;
-  }
+  return buildRunSpec(fields, ports);
 }
 
-/** Waits until the run is active. Cancels the claim ahead of it once that claim has committed or stalled. */
+function wasReleased(claimRun: RunRecord | undefined): boolean {
+  return claimRun?.state.outcome?.error?.details?.left === true;
+}
+
+/** Waits until the run is active. Cancels the claim ahead of it once that claim has committed, stalled or lost its holder. */
 async function waitUntilActive(options: ClaimThreadOptions, runId: string, expected: ExpectedHead): Promise<void> {
   const { saver, ports, threadId } = options;
   const watch = new StallDetector(ports.clock, firstWriteGraceMs);
@@ -102,11 +145,24 @@ async function waitUntilActive(options: ClaimThreadOptions, runId: string, expec
     const isStalled = watch.isStalled(other.spec.runId, `${other.state.revision} ${other.headSeq}`);
     const { status, claimSeq } = other.state;
     // A claim with no commit yet is about to make one. Cancelling it now could make both invocations fail.
-    if (isStalled || (status === "running" && claimSeq !== null && other.headSeq > claimSeq)) {
+    if (
+      (await hasLostHolder(options, other)) ||
+      isStalled ||
+      (status === "running" && claimSeq !== null && other.headSeq > claimSeq)
+    ) {
       await cancelClaim(saver, other, runId);
       await assertExpectedHead(options, expected, await saver.head(threadId));
     } else await sleep(ports.timers, pollMs);
   }
+}
+
+/** @throws `FencedOut` if the claim belongs to a running attempt, which must then have superseded this one. */
+async function hasLostHolder({ saver, threadId, holder }: ClaimThreadOptions, claimRun: RunRecord): Promise<boolean> {
+  const other = readClaimHolder(claimRun);
+  if (!other) return false;
+  if (!(await isHolderRunning(saver, other))) return true;
+  if (holder && (holder.runId !== other.runId || holder.attempt !== other.attempt)) throw writeConflictError(threadId);
+  return false;
 }
 
 /** Cancels the thread's held and queued LangGraph claims, whose invocations then fail with `FencedOut`. */
@@ -148,9 +204,9 @@ export async function waitUntilReclaimable(
   const endMs = ports.clock.monotonicMs() + firstWriteGraceMs;
   for (;;) {
     const claimRun = await saver.getRun(runId);
-    const { by, left } = claimRun?.state.outcome?.error?.details ?? {};
+    const { by } = claimRun?.state.outcome?.error?.details ?? {};
     // A coordinator released the claim because it looked abandoned.
-    if (left === true) return;
+    if (wasReleased(claimRun)) return;
     if (!claimRun || typeof by !== "string") throw writeConflictError(threadId, thrown);
     const other = await saver.getRun(by);
     if (other && other.state.claimSeq !== null) throw writeConflictError(threadId, thrown);

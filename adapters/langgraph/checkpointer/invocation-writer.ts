@@ -1,5 +1,6 @@
 /**
  * Performs one invocation's writes to a thread, under a claim that is taken at the first write and released when idle.
+ * The claim of a hosted run is never idle: it ends with the invocation.
  */
 import type { Claim, Commit, NewCheckpoint, Saver, TaskWrites } from "../../../src/checkpoint/saver.ts";
 import { commitDurably, putWritesDurably } from "../../../src/engine/persistence/store-retry.ts";
@@ -11,6 +12,7 @@ import {
   type ClaimThreadOptions,
   claimThread,
   type ExpectedHead,
+  maxReclaims,
   waitUntilReclaimable,
   writeConflictError,
 } from "./claim-thread.ts";
@@ -39,8 +41,6 @@ interface HeldClaim {
 /** Builds a checkpoint once its commit number and run ID are known. */
 export type CheckpointFactory = (position: { readonly seq: number; readonly runId: string }) => Promise<NewCheckpoint>;
 
-/** How often one write may reclaim the thread before it fails. */
-const maxReclaims = 3;
 /** The number of namespaces whose latest checkpoint a writer caches. */
 const maxCachedNamespaces = 64;
 
@@ -94,6 +94,11 @@ export class InvocationWriter {
 
   cacheChannels(ns: string, channels: CheckpointChannels): void {
     this.#channelCache.set(ns, channels);
+  }
+
+  /** Claims the thread ahead of the first write. */
+  claim(): Promise<void> {
+    return this.#write(undefined, async () => {});
   }
 
   /** Commits a checkpoint. Only direct writes, which are made outside any invocation, pass `expected`. */
@@ -191,7 +196,7 @@ export class InvocationWriter {
         try {
           await this.#writeWithReclaim(expected, body, commitId);
         } finally {
-          if (this.#held) this.#releaseLater();
+          if (this.#held && !this.#options.holder) this.#releaseLater();
         }
       });
     } finally {
@@ -207,6 +212,7 @@ export class InvocationWriter {
   ): Promise<void> {
     for (let reclaims = 0; ; reclaims++) {
       if (this.#fencedError) throw this.#fencedError;
+      await this.#options.holder?.checkLease();
       const held = await this.#ensureClaim(expected, commitId).catch((thrown) => {
         // A fenced-out invocation is over, so its remaining writes fail without querying the store.
         if (!expected && AgentmaticError.is(thrown, "FencedOut")) this.#fencedError = thrown;

@@ -2,15 +2,14 @@
 
 import {
   type CheckpointPendingWrite,
-  compareWritesSortKeys,
   ERROR,
   INTERRUPT,
   type PendingWrite,
   RESUME,
   type SerializerProtocol,
   WRITES_IDX_MAP,
-  writesSortKey,
 } from "@langchain/langgraph-checkpoint";
+import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
 import { packEnvelope, type SerializedValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { unpackWrites, type WritesHeader } from "../../../src/checkpoint/langgraph/writes-envelope.ts";
 import type { TaskWriteKind, TaskWrites } from "../../../src/checkpoint/saver.ts";
@@ -86,12 +85,12 @@ export async function readPendingWrites(
   const all = rows.flatMap(({ path, data }) => {
     const { head, values } = unpackWrites(data);
     return head.writes.map(([index, channel], at) => {
-      return { key: writesSortKey(path, head.taskId, index), taskId: head.taskId, channel, value: values[at]! };
+      return { path, index, taskId: head.taskId, channel, value: values[at]! };
     });
   });
   const sorted = all
     .filter(({ channel }) => includeChannel(channel))
-    .sort((a, b) => compareWritesSortKeys(a.key, b.key));
+    .sort((a, b) => compareCodePoints(a.path, b.path) || compareCodePoints(a.taskId, b.taskId) || a.index - b.index);
   return await Promise.all(
     sorted.map(async ({ taskId, channel, value }): Promise<CheckpointPendingWrite> => {
       return [taskId, channel, await deserializeValue(serde, value, `a write to channel ${channel}`)];

@@ -29,6 +29,7 @@ import { ThreadDeletion } from "../../../src/records/delete-thread.ts";
 import { parseRuleNames } from "../../../src/residency/rule.ts";
 import { checkOneOf, isObject } from "../../../src/run/request/field-validators.ts";
 import { hostedUpdateKey, langgraphFeed } from "../../../src/run/store/langgraph-thread-ids.ts";
+import { checkLangGraphVersion } from "../../host/config/langgraph-version.ts";
 import type { AgentmaticStoreOptions } from "../agentmatic-store.ts";
 import { AgentmaticSaver } from "../checkpointer/agentmatic-saver.ts";
 import { cancelClaims } from "../checkpointer/claim-thread.ts";
@@ -40,7 +41,7 @@ import { toExecutionPlan } from "./definition/to-execution-plan.ts";
 import { omitReservedKeys, type StreamSettings } from "./invocation/decode-run-settings.ts";
 import { encodeCallConfig, encodeCallInput, type LangGraphConfig } from "./invocation/encode-call.ts";
 import { LangGraphAttemptExecutor } from "./langgraph-attempt-executor.ts";
-import { importLangGraph } from "./lazy-import-langgraph.ts";
+import { importProtocolStreaming } from "./lazy-import-langgraph.ts";
 import type { HostedUpdate } from "./state/update-hosted-state.ts";
 import { fromPlainData, fromWire, toWire, type WireValue } from "./state/wire-values.ts";
 import { type EventFilter, matchesFilter } from "./streaming/event-filter.ts";
@@ -93,6 +94,7 @@ type EventsConfig = LangGraphConfig & { version: "v1" | "v2" };
  * await agent.invoke(input, { configurable: { thread_id: "t1" } });
  */
 export function fromLangGraph(compiled: unknown, options: FromLangGraphOptions = {}): LangGraphGraph {
+  checkLangGraphVersion();
   checkNames("", options, optionNames, { checkpointSaver: "checkpointer" });
   if (options.store && "batch" in options.store)
     throw invalid("store", "must be { index, ttlMs }; pass a store of your own to compile()");
@@ -246,7 +248,7 @@ export class LangGraphGraph {
 
   /** The worker sends raw chunks, so that the transformers run here, where the caller reads their projections. */
   async #protocolEvents(input: unknown, { transformers = [], ...config }: ProtocolConfig): Promise<GraphRunStream> {
-    const { createGraphRunStream, STREAM_EVENTS_V3_MODES: modes } = await importLangGraph();
+    const { createGraphRunStream, STREAM_EVENTS_V3_MODES: modes } = await importProtocolStreaming();
     const graph = await this.resolve(config as RunnableConfig);
     const controller = new AbortController();
     const signal = config.signal ? AbortSignal.any([config.signal, controller.signal]) : controller.signal;

@@ -14,10 +14,17 @@ import { sleep } from "../../../src/ports.ts";
 import { isObject } from "../../../src/run/request/field-validators.ts";
 import { langgraphDetails } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
+import { langGraphVersion } from "../../host/config/langgraph-version.ts";
 import { AgentmaticStore, type AgentmaticStoreOptions } from "../agentmatic-store.ts";
 import type { CompiledLangGraph } from "./definition/compiled-graph-helpers.ts";
 import type { GraphSource } from "./definition/resolve-exported-graph.ts";
-import { createLedger, type InterruptLedger, interruptsOf, unanswered } from "./interrupts/interrupt-ledger.ts";
+import {
+  continueLedger,
+  createLedger,
+  type InterruptLedger,
+  interruptsOf,
+  unanswered,
+} from "./interrupts/interrupt-ledger.ts";
 import { createAmbientContext } from "./invocation/ambient-node-context.ts";
 import { decodeRunRequest } from "./invocation/decode-run-request.ts";
 import { decodeRunSettings, type HostedSettings } from "./invocation/decode-run-settings.ts";
@@ -134,6 +141,11 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
         // Another writer has taken the companion thread, so a new attempt could apply the input twice.
         if (AgentmaticError.is(thrown, "FencedOut")) throw thrown;
         const canRetry = retries < maxStoreRetries && AgentmaticError.is(thrown, "Unavailable", "ThreadBusy");
+        // A hand-off records only the error's code, which would not show that LangGraph lacks something.
+        if (thrown instanceof TypeError) {
+          const fields = { runId: scope.runId, langgraph: langGraphVersion() ?? "unknown", cause: thrown.message };
+          scope.ports.logger.log("error", "Failed to invoke a LangGraph.js graph", fields);
+        }
         if (!canRetry) throw infrastructureError(thrown);
       }
       await this.#unlessCancelled(sleep(scope.ports.timers, backoffDelayMs(backoff, retries, scope.ports.random)));
@@ -229,7 +241,7 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
     // Report the interrupts in task order, whichever task raised its own first.
     const order = interruptsOf(await thread.readTuple(), true).map(({ id }) => id);
     const sorted = interrupts.toSorted((a, b) => order.indexOf(a.id) - order.indexOf(b.id));
-    return await finish(thread, "interrupted", await createLedger(sorted));
+    return await finish(thread, "interrupted", continueLedger(thread.ledger, await createLedger(sorted)));
   }
 
   #graphError(thrown: unknown): AgentmaticError {

@@ -8,7 +8,7 @@ import { memoryUserOf } from "../../../src/run/owner.ts";
 import { hashJson } from "../../../src/run/request/metadata.ts";
 import { readProperty } from "../../../src/util/read-property.ts";
 import { wrapMethodOnce } from "../../../src/util/wrap-method-once.ts";
-import type { CompiledLangGraph } from "./definition/compiled-graph-helpers.ts";
+import { type CompiledLangGraph, findPrototype } from "./definition/compiled-graph-helpers.ts";
 
 interface PregelPrototype {
   /** Resolves the options of one invocation, including its cache. */
@@ -23,10 +23,8 @@ const erasableCaches: WeakMap<BaseCache, ErasableCache> = new WeakMap();
  * graph would not do: each subgraph has its own, and those that a node calls cannot be listed. Outside runs nothing changes.
  */
 export function scopeCachesToRuns(graph: CompiledLangGraph): void {
-  let prototype: PregelPrototype = Object.getPrototypeOf(graph);
-  while (prototype && !Object.hasOwn(prototype, "_defaults")) prototype = Object.getPrototypeOf(prototype);
   wrapMethodOnce(
-    prototype,
+    findPrototype<PregelPrototype>(graph, "_defaults"),
     "_defaults",
     (resolveOptions) =>
       function (config) {

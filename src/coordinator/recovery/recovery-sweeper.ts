@@ -6,7 +6,7 @@
  *
  * While no run is unfinished, the sweeper is idle: it sends no heartbeats and makes one small query per `takeoverMs`.
  */
-import { releaseAbandonedClaim } from "../../checkpoint/langgraph/abandoned-thread-claims.ts";
+import { readClaimHolder, releaseAbandonedClaim } from "../../checkpoint/langgraph/abandoned-thread-claims.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
@@ -211,13 +211,20 @@ export class RecoverySweeper {
     // Keep the lease observations of waiting runs, which the scan skips because they are tracked.
     for (const { runId } of this.#options.waiting()) this.#otherRunsScan.seen.add(runId);
     const abandoned: RunRecord[] = [];
+    const unfinished = new Set<string>();
     await this.#continueScan(this.#otherRunsScan, (record) => {
+      unfinished.add(record.spec.runId);
       if (isPlaceholderRun(record.spec)) {
         if (this.#isAbandonedInvoke(record)) abandoned.push(record);
       } else if (this.#shouldAdopt(record)) this.#options.adopt(record);
     });
     if (this.#otherRunsScan.after === undefined) this.liveness.finishScan();
-    for (const record of abandoned) await releaseAbandonedClaim(this.#options.saver, record);
+    for (const record of abandoned) {
+      // An unfinished run keeps its claim or replaces it in its next attempt, so its record need not be read.
+      const holderId = readClaimHolder(record)?.runId;
+      if (holderId && (unfinished.has(holderId) || this.#options.isTracked(holderId))) continue;
+      await releaseAbandonedClaim(this.#options.saver, record);
+    }
     if (this.#sweeps++ % ownSweepEvery === 0) await this.#sweepOwn();
   }
 

@@ -1,4 +1,3 @@
-import { cancelClaims } from "../../../adapters/langgraph/checkpointer/claim-thread.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { CancellationScope } from "../../../src/engine/execution/cancellation-scope.ts";
 import { executeRun, type RunAttemptOptions } from "../../../src/engine/execution/run-attempt.ts";
@@ -24,8 +23,6 @@ export async function executeAttempt(
   await executeRun({ saver: store, documents: store, claim, lease, ports, cancellation, ...unobserved, ...options });
   lease.release();
   leases.close();
-  // The next attempt would do this too, after a wait.
-  await cancelClaims(store, `lg/${threadId}`);
   const record = (await store.getRun(runId))!;
   if (isTerminal(record.state.status)) return record;
   return await store.updateRun(runId, handOff(record, "coordinator", "drained", ports.clock.wallMs()));

@@ -21,3 +21,10 @@ export function stateChannels({ streamChannelsAsIs: names }: CompiledLangGraph):
 export function outputChannels({ outputChannels: names }: CompiledLangGraph): readonly string[] {
   return Array.isArray(names) ? (names as string[]) : [END];
 }
+
+/** Returns the prototype that defines a private method, which all graphs of the same copy of LangGraph.js share. */
+export function findPrototype<Methods>(graph: CompiledLangGraph, method: keyof Methods): Methods | undefined {
+  let prototype = Object.getPrototypeOf(graph);
+  while (prototype && !Object.hasOwn(prototype, method)) prototype = Object.getPrototypeOf(prototype);
+  return prototype ?? undefined;
+}

@@ -8,7 +8,6 @@ import {
   type CheckpointPendingWrite,
   type CheckpointTuple,
   INTERRUPT,
-  JsonPlusSerializer,
   RESUME,
   uuid6,
 } from "@langchain/langgraph-checkpoint";
@@ -20,16 +19,15 @@ import { forkLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
 import type { HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { type CheckpointFactory, InvocationWriter } from "../../checkpointer/invocation-writer.ts";
 import { buildCheckpoint, serializeCheckpoint } from "../../codec/checkpoint.ts";
+import { serde } from "../../codec/default-serializer.ts";
 import { serializeWrites, toTaskWrites } from "../../codec/pending-writes.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 import { finishedTaskIds } from "./interrupt-ledger.ts";
 
-const serde = new JsonPlusSerializer();
-
 /** Commits a sibling of `tuple` that has the same state, tasks and interrupts, and no task results. */
 export async function forkForResume(
   { saver, scope: { threadId, ports } }: RuntimeContext,
-  { label, base, residency }: HostedInvocation,
+  { label, base, residency, holder }: HostedInvocation,
   tuple: CheckpointTuple,
 ): Promise<void> {
   const metadata = { ...tuple.metadata!, source: "fork" } as const;
@@ -46,6 +44,7 @@ export async function forkForResume(
     timers: systemPorts.timers,
     threadId: toStoredThreadId(threadId),
     owner: ports.ids.next(),
+    holder,
     label: forkLabel(label),
     expected: { at: "read", commitId: base },
     releaseAfterMs: defaultReleaseAfterMs,

@@ -1,6 +1,9 @@
 /**
  * Tracks the pending interrupts of a hosted graph and the resume values that callers have given so far. It uses the pending
  * writes of native graphs, so that the service and retention treat both alike.
+ *
+ * A run that pauses stores a ledger without answers. A resume adds its answers before it invokes the graph, so that every
+ * attempt passes the same ones, and stores a new ledger if the graph pauses again.
  */
 
 import {
@@ -30,6 +33,8 @@ export interface InterruptLedger {
   readonly answers: readonly StoredResumeValue[];
   /** The `update` and `goto` that accompanied the answers. */
   readonly turns: readonly LangGraphCommandFields[];
+  /** Set if the graph was invoked with only some of the answers. Releases before 0.3 held them until they had all. */
+  readonly isPartial?: boolean | undefined;
   /** Set if a subgraph was edited since, which gives its interrupts new IDs. */
   readonly isEdited?: boolean | undefined;
   /** Set once the answer to an edited interrupt is stored with the task that took it. */
@@ -49,6 +54,21 @@ export async function createLedger(raised: readonly OpenInterrupt[]): Promise<In
     value: await toPlainData(value),
   }));
   return { interrupts: await Promise.all(interrupts), answers: [], turns: [] };
+}
+
+/**
+ * Carries over what outlasts a partial resume. LangGraph keeps only the last Command of a checkpoint, so the next one must
+ * repeat the earlier `update` and `goto`.
+ */
+export function continueLedger(previous: InterruptLedger | undefined, next: InterruptLedger): InterruptLedger {
+  if (!previous?.isPartial) return next;
+  const known = new Map(previous.interrupts.map((interrupt) => [interrupt.id, interrupt]));
+  const interrupts = next.interrupts.map((interrupt) => ({ ...known.get(interrupt.id), ...interrupt }));
+  return { ...next, interrupts, turns: previous.turns };
+}
+
+export function isInterruptId(text: string): boolean {
+  return /^[0-9a-f]{32}$/.test(text);
 }
 
 /** Returns the interrupts in a LangGraph checkpoint. Only a fork may resume those of tasks that have finished since. */
@@ -93,13 +113,14 @@ export function addAnswers(
       "the thread has no pending interrupt with this ID; getState() lists the pending interrupts",
     );
   });
-  return { ...ledger, answers: [...ledger.answers, ...answers], turns: [...ledger.turns, ...turns] };
+  const isPartial = answers.length < openIds.length;
+  return { ...ledger, isPartial, answers: [...ledger.answers, ...answers], turns: [...ledger.turns, ...turns] };
 }
 
 /** As in LangGraph, an object whose keys all look like interrupt IDs is already a map of resume values. */
 function keyByInterruptId(value: unknown, openIds: readonly string[]): object {
   const keys = isObject(value) ? Object.keys(value) : [];
-  if (keys.length > 0 && keys.every((key) => /^[0-9a-f]{32}$/.test(key))) return value as object;
+  if (keys.length > 0 && keys.every(isInterruptId)) return value as object;
   if (openIds.length === 1) return { [openIds[0]!]: value };
   throw invalid(
     "resume",
@@ -113,7 +134,7 @@ export function readLedger(writes: readonly TaskWrites[]): InterruptLedger | und
   return {
     interrupts: writes.filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts),
     answers: writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues),
-    ...(decodeValue(commands.data) as Pick<InterruptLedger, "turns" | "isEdited" | "isDelivered">),
+    ...(decodeValue(commands.data) as Pick<InterruptLedger, "turns" | "isPartial" | "isEdited" | "isDelivered">),
   };
 }
 

@@ -1,6 +1,5 @@
 /** Invokes a LangGraph.js graph on its companion thread. Repeating an invocation resumes the previous attempt. */
 
-import type { RunControl } from "@langchain/langgraph";
 import { type CheckpointTuple, INTERRUPT } from "@langchain/langgraph-checkpoint";
 import type { OpenInterrupt } from "../../../../src/checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
@@ -14,6 +13,7 @@ import { fromWire, unpackResumeValue } from "../state/wire-values.ts";
 import { type LangGraphChunk, streamGraph } from "../streaming/stream-graph.ts";
 import type { InvocationInput, LangGraphCommandFields } from "./decode-run-request.ts";
 import type { InvocationConfig, StreamSettings } from "./decode-run-settings.ts";
+import { enforceBoundaries } from "./superstep-boundaries.ts";
 
 export interface Invocation extends Omit<AttemptSaverOptions, "beforeResume"> {
   readonly graph: CompiledLangGraph;
@@ -56,8 +56,8 @@ export async function invokeHostedGraph(invocation: Invocation): Promise<Invocat
 
 async function runGraph(invocation: Invocation, checkpointer: AttemptSaver): Promise<InvocationResult> {
   const { graph, stream, isInputApplied } = invocation;
-  const { isGraphDrained, isGraphInterrupt, isInterrupted } = await importLangGraph();
-  const control = await createDrainControl(invocation.draining);
+  const { isGraphInterrupt, isInterrupted } = await importLangGraph();
+  const { control, isDrain } = await enforceBoundaries(graph, checkpointer, invocation.draining);
   const configurable = { ...invocation.config.configurable, __pregel_checkpointer: checkpointer };
   const config = { ...invocation.config, configurable, control, durability: "sync" };
   let isStopped = false;
@@ -74,7 +74,7 @@ async function runGraph(invocation: Invocation, checkpointer: AttemptSaver): Pro
     const input = isInputApplied ? null : await buildInput(invocation);
     await streamGraph({ graph, input, config, settings: stream, onChunk });
   } catch (thrown) {
-    if (isGraphDrained(thrown)) return { end: "drained" };
+    if (isDrain(thrown)) return { end: "drained" };
     if (!isGraphInterrupt(thrown)) return { end: "failed", thrown };
     // The breakpoint check threw before the root graph's loop started, so emit what the loop would have emitted.
     for (const mode of ["updates", "values"]) await onChunk([[], mode, { [INTERRUPT]: [] }]);
@@ -83,7 +83,7 @@ async function runGraph(invocation: Invocation, checkpointer: AttemptSaver): Pro
   if (!isStopped && interrupts.length === 0) return { end: "succeeded", interrupts, values };
   // If one task is interrupted while a parallel subgraph drains, LangGraph reports only the interrupt. Report the
   // drain, so that the subgraph is finished later.
-  return control.hasDrained ? { end: "drained" } : { end: "interrupted", interrupts, values };
+  return control?.hasDrained ? { end: "drained" } : { end: "interrupted", interrupts, values };
 }
 
 async function buildInput({ graph, input, resume }: Invocation): Promise<unknown> {
@@ -116,19 +116,4 @@ async function mergeUpdates(
   }
   const lastOf = (name: string) => writes.findLastIndex(([other]) => other === name);
   return writes.filter(([name], index) => channels[name]?.lc_graph_name !== "LastValue" || lastOf(name) === index);
-}
-
-/** Forwards the worker's drain status to LangGraph, which checks it at each superstep boundary. */
-async function createDrainControl(draining: () => boolean): Promise<RunControl & { readonly hasDrained: boolean }> {
-  const { RunControl } = await importLangGraph();
-  class WorkerControl extends RunControl {
-    hasDrained = false;
-
-    override get drainRequested(): boolean {
-      const isRequested = draining() || super.drainRequested;
-      this.hasDrained ||= isRequested;
-      return isRequested;
-    }
-  }
-  return new WorkerControl();
 }

@@ -7,6 +7,7 @@ import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
 import { forkForResume } from "../interrupts/fork-for-resume.ts";
 import {
   addAnswers,
+  continueLedger,
   createLedger,
   type InterruptLedger,
   interruptsOf,
@@ -31,7 +32,7 @@ export interface PreparedInvocation extends Pick<Invocation, "input" | "resume" 
 }
 
 /**
- * Stores the run's resume values. The input is `look` if other interrupts are still unanswered.
+ * Stores the run's resume values.
  *
  * @throws `NotFound` for an unknown checkpoint; `InvalidArgument` or `FailedPrecondition` for an unexpected resume;
  * `Unsupported` for a resume from a subgraph's earlier checkpoint.
@@ -82,7 +83,7 @@ async function applyAnswers(
   if (input.kind !== "resume" || answers.kind === "none") return { input };
   const isFork = storedIdOf(tuple) !== thread.snapshot.checkpointId;
   const stored = isFork ? undefined : thread.ledger;
-  if (stored?.answers.some((answer) => answer.runId === runId)) return resumeIfComplete(thread, stored);
+  if (stored?.answers.some((answer) => answer.runId === runId)) return prepareResume(thread, stored);
   const open = await findOpenInterrupts(stored, tuple, isFork);
   const hasFailed = tuple.pendingWrites?.some(([, channel]) => channel === ERROR);
   // After a breakpoint, the value must not answer an interrupt that the caller has not seen.
@@ -91,7 +92,7 @@ async function applyAnswers(
   const ledger = addAnswers(open, answers, input.turns ?? [], runId);
   if (isFork) return toResume(ledger);
   await thread.saveLedger(ledger);
-  return resumeIfComplete(thread, ledger);
+  return prepareResume(thread, ledger);
 }
 
 async function findOpenInterrupts(
@@ -99,17 +100,18 @@ async function findOpenInterrupts(
   tuple: CheckpointTuple,
   isFork: boolean,
 ): Promise<InterruptLedger> {
-  if (stored && unanswered(stored).length > 0) return stored;
+  if (stored && !stored.isPartial && unanswered(stored).length > 0) return stored;
   const hasNewTaskIds = !isFork && tuple.checkpoint.id === storedIdOf(tuple);
   const isUnstartedEdit =
     hasNewTaskIds && !tuple.pendingWrites?.length && ["update", "fork"].includes(tuple.metadata?.source ?? "");
   if (isUnstartedEdit) return { ...(await createLedger([{ id: unknownInterruptId, value: null }])), isEdited: true };
-  // If another run answered every interrupt and then died, only LangGraph's checkpoint shows which are still open.
-  return stored?.answers.length === 0 ? stored : await createLedger(interruptsOf(tuple, isFork));
+  // If another run passed its answers to the graph and then died, only LangGraph's checkpoint shows which are still open.
+  return stored?.answers.length === 0
+    ? stored
+    : continueLedger(stored, await createLedger(interruptsOf(tuple, isFork)));
 }
 
-function resumeIfComplete(thread: CompanionThreadSync, ledger: InterruptLedger): PreparedInvocation {
-  if (unanswered(ledger).length > 0) return { input: { kind: "look" } };
+function prepareResume(thread: CompanionThreadSync, ledger: InterruptLedger): PreparedInvocation {
   if (!ledger.isEdited || ledger.interrupts.length > 1) return toResume(ledger);
   // The interrupt's new ID is unknown, so the value goes to whichever comes first, and to no other in a later attempt.
   const { isDelivered = false, answers } = ledger;

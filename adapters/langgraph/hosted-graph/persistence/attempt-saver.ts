@@ -25,6 +25,7 @@ import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agent
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
+import { isInterruptId } from "../interrupts/interrupt-ledger.ts";
 import { addBreakpointSentinel, removeBreakpointSentinel } from "../interrupts/reapply-breakpoints.ts";
 
 export interface AttemptSaverOptions {
@@ -65,6 +66,8 @@ export interface HostedRollback {
 
 /** The task ID under which LangGraph stores Command writes that are not addressed to a task. */
 const nullTaskId = "00000000-0000-0000-0000-000000000000";
+/** Ends the marker of a task that already had resume values. Workers before release 0.3 must not take it for a first one. */
+const laterResumeSuffix = "/later";
 
 export class AttemptSaver extends AgentmaticSaver {
   /**
@@ -74,8 +77,8 @@ export class AttemptSaver extends AgentmaticSaver {
   readonly raisedInterrupts: Map<string, OpenInterrupt> = new Map();
   readonly #saver: Saver;
   readonly #options: AttemptSaverOptions;
-  /** Tasks that already had a resume value before this invocation. */
-  readonly #resumedTaskIds: Set<string> = new Set();
+  /** The resume values that tasks had before this invocation. */
+  readonly #earlierResumeValues: Map<string, readonly unknown[]> = new Map();
   /** The checkpoints of earlier attempts from which this attempt has resumed. */
   readonly #resumedCheckpointIds: Set<string> = new Set();
   /** The pending writes of the root graph's latest checkpoints, by checkpoint ID. */
@@ -99,7 +102,7 @@ export class AttemptSaver extends AgentmaticSaver {
     try {
       return await this.#loadForLoop(config);
     } catch (thrown) {
-      if (AgentmaticError.is(thrown)) this.#fail(thrown);
+      if (AgentmaticError.is(thrown)) this.#failWrite(thrown);
       throw thrown;
     }
   }
@@ -196,13 +199,17 @@ export class AttemptSaver extends AgentmaticSaver {
       const raised = writes.flatMap(([channel, value]) => (channel === INTERRUPT ? (value as OpenInterrupt) : []));
       for (const interrupt of raised) this.raisedInterrupts.set(interrupt.id, interrupt);
     }
-    // Writes without a task path come from the Command, not from a task.
-    const isFirstResume =
-      path !== "" && !this.#resumedTaskIds.has(taskId) && writes.some(([channel]) => channel === RESUME);
-    if (isFirstResume) {
+    const isFromCommand = taskId === nullTaskId || isInterruptId(taskId);
+    const values = isFromCommand ? undefined : writes.findLast(([channel]) => channel === RESUME)?.[1];
+    const earlier = this.#earlierResumeValues.get(taskId);
+    if (Array.isArray(values) && !earlier) {
       const recorded = this.#recordFirstResume(config, writes, taskId, path);
       if (this.#options.unkeyedResume) this.#delivery ??= recorded;
       await recorded;
+    } else if (Array.isArray(values) && earlier && values.length > earlier.length) {
+      await this.#trackWrite(
+        super.putWrites(config, [[RESUME, earlier]], this.#markerTaskId(taskId) + laterResumeSuffix),
+      );
     }
     await this.#trackWrite(super.putWrites(config, writes, taskId, path));
   }
@@ -243,11 +250,15 @@ export class AttemptSaver extends AgentmaticSaver {
       this.#hasWritten = true;
       return written;
     } catch (caught) {
-      // A superseded attempt keeps writing until it learns that it lost the run, which can fence this one out. If this
-      // attempt has written nothing yet, it is safe to retry.
-      const isOvertaken = !this.#hasWritten && AgentmaticError.is(caught, "FencedOut");
-      this.#fail(isOvertaken ? new AgentmaticError("ThreadBusy", caught.message, { cause: caught }) : caught);
+      this.#failWrite(caught);
     }
+  }
+
+  #failWrite(caught: unknown): never {
+    // A superseded attempt keeps writing until it learns that it lost the run, which can fence this one out. If this
+    // attempt has written nothing yet, it is safe to retry.
+    const isOvertaken = !this.#hasWritten && AgentmaticError.is(caught, "FencedOut");
+    this.#fail(isOvertaken ? new AgentmaticError("ThreadBusy", caught.message, { cause: caught }) : caught);
   }
 
   /**
@@ -271,20 +282,27 @@ export class AttemptSaver extends AgentmaticSaver {
   /**
    * Hides stored resume values that LangGraph would apply twice.
    *
-   * LangGraph passes a value keyed by a task's first interrupt ID to whichever interrupt the task raises next. So a
-   * first resume value stored by an earlier attempt is hidden and supplied again. An unkeyed `resume` from before the
-   * thread moved to workers is always hidden: its task already has it, and it would resume an interrupt that the caller
-   * has not seen.
+   * LangGraph passes a value keyed by a task's first interrupt ID to whichever interrupt the task raises next, and early
+   * 1.x releases give all of a task's interrupts that ID. So a value stored by an earlier attempt is hidden and supplied
+   * again. An unkeyed `resume` from before the thread moved to workers is always hidden: its task already has it, and it
+   * would resume an interrupt that the caller has not seen.
    */
   #hideUsedResumeValues(tuple: CheckpointTuple): CheckpointTuple {
     const all = tuple.pendingWrites ?? [];
-    const ids = new Set(all.map(([taskId]) => taskId));
+    const stored = new Map(
+      all.filter(([, channel]) => channel === RESUME).map(([taskId, , values]) => [taskId, values]),
+    );
     const { invoke, rollback, unkeyedResume } = this.#options;
     const labels = unkeyedResume?.isDelivered ? [] : [invoke.label, ...(rollback?.labels ?? [])];
-    const isHidden = (taskId: string) =>
-      taskId === nullTaskId || labels.some((label) => ids.has(this.#markerTaskId(taskId, label)));
-    const pendingWrites = all.filter(([taskId, channel]) => channel !== RESUME || !isHidden(taskId));
-    for (const [taskId, channel] of pendingWrites) if (channel === RESUME) this.#resumedTaskIds.add(taskId);
+    const pendingWrites = all.flatMap((write): CheckpointPendingWrite[] => {
+      const [taskId, channel] = write;
+      if (channel !== RESUME) return [write];
+      const markers = labels.map((label) => this.#markerTaskId(taskId, label));
+      if (taskId === nullTaskId || markers.some((id) => stored.has(id))) return [];
+      const values = markers.map((id) => stored.get(id + laterResumeSuffix)).find(Boolean) ?? write[2];
+      this.#earlierResumeValues.set(taskId, [values].flat());
+      return [[taskId, channel, values]];
+    });
     return { ...tuple, pendingWrites };
   }
 

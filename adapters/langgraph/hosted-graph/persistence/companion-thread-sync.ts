@@ -83,9 +83,10 @@ export class CompanionThreadSync {
 
   /** Identifies this run to a checkpointer, which then rejects writes if the thread has changed since `sync`. */
   get invoke(): HostedInvocation {
-    const { residency } = this.#run.scope;
+    const { residency, runId, attempt, threadId, checkLease } = this.#run.scope;
+    const holder = { runId, attempt, checkLease, companionId: toStoredThreadId(threadId) };
     const label = this.#wrapperInvocation?.label ?? runLabel(this.#run.claim.record.spec);
-    return { label, base: this.#companionHead?.commitId ?? null, ...(residency ? { residency } : {}) };
+    return { label, holder, base: this.#companionHead?.commitId ?? null, ...(residency ? { residency } : {}) };
   }
 
   /** Whether this run had written LangGraph's latest root checkpoint at the last `sync`. */

@@ -2,15 +2,14 @@
  * Encodes values sent between application and worker with LangGraph's serializer, which preserves LangChain messages.
  */
 
-import { JsonPlusSerializer } from "@langchain/langgraph-checkpoint";
 import { maxValueDepth } from "../../../../src/checkpoint/codec/encoder-traversal-state.ts";
 import { parseSerialized, stringifySerialized } from "../../../../src/checkpoint/langgraph/plain-message-conversion.ts";
+import { serde } from "../../codec/default-serializer.ts";
 import { deserializeValue } from "../../codec/deserialize-value.ts";
 
 /** A serialized value: its type name, and JSON text or bytes. */
 export type WireValue = readonly [type: string, data: string | Uint8Array];
 
-const serde = new JsonPlusSerializer();
 const decoder = new TextDecoder();
 
 export async function toWire(value: unknown): Promise<WireValue> {

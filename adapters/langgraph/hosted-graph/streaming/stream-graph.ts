@@ -2,7 +2,7 @@
 import { invalid } from "../../../../src/errors.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
 import type { StreamSettings } from "../invocation/decode-run-settings.ts";
-import { importLangGraph } from "../lazy-import-langgraph.ts";
+import { importProtocolStreaming } from "../lazy-import-langgraph.ts";
 
 export type LangGraphChunk = readonly [path: readonly string[], mode: string, data: unknown];
 
@@ -55,7 +55,7 @@ async function streamProtocol(
   if (settings.modes?.some((mode) => mode === "events" || mode === "messages")) {
     throw invalid("streamModes", 'cannot combine "protocol" with "events" or "messages"');
   }
-  const { createGraphRunStream, STREAM_EVENTS_V3_MODES } = await importLangGraph();
+  const { createGraphRunStream, STREAM_EVENTS_V3_MODES } = await importProtocolStreaming();
   const options = {
     ...config,
     version: "v3",
