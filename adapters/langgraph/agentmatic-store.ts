@@ -15,7 +15,7 @@ import type { StoreItem } from "../../src/run/api/thread-search-and-store-api.ts
 
 /** Options for `AgentmaticStore`. */
 export interface AgentmaticStoreOptions {
-  /** Enables semantic search, which needs Postgres with pgvector. `dims` is accepted but not needed. */
+  /** Enables semantic search. Without it, `query` is ignored, as in LangGraph. `dims` is accepted but not needed. */
   readonly index?: (LangChainIndex & { readonly dims?: number }) | undefined;
   /** Expires each item this many milliseconds after its last write. Default: never. */
   readonly ttlMs?: number | undefined;
@@ -47,7 +47,8 @@ export class AgentmaticStore extends BaseStore {
 
   async #execute(operation: Operation): Promise<unknown> {
     if ("namespacePrefix" in operation) {
-      const { namespacePrefix, ...options } = operation;
+      const { namespacePrefix, query, ...page } = operation;
+      const options = this.#store.hasIndex ? { ...page, query } : page;
       return (await this.#store.search(namespacePrefix, options)).map(toLangGraphItem);
     }
     if (!("key" in operation)) {

@@ -15,7 +15,7 @@ import { startLocalCluster } from "../server/connect-or-start-cluster.ts";
 import { createDefaultSqliteStore } from "../server/default-sqlite-store.ts";
 import { defaultLocalWorkers, maxLocalWorkers } from "../server/local-workers.ts";
 import { ReloadingLangGraphApi } from "../server/reloading-langgraph-api.ts";
-import { langGraphPath, openProject, type ServedProject, warnIfIndexIsUnusable } from "../server/served-project.ts";
+import { langGraphPath, openProject, type ServedProject } from "../server/served-project.ts";
 import { SourceWatcher } from "../server/source-watcher.ts";
 import { listenForStopSignal } from "../server/stop-signal.ts";
 import type { WorkerCommand } from "../server/worker-process.ts";
@@ -51,7 +51,6 @@ async function runDev(project: ServedProject, flags: Flags, worker: WorkerComman
   const store = flags.store || (await createDefaultSqliteStore("dev.db"));
   const cluster = await startLocalCluster({ ...flags, store }, { worker, module: path, logger: adaptLogger() });
   const { coordinator, localWorkers } = cluster;
-  warnIfIndexIsUnusable(project, coordinator.saver);
 
   const isLocal = isLocalAddress(listen);
   const settings = { listen, origins, allowUnauthenticated: !isLocal };

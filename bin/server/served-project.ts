@@ -5,7 +5,6 @@ import type { LangGraphFetchOptions } from "../../adapters/cluster/server/langgr
 import { environment } from "../../adapters/host/config/environment.ts";
 import { collectGraphs } from "../../adapters/host/config/exported-graphs.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
-import type { Saver } from "../../src/checkpoint/saver.ts";
 import { invalid } from "../../src/errors.ts";
 import { toEmbeddingIndex } from "../../src/long-term-store/langchain-embeddings.ts";
 import { checkOneOf } from "../../src/run/request/field-validators.ts";
@@ -72,11 +71,6 @@ export async function loadApiOptions(
     ...(auth && { auth: (await loadExport(auth, load)) as LangGraphFetchOptions["auth"] }),
     ...(index && { storeIndex: toEmbeddingIndex(await loadIndex(index, load)) }),
   };
-}
-
-export function warnIfIndexIsUnusable({ config }: ServedProject, saver: Saver): void {
-  if (!config?.index || saver.searchIndex?.nearest) return;
-  warn("langgraph.json: store.index needs unencrypted Postgres with pgvector; indexed writes and queries will fail");
 }
 
 function warn(message: string): void {

@@ -16,13 +16,7 @@ import { type AccessSettings, accessPolicy, mayListenPublicly } from "./access-p
 import { connectCluster, frontsCluster, startLocalCluster } from "./connect-or-start-cluster.ts";
 import type { ServeFlags } from "./serve-flags.ts";
 import { serveHealthAndMetrics } from "./serve-health-and-metrics.ts";
-import {
-  langGraphPath,
-  loadApiOptions,
-  openProject,
-  type ServedProject,
-  warnIfIndexIsUnusable,
-} from "./served-project.ts";
+import { langGraphPath, loadApiOptions, openProject, type ServedProject } from "./served-project.ts";
 import { listenForStopSignal } from "./stop-signal.ts";
 import type { WorkerCommand } from "./worker-process.ts";
 
@@ -45,7 +39,6 @@ export async function runServer(given: string | undefined, flags: ServeFlags, wo
       ? await startLocalCluster(flags, { worker, module: project.path, logger })
       : await connectCluster(flags, logger);
   const { coordinator } = cluster;
-  if (project) warnIfIndexIsUnusable(project, coordinator.saver);
 
   // The AGENTMATIC_TLS_* variables identify this process to workers, so only flags configure its own port.
   const tls = tlsFrom({}, flags);

@@ -52,7 +52,9 @@ export function storeRoutes(): Hono<ApiEnv> {
       ...readPage(fields),
     };
     const store = await authorizeStore(c.var.call, "search", request);
-    const { namespace, filter, query, limit, offset } = request;
+    const { namespace, filter, limit, offset } = request;
+    // LangGraph's stores ignore the query if they have no index.
+    const query = store.hasIndex ? request.query : undefined;
     return Response.json({ items: (await store.search(namespace, { filter, query, limit, offset })).map(toWireItem) });
   });
   app.post("/namespaces", async (c) => {

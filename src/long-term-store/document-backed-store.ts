@@ -36,6 +36,7 @@ import {
   maxNamespaceDepth,
   namespaceKeyPrefix,
 } from "./item-record.ts";
+import { bestSimilarity, checkVector, encodeVector, readVectors } from "./item-vectors.ts";
 
 /** Leaves room in the document for the namespace, the key and the residency rule. */
 const maxValueBytes = 1_000_000;
@@ -43,8 +44,6 @@ const maxLimit = 1_000;
 const maxOffset = 100_000;
 const maxScannedItems = 250_000;
 const maxTtlMs = 100 * 365 * 24 * 60 * 60 * 1000;
-/** The limit of pgvector's `vector` type. */
-const maxDimensions = 16_000;
 const rankedKeysPerPage = 1_000;
 
 /** Who uses the store. */
@@ -90,9 +89,10 @@ export class DocumentBackedStore implements ItemsApi {
     return null;
   }
 
-  async putItem({ namespace, key, value, ttlMs, ifUpdatedAtMs, embedding, ...scope }: PutItemRequest): Promise<void> {
+  async putItem(request: PutItemRequest): Promise<void> {
+    const { namespace, key, value, ttlMs, ifUpdatedAtMs } = request;
     const { ports, residency } = this.#access;
-    const partition = await this.#partition(scope);
+    const partition = await this.#partition(request);
     const { saver, zone, region, tenant, user } = partition;
     const documentKey = itemKey(zone, tenant, namespace, key, user);
     // A private item is its user's, even if the application wrote it.
@@ -100,7 +100,9 @@ export class DocumentBackedStore implements ItemsApi {
     checkJsonObject("value", value, maxValueBytes);
     if (ttlMs !== undefined) checkCount("ttlMs", ttlMs, 1, maxTtlMs);
     if (ifUpdatedAtMs !== undefined) checkCount("ifUpdatedAtMs", ifUpdatedAtMs, 0, Number.MAX_SAFE_INTEGER);
-    if (embedding !== undefined) requireVectorSearch(saver, embedding);
+    const vectors = readVectors(request);
+    // A vector reveals much of its text, so it must not reach an encrypted store outside of the item.
+    const [embedding = null, ...extraEmbeddings] = saver.searchIndex?.nearest ? vectors : [];
     if (residency && !allowsRegion(residency, region)) {
       throw new AgentmaticError(
         "ResidencyViolation",
@@ -121,12 +123,13 @@ export class DocumentBackedStore implements ItemsApi {
         item,
         residency: intersectRules(previous?.residency, residency),
         ...addWriter(own, writer),
+        ...(!embedding && vectors.length > 0 && { vectors: vectors.map(encodeVector) }),
       };
       const versions = { version: ports.ids.next(), expected: document?.version ?? null };
       const fields = { threadId: threadOfItem(documentKey, record) };
       await writeIndexedDocument(
         saver,
-        { key: documentKey, ...versions, value: encodeItemRecord(record), embedding: embedding ?? null },
+        { key: documentKey, ...versions, value: encodeItemRecord(record), embedding, extraEmbeddings },
         { fields, previous: fields, nowMs },
       );
       return true;
@@ -165,22 +168,28 @@ export class DocumentBackedStore implements ItemsApi {
   async searchItems(request: SearchItemsRequest): Promise<StoreItem[]> {
     const { prefix = [], filter = {}, embedding, limit = 10, offset = 0 } = request;
     checkLabels("prefix", prefix);
+    if (embedding !== undefined) checkVector("embedding", embedding);
     const end = pageEnd(offset, limit);
     const matches = compileFilter(filter);
     const partition = await this.#partition(request);
     const isMatch = (item: StoreItem) =>
       prefix.every((label, at) => item.namespace[at] === label) && matches(item.value);
     const found: StoreItem[] = [];
-    if (embedding === undefined) {
-      for await (const item of this.#scan(partition, prefix)) {
+    const nearest = partition.saver.searchIndex?.nearest;
+    if (!embedding || !nearest) {
+      for await (const { item, vectors } of this.#scan(partition, prefix)) {
+        if (!isMatch(item)) continue;
+        const score = embedding && bestSimilarity(embedding, vectors);
+        if (score !== undefined) found.push({ ...item, score });
+        else if (!embedding) found.push(item);
         // Drop the items that can no longer be on the page, which bounds memory.
-        if (isMatch(item) && found.push(item) === 2 * end) found.sort(lastUpdatedFirst).splice(end);
+        if (found.length === 2 * end) found.sort(bestFirst).splice(end);
       }
-      return found.sort(lastUpdatedFirst).slice(offset, end);
+      return found.sort(bestFirst).slice(offset, end);
     }
     for (const source of readablePartitions(partition)) {
       const enough = found.length + end;
-      for await (const item of this.#rank(source, prefix, embedding)) {
+      for await (const item of this.#rank(source, prefix, embedding, nearest)) {
         if (!isMatch(item) || (source !== partition && this.#unexpired(await loadDocument(partition, item)))) continue;
         if (found.push(item) === enough) break;
       }
@@ -197,7 +206,8 @@ export class DocumentBackedStore implements ItemsApi {
     const literalPrefix = prefix.includes("*") ? prefix.slice(0, prefix.indexOf("*")) : prefix;
     // Labels have no control characters, so paths joined by NUL sort label by label.
     const paths = new Set<string>();
-    for await (const { namespace } of this.#scan(await this.#partition(request), literalPrefix)) {
+    for await (const { item } of this.#scan(await this.#partition(request), literalPrefix)) {
+      const { namespace } = item;
       const matches =
         startsWithPattern(namespace, prefix) && startsWithPattern(namespace.toReversed(), suffix.toReversed());
       if (matches) paths.add(namespace.slice(0, maxDepth).join("\0"));
@@ -208,7 +218,7 @@ export class DocumentBackedStore implements ItemsApi {
       .map((path) => path.split("\0"));
   }
 
-  async *#scan(partition: Partition, prefix: readonly string[]): AsyncGenerator<StoreItem, void> {
+  async *#scan(partition: Partition, prefix: readonly string[]): AsyncGenerator<ItemRecord, void> {
     const privateAddresses = new Set<string>();
     let scanned = 0;
     for (const source of readablePartitions(partition)) {
@@ -219,7 +229,7 @@ export class DocumentBackedStore implements ItemsApi {
         const record = !privateAddresses.has(addressHash) && this.#visible(source, document);
         if (!record) continue;
         if (user) privateAddresses.add(addressHash);
-        yield record.item;
+        yield record;
       }
     }
   }
@@ -228,9 +238,9 @@ export class DocumentBackedStore implements ItemsApi {
     partition: Partition,
     prefix: readonly string[],
     embedding: readonly number[],
+    nearest: NonNullable<SearchIndex["nearest"]>,
   ): AsyncGenerator<StoreItem, void> {
     const { saver, zone, tenant, user } = partition;
-    const nearest = requireVectorSearch(saver, embedding);
     const keyPrefix = namespaceKeyPrefix(zone, tenant, prefix, user);
     for (let offset = 0; offset < maxScannedItems; offset += rankedKeysPerPage) {
       const page = await nearest({ keyPrefix, embedding, offset, limit: rankedKeysPerPage });
@@ -291,21 +301,6 @@ export class DocumentBackedStore implements ItemsApi {
   }
 }
 
-/** Returns the saver's vector search. Throws `Unsupported` if it has none, or `InvalidArgument` for an invalid embedding. */
-function requireVectorSearch(saver: Saver, embedding: unknown): NonNullable<SearchIndex["nearest"]> {
-  const nearest = saver.searchIndex?.nearest;
-  if (!nearest) {
-    const text = `Semantic search is not available on this ${saver.kind} store. It needs Postgres with the pgvector extension, without encrypted().`;
-    throw new AgentmaticError("Unsupported", text);
-  }
-  const floats = Array.isArray(embedding)
-    ? embedding.map((value) => (typeof value === "number" ? Math.fround(value) : Number.NaN))
-    : [];
-  if (floats.length <= maxDimensions && floats.every(Number.isFinite) && floats.some((value) => value !== 0))
-    return nearest;
-  throw invalid("embedding", `must be 1 to ${maxDimensions} finite numbers that are not all zero`);
-}
-
 /** Returns the partitions that a read covers, in order of precedence. */
 function readablePartitions(partition: Partition): Partition[] {
   return partition.user ? [partition, sharedPartition(partition)] : [partition];
@@ -332,8 +327,9 @@ function pageEnd(offset: number, limit: number): number {
   return offset + limit;
 }
 
-function lastUpdatedFirst(a: StoreItem, b: StoreItem): number {
-  return b.updatedAtMs - a.updatedAtMs || compareCodePoints(a.key, b.key);
+/** Orders by similarity, if the items have one, and then by their last update. */
+function bestFirst(a: StoreItem, b: StoreItem): number {
+  return (b.score ?? 0) - (a.score ?? 0) || b.updatedAtMs - a.updatedAtMs || compareCodePoints(a.key, b.key);
 }
 
 function startsWithPattern(labels: readonly string[], pattern: readonly string[]): boolean {

@@ -1,25 +1,37 @@
 import type { Json, JsonObject } from "../run/request/json-types.ts";
 
+/** Bounds the size of an item and the cost of embedding it. */
+export const maxEmbeddingsPerItem = 32;
+
 /**
- * Joins the selected fields of a value into the text to embed. A path is `$` for the whole value, or steps such as
- * `author.name`, `sections[*].text` and `revisions[-1]`. Missing fields are skipped.
+ * Returns the texts to embed, one for each selected field. A path is `$` for the whole value, or steps such as
+ * `author.name`, `sections[*].text`, `revisions[-1]` and `{title,author.name}`. Missing fields are skipped. If there are
+ * too many, neighbors share a text.
  */
-export function embeddingText(value: JsonObject, paths: readonly string[]): string {
-  return paths
-    .flatMap((path) =>
-      select(
-        value,
-        path.split(/[.[\]]/).filter((step) => step !== "" && step !== "$"),
-      ),
-    )
-    .map((field) => (typeof field === "string" ? field : JSON.stringify(field)))
-    .join("\n");
+export function embeddingTexts(value: JsonObject, paths: readonly string[]): string[] {
+  const fields = paths.flatMap((path) => select(value, parsePath(path)));
+  const texts = [...new Set(fields.map((field) => (typeof field === "string" ? field : JSON.stringify(field))))].filter(
+    Boolean,
+  );
+  const length = Math.min(texts.length, maxEmbeddingsPerItem);
+  const startOf = (group: number) => Math.floor((group * texts.length) / length);
+  return Array.from({ length }, (_, group) => texts.slice(startOf(group), startOf(group + 1)).join("\n"));
+}
+
+function parsePath(path: string): string[] {
+  return (path.match(/\{[^{}]*\}|[^.[\]{]+/g) ?? []).filter((step) => step !== "$");
 }
 
 function select(value: Json | undefined, [step, ...rest]: readonly string[]): Json[] {
   if (value === undefined || value === null) return [];
   if (step === undefined) return [value];
   if (typeof value !== "object") return [];
+  if (step.startsWith("{"))
+    return step
+      .slice(1, -1)
+      .split(",")
+      .filter((path) => path.trim())
+      .flatMap((path) => select(value, [...parsePath(path.trim()), ...rest]));
   if (step === "*") return Object.values(value).flatMap((child) => select(child, rest));
   if (Array.isArray(value)) return /^-?\d+$/.test(step) ? select(value.at(Number(step)), rest) : [];
   return Object.hasOwn(value, step) ? select((value as JsonObject)[step], rest) : [];

@@ -30,6 +30,8 @@ export interface ItemRecord extends Owned {
   /** Set once there were too many writers to list. */
   readonly hasUnlistedWriters?: boolean;
   readonly residency?: ResidencyRule | undefined;
+  /** The results of `encodeVector`, unless the saver indexes vectors. They are encrypted with the item. */
+  readonly vectors?: readonly string[];
 }
 
 /**

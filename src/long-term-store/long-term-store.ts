@@ -8,13 +8,13 @@ import type {
   StoreItem,
 } from "../run/api/thread-search-and-store-api.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
-import { embeddingText } from "./embedding-text.ts";
+import { embeddingTexts } from "./embedding-text.ts";
 
-/** Configures semantic search, which needs Postgres with the pgvector extension. */
+/** Configures semantic search. */
 export interface EmbeddingIndex {
   /** Returns one vector for each text. Some models embed queries and documents differently. */
   embed(texts: string[], purpose: "document" | "query"): Promise<readonly (readonly number[])[]>;
-  /** The fields to embed, such as `title` or `sections[*].text`. Default: the whole value. */
+  /** The fields to embed separately, such as `title`, `sections[*].text` or `{title,summary}`. Default: the whole value. */
   readonly fields?: readonly string[] | undefined;
   /** Where the embedding model runs. A run with a residency rule calls it only if the rule allows this region. */
   readonly region?: string | undefined;
@@ -61,6 +61,11 @@ export class LongTermStore {
     this.#scope = { tenant: options.tenant, user: options.user, zone: options.zone };
   }
 
+  /** Whether `search` accepts a `query`. */
+  get hasIndex(): boolean {
+    return this.#options.index !== undefined;
+  }
+
   /** Returns a view of the same items that embeds what it writes, and can search by `query`. */
   withIndex(index: EmbeddingIndex): LongTermStore {
     return new LongTermStore(this.#items, { ...this.#options, index });
@@ -77,9 +82,10 @@ export class LongTermStore {
     const { index } = this.#options;
     const json = value as JsonObject;
     const fields = options.index ?? index?.fields ?? ["$"];
-    const text = index && fields ? embeddingText(json, fields) : "";
-    const embedding = text === "" ? undefined : await this.#embed(text, "document");
-    await this.#items.putItem({ ...this.#scope, namespace, key, value: json, ttlMs: options.ttlMs, embedding });
+    const texts = index && fields ? embeddingTexts(json, fields) : [];
+    const [embedding, ...extraEmbeddings] = texts.length > 0 ? await this.#embed(texts, "document") : [];
+    const vectors = { embedding, ...(extraEmbeddings.length > 0 && { extraEmbeddings }) };
+    await this.#items.putItem({ ...this.#scope, namespace, key, value: json, ttlMs: options.ttlMs, ...vectors });
   }
 
   /** Does nothing if the item does not exist. */
@@ -90,10 +96,10 @@ export class LongTermStore {
   /**
    * Lists the items whose namespace starts with `prefix`, most recently updated or most similar first.
    *
-   * @throws `Unsupported` for a `query` without an index, or on a store without vector search.
+   * @throws `Unsupported` for a `query` without an index.
    */
   async search(prefix: readonly string[], { query, ...page }: StoreSearchOptions = {}): Promise<readonly StoreItem[]> {
-    const embedding = query ? await this.#embed(query, "query") : undefined;
+    const [embedding] = query ? await this.#embed([query], "query") : [];
     return await this.#items.searchItems({ ...page, ...this.#scope, prefix, embedding });
   }
 
@@ -102,16 +108,16 @@ export class LongTermStore {
     return this.#items.listNamespaces({ ...options, ...this.#scope });
   }
 
-  async #embed(text: string, purpose: "document" | "query"): Promise<readonly number[]> {
+  async #embed(texts: string[], purpose: "document" | "query"): Promise<number[][]> {
     const { index, checkRegion } = this.#options;
     if (!index) {
-      const message =
-        "query: semantic search needs an embedding model and Postgres with pgvector. Set the model with withIndex() or the index option.";
+      const message = "query: semantic search needs an embedding model. Set it with withIndex() or the index option.";
       throw new AgentmaticError("Unsupported", message);
     }
     checkRegion?.(index.region);
-    const [embedding] = await index.embed([text], purpose);
-    if (!embedding?.length) throw invalid("index.embed", "must return one vector for each text");
-    return Array.from(embedding);
+    const vectors = await index.embed(texts, purpose);
+    if (!texts.every((_, at) => vectors[at]?.length))
+      throw invalid("index.embed", "must return one vector for each text");
+    return texts.map((_, at) => Array.from(vectors[at]!));
   }
 }

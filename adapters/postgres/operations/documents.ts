@@ -37,9 +37,11 @@ export async function putDocument(store: StoreContext, put: DocumentPut): Promis
   if ((await writing.catch(explainMissingSearchSchema)).length === 0) throw documentConflict(key);
 }
 
-function searchColumns({ index, embedding }: DocumentPut): Parameter[] | undefined {
+function searchColumns({ index, embedding, extraEmbeddings = [] }: DocumentPut): Parameter[] | undefined {
   if (index) return [toTimestamp(index.createdAtMs), textArray(index.terms), null];
-  return embedding === undefined ? undefined : [null, null, embedding && `{${embedding.map(Math.fround)}}`];
+  if (!embedding) return embedding === null ? [null, null, null] : undefined;
+  const rows = [embedding, ...extraEmbeddings].map((vector) => `{${vector.map(Math.fround)}}`);
+  return [null, null, rows.length === 1 ? rows[0]! : `{${rows}}`];
 }
 
 export async function deleteDocument(store: StoreContext, key: string, expected: string): Promise<void> {

@@ -1,4 +1,4 @@
-/** Executes searches: of runs and threads through `SqlSearchIndex`, and of embeddings through pgvector. */
+/** Executes searches: of runs and threads through `SqlSearchIndex`, and of embeddings by an exact scan. */
 import type { NearestQuery, SearchIndex } from "../../../src/checkpoint/search-index-interface.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { SearchParameters } from "../../host/search/sql-dialect-interface.ts";
@@ -13,14 +13,14 @@ export function createSearchIndex(store: StoreContext, name: string): SearchInde
   const schema = `"${name}"`;
   const query = (statement: string, parameters: SearchParameters) =>
     store.client.run(...bindParameters(statement, parameters)).catch(explainMissingSearchSchema);
-  let extension: string | undefined;
+  let extension: string | null | undefined;
   const nearest = async ({ keyPrefix, embedding, offset, limit }: NearestQuery) => {
     await store.ready();
-    extension ??= await findPgvector(store);
+    if (extension === undefined) extension = await findPgvector(store);
     const parameters = [
       keyPrefix,
       keyPrefix.replace(/\/$/, "0"),
-      `[${embedding.map(Math.fround)}]`,
+      `{${embedding.map(Math.fround)}}`,
       embedding.length,
       offset,
       limit,
@@ -40,19 +40,14 @@ export function explainMissingSearchSchema(thrown: unknown): never {
   throw new AgentmaticError("FailedPrecondition", text, { cause: thrown });
 }
 
-/** Returns the extension's quoted schema, and enables the extension first if the role may. */
-async function findPgvector({ client }: StoreContext): Promise<string> {
-  const cause = await client
-    .run("CREATE EXTENSION IF NOT EXISTS vector", [])
-    .then(() => undefined, AgentmaticError.from);
+/** Returns the extension's quoted schema, or null without it. It enables the extension first if the role may. */
+async function findPgvector({ client }: StoreContext): Promise<string | null> {
+  await client.run("CREATE EXTENSION IF NOT EXISTS vector", []).catch(() => undefined);
   const [row] = await client.run(
     "SELECT extnamespace::regnamespace::text FROM pg_catalog.pg_extension WHERE extname = 'vector'",
     [],
   );
-  if (row) return String(nameRow(["name"], row).name);
-  const text =
-    'Semantic search needs the pgvector extension. Install it on the server, and run "CREATE EXTENSION vector" in this database.';
-  throw new AgentmaticError("Unsupported", text, { cause });
+  return row ? String(nameRow(["name"], row).name) : null;
 }
 
 function bindParameters(statement: string, parameters: SearchParameters): [string, Parameter[]] {

@@ -21,6 +21,7 @@ const putFields = [
   "ttlMs",
   "ifUpdatedAtMs",
   "embedding",
+  "extraEmbeddings",
   "context",
 ] as const;
 const itemPageFields = ["tenant", "user", "zone", "prefix", "limit", "offset"] as const;

@@ -60,7 +60,7 @@ export const fieldLimits: Readonly<Record<string, number>> = {
   ),
   ...limitFields(maxNameLength, "tool_fingerprint", "traceparent", "version", "version_suffix", "zone"),
   ...limitFields(maxNameLength, "idempotency_key", "if_exists", "memory_scope", "tenant"),
-  ...limitFields(maxShortList, "zones", "namespace", "prefix", "suffix"),
+  ...limitFields(maxShortList, "extra_embeddings", "zones", "namespace", "prefix", "suffix"),
   ...limitFields(maxLongList, "embedding"),
   ...limitFields(maxHeaderLength, "address", "baggage", "problem", "tracestate", "webhook"),
   ...limitFields(maxPathLength, "after", "before", "cluster", "context", "ns"),

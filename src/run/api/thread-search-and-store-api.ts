@@ -138,6 +138,8 @@ export interface PutItemRequest extends ItemRequest {
   readonly ifUpdatedAtMs?: number | undefined;
   /** Makes the item available to semantic search. */
   readonly embedding?: readonly number[] | undefined;
+  /** Up to 31 more vectors of the same length, such as one for each field. The most similar one ranks the item. */
+  readonly extraEmbeddings?: readonly (readonly number[])[] | undefined;
   /** `residency` binds the item to a rule, and `caller` and `user` name its owner for erasure. */
   readonly context?: CallerContext | undefined;
 }
@@ -167,7 +169,7 @@ export interface ListNamespacesRequest extends ItemScope {
   readonly offset?: number | undefined;
 }
 
-/** The long-term store. Calls with an `embedding` throw `Unsupported` except on unencrypted Postgres with pgvector. */
+/** The long-term store. */
 export interface ItemsApi {
   /** Resolves with null if the item does not exist or has expired. */
   getItem(request: ItemRequest, signal?: AbortSignal): Promise<StoreItem | null>;

@@ -26,6 +26,8 @@ export interface DocumentPut {
   readonly index?: { readonly createdAtMs: number; readonly terms: readonly string[] };
   /** An item's vector for semantic search. Null removes it. */
   readonly embedding?: readonly number[] | null;
+  /** The item's other vectors, which have the same length. The most similar one ranks it. */
+  readonly extraEmbeddings?: readonly (readonly number[])[];
 }
 
 export interface DocumentsQuery {

@@ -1,7 +1,6 @@
 import { randomBytes } from "node:crypto";
 import postgres from "postgres";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { AgentmaticStore } from "../../../adapters/langgraph/agentmatic-store.ts";
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
 import { MemorySaver } from "../../../src/mod.ts";
 import { metadataTerms } from "../../../src/run/request/metadata.ts";
@@ -14,6 +13,7 @@ import { createDatabase, startPostgres } from "../../support/postgres.ts";
 import { PostgresFixture } from "../conformance/postgres/fixture.ts";
 import { harness as postgresHarness } from "../conformance/postgres.ts";
 import { harness as sqliteHarness } from "../conformance/sqlite.ts";
+import { expectSemanticSearch } from "./expect-semantic-search.ts";
 
 const [oldKey, newKey] = ["a", "b"].map((id) => `${id}:${btoa(id.repeat(32))}`) as [string, string];
 
@@ -152,39 +152,21 @@ test.for([{ pooler: false }, { pooler: true }])(
   },
 );
 
-test("semantic search ranks with pgvector, and is unsupported without it", async () => {
+test("semantic search ranks alike with and without pgvector, and keeps an encrypted store's vectors inside its items", async () => {
   const server = await startPostgres("pgvector");
   const sql = postgres(server.url, { max: 1 });
   await sql.unsafe("CREATE ROLE app LOGIN PASSWORD 'app'; GRANT CREATE ON DATABASE postgres TO app");
-  const saver = new PostgresSaver({ url: server.url.replace(/\/\/.*@/, "//app:app@") });
-  onTestFinished(() => Promise.all([saver.close(), sql.end()]).then(server.stop));
-  await saver.setup();
-  const countWords = (text: string) => ["tea", "rain"].map((word) => text.split(word).length - 1);
-  const index = { embed: async (texts: string[]) => texts.map(countWords), fields: ["notes[*].text"] };
-  for (const other of [saver, new MemorySaver(), encrypted(saver, { keys: KeyRing.parse(oldKey) })]) {
-    await expect(longTermStore(other, { index }).search([], { query: "tea" })).rejects.toMatchObject({
-      code: "Unsupported",
-    });
-  }
-
+  const savers: PostgresSaver[] = [];
+  onTestFinished(() => Promise.all([...savers.map((saver) => saver.close()), sql.end()]).then(server.stop));
+  const open = async (schema: string) => {
+    const saver = new PostgresSaver({ url: server.url.replace(/\/\/.*@/, "//app:app@"), schema });
+    savers.push(saver);
+    await saver.setup();
+    return saver;
+  };
+  await expectSemanticSearch(await open("plain"));
   await sql.unsafe("CREATE SCHEMA extensions AUTHORIZATION app; CREATE EXTENSION vector SCHEMA extensions");
-  const store = longTermStore(saver, { index });
-  for (const text of ["rain", "tea", "tea in the rain"])
-    await store.put(["n"], text, { notes: [{ text }], length: text.length });
-  await longTermStore(saver, { index, tenant: "acme" }).put(["n"], "private", { notes: [{ text: "tea" }] });
-  expect(await store.search([], { query: "tea" })).toMatchObject([
-    { key: "tea", score: 1 },
-    { key: "tea in the rain" },
-    { key: "rain", score: 0 },
-  ]);
-  expect(await store.search(["n"], { query: "tea", filter: { length: 4 }, limit: 1 })).toMatchObject([{ key: "rain" }]);
-
-  const adas = longTermStore(saver, { index, user: "ada" });
-  await adas.put(["n"], "tea", { notes: [{ text: "tea, rain and rain" }] });
-  expect((await adas.search([], { query: "tea" })).map(({ key }) => key)).toEqual(["tea in the rain", "tea", "rain"]);
-
-  const embeddings = { embedDocuments: index.embed, embedQuery: async (text: string) => countWords(text) } as never;
-  const baseStore = new AgentmaticStore(saver, { index: { embeddings } });
-  await baseStore.put(["n"], "tea", {}, false);
-  expect(await baseStore.search(["n"], { query: "tea", limit: 1 })).toMatchObject([{ key: "tea in the rain" }]);
+  await expectSemanticSearch(await open("vectors"));
+  await expectSemanticSearch(encrypted(await open("secret"), { keys: KeyRing.parse(oldKey) }));
+  expect(await sql.unsafe("SELECT key FROM secret.documents WHERE embedding IS NOT NULL")).toHaveLength(0);
 }, 300_000);

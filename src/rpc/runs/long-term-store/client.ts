@@ -15,7 +15,11 @@ export function longTermStoreClient(client: Client<typeof RunService>): ItemsApi
     }),
     putItem: unaryMethod(async ({ value, ttlMs, ifUpdatedAtMs, embedding = [], context, ...address }, options) => {
       const content = { value: objectToWire("value", value), ttlMs, ifUpdatedAtMs, embedding: [...embedding] };
-      await client.putItem({ ...addressToWire(address), ...content, context: callerToWire(context) }, options);
+      const extraEmbeddings = (address.extraEmbeddings ?? []).map((vector) => ({ embedding: [...vector] }));
+      await client.putItem(
+        { ...addressToWire(address), ...content, extraEmbeddings, context: callerToWire(context) },
+        options,
+      );
     }),
     deleteItem: unaryMethod(async (request, options) => {
       await client.deleteItem(addressToWire(request), options);

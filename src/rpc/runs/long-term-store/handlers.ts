@@ -15,7 +15,8 @@ export function longTermStoreHandlers(
       const item = await data.getItem({ ...pickScope(scope), namespace, key });
       return item ? { item: itemToWire(item) } : {};
     }),
-    putItem: unary(async ({ scope, namespace, key, value, ttlMs, ifUpdatedAtMs, embedding, context }, { known }) => {
+    putItem: unary(async (request, { known }) => {
+      const { scope, namespace, key, value, ttlMs, ifUpdatedAtMs, embedding, extraEmbeddings, context } = request;
       await data.putItem({
         ...pickScope(scope),
         namespace,
@@ -24,6 +25,7 @@ export function longTermStoreHandlers(
         ttlMs,
         ifUpdatedAtMs,
         embedding: embedding.length > 0 ? embedding : undefined,
+        ...(extraEmbeddings.length > 0 && { extraEmbeddings: extraEmbeddings.map((extra) => extra.embedding) }),
         context: { ...contextFromWire(context), ...known },
       });
       return {};

@@ -1,0 +1,40 @@
+import { expect } from "vitest";
+import { AgentmaticStore } from "../../../adapters/langgraph/agentmatic-store.ts";
+import type { Saver } from "../../../src/checkpoint/saver.ts";
+import { longTermStore } from "../../../src/long-term-store/store-for-saver.ts";
+
+const countWords = (text: string) => ["tea", "rain"].map((word) => text.split(word).length - 1);
+export const index = { embed: async (texts: string[]) => texts.map(countWords), fields: ["notes[*].text"] };
+
+/** Checks ranking, filters and isolation on an empty store. */
+export async function expectSemanticSearch(saver: Saver): Promise<void> {
+  const store = longTermStore(saver, { index });
+  for (const text of ["rain", "tea", "tea in the rain"])
+    await store.put(["n"], text, { notes: [{ text }], length: text.length });
+  await longTermStore(saver, { index, tenant: "acme" }).put(["n"], "private", { notes: [{ text: "tea" }] });
+  expect(await store.search([], { query: "tea" })).toMatchObject([
+    { key: "tea", score: 1 },
+    { key: "tea in the rain" },
+    { key: "rain", score: 0 },
+  ]);
+  expect(await store.search(["n"], { query: "tea", filter: { length: 4 }, limit: 1 })).toMatchObject([{ key: "rain" }]);
+
+  const adas = longTermStore(saver, { index, user: "ada" });
+  await adas.put(["n"], "tea", { notes: [{ text: "tea, rain and rain" }] });
+  expect((await adas.search([], { query: "tea" })).map(({ key }) => key)).toEqual(["tea in the rain", "tea", "rain"]);
+
+  const embeddings = { embedDocuments: index.embed, embedQuery: async (text: string) => countWords(text) };
+  const baseStore = new AgentmaticStore(saver, { index: { embeddings } });
+  await baseStore.put(["n"], "tea", {}, false);
+  expect(await baseStore.search(["n"], { query: "tea", limit: 1 })).toMatchObject([{ key: "tea in the rain" }]);
+
+  await baseStore.put(["fields"], "both", { a: "rain", b: { c: "tea" }, d: "neither" }, ["{a, b.c,d}"]);
+  for (const [query, score] of [
+    ["tea", 1],
+    ["rain", 1],
+    ["snow", 0],
+  ] as const)
+    expect(await baseStore.search(["fields"], { query })).toMatchObject([{ key: "both", score }]);
+  const otherModel = store.withIndex({ embed: async () => [[1, 1, 1, 1, 1, 1]] });
+  expect(await otherModel.search([], { query: "tea" })).toEqual([]);
+}

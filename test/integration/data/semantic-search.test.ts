@@ -1,0 +1,40 @@
+// @tier quick
+import { expect, test } from "vitest";
+import { AgentmaticStore } from "../../../adapters/langgraph/agentmatic-store.ts";
+import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
+import { embeddingTexts, maxEmbeddingsPerItem } from "../../../src/long-term-store/embedding-text.ts";
+import { encodeVector } from "../../../src/long-term-store/item-vectors.ts";
+import { LongTermStore } from "../../../src/long-term-store/long-term-store.ts";
+import { longTermStore } from "../../../src/long-term-store/store-for-saver.ts";
+import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
+import { chatGraph } from "../langgraph/sample-graphs.ts";
+import { serveHosted } from "../langgraph/serve-hosted.ts";
+import { expectSemanticSearch, index } from "./expect-semantic-search.ts";
+
+test("ranks items on a store without a vector index", () => expectSemanticSearch(new MemorySaver()));
+
+test("keeps the stored format of a vector", () => {
+  expect(encodeVector([1, -2])).toBe("AACAPwAAAMA=");
+});
+
+test("sends every field's vector to a remote coordinator, which validates them", async () => {
+  const items = dataApiOf((await serveHosted(chatGraph())).runs);
+  const store = new LongTermStore(items, { index });
+  await store.put(["n"], "both", { notes: [{ text: "rain" }, { text: "tea" }] });
+  expect(await store.search(["n"], { query: "tea" })).toMatchObject([{ score: 1 }]);
+  const uneven = { namespace: ["n"], key: "k", value: {}, embedding: [1], extraEmbeddings: [[1, 2]] };
+  await expect(items.putItem(uneven)).rejects.toMatchObject({ details: { field: "extraEmbeddings" } });
+});
+
+test("without an index, only LangGraph's store ignores the query", async () => {
+  const store = longTermStore(new MemorySaver());
+  await store.put(["n"], "k", {});
+  expect(await new AgentmaticStore(store).search(["n"], { query: "tea" })).toMatchObject([{ key: "k" }]);
+  await expect(store.search(["n"], { query: "tea" })).rejects.toMatchObject({ code: "Unsupported" });
+});
+
+test("embeds every value of a long list", () => {
+  const list = Array.from({ length: 100 }, (_, at) => `text ${at}`);
+  const texts = embeddingTexts({ list }, ["list[*]"]);
+  expect([texts.length, texts.join("\n")]).toEqual([maxEmbeddingsPerItem, list.join("\n")]);
+});
