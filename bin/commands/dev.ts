@@ -7,14 +7,16 @@ import { environment } from "../../adapters/host/config/environment.ts";
 import { adaptLogger } from "../../adapters/host/logging/application-logger.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { formatAddress } from "../../adapters/host/network/address.ts";
-import { AgentmaticError } from "../../src/errors.ts";
+import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { projectFiles } from "../langgraph-json/project-loader.ts";
 import { defaultModule } from "../loader/load-graphs.ts";
 import { accessPolicy, isLocalAddress } from "../server/access-policy.ts";
 import { startLocalCluster } from "../server/connect-or-start-cluster.ts";
 import { createDefaultSqliteStore } from "../server/default-sqlite-store.ts";
+import { LangGraphListeners } from "../server/langgraph-listeners.ts";
 import { defaultLocalWorkers, maxLocalWorkers } from "../server/local-workers.ts";
 import { ReloadingLangGraphApi } from "../server/reloading-langgraph-api.ts";
+import { langGraphListenOption } from "../server/serve-flags.ts";
 import { langGraphPath, openProject, type ServedProject } from "../server/served-project.ts";
 import { SourceWatcher } from "../server/source-watcher.ts";
 import { listenForStopSignal } from "../server/stop-signal.ts";
@@ -24,6 +26,7 @@ import { addressOption, integerOption, originsOption } from "../settings/option-
 
 interface Flags {
   readonly listen: string;
+  readonly langgraphListen?: string;
   readonly workers: number;
   readonly store?: string;
   readonly origins?: readonly string[];
@@ -37,6 +40,7 @@ export function addDev(program: Command, worker: WorkerCommand): void {
     .addOption(
       integerOption("--workers <n>", "number of worker processes", maxLocalWorkers).default(defaultLocalWorkers),
     )
+    .addOption(langGraphListenOption())
     .addOption(originsOption())
     .option("--store <url>", "store URL (default: SQLite in ./.agentmatic)")
     .action((module: string | undefined, flags: Flags) =>
@@ -47,18 +51,30 @@ export function addDev(program: Command, worker: WorkerCommand): void {
 async function runDev(project: ServedProject, flags: Flags, worker: WorkerCommand): Promise<void> {
   const waitForStop = listenForStopSignal();
   const { path, config } = project;
-  const { listen, origins } = flags;
+  const { listen, origins, langgraphListen: rootListen } = flags;
+  if (rootListen && isLocalAddress(listen) && !isLocalAddress(rootListen))
+    throw invalid("--langgraph-listen", "must be a loopback address while --listen is one");
+  const logger = adaptLogger();
+  await using listeners = new LangGraphListeners({ listen, rootListen, logger, hasLocalWorkers: true });
+  await listeners.open();
   const store = flags.store || (await createDefaultSqliteStore("dev.db"));
-  const cluster = await startLocalCluster({ ...flags, store }, { worker, module: path, logger: adaptLogger() });
+  const cluster = await startLocalCluster({ ...flags, store }, { worker, module: path, logger });
   const { coordinator, localWorkers } = cluster;
 
   const isLocal = isLocalAddress(listen);
   const settings = { listen, origins, allowUnauthenticated: !isLocal };
   // On loopback, the console and the other commands work even if the project has `auth`.
   const { runsApi } = accessPolicy({ ...settings, config: isLocal ? undefined : config });
-  const api = new ReloadingLangGraphApi(coordinator, project, settings);
+  const api = new ReloadingLangGraphApi(coordinator, project, { ...settings, selfCallKey: listeners.selfCallKey });
+  listeners.serve((request) => api.fetch(request));
   const mounts = { [langGraphPath]: (request: Request) => api.fetch(request) };
-  const server = await serveRuns({ ...runsApi, listen, coordinator, mounts, console: true });
+  const server = await serveRuns({
+    ...runsApi,
+    listen: await listeners.takeMainAddress(),
+    coordinator,
+    mounts,
+    console: true,
+  });
 
   const watcher = new SourceWatcher([path, ...(config ? projectFiles(config) : [])], async () => {
     try {
@@ -74,6 +90,7 @@ async function runDev(project: ServedProject, flags: Flags, worker: WorkerComman
   await watcher.start();
   const graphs = coordinator.workers().flatMap(({ info }) => info.graphs.map(({ name }) => name));
   announce(formatAddress(server.address), [...new Set(graphs)], flags);
+  if (listeners.rootUrl) console.log(`LangGraph API at the root: ${listeners.rootUrl}`);
 
   await waitForStop();
   await watcher.close();

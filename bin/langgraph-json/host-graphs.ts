@@ -71,7 +71,7 @@ async function hostGraph(
 ): Promise<ExportedGraph> {
   try {
     const { fromLangGraph } = (await load(adapterModule)) as unknown as LangGraphAdapter;
-    return fromLangGraph(exported, { name, ...(index && { store: { index } }) });
+    return fromLangGraph(exported, { name, store: { index, replacesInMemory: true } });
   } catch (thrown) {
     throw configError(`graphs.${name}`, `cannot be hosted: ${describeLoadError(thrown)}`);
   }

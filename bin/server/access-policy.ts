@@ -9,6 +9,8 @@ import type { ProjectConfig } from "../langgraph-json/project-config.ts";
 
 export interface AccessSettings {
   readonly listen: string;
+  /** The address of `--langgraph-listen`. The API follows the rules of whichever address is more exposed. */
+  readonly rootListen?: string | undefined;
   readonly config: Pick<ProjectConfig, "auth" | "cors" | "disabledRoutes"> | undefined;
   /** Tokens or JWTs. */
   readonly access?: Access | undefined;
@@ -27,7 +29,11 @@ const loopbackCors = { allow_origin_regex: String.raw`^https?://(localhost|127\.
 
 /** @throws `FailedPrecondition` if other machines could call the server without authentication. */
 export function accessPolicy(settings: AccessSettings): AccessPolicy {
-  const { listen, config, access, origins } = settings;
+  const { listen, rootListen, config, access, origins } = settings;
+  if (rootListen && !isLocalAddress(rootListen)) {
+    const main = { ...settings, rootListen: undefined };
+    return { ...accessPolicy(main), langGraphApi: accessPolicy({ ...main, listen: rootListen }).langGraphApi };
+  }
   const isLocal = isLocalAddress(listen);
   const isLocalOnly = !mayListenPublicly(settings);
   if (isLocalOnly && !isLocal) {

@@ -6,18 +6,20 @@ import type { FetchHandler } from "../../src/http/cors.ts";
 import { type AccessSettings, accessPolicy } from "./access-policy.ts";
 import { langGraphPath, loadApiOptions, type ServedProject } from "./served-project.ts";
 
+type ApiSettings = Omit<AccessSettings, "config"> & { readonly selfCallKey: string };
+
 /**
  * The LangGraph API of `agentmatic dev`. It imports the project on the first request after each change, so a project
  * that does not use this API runs only in the workers.
  */
 export class ReloadingLangGraphApi {
   readonly #coordinator: Coordinator;
-  readonly #settings: Omit<AccessSettings, "config">;
+  readonly #settings: ApiSettings;
   #project: ServedProject;
   #handler: Promise<FetchHandler> | undefined;
   #hasImported = false;
 
-  constructor(coordinator: Coordinator, project: ServedProject, settings: Omit<AccessSettings, "config">) {
+  constructor(coordinator: Coordinator, project: ServedProject, settings: ApiSettings) {
     this.#coordinator = coordinator;
     this.#project = project;
     this.#settings = settings;
@@ -41,6 +43,7 @@ export class ReloadingLangGraphApi {
     return langGraphFetch(this.#coordinator, {
       ...(await loadApiOptions(project, transpiler?.importTranspiled)),
       ...accessPolicy({ ...this.#settings, config: project.config }).langGraphApi,
+      selfCallKey: this.#settings.selfCallKey,
       basePath: langGraphPath,
     });
   }

@@ -22,6 +22,7 @@ type LocalWorkerFlags = Pick<Flags, "drainMs" | "threadTtl" | "runTtl">;
 export interface ServeFlags extends PortFlags, AuthFlags, TlsFlags, ClusterFlags, LocalWorkerFlags {
   /** The number of local workers, or the addresses of a cluster's workers. */
   readonly workers?: number | readonly string[];
+  readonly langgraphListen?: string;
   readonly dns?: string;
   readonly allowUnauthenticated?: boolean;
   readonly console?: boolean;
@@ -34,6 +35,7 @@ export function addServeFlags(command: Command): Command {
   const balancing = "how to choose the worker for a run (default: least-loaded)";
   return command
     .addOption(addressOption("--listen <host:port>", "address of the APIs (default: PORT, or 127.0.0.1:9095)"))
+    .addOption(langGraphListenOption())
     .addOption(addressOption("--metrics <host:port>", "address for /healthz, /readyz and /metrics"))
     .option("--store <url>", "store URL (default: from the environment, or SQLite in ./.agentmatic)")
     .addOption(new Option("--workers <n|addresses>", workers).argParser(parseWorkers))
@@ -58,6 +60,10 @@ export function addServeFlags(command: Command): Command {
     .addOption(integerOption("--drain-ms <ms>", "time for local workers to drain (default: 25000)", maxMs, 0))
     .addOption(durationOption("--thread-ttl <time>", "have local workers delete threads unused for this long"))
     .addOption(durationOption("--run-ttl <time>", "have local workers delete finished runs after this long"));
+}
+
+export function langGraphListenOption(): Option {
+  return addressOption("--langgraph-listen <host:port>", "also serve the LangGraph API at the root of this address");
 }
 
 function parseWorkers(text: string): number | string[] {

@@ -7,6 +7,7 @@ import { formatFrom, levelFrom } from "../../adapters/host/logging/log-settings.
 import { stderrLogger } from "../../adapters/host/logging/stderr-logger.ts";
 import { formatAddress } from "../../adapters/host/network/address.ts";
 import { startTelemetry } from "../../adapters/host/telemetry/telemetry.ts";
+import { invalid } from "../../src/errors.ts";
 import type { Logger } from "../../src/ports.ts";
 import { defaultModule, findDefaultModule } from "../loader/load-graphs.ts";
 import { accessFrom } from "../settings/auth-options.ts";
@@ -14,6 +15,7 @@ import { defaultServer, portFrom } from "../settings/listen-address.ts";
 import { tlsFrom } from "../settings/tls-options.ts";
 import { type AccessSettings, accessPolicy, mayListenPublicly } from "./access-policy.ts";
 import { connectCluster, frontsCluster, startLocalCluster } from "./connect-or-start-cluster.ts";
+import { LangGraphListeners } from "./langgraph-listeners.ts";
 import type { ServeFlags } from "./serve-flags.ts";
 import { serveHealthAndMetrics } from "./serve-health-and-metrics.ts";
 import { langGraphPath, loadApiOptions, openProject, type ServedProject } from "./served-project.ts";
@@ -32,6 +34,20 @@ export async function runServer(given: string | undefined, flags: ServeFlags, wo
   const logger = stderrLogger(levelFrom(env), formatFrom(env, process.stderr.isTTY));
   const settings = accessSettings(flags, project, logger);
   const { runsApi, langGraphApi } = accessPolicy(settings);
+  // The AGENTMATIC_TLS_* variables identify this process to workers, so only flags configure its own port.
+  const tls = tlsFrom({}, flags);
+  const limits = { connectionsMax: flags.maxConnections, clientConnectionsMax: flags.maxClientConnections };
+  const { listen, rootListen } = settings;
+  if (rootListen && !project) throw invalid("--langgraph-listen", "requires a module or langgraph.json");
+  await using listeners = new LangGraphListeners({
+    listen,
+    rootListen,
+    tls,
+    logger,
+    ...limits,
+    hasLocalWorkers: !frontsCluster(flags),
+  });
+  await listeners.open();
   const api = project && { ...(await loadApiOptions(project)), ...langGraphApi };
   const telemetry = await startTelemetry();
   const cluster =
@@ -40,16 +56,17 @@ export async function runServer(given: string | undefined, flags: ServeFlags, wo
       : await connectCluster(flags, logger);
   const { coordinator } = cluster;
 
-  // The AGENTMATIC_TLS_* variables identify this process to workers, so only flags configure its own port.
-  const tls = tlsFrom({}, flags);
+  const langGraph =
+    api && langGraphFetch(coordinator, { ...api, basePath: langGraphPath, selfCallKey: listeners.selfCallKey });
+  if (langGraph) listeners.serve(langGraph);
   const server = await serveRuns({
     ...runsApi,
     ...(tls && { tls }),
-    listen: settings.listen,
+    listen: await listeners.takeMainAddress(),
     coordinator,
     console: flags.console ?? false,
-    limits: { connectionsMax: flags.maxConnections, clientConnectionsMax: flags.maxClientConnections },
-    mounts: api && { [langGraphPath]: langGraphFetch(coordinator, { ...api, basePath: langGraphPath }) },
+    limits,
+    mounts: langGraph && { [langGraphPath]: langGraph },
   });
   const operations = flags.metrics ? await serveHealthAndMetrics(flags.metrics, coordinator, telemetry) : undefined;
   const address = formatAddress(server.address);
@@ -57,11 +74,16 @@ export async function runServer(given: string | undefined, flags: ServeFlags, wo
   console.log(`agentmatic listening on ${address} (metrics ${metrics}) store=${coordinator.saver.kind}`);
   const url = `${tls ? "https" : "http"}://${address}`;
   if (api) console.log(`LangGraph API: ${url}${langGraphPath}`);
+  if (listeners.rootUrl) console.log(`LangGraph API at the root: ${listeners.rootUrl}`);
   if (flags.console) console.log(`console: ${url}/console`);
 
   await waitForStop();
   logger.log("info", "Server is stopping; accepted runs stay in the store");
-  await Promise.all([operations?.close(), server.close({ graceMs: requestGraceMs })]);
+  await Promise.all([
+    operations?.close(),
+    listeners.closeRoot(requestGraceMs),
+    server.close({ graceMs: requestGraceMs }),
+  ]);
   await cluster.close();
   await telemetry.close();
 }
@@ -73,6 +95,7 @@ function accessSettings(flags: ServeFlags, project: ServedProject | undefined, l
     requiresClientCertificate: Boolean(flags.tlsCa),
     allowUnauthenticated: flags.allowUnauthenticated,
     origins: flags.origins,
+    rootListen: flags.langgraphListen,
   };
   return { ...settings, listen: flags.listen ?? defaultAddress(mayListenPublicly(settings)) };
 }

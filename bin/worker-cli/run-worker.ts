@@ -38,6 +38,7 @@ import { migrateStore } from "./migrate-store.ts";
 import { takeParentAccess } from "./parent-token.ts";
 import { peerOptionsFrom } from "./peer-options.ts";
 import { type EmbeddedGraphs, resolveGraphsAndStore } from "./resolve-graphs-and-store.ts";
+import { enableSelfCalls } from "./self-calls.ts";
 
 /** One worker, or several behind one port. */
 type RunningServer = Pick<WorkerServer, "address" | "metricsAddress" | "close">;
@@ -108,6 +109,7 @@ async function main(embeddedGraphs: EmbeddedGraphs | undefined): Promise<void> {
   const hasParent = slot !== undefined || parentAccess !== undefined;
   const onStopRequest = hasParent ? stopWithParent : listenToSignals();
   if (given.migrate) return await migrate(given);
+  enableSelfCalls({ isLocalWorker: parentAccess !== undefined });
   const flags = slot ? given : { ...given, listen: await chooseAddress(given) };
   if (!slot) checkSecure(flags, runtime.env);
   if (flags.processes !== undefined && !slot) return await serveProcesses(flags, flags.processes, onStopRequest);

@@ -16,6 +16,8 @@ export interface AmbientRun {
   /** The region and the custom zones of the process that executes the run. */
   readonly region: string;
   readonly zones: ZoneTable | undefined;
+  /** The user that the LangGraph API authenticated when it created the run. */
+  readonly authUser?: unknown;
   readonly logger: Logger;
   readonly metrics: Metrics;
   /** Includes the tenant, which may have to be read from the store. */

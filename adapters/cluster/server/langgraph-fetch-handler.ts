@@ -1,4 +1,6 @@
 /** Serves a coordinator's runs through the API of LangGraph's Agent Server. */
+
+import { type CallingRun, checkSelfCallKey, verifyCallingRun } from "../../../src/auth/calling-run.ts";
 import type { Access, Action } from "../../../src/auth/grant.ts";
 import type { Principal } from "../../../src/auth/principal.ts";
 import { TenantNamespace } from "../../../src/auth/tenant-isolation.ts";
@@ -25,6 +27,8 @@ import { threadChangeFeedOf } from "../../../src/langgraph-api/streams/thread-ch
 import type { EmbeddingIndex } from "../../../src/long-term-store/long-term-store.ts";
 import { checkOutboundCall } from "../../../src/residency/check-outbound-call.ts";
 import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
+import { expandRule, intersectAllRules } from "../../../src/residency/rule.ts";
+import { Zones } from "../../../src/residency/zones.ts";
 import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
 import type { ContextOf } from "../../../src/run/api/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
@@ -63,6 +67,8 @@ export interface LangGraphFetchOptions extends HttpGuardOptions {
   /** Enables semantic search in the store routes. */
   readonly storeIndex?: EmbeddingIndex | undefined;
   readonly contextOf?: ContextOf | undefined;
+  /** The workers' `AGENTMATIC_SELF_KEY`, with which graphs call this API as their run's user. Default: they cannot. */
+  readonly selfCallKey?: string | undefined;
 }
 
 const optionNames: OptionNames<LangGraphFetchOptions> = {
@@ -78,6 +84,7 @@ const optionNames: OptionNames<LangGraphFetchOptions> = {
   keepStoppedText: true,
   storeIndex: true,
   contextOf: true,
+  selfCallKey: true,
 };
 
 /**
@@ -95,6 +102,7 @@ export function langGraphFetch(
 ): (request: Request) => Promise<Response> {
   checkNames("", options, optionNames);
   checkOneOf("memoryScope", options.memoryScope, ["tenant", "user"]);
+  if (options.selfCallKey !== undefined) checkSelfCallKey("selfCallKey", options.selfCallKey);
   const { basePath, origins, hosts, cors, disable = [], storeIndex } = options;
   const { keepStoppedText = true } = options;
   if (typeof keepStoppedText !== "boolean") throw invalid("keepStoppedText", "must be true or false");
@@ -138,13 +146,26 @@ function createAuthenticator(
   const changes = threadChangeFeedOf(saver && "listRuns" in saver ? (saver as Saver) : undefined, ports);
   const resolveZone = createZoneResolver(saver);
   return async ({ url, method, headers }, needed) => {
-    const granted = await identifyPrincipal({ access }, withApiKeyAsBearer(headers), needed);
-    const auth = handlers ? await authenticateUser(handlers, new Request(url, { method, headers })) : allowAll;
-    const residency = withUserRule(granted.residency, readProperty(auth.user, "residency"));
+    const run = verifyCallingRun(options.selfCallKey, headers, ports.clock.wallMs());
+    const granted: Principal =
+      run && (run.isCredential || !access)
+        ? { tenant: run.owner.tenant || undefined }
+        : await identifyPrincipal({ access }, withApiKeyAsBearer(headers), needed);
+    const auth = handlers
+      ? await authenticateUser(withRunUser(handlers, run), new Request(url, { method, headers }))
+      : allowAll;
+    const residency = withRunRule(
+      withUserRule(granted.residency, readProperty(auth.user, "residency")),
+      run,
+      enforcer?.zones,
+    );
     const resolvedRegion = await boundary.resolveRegion(headers.get(regionHeader), residency);
     const principal: Principal = { ...granted, user: auth.user?.identity, residency, resolvedRegion };
     const { tenant, reauthorize } = principal;
-    const known = pickContextFields(await contextOf?.(headers));
+    const isRunOwner = run && (run.isCredential || !(access || handlers || contextOf));
+    const known: ReturnType<typeof pickContextFields> = isRunOwner
+      ? run.owner
+      : pickContextFields(await contextOf?.(headers));
     const context = normalizeRunContext({
       // An end user is never a tenant. Credentials with a tenant replace `caller` and `tenant`.
       ...(auth.user && !known?.user && { caller: auth.user.identity, user: auth.user.identity, tenant: "" }),
@@ -152,7 +173,7 @@ function createAuthenticator(
       ...known,
     });
     const rules = [context.residency?.regions, residency, defaultRule?.regions].filter((names) => names !== undefined);
-    const zone = await resolveZone(rules.flat());
+    const zone = await resolveZone(run?.zone || run?.isCredential ? [run.zone] : rules.flat());
     const runs = restrict(principal);
     return {
       runs: endCallsOnRevocation(runs, reauthorize, ports.timers),
@@ -175,6 +196,20 @@ function createAuthenticator(
       },
     };
   };
+}
+
+/** The run's user was authenticated when the run was created. The authorization handlers still apply. */
+function withRunUser(handlers: AuthHandlers, run: CallingRun | undefined): AuthHandlers {
+  return run?.authUser ? { ...handlers, authenticate: () => run.authUser } : handlers;
+}
+
+function withRunRule(
+  names: Principal["residency"],
+  run: CallingRun | undefined,
+  zones: Zones | undefined,
+): Principal["residency"] {
+  if (!names || !run?.regions) return names ?? run?.regions;
+  return intersectAllRules([{ regions: run.regions }, expandRule(names, zones ?? new Zones())])!.regions;
 }
 
 function createCheckpointFinder(

@@ -103,7 +103,7 @@ export function createRequestListener(options: HandlerOptions): RequestListener 
   return (request, response) => {
     const path = pathOf(request);
     const [, segment] = path.split("/", 2);
-    (files && isConsolePath(path) ? files : (mounts.get(`/${segment}`) ?? api))(request, response);
+    (files && isConsolePath(path) ? files : (mounts.get(`/${segment}`) ?? mounts.get("/") ?? api))(request, response);
   };
 }
 

@@ -30,7 +30,6 @@ import { parseRuleNames } from "../../../src/residency/rule.ts";
 import { checkOneOf, isObject } from "../../../src/run/request/field-validators.ts";
 import { hostedUpdateKey, langgraphFeed } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { checkLangGraphVersion } from "../../host/config/langgraph-version.ts";
-import type { AgentmaticStoreOptions } from "../agentmatic-store.ts";
 import { AgentmaticSaver } from "../checkpointer/agentmatic-saver.ts";
 import { cancelClaims } from "../checkpointer/claim-thread.ts";
 import { type CompiledLangGraph, copyGraph } from "./definition/compiled-graph-helpers.ts";
@@ -40,6 +39,7 @@ import { type GraphSource, toGraphSource } from "./definition/resolve-exported-g
 import { toExecutionPlan } from "./definition/to-execution-plan.ts";
 import { omitReservedKeys, type StreamSettings } from "./invocation/decode-run-settings.ts";
 import { encodeCallConfig, encodeCallInput, type LangGraphConfig } from "./invocation/encode-call.ts";
+import type { HostedStoreOptions } from "./invocation/server-environment.ts";
 import { LangGraphAttemptExecutor } from "./langgraph-attempt-executor.ts";
 import { importProtocolStreaming } from "./lazy-import-langgraph.ts";
 import type { HostedUpdate } from "./state/update-hosted-state.ts";
@@ -60,7 +60,7 @@ export interface FromLangGraphOptions extends Omit<CompiledGraphOptions, "checkp
   /** The store that the calling application uses. Workers use their own saver. Default: `cluster.defaultSaver()`. */
   readonly checkpointer?: Saver;
   /** Configures the long-term store that nodes get as `config.store`. Default: no semantic search and no expiry. */
-  readonly store?: AgentmaticStoreOptions;
+  readonly store?: HostedStoreOptions;
   /** The zones or regions that every run of the graph must stay in, such as `"eu"`. Default: no rule. */
   readonly residency?: string | readonly string[];
 }
@@ -140,7 +140,7 @@ export class LangGraphGraph {
 
   /** Returns the compiled LangGraph.js graph, for its drawing, schemas and subgraphs. A factory is called with `config`. */
   resolve(config: RunnableConfig = {}): Promise<CompiledLangGraph> {
-    return this.#source.resolve({ configurable: {}, ...config });
+    return this.#source.resolve({ configurable: {}, ...config }, "assistants.read");
   }
 
   /** Provides the drawing, schemas and subgraphs that `langGraphFetch` serves. */
@@ -328,7 +328,10 @@ export class LangGraphGraph {
     );
     const { threadId, checkpointId } = parseCheckpointRef(config);
     const configurable = { ...config.configurable, thread_id: threadId, checkpoint_id: checkpointId };
-    return { graph: copyGraph(await this.resolve({ configurable }), { checkpointer }), configurable };
+    return {
+      graph: copyGraph(await this.#source.resolve({ configurable }, "threads.read"), { checkpointer }),
+      configurable,
+    };
   }
 
   async #requireStore(call: string): Promise<Saver> {

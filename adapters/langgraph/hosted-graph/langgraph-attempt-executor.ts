@@ -15,7 +15,7 @@ import { isObject } from "../../../src/run/request/field-validators.ts";
 import { langgraphDetails } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import { langGraphVersion } from "../../host/config/langgraph-version.ts";
-import { AgentmaticStore, type AgentmaticStoreOptions } from "../agentmatic-store.ts";
+import { AgentmaticStore } from "../agentmatic-store.ts";
 import type { CompiledLangGraph } from "./definition/compiled-graph-helpers.ts";
 import type { GraphSource } from "./definition/resolve-exported-graph.ts";
 import {
@@ -30,6 +30,7 @@ import { decodeRunRequest } from "./invocation/decode-run-request.ts";
 import { decodeRunSettings, type HostedSettings } from "./invocation/decode-run-settings.ts";
 import { type InvocationResult, invokeHostedGraph } from "./invocation/invoke-hosted-graph.ts";
 import { type PreparedInvocation, prepareInvocation } from "./invocation/prepare-invocation.ts";
+import { chooseStore, type HostedStoreOptions, withServerFields } from "./invocation/server-environment.ts";
 import { ModelRegionCheck } from "./model-region-check.ts";
 import { CompanionThreadSync } from "./persistence/companion-thread-sync.ts";
 import { toWrapperResult } from "./persistence/legacy-wrapper-threads.ts";
@@ -46,7 +47,7 @@ export interface AttemptExecutorOptions {
   readonly source: GraphSource;
   /** The unserializable options of calls made in this process, by `ClientSettings.localId`. */
   readonly localOptions: ReadonlyMap<string | undefined, object>;
-  readonly storeOptions: AgentmaticStoreOptions | undefined;
+  readonly storeOptions: HostedStoreOptions | undefined;
 }
 
 interface OpenedGraph {
@@ -113,17 +114,18 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
     const { source, localOptions, storeOptions } = this.#options;
     const given = await decodeRunSettings(this.#run);
     const configurable = { ...given.config.configurable, ...(await readClientUpdate(this.#run))?.configurable };
-    const config = { ...given.config, configurable, ...localOptions.get(given.client?.localId) };
+    const requested = { ...given.config, configurable, ...localOptions.get(given.client?.localId) };
+    const config = given.client ? requested : withServerFields(requested, this.#run.scope.attempt);
     const store = new AgentmaticStore(context.store, storeOptions);
     const resolved = await source
-      .resolve({ store, ...config })
+      .resolve(
+        { store, ...config },
+        this.#run.claim.record.spec.kind === "update" ? "threads.update" : "threads.create_run",
+      )
       .catch((thrown) => Promise.reject(this.#graphError(thrown)));
     const { graph, resetChannels } = await trackStructuredResponse(resolved);
     scopeCachesToRuns(graph);
-    // The graph's own `AgentmaticStore` knows neither the run's tenant nor its residency rule.
-    const own =
-      graph.store instanceof AgentmaticStore ? new AgentmaticStore(context.store, graph.store.options) : graph.store;
-    const settings = { ...given, config: { store: own ?? store, ...config } };
+    const settings = { ...given, config: { store: chooseStore(graph.store, context.store, storeOptions), ...config } };
     return {
       graph,
       resetChannels,

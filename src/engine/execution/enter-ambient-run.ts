@@ -3,6 +3,7 @@ import { findTenant } from "../../long-term-store/store-for-run.ts";
 import { type AmbientRun, ambientRun, withAmbientRun } from "../../residency/ambient-run.ts";
 import { inheritOwner } from "../../residency/inherit-owner.ts";
 import { type Owner, ownerFields, ownerOf, tenantOf } from "../../run/owner.ts";
+import { readProperty } from "../../util/read-property.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import type { RunScope } from "./run-scope-types.ts";
 
@@ -13,8 +14,8 @@ export function enterAmbientRun<T>(scope: RunScope, { region = "", audit }: Ambi
   const { runId, threadId, residency, saver, ports, metrics } = scope;
   const outer = ambientRun();
   const mayHaveOwner = ownerFields.some((field) => scope[field]) || threadId.includes("/");
-  // On Node 22, an async context slows every promise, so runs with nothing to pass on go without one.
-  if (!outer && !residency && !mayHaveOwner) return body();
+  // On Node 22, an async context slows every promise, so runs with nothing to pass on go without one. LangGraph.js has one anyway.
+  if (!outer && !residency && !mayHaveOwner && !scope.maxStepsPlan?.hosted) return body();
   // A stored run inherited at its admission, and whatever happens to execute it now is not its parent.
   const parent = saver ? undefined : outer;
   let owner: Owner | undefined;
@@ -23,6 +24,7 @@ export function enterAmbientRun<T>(scope: RunScope, { region = "", audit }: Ambi
     residency,
     region,
     zones: scope.zones?.custom,
+    authUser: parent ? parent.authUser : readAuthUser(scope),
     logger: parent?.logger ?? ports.logger,
     metrics: parent?.metrics ?? metrics,
     audit: audit ?? parent?.audit,
@@ -30,6 +32,12 @@ export function enterAmbientRun<T>(scope: RunScope, { region = "", audit }: Ambi
     resolveOwner: async () => (owner ??= await resolveOwner(scope, parent)),
   };
   return withAmbientRun(run, body);
+}
+
+/** The API sets the user in one place for each kind of graph. A client may have written the other. */
+function readAuthUser({ settings: { context }, maxStepsPlan: plan }: RunScope): unknown {
+  const trusted = plan?.hosted ? readProperty(context?.__langgraph__, "configurable") : context;
+  return readProperty(trusted, "langgraph_auth_user");
 }
 
 async function resolveOwner(scope: RunScope, parent: AmbientRun | undefined): Promise<Owner> {

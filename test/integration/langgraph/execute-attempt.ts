@@ -24,6 +24,6 @@ export async function executeAttempt(
   lease.release();
   leases.close();
   const record = (await store.getRun(runId))!;
-  if (isTerminal(record.state.status)) return record;
+  if (isTerminal(record.state.status) || record.state.attempt !== attempt) return record;
   return await store.updateRun(runId, handOff(record, "coordinator", "drained", ports.clock.wallMs()));
 }

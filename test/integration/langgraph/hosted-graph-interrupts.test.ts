@@ -105,3 +105,29 @@ it("resumes interrupts one at a time after the thread's runs have expired", asyn
   expect(await answer(second!)).toMatchObject({ __interrupt__: [{ value: "one?" }] });
   expect(await answer(first!)).toEqual({ log: ['one "yes"', 'two "yes"', "end undefined"] });
 });
+
+it.each(["graph", "subgraph"])("continues the answered one of a %s's parallel interrupts, once", async (where) => {
+  const sent: string[] = [];
+  const ask = (name: string) => () => {
+    sent.push(`${name} ${interrupt(name)}`);
+    return { log: [name] };
+  };
+  const both = new StateGraph(State)
+    .addNode("a", ask("a"))
+    .addNode("b", ask("b"))
+    .addEdge(START, "a")
+    .addEdge(START, "b");
+  const builder =
+    where === "graph" ? both : new StateGraph(State).addNode("inner", both.compile()).addEdge(START, "inner");
+  const graph = fromLangGraph(builder, { checkpointer: new Store() });
+  const answer = (paused: unknown, name: string) => {
+    const { id } = (paused as { __interrupt__: { id: string; value: string }[] }).__interrupt__.find(
+      ({ value }) => value === name,
+    )!;
+    return graph.invoke(new Command({ resume: { [id]: "yes" } }), thread);
+  };
+  const halfway = await answer(await graph.invoke({ log: [] }, thread), "b");
+  expect([sent, halfway]).toMatchObject([["b yes"], { __interrupt__: [{ value: "a" }] }]);
+  expect(await answer(halfway, "a")).toEqual({ log: ["a", "b"] });
+  expect(sent).toEqual(["b yes", "a yes"]);
+});

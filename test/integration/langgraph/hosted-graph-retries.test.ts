@@ -55,6 +55,13 @@ const runTwice = (inner: Graph): Graph =>
     .addEdge("again", "inner")
     .compile();
 
+const answeredSingly = new StateGraph(State)
+  .addNode("one", interruptNode("one?"))
+  .addNode("more", interruptThreeTimes)
+  .addEdge(START, "one")
+  .addEdge(START, "more")
+  .compile();
+
 /** Each graph, with the number of runs that it needs to finish. */
 const graphs: Record<string, readonly [Graph, number]> = {
   "breakpoints before nodes": [paymentGraph(before), 3],
@@ -104,6 +111,7 @@ const graphs: Record<string, readonly [Graph, number]> = {
       .compile(),
     4,
   ],
+  "parallel interrupts that are answered one at a time": [answeredSingly, 5],
 };
 
 const maxRuns = 6;
@@ -138,7 +146,8 @@ async function runScenario(
     const interrupts = (end.interrupts ? decodeValue(end.interrupts) : []) as OpenInterrupt[];
     results.push([end.status, decodeValue(end.values!), interrupts.map(({ value }) => value)]);
     if (end.status === "succeeded") break;
-    const values = Object.fromEntries(interrupts.map(({ id, value }) => [id, `to ${value}`]));
+    const answered = graph === answeredSingly ? interrupts.slice(0, 1) : interrupts;
+    const values = Object.fromEntries(answered.map(({ id, value }) => [id, `to ${value}`]));
     const update = { log: [`resumed ${results.length}`] };
     input = interrupts.length > 0 ? { answers: { kind: "byId", values }, update } : { kind: "none" };
   }

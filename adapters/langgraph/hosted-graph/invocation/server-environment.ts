@@ -1,0 +1,56 @@
+/** Gives a hosted graph what LangGraph's own server adds to its config, and chooses its store. */
+import type { BaseStore, InMemoryStore } from "@langchain/langgraph-checkpoint";
+import type { LongTermStore } from "../../../../src/long-term-store/long-term-store.ts";
+import { readEnvironmentVariable } from "../../../../src/util/optional-runtime-apis.ts";
+import { readProperty } from "../../../../src/util/read-property.ts";
+import { langGraphVersion } from "../../../host/config/langgraph-version.ts";
+import { AgentmaticStore, type AgentmaticStoreOptions } from "../../agentmatic-store.ts";
+import type { InvocationConfig } from "./decode-run-settings.ts";
+
+export interface HostedStoreOptions extends AgentmaticStoreOptions {
+  /**
+   * Replaces an empty `InMemoryStore` that the graph was compiled with, whose items only one worker would have. Default:
+   * false, and true for the graphs of a langgraph.json.
+   */
+  readonly replacesInMemory?: boolean | undefined;
+}
+
+const uuidPattern = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
+/** Remembers which stores were empty at their first run, so that later runs do not switch between two stores. */
+const emptyStores: WeakMap<BaseStore, boolean> = new WeakMap();
+
+/** Changes only the runs of the LangGraph API, which have an assistant. */
+export function withServerFields(config: InvocationConfig, attempt: number): InvocationConfig {
+  const { assistant_id: assistantId, run_id: runId, langgraph_auth_user_id: userId } = config.configurable;
+  if (assistantId === undefined) return config;
+  const metadata = {
+    ...(config.metadata as object | undefined),
+    run_attempt: attempt,
+    langgraph_version: langGraphVersion() ?? "0.0.0",
+    langgraph_plan: "developer",
+    langgraph_host: "self-hosted",
+    langgraph_api_url: readEnvironmentVariable("LANGGRAPH_API_URL"),
+  };
+  return {
+    ...config,
+    metadata,
+    configurable: { ...(userId !== undefined && { user_id: userId }), ...config.configurable },
+    // Clients attach feedback to the trace by the run's ID. A later attempt is a separate trace.
+    ...(attempt === 1 && uuidPattern.test(String(runId)) && { runId }),
+  };
+}
+
+/** Returns `config.store` for a graph that was compiled with `own`. */
+export function chooseStore(
+  own: BaseStore | undefined,
+  runStore: LongTermStore,
+  options: HostedStoreOptions = {},
+): BaseStore {
+  if (!own) return new AgentmaticStore(runStore, options);
+  // The graph's own `AgentmaticStore` knows neither the run's tenant nor its residency rule.
+  if (own instanceof AgentmaticStore) return new AgentmaticStore(runStore, own.options);
+  if (!options.replacesInMemory || !/^(In)?MemoryStore$/.test(own.constructor.name)) return own;
+  if (!emptyStores.has(own)) emptyStores.set(own, readProperty(readProperty(own, "data"), "size") === 0);
+  const index = options.index ?? (own as InMemoryStore).indexConfig;
+  return emptyStores.get(own) ? new AgentmaticStore(runStore, { ...options, index }) : own;
+}

@@ -1,0 +1,155 @@
+/** Routes the requests that graphs make to their own server's LangGraph API, and signs them with the calling run. */
+import process from "node:process";
+import { splitList } from "../../adapters/host/config/environment.ts";
+import { isLoopback } from "../../adapters/host/network/address.ts";
+import { type CallingRun, callingRunHeader, checkSelfCallKey, signCallingRun } from "../../src/auth/calling-run.ts";
+import { invalid } from "../../src/errors.ts";
+import { type AmbientRun, ambientRun, outsideRun, withAmbientRun } from "../../src/residency/ambient-run.ts";
+import { zoned, zoneOf } from "../../src/run/ids.ts";
+import { readEnvironmentVariable } from "../../src/util/optional-runtime-apis.ts";
+
+/** The API's URLs, separated by commas. SDK clients that name any of them are sent to the first. */
+export const selfUrlVariable = "AGENTMATIC_SELF_URL";
+export const selfKeyVariable = "AGENTMATIC_SELF_KEY";
+
+/** Where `@langchain/langgraph-sdk` looks for its `fetch`, and for the URL of `new Client()`. */
+const sdkFetchKey = Symbol.for("lg:fetch_implementation");
+const sdkUrlKey = Symbol.for("langgraph_api:url");
+/** The SDK sends the first of these as `x-api-key` without being asked. */
+const implicitKeyVariables = ["LANGGRAPH_API_KEY", "LANGSMITH_API_KEY", "LANGCHAIN_API_KEY"];
+
+interface OwnServer {
+  readonly urls: readonly URL[];
+  readonly key: string;
+  /** Set if the server started this worker. */
+  readonly parentPid: number | undefined;
+}
+
+/** Call this before loading graphs. It does nothing without `AGENTMATIC_SELF_URL`, and throws `InvalidArgument` for bad settings. */
+export function enableSelfCalls({ isLocalWorker }: { isLocalWorker: boolean }): void {
+  const given = splitList(readEnvironmentVariable(selfUrlVariable) ?? "");
+  if (given.length === 0) return;
+  if (!given.every((url) => /^https?:$/.test(URL.parse(url)?.protocol ?? "")))
+    throw invalid(
+      selfUrlVariable,
+      "must be the URL of the LangGraph API, such as http://agents.internal:9095/langgraph",
+    );
+  const key = process.env[selfKeyVariable]?.trim();
+  checkSelfCallKey(selfKeyVariable, key);
+  // The subprocesses of tools must not inherit the key.
+  if (isLocalWorker) for (const name of [selfUrlVariable, selfKeyVariable]) delete process.env[name];
+  const server = { urls: given.map((url) => new URL(url)), key, parentPid: isLocalWorker ? process.ppid : undefined };
+  announceApiUrl(given.at(-1)!.replace(/\/$/, ""));
+  interceptSdk(server);
+  interceptFetch(server);
+}
+
+/** Tells this process's graphs and SDK clients where the API is, as LangGraph's server does. */
+export function announceApiUrl(url: string): void {
+  process.env.LANGGRAPH_API_URL ||= url;
+  Reflect.set(globalThis, sdkUrlKey, url);
+}
+
+/**
+ * A client's queue starts a request in the async context of whichever request finished last, which may be another user's.
+ * The SDK reads this property before it queues, so the getter sees the right run.
+ */
+function interceptSdk(server: OwnServer): void {
+  let override: typeof fetch | undefined = Reflect.get(globalThis, sdkFetchKey);
+  const get = () => {
+    const run = ambientRun();
+    return (url: string | URL, init?: RequestInit) => {
+      const send = () => sendForSdk(server, override ?? fetch, url, init);
+      return run ? withAmbientRun(run, send) : outsideRun(send);
+    };
+  };
+  const set = (value: typeof fetch) => {
+    override = value;
+  };
+  Object.defineProperty(globalThis, sdkFetchKey, { configurable: true, get, set });
+}
+
+async function sendForSdk(
+  server: OwnServer,
+  send: typeof fetch,
+  url: string | URL,
+  init?: RequestInit,
+): Promise<Response> {
+  const route = findRoute(server.urls, url, { allowsRoot: true });
+  if (route === undefined) return await send(url, init);
+  const headers = new Headers(init?.headers);
+  const caller = await describeRun(ambientRun(), !hasOwnCredentials(headers));
+  headers.set(callingRunHeader, signCallingRun(server.key, caller, Date.now()));
+  const target = server.urls[0]!.href.replace(/\/$/, "") + toPublicRoute(route, caller);
+  const request = () => send(target, { ...init, headers, redirect: "manual" });
+  if (server.parentPid === undefined) return await request();
+  // The parent is in this worker's region, so the outbound guard has nothing to check.
+  return await outsideRun(request).catch((thrown: unknown) =>
+    // An orphaned worker is draining. If the node never ends, its run is handed off instead of failing.
+    process.ppid === server.parentPid ? Promise.reject(thrown) : new Promise<never>(() => {}),
+  );
+}
+
+/** A model may choose the URL of a plain `fetch`, so that gets the run's restrictions but not its rights. */
+function interceptFetch(server: OwnServer): void {
+  // The first URL of a local worker is a private port, which admits every signed request.
+  const urls = server.parentPid === undefined ? server.urls : server.urls.slice(1);
+  globalThis.fetch = new Proxy(globalThis.fetch, {
+    apply(send, receiver, [input, init]: Parameters<typeof fetch>) {
+      const run = ambientRun();
+      const request = input instanceof Request ? input : undefined;
+      if (!run || findRoute(urls, request?.url ?? String(input), { allowsRoot: false }) === undefined)
+        return Reflect.apply(send, receiver, [input, init]);
+      return describeRun(run, false).then((caller) => {
+        const headers = new Headers(init?.headers ?? request?.headers);
+        if (!headers.has(callingRunHeader))
+          headers.set(callingRunHeader, signCallingRun(server.key, caller, Date.now()));
+        return send(input, { ...init, headers });
+      });
+    },
+  });
+}
+
+/** Returns the path and query below the API's URL. With `allowsRoot`, `http://localhost:PORT` also counts as that URL. */
+function findRoute(
+  urls: readonly URL[],
+  given: string | URL,
+  { allowsRoot }: { allowsRoot: boolean },
+): string | undefined {
+  const url = URL.parse(String(given));
+  if (!url) return undefined;
+  for (const own of urls) {
+    const isLocal = isLocalUrl(own) && isLocalUrl(url) && own.port === url.port;
+    if (!isLocal && own.origin !== url.origin) continue;
+    const basePath = own.pathname.replace(/\/$/, "");
+    if (url.pathname.startsWith(`${basePath}/`)) return url.pathname.slice(basePath.length) + url.search;
+    if (isLocal && allowsRoot) return url.pathname + url.search;
+  }
+  return undefined;
+}
+
+function isLocalUrl({ hostname }: URL): boolean {
+  return isLoopback(hostname) || hostname === "[::1]" || hostname === "0.0.0.0";
+}
+
+function hasOwnCredentials(headers: Headers): boolean {
+  const apiKey = headers.get("x-api-key");
+  const isChosenKey =
+    apiKey !== null && !implicitKeyVariables.some((name) => readEnvironmentVariable(name)?.includes(apiKey));
+  return isChosenKey || headers.has("authorization") || headers.has("cookie");
+}
+
+async function describeRun(run: AmbientRun | undefined, isCredential: boolean): Promise<CallingRun> {
+  if (!run) return { owner: {}, zone: "", isCredential: false };
+  const restrictions = { owner: await run.resolveOwner(), zone: zoneOf(run.runId), regions: run.residency?.regions };
+  return { ...restrictions, isCredential, authUser: isCredential ? run.authUser : undefined };
+}
+
+/** A node's `thread_id` is the stored one, whose zone and tenant the API adds again. Older SDKs do not escape it. */
+function toPublicRoute(route: string, { zone, owner, isCredential }: CallingRun): string {
+  const prefix = zoned(zone, isCredential && owner.tenant ? `${owner.tenant}/` : "");
+  const start = [encodeURIComponent(prefix), prefix]
+    .map((form) => `/threads/${form}`)
+    .find((form) => route.startsWith(form));
+  return start ? `/threads/${route.slice(start.length)}` : route;
+}

@@ -1,0 +1,75 @@
+/** Graphs that call the server that hosts them. */
+import { symlinkSync } from "node:fs";
+import { join } from "node:path";
+import { Client } from "@langchain/langgraph-sdk";
+import { expect, it } from "vitest";
+import { root } from "../../support/imports.ts";
+import { createProject } from "../../support/project.ts";
+import { startServer } from "./support/processes.ts";
+
+const source = `
+  import { Annotation, InMemoryStore, StateGraph } from "@langchain/langgraph";
+  import { Client } from "@langchain/langgraph-sdk";
+  import { Auth } from "@langchain/langgraph-sdk/auth";
+
+  export const auth = new Auth()
+    .authenticate(({ headers }) => ({ identity: headers.get("x-api-key")?.replace(/-+$/, ""), permissions: [] }))
+    .on("threads", ({ user, value }) => {
+      if (value.metadata) value.metadata.owner = user.identity;
+      return { owner: user.identity };
+    });
+  const single = (node, options) =>
+    new StateGraph(Annotation.Root({ out: Annotation() })).addNode("n", node).addEdge("__start__", "n").compile(options);
+
+  export const child = (_, { accessContext }) => single(async (_, { configurable, metadata, store }) => {
+    await store.put(["notes"], "k", { accessContext });
+    const run = globalThis[Symbol.for("agentmatic.ambient-run")].getStore();
+    const { tenant } = await run.resolveOwner();
+    return { out: { owner: tenant || configurable.user_id, rule: run.residency?.regions[0] ?? null, attempt: metadata.run_attempt } };
+  }, { store: new InMemoryStore() });
+
+  // One queue for all users, in which each request starts from the end of another.
+  const shared = new Client({ callerOptions: { maxConcurrency: 1, maxRetries: 0 } });
+  const { PORT, LANGGRAPH_API_URL } = process.env;
+  if (shared.threads.apiUrl !== LANGGRAPH_API_URL) throw new Error("new Client() does not point at this server.");
+  export const parent = single(async (_, { configurable: { thread_id } }) => {
+    await new Client({ apiUrl: "http://localhost:" + PORT }).threads.update(thread_id, { metadata: { title: "Tea" } });
+    const children = [];
+    for (let count = 0; count < 2; count++) children.push((await shared.runs.wait(null, "child", { input: {} })).out);
+    const plain = await fetch(LANGGRAPH_API_URL + "/threads/unknown");
+    return { out: { children, plain: plain.status, hasKey: "AGENTMATIC_SELF_KEY" in process.env } };
+  });`;
+
+const keyOf = (name: string) => name.padEnd(40, "-");
+
+it.each([
+  ["users", { auth: { path: "./graphs.mjs:auth" } }, ["--langgraph-listen", "127.0.0.1:0"], undefined],
+  ["tenants", {}, ["--tokens", "tokens"], "eu"],
+])(
+  "acts for the calling run's owner, between %s",
+  async (_, config, flags, adasRule) => {
+    const graphs = { parent: "./graphs.mjs:parent", child: "./graphs.mjs:child" };
+    const cwd = createProject({
+      "graphs.mjs": source,
+      "langgraph.json": JSON.stringify({ graphs, ...config }),
+      tokens: `ada ${keyOf("ada")} read,run ada eu\nbob ${keyOf("bob")} read,run bob`,
+    });
+    symlinkSync(join(root, "node_modules"), join(cwd, "node_modules"));
+    const server = await startServer(cwd, ["serve", "--workers", "1", "--region", "eu-west-1", ...flags]);
+    await using child = server.child;
+    const apiUrl = flags.includes("--langgraph-listen")
+      ? (await child.line(/at the root: (\S+)/))[1]!
+      : server.apiUrl;
+    const turn = async (owner: string, rule?: string) => {
+      const client = new Client({ apiUrl, apiKey: keyOf(owner) });
+      const { thread_id } = await client.threads.create();
+      const seen = { owner, attempt: 1, rule: rule ?? null };
+      const result = (await client.runs.wait(thread_id, "parent", { input: {} })) as object;
+      expect(result).toEqual({ out: { children: [seen, seen], plain: 401, hasKey: false } });
+      expect((await client.threads.get(thread_id)).metadata).toMatchObject({ title: "Tea" });
+      expect((await client.store.getItem(["notes"], "k"))?.value).toEqual({ accessContext: "threads.create_run" });
+    };
+    await Promise.all([turn("ada", adasRule), turn("bob")]);
+  },
+  240_000,
+);

@@ -1,0 +1,21 @@
+// @isolate redirects the imports of LangChain's packages
+// Repeats the tests of hosted graphs with LangGraph.js 1.0.0.
+import { registerHooks } from "node:module";
+import { join } from "node:path";
+import { pathToFileURL } from "node:url";
+import { expect, it } from "vitest";
+import { root } from "../../support/imports.ts";
+import { requirePackages } from "../../support/tools.ts";
+
+const scopeIn = (modules: string) => pathToFileURL(join(modules, "@langchain")).href;
+const [current, oldest] = [scopeIn(join(root, "node_modules")), scopeIn(requirePackages("langgraph-oldest"))];
+registerHooks({ resolve: (specifier, context, next) => next(specifier.replace(current, oldest), context) });
+
+it("runs on a release without RunControl", async () => {
+  expect(Object.keys(await import("@langchain/langgraph"))).not.toContain("RunControl");
+});
+
+await import("./hosted-claims.test.ts");
+await import("./hosted-graph-interrupts.test.ts");
+await import("./hosted-graph-retries.test.ts");
+await import("./hosted-residency.test.ts");
