@@ -57,9 +57,7 @@ it.each([
     symlinkSync(join(root, "node_modules"), join(cwd, "node_modules"));
     const server = await startServer(cwd, ["serve", "--workers", "1", "--region", "eu-west-1", ...flags]);
     await using child = server.child;
-    const apiUrl = flags.includes("--langgraph-listen")
-      ? (await child.line(/at the root: (\S+)/))[1]!
-      : server.apiUrl;
+    const apiUrl = flags.includes("--langgraph-listen") ? (await child.line(/at the root: (\S+)/))[1]! : server.apiUrl;
     const turn = async (owner: string, rule?: string) => {
       const client = new Client({ apiUrl, apiKey: keyOf(owner) });
       const { thread_id } = await client.threads.create();
