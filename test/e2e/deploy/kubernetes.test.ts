@@ -51,7 +51,9 @@ describe.each(["base", ...overlays])("%s", (folder) => {
 
   it("sets the worker's region from the pod's topology label", () => {
     const fieldPath = "metadata.labels['topology.kubernetes.io/region']";
-    expect(worker.env).toContainEqual({ name: "AGENTMATIC_REGION", valueFrom: { fieldRef: { fieldPath } } });
+    const value = /--region=(\S+)/.exec(worker.args.join(" "))?.[1];
+    const source = value ? { value } : { valueFrom: { fieldRef: { fieldPath } } };
+    expect(worker.env).toContainEqual({ name: "AGENTMATIC_REGION", ...source });
   });
 
   it("has a termination grace period that outlasts the drain", () => {

@@ -67,7 +67,11 @@ topologySpreadConstraints:
 {{- end }}
 {{- if not (has "AGENTMATIC_REGION" $named) }}
 - name: AGENTMATIC_REGION
+  {{- with .Values.region }}
+  value: {{ quote . }}
+  {{- else }}
   valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/region']" } }
+  {{- end }}
 {{- end }}
 {{- if .Values.tlsSecret }}
 - { name: AGENTMATIC_TLS_CERT, value: /tls/tls.crt }
