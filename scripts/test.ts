@@ -5,6 +5,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, relative, sep } from "node:path";
 import { buildIfNeeded } from "./build.ts";
+import { buildConsole } from "./build-console.ts";
 import { packageChecks, sourceChecks } from "./check.ts";
 import { command, root } from "./command.ts";
 import { type Counts, printStage, runStages, type Stage } from "./stages.ts";
@@ -42,8 +43,9 @@ process.exitCode = counts.failed > 0 ? 1 : 0;
 
 function selectStages(): Stage[] {
   const build = { name: "build", work: buildIfNeeded };
+  if (mode === "deploy") return [build, { name: "console", work: buildConsole }];
   // In a filtered run, each test installs the tools it needs on first use.
-  if (vitestArgs.length > 0 || mode === "deploy") return [build];
+  if (vitestArgs.length > 0) return [build];
   if (mode === "quick") return [...sourceChecks, build];
   return mode === "long" ? [...sourceChecks, ...packageChecks] : [...packageChecks];
 }

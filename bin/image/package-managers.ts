@@ -2,7 +2,7 @@
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
-import type { Manifest } from "./package-layout.ts";
+import type { LocalPackage, Manifest } from "./package-layout.ts";
 
 export type PackageManagerName = "npm" | "pnpm" | "yarn" | "bun" | "deno";
 
@@ -12,7 +12,7 @@ export interface Installation {
   /** From the `packageManager` field. */
   readonly version: string | undefined;
   readonly omitDevelopment: boolean;
-  readonly hasLocalFolders: boolean;
+  readonly localPackages: readonly LocalPackage[];
 }
 
 interface PackageManager {
@@ -90,17 +90,19 @@ export function declaredVersion({ packageManager = "" }: Manifest, manager: Pack
   return new RegExp(`^${manager}@(\\d[\\w.-]*)`).exec(packageManager)?.[1];
 }
 
-function yarnInstallCommand({ lock, version: declared, omitDevelopment, hasLocalFolders }: Installation): string {
+function yarnInstallCommand({ lock, version: declared, omitDevelopment, localPackages }: Installation): string {
+  // Yarn's entries for these depend on the project's location, or on files that the image leaves out. It must be free to
+  // update them, and still installs every other package as locked.
+  const isFrozen = lock !== undefined && !localPackages.some((found) => found.hasAbsoluteSpec || found.manifest);
   const version = declared ?? (lock?.includes("\n__metadata:") ? "4" : "1");
   const major = Number.parseInt(version, 10);
   if (major === 1) {
     const yarn = `npx --yes --package yarn@${version} yarn`;
-    return words(yarn, "install", lock !== undefined && "--frozen-lockfile", omitDevelopment && "--production");
+    return words(yarn, "install", isFrozen && "--frozen-lockfile", omitDevelopment && "--production");
   }
   // Workers start without Yarn, so they cannot use Plug'n'Play.
   const yarn = `YARN_NODE_LINKER=node-modules npx --yes --package @yarnpkg/cli-dist@${version} yarn`;
-  // The lockfile has a checksum of each local folder, which covers files that the image leaves out.
-  const install = words(yarn, "install", lock !== undefined && !hasLocalFolders && "--immutable");
+  const install = words(yarn, "install", isFrozen && "--immutable");
   return words(install, omitDevelopment && major >= 4 && `&& ${yarn} workspaces focus --all --production`);
 }
 

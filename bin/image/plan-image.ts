@@ -1,5 +1,5 @@
 /** Inspects a project and decides what its image contains. */
-import { existsSync, realpathSync } from "node:fs";
+import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { basename, dirname, join, posix, resolve } from "node:path";
 import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
@@ -11,6 +11,7 @@ import {
   readProjectConfig,
 } from "../langgraph-json/project-config.ts";
 import { projectFiles } from "../langgraph-json/project-loader.ts";
+import { resolveImports } from "../loader/transpiler.ts";
 import { type FileSelection, selectFiles } from "./build-context.ts";
 import { registryConfigFiles } from "./excluded-files.ts";
 import {
@@ -66,12 +67,11 @@ export interface ImagePlan {
   readonly manifest: Manifest;
   readonly workingFolder: string;
   readonly module: string;
-  /** The files that a worker or server imports first. */
-  readonly entryFiles: readonly string[];
+  /** Files or specifiers from which Deno caches the `jsr:`, `npm:` and URL imports that no manifest names. */
+  readonly denoEntryPoints: readonly string[];
   /** The folders whose node_modules the graphs import from, nearest first. */
   readonly packageFolders: readonly string[];
   readonly selection: FileSelection;
-  readonly localPackages: readonly LocalPackage[];
   readonly externalPackages: readonly ExternalPackage[];
   /** What the installation reads, relative to `root`. Undefined if it may read any file. */
   readonly installInputs: readonly string[] | undefined;
@@ -125,7 +125,7 @@ export function planImage(options: ImageOptions): ImagePlan {
       lock: lockfile?.text,
       version: declaredVersion(manifest, packageManager),
       omitDevelopment: !dependency?.isDevelopment,
-      hasLocalFolders: localPackages.some((found) => found.manifest),
+      localPackages,
     },
     baseImage: options.baseImage ?? defaultBaseImage(runtime, settings),
     dockerfileLines: settings.dockerfileLines,
@@ -133,10 +133,9 @@ export function planImage(options: ImageOptions): ImagePlan {
     manifest,
     workingFolder,
     module,
-    entryFiles,
+    denoEntryPoints: runtime === "deno" ? findDenoEntryPoints(entryFiles, packageFolders) : [],
     packageFolders,
     selection,
-    localPackages,
     externalPackages: external.map((found, index) => ({
       ...found,
       selection: selectPackageFiles(found, root, secretFiles),
@@ -157,6 +156,14 @@ function defaultBaseImage(runtime: RuntimeName, { nodeVersion, dockerfileLines }
   // These lines were written for LangGraph's images, which have Debian's apt-get or Wolfi's apk.
   const needsDebian = dockerfileLines.length > 0 && !dockerfileLines.some((line) => /\bapk /.test(line));
   return `node:${isSupported ? nodeVersion : defaultNodeVersion}-${needsDebian ? "slim" : "alpine"}`;
+}
+
+/** Deno cannot follow a tsconfig's path aliases, so the worker's loader lists the imports of a project that may have some. */
+function findDenoEntryPoints(entryFiles: string[], folders: readonly string[]): string[] {
+  const configs = folders.map((folder) => join(folder, "tsconfig.json")).filter((path) => existsSync(path));
+  if (!configs.some((path) => /"(paths|baseUrl|extends)"/.test(readFileSync(path, "utf8")))) return entryFiles;
+  const specifiers = entryFiles.flatMap((file) => resolveImports(file)).map(({ specifier }) => specifier);
+  return [...new Set(specifiers)].filter((specifier) => /^(jsr|npm|https?):/.test(specifier));
 }
 
 interface OwnDependency {

@@ -1,6 +1,6 @@
 /** Renders the one image recipe that `init` and `build` use. deploy/container/Containerfile shows its output. */
 import { existsSync } from "node:fs";
-import { basename, join, posix } from "node:path";
+import { basename, isAbsolute, join, posix } from "node:path";
 import { invalid } from "../../src/errors.ts";
 import { credentialNames, hasCredentialName, localStateNames } from "./excluded-files.ts";
 import { denoConfigFiles, relativePosix } from "./package-layout.ts";
@@ -114,7 +114,7 @@ function installCommands(plan: ImagePlan): string[] {
   const { runtime, packageManager } = plan;
   const inImage = (path: string) => quote(plan.toImagePath(path));
   const commands: string[] = [];
-  for (const { path, hasAbsoluteSpec, manifest } of plan.localPackages) {
+  for (const { path, hasAbsoluteSpec, manifest } of plan.installation.localPackages) {
     if (hasAbsoluteSpec && path !== plan.toImagePath(path))
       commands.push(`mkdir -p ${quote(posix.dirname(path))}`, `ln -s ${inImage(path)} ${quote(path)}`);
     // The folder is copied as it was built, and its build tools are not installed.
@@ -124,10 +124,9 @@ function installCommands(plan: ImagePlan): string[] {
   if (runtime !== "deno" && gitHookInstaller.test(plan.manifest.scripts?.prepare ?? ""))
     commands.push(`${runtime === "bun" ? "bun pm" : "npm"} pkg delete scripts.prepare`);
   commands.push(packageManagers[packageManager].installCommand(plan.installation));
-  if (runtime === "deno") {
-    // Caches the `jsr:`, `npm:` and URL imports that only the sources name.
-    const entryFiles = plan.entryFiles.map(inImage).join(" ");
-    commands.push(`deno install --node-modules-dir=auto --sloppy-imports --entrypoint ${entryFiles}`);
+  if (plan.denoEntryPoints.length > 0) {
+    const entryPoints = plan.denoEntryPoints.map((entry) => (isAbsolute(entry) ? inImage(entry) : quote(entry)));
+    commands.push(`deno install --node-modules-dir=auto --sloppy-imports --entrypoint ${entryPoints.join(" ")}`);
   }
   return [...commands, ...linkedFolderCommands(plan)];
 }

@@ -49,7 +49,7 @@ export function isSetByDotEnv(name: string): boolean {
   return process.env[name] !== undefined && process.env[name] === readDotEnv()[name];
 }
 
-function readDotEnv(): Variables {
+export function readDotEnv(): Variables {
   try {
     // In a Python project, .env is often a virtual environment.
     return statSync(".env").isDirectory() ? {} : readEnvFile(".env");

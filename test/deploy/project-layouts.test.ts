@@ -109,7 +109,8 @@ const layouts: readonly Layout[] = [
       "shop/deno.json": { links: ["../package"] },
       "shop/package.json": manifest({ agentmatic: packageVersion }),
       "shop/tsconfig.json": { compilerOptions: { paths: { "@shop/*": ["./lib/*"] } } },
-      "shop/lib/words.ts": "export const shout = (text: string) => text.toUpperCase();",
+      "shop/lib/words.ts":
+        'import { z } from "npm:zod@4"; export const shout = (text: string) => z.string().toUpperCase().parse(text);',
     },
     install: "deno install",
   },

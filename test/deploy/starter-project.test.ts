@@ -127,7 +127,7 @@ async function expectRefundToSurviveKill(server: string, workers: readonly Child
   expect((await fetch(`${server}/runs`)).status).toBe(401);
   expect(await (await fetch(`${server}/console/`)).text()).toContain("<script");
   const input = { messages: [{ role: "user", content: "Refund order 7" }] };
-  const first = await call(`${server}/runs`, { graph: "support", threadId: "42", residency: "eu", input });
+  const first = await call(`${server}/runs`, { graph: "support", threadId: "42", context: { residency: "eu" }, input });
   expect(JSON.stringify(await call(`${server}/runs/${first.runId}/result`))).toContain('"interrupted"');
   const second = await call(`${server}/threads/42/resume`, { answer: { approved: true } });
   const busy = await until(() => workers.find(({ output }) => output.includes("Refunding")), { what: "the refund" });

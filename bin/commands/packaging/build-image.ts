@@ -7,9 +7,11 @@ import { environment } from "../../../adapters/host/config/environment.ts";
 import { escapeControls } from "../../../adapters/host/logging/escape-controls.ts";
 import { invalid } from "../../../src/errors.ts";
 import { copyFiles } from "../../image/build-context.ts";
+import { relativePosix } from "../../image/package-layout.ts";
 import type { PackageManagerName } from "../../image/package-managers.ts";
 import { type ImagePlan, planImage } from "../../image/plan-image.ts";
 import { manualBuildArguments, renderDockerfile, secretId } from "../../image/render-dockerfile.ts";
+import { readDotEnv } from "../../loader/env-files.ts";
 import { runBuildTool } from "./run-build-tool.ts";
 
 export interface ImageFlags {
@@ -32,7 +34,9 @@ export async function buildImage(module: string, flags: ImageFlags): Promise<voi
   const named = Object.entries(process.env).flatMap(([name, path]) => (credentialVariable.test(name) && path) || []);
   const secretFiles = [...envFile, ...named];
   const plan = planImage({ folder: process.cwd(), module, packageManager, baseImage, secretFiles });
-  report(plan);
+  for (const message of plan.warnings) warn(message);
+  reportCredentials(plan);
+  reportMissingSettings(plan);
   if (image === undefined) {
     if (manualBuildArguments(plan) !== ".") warn(`build this file with the arguments ${manualBuildArguments(plan)}`);
     process.stdout.write(renderDockerfile(plan, { isContextFiltered: false }));
@@ -48,8 +52,7 @@ export async function buildImage(module: string, flags: ImageFlags): Promise<voi
   });
 }
 
-function report(plan: ImagePlan): void {
-  for (const warning of plan.warnings) warn(warning);
+function reportCredentials(plan: ImagePlan): void {
   const names = [plan, ...plan.externalPackages].flatMap(({ selection }) =>
     selection.credentials.map((name) => relative(plan.root, join(selection.folder, name))),
   );
@@ -57,6 +60,13 @@ function report(plan: ImagePlan): void {
   const more = names.length > maxListedFiles ? ` and ${names.length - maxListedFiles} more` : "";
   const list = names.slice(0, maxListedFiles).join(", ") + more;
   warn(`left out of the image as possible credentials: ${list}. To include a file, add !PATH to .dockerignore`);
+}
+
+/** A container that lacks these settings could silently run without encryption or a residency rule. */
+function reportMissingSettings({ selection, workingFolder }: ImagePlan): void {
+  if (selection.files.includes(relativePosix(selection.folder, join(workingFolder, ".env")))) return;
+  const names = Object.keys(readDotEnv()).filter((name) => /^AGENTMATIC_(?!SQLITE_PATH)/.test(name));
+  if (names.length > 0) warn(`.env is not in the image, so set these in your containers: ${names.join(", ")}`);
 }
 
 /** Returns the `--secret` flags. Variables in the files are expanded, because a build does not inherit them. */

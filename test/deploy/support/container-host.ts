@@ -67,13 +67,17 @@ export class ContainerHost {
       `--setgid=${gid}`,
     ];
     // The network's user namespace has no user but root.
-    const [nsenter, ...enterNetwork] = this.#network.on(address).filter((arg) => arg !== "-U");
+    const enterNetwork = this.#network.on(address).filter((arg) => arg !== "-U");
     const script = [...this.#prepareMounts(spec), 'exec "$@"'].join("\n");
-    const child = await start(nsenter!, [
+    const child = await start("setsid", [
       ...[...enterNetwork, "unshare", "--mount", "sh", "-ec", script, "sh"],
       ...[...enterImage, "/usr/bin/env", "-i", ...env, ...command],
     ]);
-    onTestFinished(async () => void (await child.kill()));
+    onTestFinished(async () => {
+      // A command such as `npm start` has children of its own.
+      if (!child.exitStatus) process.kill(-child.pid, "SIGKILL");
+      await child.exited;
+    });
     return child;
   }
 

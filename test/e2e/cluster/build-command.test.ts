@@ -102,6 +102,7 @@ test("gives the build tool a Dockerfile, build secrets and a context without cre
     { cwd },
   );
   expect(output).toMatch(/--tag agents:1 --platform linux\/arm64 .*^FROM .*^_authToken=invented$/ms);
+  expect(output).toContain("AGENTMATIC_TOKENS");
   expect(output).toContain("files: graphs.ts package.json\n");
   expect(existsSync(/--file (\S+)\/Dockerfile/.exec(output)![1]!)).toBe(false);
 });
