@@ -30,7 +30,8 @@ interface RunSummary extends SearchHit {
   readonly ticket: number;
   readonly status: RunStatus;
   readonly graph: string;
-  readonly isUpdate: boolean;
+  /** True for a state update, and for input that was cancelled before it started. */
+  readonly keepsStatus: boolean;
 }
 
 export function scanningIndex(saver: Saver): SearchIndex {
@@ -81,7 +82,8 @@ async function runsByThread(saver: Saver, threadId: string | undefined): Promise
       ticket,
       status: state.status,
       graph: spec.graph.name,
-      isUpdate: spec.kind === "update",
+      keepsStatus:
+        spec.kind === "update" || (spec.kind === "input" && state.status === "cancelled" && state.base === undefined),
     });
     threads.set(spec.threadId, runs);
   }
@@ -124,7 +126,7 @@ async function* scanRuns(
 
 function threadStatus(runs: readonly RunSummary[]): ThreadStatus {
   if (runs.some(({ status }) => !isTerminal(status))) return "busy";
-  return threadStatusAfter(runs.findLast(({ isUpdate }) => !isUpdate)?.status ?? "succeeded");
+  return threadStatusAfter(runs.findLast(({ keepsStatus }) => !keepsStatus)?.status ?? "succeeded");
 }
 
 /** Returns the status of a thread whose latest run has this status. */

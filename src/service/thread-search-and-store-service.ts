@@ -292,7 +292,10 @@ export class DataService implements DataApi {
     const record = await loadThreadRecord(this.#saver, id);
     const lastRun = lastRunId === undefined ? undefined : await this.#loadRun(lastRunId);
     const last = lastRun?.spec;
-    const mayBeRejected = indexed === "error" && lastRun && (last?.kind === "update" || isRejectedAnswer(lastRun));
+    const mayBeRejected =
+      indexed === "error" &&
+      lastRun &&
+      (last?.kind === "update" || lastRun.state.status === "cancelled" || isRejectedAnswer(lastRun));
     const current = mayBeRejected && (await readCurrentRun(this.#saver, id));
     const status = current ? threadStatusAfter(current.state.status) : indexed;
     const isResolved = last?.kind === "update" && stoppedStatuses.includes(status) && (await this.#isComplete(id));

@@ -37,7 +37,7 @@ export interface SearchDialect {
     readonly all: string;
     firstRun(threadId: string): string;
     lastRun(threadId: string): string;
-    /** The last run that is not a state update. */
+    /** The last run that is neither a state update nor input that was cancelled before it started. */
     lastInvocation(threadId: string): string;
     isBusy(threadId: string): string;
   };

@@ -46,6 +46,22 @@ describe.each([
   }, 60_000);
   afterEach(() => context.dispose(), 60_000);
 
+  test("a question stays listed after the input behind it was cancelled", async () => {
+    const [executing, queued] = [Promise.withResolvers<void>(), new AbortController()];
+    const graph = new StateGraph({ answer: Annotation<unknown>() })
+      .addNode("ask", (_, ctx) => executing.promise.then(() => ({ answer: ctx.interrupt("OK?") })))
+      .addEdge(START, "ask")
+      .compile({ name: "asker", checkpointer: saver });
+    const first = await graph.start({}, { threadId: "t" }, []);
+    const second = await graph.start({}, { threadId: "t", signal: queued.signal }, []);
+    queued.abort();
+    expect((await second.end).status).toBe("cancelled");
+    executing.resolve();
+    await first.end;
+    expect(await threadIds({ statuses: ["interrupted"] })).toEqual(["t"]);
+    expect(await threadIds({ statuses: ["idle"] })).toEqual([]);
+  });
+
   test("reads each run's timeline from its thread's commits", async () => {
     const graph = new StateGraph({ left: Annotation<number>() })
       .addNode("tick", ({ left = 1 }) => ({ left: left - 1 }))
