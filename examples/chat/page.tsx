@@ -1,11 +1,10 @@
 import { useChat } from "@ai-sdk/react";
-import { reconnectingFetch } from "agentmatic/ai-sdk/client";
+import { approvalsAreAnswered, reconnectingFetch } from "agentmatic/ai-sdk/client";
 import {
   type ChatAddToolApproveResponseFunction,
   DefaultChatTransport,
   getToolName,
   isToolUIPart,
-  lastAssistantMessageIsCompleteWithApprovalResponses,
   type UIMessage,
 } from "ai";
 import { useRef } from "react";
@@ -20,7 +19,7 @@ function Chat({ id, history }: { id: string; history: UIMessage[] }) {
     messages: history,
     resume: true,
     transport,
-    sendAutomaticallyWhen: lastAssistantMessageIsCompleteWithApprovalResponses,
+    sendAutomaticallyWhen: approvalsAreAnswered,
   });
   const upload = useRef<HTMLInputElement>(null);
   const isBusy = chat.status === "submitted" || chat.status === "streaming";

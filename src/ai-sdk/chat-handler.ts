@@ -39,8 +39,8 @@ export interface ChatHandlerOptions extends HttpGuardOptions, Visibility {
    */
   readonly replayFinished?: boolean;
   /**
-   * How long a response stays open during one durable wait, in milliseconds. After a longer wait the answer continues on the
-   * server, and `resumeStream()` or a reload shows it. Default: 5 seconds.
+   * How long a response stays open during one durable wait, in milliseconds. Unless it is 0, `reconnectingFetch` then
+   * opens the next one. Other clients get the rest from `resumeStream()` or a reload. Default: 5 seconds.
    */
   readonly maxWaitMs?: number;
   /** Whether the text of a stopped answer stays in the conversation, for the page and the model. Default: true. */

@@ -222,11 +222,12 @@ export class ChatThread {
   }
 
   /** Waits for the run that continues a paused one, and starts it when it is due. */
-  followWait(pausedRunId: string, maxWaitMs: number): Promise<AfterWait> {
+  followWait(pausedRunId: string, maxWaitMs: number, horizonMs: number = maxWaitMs): Promise<AfterWait> {
     const options = { graph: graphRefOf(this.#graph.plan), events: eventKinds, ...delivery };
     return followChatWait(this.#thread, {
       runId: pausedRunId,
       maxWaitMs,
+      horizonMs,
       wake: async (waiting) => {
         const run = await this.#runner.start({ ...buildWakeRequest(waiting), ...options });
         // The run's own waits must end even if no response follows them.

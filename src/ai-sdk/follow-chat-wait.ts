@@ -9,22 +9,27 @@ export interface ChatWait {
   readonly runId: string;
   /** A wait can last days, so a response stays open only this long. */
   readonly maxWaitMs: number;
+  /** Sleeps that end later than this are not waited for at all. */
+  readonly horizonMs: number;
   readonly wake: (waiting: RunRecord) => Promise<RunHandle>;
 }
 
 /** The run that continues the answer, or else why there is none. */
-export type AfterWait = Pick<RunHandle, "runId"> | "still-waiting" | "replaced";
+export type AfterWait = Pick<RunHandle, "runId"> | "still-waiting" | "sleeps-longer" | "replaced";
 
-export async function followChatWait(thread: OpenThread, { runId, maxWaitMs, wake }: ChatWait): Promise<AfterWait> {
+export async function followChatWait(
+  thread: OpenThread,
+  { runId, maxWaitMs, horizonMs, wake }: ChatWait,
+): Promise<AfterWait> {
   const { saver, waits, ports } = thread;
-  const limitMs = ports.clock.wallMs() + maxWaitMs;
+  const limitMs = ports.clock.wallMs() + horizonMs;
   const timeout = new AbortController();
   const step: FollowStep<AfterWait> = async (run, status) => {
     if (!run) return "replaced";
     if (status.kind === "due") return await wake(run);
     if (status.kind === "waiting") {
       const endsLater = status.waits.every(({ wait }) => wait.kind === "sleep" && wait.untilMs! > limitMs);
-      if (endsLater) return "still-waiting";
+      if (endsLater) return "sleeps-longer";
     } else {
       // This is read first, so that a successor which starts in between is not mistaken for new input.
       const current = status.kind === "none" ? await readCurrentRun(saver, run.spec.threadId) : run;

@@ -28,7 +28,7 @@ export async function waitForDelivery(
       continue;
     }
     const next = pausedRunId && (await thread.followWait(pausedRunId, maxWaitMs));
-    if (next === "still-waiting" || waitedMs > maxWaitMs) return conversation;
+    if (next === "still-waiting" || next === "sleeps-longer" || waitedMs > maxWaitMs) return conversation;
     if (typeof next === "object") continue;
     await sleep(systemPorts.timers, pollMs);
     waitedMs += pollMs;

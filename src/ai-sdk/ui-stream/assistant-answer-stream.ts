@@ -42,6 +42,8 @@ export interface AnswerOptions extends Visibility, ChatClient {
 
 /** `Bun.serve` closes a connection after 10 s of silence. */
 const heartbeat = { text: ":\n\n", intervalMs: 5_000 };
+/** A reconnecting page stays busy through a sleep of up to this length. */
+const reconnectingHorizonMs = 3_600_000;
 const headers = {
   ...eventStreamHeaders,
   "cache-control": "no-store, no-transform",
@@ -117,7 +119,11 @@ export class AssistantAnswerStream {
       const waitMs = await this.#writeResult(end);
       if (waitMs === undefined) break;
       yield encoder.take() || heartbeat.text;
-      const next = await this.#thread.followWait(end.runId, waitMs);
+      const outlastsResponse = this.#options.reconnects && waitMs > 0;
+      const horizonMs = outlastsResponse ? Math.max(waitMs, reconnectingHorizonMs) : waitMs;
+      const next = await this.#thread.followWait(end.runId, waitMs, horizonMs);
+      // Without an end the client reconnects, and the heartbeat tells it that this connection worked.
+      if (next === "still-waiting" && outlastsResponse) return yield heartbeat.text;
       if (next === "replaced") end = { ...end, status: "cancelled" };
       runId = typeof next === "string" ? undefined : next.runId;
     }

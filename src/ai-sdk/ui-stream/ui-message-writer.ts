@@ -30,6 +30,7 @@ export class UIMessageWriter {
   /** The message being streamed. The protocol has one current step, so parallel messages wait for their commit. */
   #shownId: string | undefined;
   #isWaiting = false;
+  #awaitsDecision = false;
   #finishReason: string | undefined;
 
   constructor(write: (chunk: UIChunk) => void, visibility: Visibility) {
@@ -132,6 +133,7 @@ export class UIMessageWriter {
       }
       this.#write({ type: "tool-approval-request", approvalId, toolCallId });
       const decision = decisions?.get(approvalId);
+      this.#awaitsDecision ||= !decision;
       if (!decision) continue;
       this.#write({ type: "tool-approval-response", approvalId, ...decision });
       if (!isOwnCall) this.addNestedCall({ approvalId, toolCallId: approval.toolCallId, approved: decision.approved });
@@ -149,6 +151,11 @@ export class UIMessageWriter {
     if (!this.#isWaiting) {
       this.#closeNestedCalls();
       this.#abandonOpenCalls();
+    } else if (!this.#awaitsDecision && [...this.#openCalls.values()].some(({ hasApproval }) => hasApproval)) {
+      // An approved call has paused. While it is in the last step, `useChat` would send its approval again.
+      this.#write({ type: "start-step" });
+      // The client publishes a new step only with its next change.
+      this.#write({ type: "message-metadata", messageMetadata: {} });
     }
     this.#write({ type: "finish", finishReason: this.#isWaiting ? "tool-calls" : (this.#finishReason ?? "stop") });
   }

@@ -51,6 +51,7 @@ async function setUp(script: Script, where = "in process", options: Partial<Chat
     tool({ ...common, name: "refund", approver: "staff", execute: (_input, { context }) => `to ${context.customer}` }),
     tool({ ...common, name: "doze", execute: (_input, context) => context.sleep(20).then(() => "rested") }),
     tool({ ...common, name: "nap", execute: (_input, context) => context.sleep(3_600_000) }),
+    tool({ ...common, name: "order", approval: true, execute: (_input, context) => context.sleep(3_600_000) }),
     tool({ ...common, name: "ask", execute: (_input, context) => context.interrupt("Which?") }),
     tool({ ...common, name: "crash", execute: () => Promise.reject(new Error("secret")) }),
   ];
@@ -117,6 +118,30 @@ describe.each(["in process", "on workers", "on peers"])("chatHandler %s", (where
     const { chat } = await setUp([toolCall("doze"), toolCall("doze"), "Done."], where);
     await chat.sendMessage({ text: "Rest" });
     expect(chat.transcript).toEqual(["Rest", "tool-doze: rested | tool-doze: rested | Done."]);
+  });
+
+  it("does not make the page repeat the approval of a call that then sleeps", async () => {
+    const { chat } = await setUp([toolCall("order")], where);
+    await chat.sendMessage({ text: "Order" });
+    await chat.decide(true);
+    await eventually(() => [chat.status, chat.lastMessage!.parts.at(-1)!.type]).toEqual(["ready", "step-start"]);
+    expect(chat.transcript).toEqual(["Order", "tool-order: approval-responded"]);
+  });
+
+  it("sends an approval beside a sleeping call, and keeps a reconnecting page waiting", async () => {
+    const { handler } = await setUp([[toolCall("pay"), toolCall("nap")]], where, { maxWaitMs: 10 });
+    const send = vi.fn(handler);
+    const chat = await TestChat.load(send, { reconnects: true });
+    await chat.sendMessage({ text: "Pay" });
+    await chat.decide(true);
+    await eventually(() => chat.transcript[1]).toBe("tool-pay: paid | tool-nap: input-available");
+    await eventually(() => send.mock.calls.length).toBeGreaterThan(5);
+    expect(chat.status).toBe("streaming");
+    await handler(post({}, "/c1/stop"));
+    await eventually(() => [chat.status, chat.transcript[1]]).toEqual([
+      "ready",
+      "tool-pay: paid | tool-nap: output-error",
+    ]);
   });
 
   it("leaves a staff approval to staff, and continues with the customer's context", async () => {

@@ -7,7 +7,7 @@ import {
   type UIMessage,
   validateUIMessages,
 } from "ai";
-import { reconnectingFetch } from "../../../src/ai-sdk/client/mod.ts";
+import { approvalsAreAnswered, reconnectingFetch } from "../../../src/ai-sdk/client/mod.ts";
 import type { FetchHandler } from "../../../src/http/cors.ts";
 
 export const api = "http://localhost/api/chat";
@@ -33,7 +33,7 @@ export class TestChat extends AbstractChat<UIMessage> {
       id: "c1",
       state,
       transport,
-      sendAutomaticallyWhen: lastAssistantMessageIsCompleteWithApprovalResponses,
+      sendAutomaticallyWhen: reconnects ? approvalsAreAnswered : lastAssistantMessageIsCompleteWithApprovalResponses,
     });
   }
 
