@@ -142,8 +142,8 @@ export class ClusterConfig implements ClusterBinding {
   }
 
   /** @internal */
-  onConnected(saver: Saver): void {
-    this.#recovery.handOver(saver);
+  onConnected(saver: Saver): boolean {
+    return this.#recovery.handOver(saver);
   }
 
   #client(): PeerApplicationClient {

@@ -30,7 +30,8 @@ export interface ClusterSettings {
   readonly zones: ZoneTable;
   readonly defaultRule?: CoordinatorOptions["defaultRule"];
   readonly gateways: GatewayRouter | undefined;
-  onConnected?(saver: Saver): void;
+  /** Returns true if the coordinator should also recover due schedules and webhooks. */
+  onConnected?(saver: Saver): boolean;
 }
 
 /** Accepts runs and dispatches them to workers over the network. */
@@ -134,7 +135,7 @@ export class Coordinator extends CoordinatorCore {
       await (await import("../host/telemetry/telemetry.ts")).startTelemetry();
     const service = this.#service();
     await super.connect();
-    this.#config.onConnected?.(this.saver);
+    if (this.#config.onConnected?.(this.saver)) service.startRecovery();
     // Waits must end even in an application that only calls `invoke` and serves no runs API.
     service.startTimers();
   }

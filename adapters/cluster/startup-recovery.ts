@@ -49,11 +49,13 @@ export class StartupRecovery {
     void this.#connectWithRetries(saver);
   }
 
-  /** Leaves a store to the application's coordinator. */
-  handOver(saver: Saver): void {
+  /** Leaves a store to the application's coordinator. Returns true, once, if that has to continue the recovery. */
+  handOver(saver: Saver): boolean {
     const coordinator = this.#coordinators.get(saver);
     this.#coordinators.set(saver, null);
     if (coordinator) this.#handedOver = Promise.allSettled([this.#handedOver, coordinator.close()]);
+    const isScheduled = this.#scheduled.has(saver) || this.#scheduled.has(undefined);
+    return coordinator !== null && isScheduled && !this.#closing.signal.aborted && !isBuilding();
   }
 
   async close(): Promise<void> {
@@ -86,14 +88,23 @@ export class StartupRecovery {
   }
 
   #createCoordinator(saver: Saver): Coordinator {
-    const { options, region, zones, gateways } = this.#config;
+    const { options, region, zones, defaultRule, gateways } = this.#config;
     const { transport = "grpc", tls, token, attested = false } = options;
     const ports = this.#ports;
     const dialer =
       typeof transport === "string"
         ? createDialer({ transport, tls, token, attested, logger: ports.logger, keepAlive: false })
         : transport;
-    const config = { options: { ...options, ports, transport: dialer }, region, zones, gateways };
+    let connections = 0;
+    const onConnected = () => ++connections === 1;
+    const config = {
+      options: { ...options, ports, transport: dialer },
+      region,
+      zones,
+      defaultRule,
+      gateways,
+      onConnected,
+    };
     return new Coordinator({ config, saver });
   }
 }

@@ -97,6 +97,7 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
   },
   retryRun: {
     route: "POST /runs/{id}/retry",
+    query: ["follow"],
     summary: "Continue a failed, cancelled or dead run as a new run",
     status: 201,
     response: "RunView",

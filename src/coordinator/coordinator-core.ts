@@ -32,7 +32,7 @@ import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
 import { noMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { noSpans, type Spans } from "../telemetry/tracing/tracing-interface.ts";
 import { cancelDisplacedWait } from "../waits/chain/cancel-displaced-wait.ts";
-import { linkRun } from "../waits/chain/link-run.ts";
+import { continuesWork, linkRun } from "../waits/chain/link-run.ts";
 import type { CoordinatorEvent } from "./cluster-event-types.ts";
 import { ConsensusClient } from "./dispatch/consensus-client.ts";
 import { Dispatcher } from "./dispatch/dispatcher.ts";
@@ -307,7 +307,7 @@ export class CoordinatorCore implements Runner {
       await this.enforcer.checkGraphIsKnown(threadId, graph.name);
     }
     const bound = await this.enforcer.bind(requestedSpec, within, accept);
-    const spec = bound.kind === "resume" ? await linkRun(this.saver, bound, request, this.ports) : bound;
+    const spec = continuesWork(bound) ? await linkRun(this.saver, bound, request, this.ports) : bound;
     const { whenBusy = "enqueue" } = request;
     accept(spec);
     if (whenBusy === "interrupt" || whenBusy === "rollback") {

@@ -31,7 +31,7 @@ import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { installedMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { installedSpans } from "../telemetry/tracing/tracing-interface.ts";
 import { cancelDisplacedWait } from "../waits/chain/cancel-displaced-wait.ts";
-import { linkRun } from "../waits/chain/link-run.ts";
+import { continuesWork, linkRun } from "../waits/chain/link-run.ts";
 import { EventBuffer } from "./event-buffer.ts";
 import { ThreadPoller } from "./thread-poller.ts";
 
@@ -111,7 +111,7 @@ export class LocalRunner implements Runner {
     const admitted = await spans.admit(spanInfo, async (trace) => {
       const unbound = buildRunSpec(trace ? { ...request, context: { ...context, trace } } : request, ports);
       const bound = mayHaveResidency() ? await this.#enforcer.bind(unbound, within) : unbound;
-      const spec = bound.kind === "resume" ? await linkRun(saver, bound, request, ports) : bound;
+      const spec = continuesWork(bound) ? await linkRun(saver, bound, request, ports) : bound;
       if (request.whenBusy === "interrupt" || request.whenBusy === "rollback")
         await cancelDisplacedWait(saver, spec, async (wake) => void (await this.start(wake)).end.catch(noop));
       if (spec.webhook) await registerWebhook(saver, spec, ports);

@@ -23,6 +23,10 @@ export function retryRunId(runId: string): string {
   return deriveRunId(runId, retrySuffix);
 }
 
+export function canRetry(status: RunStatus): boolean {
+  return status === "failed" || status === "cancelled" || status === "dead";
+}
+
 /** Removes the suffixes of wake runs and retries, which leaves the ID of the submission or answer that they follow. */
 export function baseRunId(runId: string): string {
   return runId.replace(/(~wake[1-9]\d*|~retry)+$/, "");
@@ -96,7 +100,8 @@ export function groupIntoChains(runs: readonly RunRecord[]): RunRecord[][] {
 function continues({ spec, state }: RunRecord, last: RunRecord): boolean {
   if (last.state.status === "succeeded") return false;
   if (linkKindOf(spec) !== "wake") return true;
-  if (!isTerminal(last.state.status)) return false;
+  // The wake run of a dead letter only calls the cleanup handler.
+  if (!isTerminal(last.state.status) || last.state.status === "dead") return false;
   // A wake run that an answer overtook finds its waits gone, and ends as cancelled.
   const isOvertaken = baseRunId(spec.runId) !== baseRunId(wakeRunId(last.spec.runId)) && isResumedByCaller(last.spec);
   return !isOvertaken || (state.status !== "cancelled" && state.status !== "queued");

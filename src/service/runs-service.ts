@@ -46,7 +46,7 @@ import type {
 } from "../run/api/runs-api.ts";
 import { type GetOptions, toGetOptions } from "../run/api/runs-api.ts";
 import type { DataApi } from "../run/api/thread-search-and-store-api.ts";
-import { endedAsHeld, isHeldRun, linkKindOf, retryRunId } from "../run/chain-links.ts";
+import { canRetry, endedAsHeld, isHeldRun, linkKindOf, retryRunId } from "../run/chain-links.ts";
 import {
   annotateAcceptedError,
   annotateForkError,
@@ -115,6 +115,7 @@ export class RunsService implements RunsApi {
   readonly #waits: WaitingRuns;
   readonly #follower: ChainFollower;
   readonly #webhooks: Webhooks | undefined;
+  readonly #chainWebhooks: ChainWebhooks;
   readonly #consensus: string | undefined;
   readonly #leader: RunsServiceOptions["leader"];
 
@@ -130,8 +131,8 @@ export class RunsService implements RunsApi {
     this.#disconnectCanceller = new DisconnectCanceller(coordinator);
     this.#chainCanceller = new DisconnectCanceller({ ports, cancel: async (runId) => void (await this.cancel(runId)) });
     this.#cleanup = new BackgroundCleanup(coordinator, () => this.data(undefined));
-    const chainWebhooks = new ChainWebhooks(documents, ports);
-    this.#waits = new WaitingRuns(coordinator, chainWebhooks, (request) => this.#accept(request));
+    this.#chainWebhooks = new ChainWebhooks(documents, ports);
+    this.#waits = new WaitingRuns(coordinator, this.#chainWebhooks, (request) => this.#accept(request));
     // These observe one run record, even if it ended as held.
     const records: Pick<RunsApi, "get" | "wait" | "join"> = {
       get: async (runId) => await this.#view(await this.#record(runId)),
@@ -151,7 +152,7 @@ export class RunsService implements RunsApi {
       zones: async () => [...(documents.zones?.keys() ?? new Set(["", (await documents.identity()).zone]))],
       beforePut: (view) => enforcer.checkSchedule(view),
     });
-    const route = (webhook: Webhook) => chainWebhooks.route(webhook);
+    const route = (webhook: Webhook) => this.#chainWebhooks.route(webhook);
     coordinator.onEnded((_end, spec) => this.#report(spec));
     this.#webhooks =
       webhooks && new Webhooks({ ...webhooks, route, network, documents, runs: records, enforcer, ports });
@@ -162,6 +163,12 @@ export class RunsService implements RunsApi {
     this.startTimers();
     this.#schedules.start();
     this.#cleanup.start();
+    this.#webhooks?.start();
+  }
+
+  /** Starts the due schedules and webhooks in an application that does not serve the runs API. */
+  startRecovery(): void {
+    this.#schedules.startRecovery();
     this.#webhooks?.start();
   }
 
@@ -303,17 +310,18 @@ export class RunsService implements RunsApi {
     return await this.get(runId);
   }
 
-  async retry(runId: string, _signal?: AbortSignal, callerRule?: CallerRule): Promise<RunView> {
+  async retry(runId: string, options?: GetOptions | AbortSignal, callerRule?: CallerRule): Promise<RunView> {
+    const { follow } = toGetOptions(options);
     checkId("runId", runId);
+    checkFollow(follow);
     const named = await this.#record(runId);
     const record = await readLatestRun(this.#saver, named);
     const { status } = record.state;
-    const canRetry = isTerminal(status) && status !== "succeeded" && status !== "interrupted";
     // Repeating the call returns the same retry, unless the work has failed again further along the chain.
     const direct = await this.#saver.getRun(retryRunId(runId));
-    if (direct && (!canRetry || direct.ticket >= record.ticket)) return this.#view(direct);
-    if (!canRetry && record !== named && linkKindOf(record.spec) === "retry") return this.#view(record);
-    if (!canRetry) {
+    if (direct && (!canRetry(status) || (!follow && direct.ticket >= record.ticket))) return this.#view(direct);
+    if (!canRetry(status) && record !== named && linkKindOf(record.spec) === "retry") return this.#view(record);
+    if (!canRetry(status)) {
       throw new AgentmaticError(
         "FailedPrecondition",
         `Cannot retry: run ${runId} is ${status}. Only failed, cancelled or dead runs can be retried.`,
@@ -531,10 +539,29 @@ export class RunsService implements RunsApi {
     if (webhook !== undefined) this.#webhooks?.onRunEnded(runId, webhook);
   }
 
+  /** Waits for the new run's end, because input that turns out to be invalid replaces nothing. */
+  async #reportIfReplaced(runId: string, newRunEnd: Promise<unknown>): Promise<void> {
+    try {
+      await newRunEnd;
+      const replaced = await this.#chainWebhooks.storeIfReplaced(runId);
+      if (replaced) this.#report(replaced.spec);
+    } catch (thrown) {
+      const { code } = AgentmaticError.from(thrown);
+      this.#coordinator.ports.logger.log("warn", "Failed to check whether new input replaced a question", {
+        runId,
+        code,
+      });
+    }
+  }
+
   async #accept(request: BoundRequest): Promise<RunView> {
     // A retry repeats an input that was accepted before, perhaps through `invoke`, which has no such limit.
     if (!request.chain) checkValueCount("input", request.input);
+    const mayReplaceQuestion = this.#webhooks && request.kind === "input" && request.threadId !== request.runId;
+    const previous = mayReplaceQuestion ? await this.#lastRun(request.threadId).catch(() => undefined) : undefined;
     const handle = await this.#coordinator.start(request);
+    if (previous?.spec.webhook && previous.state.status !== "succeeded" && handle.created)
+      void this.#reportIfReplaced(previous.spec.runId, handle.end);
     handle.end.catch(() => undefined);
     const { record } = handle;
     if (request.events.length > 0) {

@@ -43,6 +43,7 @@ export class Schedules {
   readonly #collection: DocumentCollection<ScheduleView>;
   readonly #due: DueDocuments;
   readonly #repair: IndexRepair;
+  #recordsRejections = false;
 
   constructor(options: SchedulesOptions) {
     const { documents, ports } = options;
@@ -66,6 +67,12 @@ export class Schedules {
 
   /** Polls schedules until `close` is called. */
   start(): void {
+    this.#recordsRejections = true;
+    this.#due.start();
+  }
+
+  /** Like `start`, but a rejected tick stays due: its server may have the graph or webhook settings that this process lacks. */
+  startRecovery(): void {
     this.#due.start();
   }
 
@@ -100,6 +107,7 @@ export class Schedules {
       if (!entry) throw documentConflict(schedulePrefix + scheduleId);
       return entry.value;
     });
+    this.#recordsRejections = true;
     this.#due.onWritten(stored.nextMs);
     return stored;
   }
@@ -155,7 +163,7 @@ export class Schedules {
       await runs.submit({ ...run, ...(queues && { whenBusy: "hold" }), runId, threadId: run.threadId ?? runId });
     } catch (thrown) {
       // The next poll retries the submission.
-      if (isInfrastructureError(thrown)) return;
+      if (isInfrastructureError(thrown) || !this.#recordsRejections) return;
       problem = AgentmaticError.from(thrown).message;
       // The schedule stays due, because another coordinator may be in an allowed region.
       const staysDue = AgentmaticError.is(thrown, "ResidencyViolation");

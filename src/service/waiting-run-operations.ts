@@ -1,6 +1,7 @@
 /** Connects run chains to a coordinator: fires their timers, and delivers their signals. */
 import { endInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
+import { needsCleanup } from "../coordinator/dispatch/needs-cleanup.ts";
 import { endedAsHeld, linkKindOf } from "../run/chain-links.ts";
 import { checkId } from "../run/ids.ts";
 import { ownerOf } from "../run/owner.ts";
@@ -8,6 +9,7 @@ import { checkContext } from "../run/request/field-validators.ts";
 import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
 import type { BoundRequest } from "../run/runner-interface.ts";
+import { activeRun } from "../run/store/run-store-interface.ts";
 import type { Timer } from "../run/store/timer-documents.ts";
 import { readNextRun } from "../waits/chain/read-chain.ts";
 import { RunChain } from "../waits/chain/run-chain.ts";
@@ -67,6 +69,8 @@ export class WaitingRuns {
       const mayFreeThread =
         endedAsHeld(end) || linkKindOf(spec) || spec.displaces || this.#held.holdsRuns(spec.threadId);
       if (mayFreeThread) void this.#held.check(spec.threadId);
+      // If this fails, the thread's next input calls the handler.
+      if (end.status === "dead") this.#cleanUpDeadLetter(end.runId).catch(() => undefined);
     });
     coordinator.onInterrupted((end) => {
       if (endInterrupts(end).some(({ wait }) => wait)) this.#scheduler.pollNow();
@@ -111,6 +115,17 @@ export class WaitingRuns {
     await this.#coordinator.cancel(runId);
     const run = await this.#coordinator.get(runId);
     if (run) void this.#held.check(run.spec.threadId);
+  }
+
+  /** No worker ended the run, so a wake run calls the graph's cleanup handler. It executes no node. */
+  async #cleanUpDeadLetter(runId: string): Promise<void> {
+    const { saver } = this.#coordinator;
+    const run = await saver.getRun(runId);
+    if (!run || !(await needsCleanup(saver, run))) return;
+    const { kind, threadId, chain } = run.spec;
+    const hasChangedThread = kind === "resume" || (await saver.head(threadId))?.runId === runId;
+    const wasCleanup = chain?.link === "wake" && (await saver.getRun(chain.after))?.state.status === "dead";
+    if (hasChangedThread && !wasCleanup && !(await activeRun(saver, threadId))) await this.chain.wake(run, false);
   }
 
   /** Ends the pause of a run whose cancellation arrived just as it paused. */

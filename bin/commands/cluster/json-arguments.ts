@@ -2,6 +2,7 @@
 import { readFileSync } from "node:fs";
 import { readTextFile } from "../../../adapters/host/config/read-text-file.ts";
 import { invalid } from "../../../src/errors.ts";
+import { checkObject } from "../../../src/run/request/field-validators.ts";
 import type { Json, JsonObject } from "../../../src/run/request/json-types.ts";
 import { checkMetadata } from "../../../src/run/request/metadata.ts";
 
@@ -13,6 +14,12 @@ export function parseJson(field: string, text: string): Json {
   } catch {
     throw invalid(field, `${text} is not JSON; a string needs its own quotes, as in '"yes"'`);
   }
+}
+
+export function parseJsonObject(field: string, text: string): JsonObject {
+  const value = parseJson(field, text);
+  checkObject(field, value);
+  return value as JsonObject;
 }
 
 function readInput(field: string, file: string): string {

@@ -11,7 +11,7 @@ import { type RunStatus, runStatuses } from "../../../src/run/run-record.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
 import { formatTable, type Output } from "../output.ts";
 import { formatFrame, formatRun, formatRunRow } from "./format-run.ts";
-import { parseJson, parseMetadata } from "./json-arguments.ts";
+import { parseJson, parseJsonObject, parseMetadata } from "./json-arguments.ts";
 import { addMoveAndCancel } from "./move-and-cancel-runs.ts";
 import { addRunSearch } from "./search.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
@@ -32,17 +32,23 @@ export function addRuns(program: Command): void {
     .option("--thread <id>", "thread to run on (default: a new thread)")
     .option("--run <id>", "run ID, which makes the submission idempotent")
     .option("--metadata <json>", "labels to find the run by")
+    .option("--context <json>", "values that nodes read as ctx.context")
+    .option("--user <name>", "the person that the run acts for")
+    .option("--webhook <url>", "URL to notify when the run pauses or ends")
     .option("--wait", "stream events until the run ends")
     .addOption(new Option("--follow", "like --wait, and also through sleeps and signal waits").implies({ wait: true }))
     .action(async (graph: string, options: SubmitOptions, command: Command) => {
       await withRunsClient(command, async (client, output) => {
-        const { input, thread, run } = options;
+        const { input, thread, run, context, user, webhook } = options;
         const view = await client.submit({
           graph,
           input: parseJson("--input", input),
           ...(thread === undefined ? {} : { threadId: thread }),
           ...(run === undefined ? {} : { runId: run }),
           ...(options.metadata === undefined ? {} : { metadata: parseMetadata(options.metadata) }),
+          ...(context === undefined ? {} : { settings: { context: parseJsonObject("--context", context) } }),
+          ...(user === undefined ? {} : { context: { user } }),
+          ...(webhook === undefined ? {} : { webhook }),
           ...(options.wait && { events }),
         });
         if (options.wait) await watch(client, output, view.runId, options);
@@ -102,9 +108,10 @@ export function addRuns(program: Command): void {
   runs
     .command("retry <run>")
     .description("continue a failed, cancelled or dead run as a new run")
-    .action(async (runId: string, _options: object, command: Command) => {
+    .option("--follow", "try once more if an earlier retry has failed too")
+    .action(async (runId: string, { follow }: WatchOptions, command: Command) => {
       await withRunsClient(command, async (client, output) => {
-        const run = await client.retry(runId);
+        const run = await client.retry(runId, { follow });
         output.print(run, () => `${run.runId} ${run.status}`);
       });
     });
@@ -131,12 +138,14 @@ export function addRuns(program: Command): void {
   runs
     .command("resume <thread> [answer]")
     .description("resume a thread, optionally with a JSON value for its pending interrupt")
+    .option("--user <name>", "the person who answers")
     .option("--wait", "stream events until the run ends")
     .addOption(new Option("--follow", "like --wait, and also through sleeps and signal waits").implies({ wait: true }))
-    .action(async (threadId: string, answer: string | undefined, options: WatchOptions, command: Command) => {
+    .action(async (threadId: string, answer: string | undefined, options: ResumeOptions, command: Command) => {
       await withRunsClient(command, async (client, output) => {
         const given = answer === undefined ? {} : { answer: parseJson("answer", answer) };
-        const run = await client.resume({ threadId, ...given, ...(options.wait && { events }) });
+        const approver = options.user === undefined ? {} : { context: { user: options.user } };
+        const run = await client.resume({ threadId, ...given, ...approver, ...(options.wait && { events }) });
         if (options.wait) await watch(client, output, run.runId, options);
         else output.print(run, () => run.runId);
       });
@@ -148,11 +157,18 @@ interface WatchOptions {
   readonly follow?: boolean;
 }
 
+interface ResumeOptions extends WatchOptions {
+  readonly user?: string;
+}
+
 interface SubmitOptions extends WatchOptions {
   readonly input: string;
   readonly thread?: string;
   readonly run?: string;
   readonly metadata?: string;
+  readonly context?: string;
+  readonly user?: string;
+  readonly webhook?: string;
 }
 
 interface ListOptions {

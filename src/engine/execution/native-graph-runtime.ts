@@ -5,7 +5,7 @@ import { decodeBody } from "../../checkpoint/checkpoint-body.ts";
 import { openInterrupts, pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { buildStoppedWrite, isStoppedWrite } from "../../checkpoint/stopped-messages.ts";
-import { AgentmaticError, errorValue } from "../../errors.ts";
+import { AgentmaticError, errorValue, fromErrorValue } from "../../errors.ts";
 import { isMessagesChannel } from "../../graph/state/messages-channel.ts";
 import { isAnswerRejection, isHeldRun } from "../../run/chain-links.ts";
 import { findRollback, interruptsLiveRun } from "../../run/lifecycle/multitask-strategies.ts";
@@ -225,6 +225,7 @@ export class NativeRuntime implements GraphRuntime {
       );
     }
     if (this.#waits.isObsoleteWake(stored, request.wake)) {
+      if (this.#cleanup && request.wake) await this.#failIfDeadLetter(request.wake.after);
       this.#isOvertaken = true;
       this.#scope.cancellation.cancel();
       this.#scope.cancellation.throwIfStopped();
@@ -267,6 +268,14 @@ export class NativeRuntime implements GraphRuntime {
     this.#loop.addPendingWrites(endedWaits, []);
     this.#indexResumeValues(endedWaits);
     return undefined;
+  }
+
+  /** The wake run of a dead letter fails with that run's error, which calls the cleanup handler. */
+  async #failIfDeadLetter(runId: string): Promise<void> {
+    const { saver, claim } = this.#context;
+    const run = await asInfrastructureCall(retryStoreCall(this.#scope.ports, () => saver.getRun(runId)));
+    const error = run?.state.status === "dead" && run.ticket === claim.record.ticket - 1 && run.state.outcome?.error;
+    if (error) throw fromErrorValue(error);
   }
 
   /**

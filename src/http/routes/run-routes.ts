@@ -73,7 +73,7 @@ export function addRunRoutes(
     const options = await readBody<MoveOptions>(c.req.raw, ["version"]);
     return c.json(await moveRun(runs, c.req.param("id"), options));
   });
-  app.post("/runs/:id/retry", async (c) => c.json(await runs.retry(c.req.param("id")), 201));
+  app.post("/runs/:id/retry", async (c) => c.json(await runs.retry(c.req.param("id"), parseFollow(c)), 201));
   app.get("/runs/:id/result", async (c) => {
     const { onDisconnect, output, follow } = parseJoinOptions(c);
     const result = runs.wait(c.req.param("id"), omitUndefined({ onDisconnect, output, follow }), requestSignal(c));

@@ -4,6 +4,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { withCheckedOptionNames } from "../../run/api/check-option-names.ts";
 import type { RunResult, RunsApi } from "../../run/api/runs-api.ts";
 import { toGetOptions } from "../../run/api/runs-api.ts";
+import { canRetry } from "../../run/chain-links.ts";
 import { kindsToWire } from "../conversion/common-proto-messages.ts";
 import { statusToWire } from "../conversion/enums.ts";
 import { fromConnectError } from "../conversion/errors.ts";
@@ -120,8 +121,14 @@ export function runClient(transport: Transport, multiplex?: MultiplexOptions): R
       unaryCall(signal, async (options) => runFromWire("run", (await client.cancel({ runId }, options)).run)),
     move: (runId, { version = "" } = {}, signal) =>
       unaryCall(signal, async (options) => runFromWire("run", (await client.move({ runId, version }, options)).run)),
-    retry: (runId, signal) =>
-      unaryCall(signal, async (options) => runFromWire("run", (await client.retry({ runId }, options)).run)),
+    retry(runId, given) {
+      const { follow, signal } = toGetOptions(given);
+      return unaryCall(signal, async (options) => {
+        const latest = follow && runFromWire("run", (await client.get({ runId, follow: true }, options)).run);
+        const request = { runId: latest && canRetry(latest.status) ? latest.runId : runId };
+        return runFromWire("run", (await client.retry(request, options)).run);
+      });
+    },
     resume: (request, signal) =>
       unaryCall(signal, async (options) => {
         const { threadId, answer, graph = "" } = request;

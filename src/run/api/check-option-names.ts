@@ -1,5 +1,6 @@
 /** Keeps the runs API from ignoring an option, above all one that `invoke` or LangGraph spells differently. */
 import { invalid } from "../../errors.ts";
+import { emitWarning } from "../../util/optional-runtime-apis.ts";
 import { checkCount, isObject } from "../request/field-validators.ts";
 import { contextFieldNames } from "../request/normalize-run-context.ts";
 import { runOptionNames, runSettingNames } from "../request/run-options.ts";
@@ -29,6 +30,7 @@ const optionNames: Partial<Record<OperationName, readonly string[]>> = {
   resume: [...newRun, "answer", "subject"],
   updateState: [...newRun, "values", "asNode", "checkpointId"],
   get: ["runId", "follow"],
+  retry: ["runId", "follow"],
   wait: observe,
   join: observe,
 };
@@ -57,6 +59,10 @@ const hints: ReadonlyMap<string, string> = new Map([
     webhookUrl: "webhook",
   }),
 ]);
+
+const maxWarnedFields = 100;
+const maxWarnedNameChars = 64;
+const warnedFields: Set<string> = new Set();
 
 /** Returns `runs` with `checkOptionNames` applied to every call. */
 export function withCheckedOptionNames(runs: RunsApi): Required<RunsApi> {
@@ -94,19 +100,24 @@ function checkRequest(prefix: string, request: CallRequest, names: readonly stri
       names.find((known) => resembles(name, known)) ?? [...hints].find(([other]) => resembles(name, other))?.[1];
     if (hint) throw invalid(prefix + name, `is not an option of this call; use ${hint}`);
   }
-  const [value] = unknownNames(request.context, contextFieldNames);
-  if (value !== undefined)
-    throw invalid(
-      `${prefix}context.${value}`,
-      `is not one of ${contextFieldNames.join(", ")}; put values for nodes in settings.context`,
-    );
-  const [setting] = unknownNames(request.settings, [...runSettingNames, "contextOverrides"]);
-  if (setting !== undefined)
-    throw invalid(`${prefix}settings.${setting}`, `is not one of ${runSettingNames.join(", ")}`);
+  const contextAdvice = `${contextFieldNames.join(", ")}; put values for nodes in settings.context`;
+  for (const name of unknownNames(request.context, contextFieldNames))
+    reportUnknownKey(`${prefix}context`, name, contextAdvice);
+  for (const name of unknownNames(request.settings, [...runSettingNames, "contextOverrides"]))
+    reportUnknownKey(`${prefix}settings`, name, runSettingNames.join(", "));
   const { timeout, ...others } = request;
   if (timeout === undefined) return request;
   checkCount(`${prefix}timeout`, timeout, 1, Number.MAX_SAFE_INTEGER);
   return { ...others, deadlineMs: Math.min(timeout, request.deadlineMs ?? timeout) };
+}
+
+/** Earlier releases accepted these keys, so only one that would leave a run without its residency rule is an error. */
+function reportUnknownKey(parent: string, name: string, advice: string): void {
+  const field = `${parent}.${name.slice(0, maxWarnedNameChars)}`;
+  if (resembles(name, "residency")) throw invalid(field, "is not an option; use context.residency");
+  if (warnedFields.has(field) || warnedFields.size >= maxWarnedFields) return;
+  warnedFields.add(field);
+  emitWarning(`The runs API ignores ${JSON.stringify(field)}, which is not one of ${advice}.`);
 }
 
 function unknownNames(options: unknown, names: readonly string[]): string[] {

@@ -129,7 +129,7 @@ export const operations: OperationTable = {
     permission: "run", ids: ["runId"], content: "none", tenancy: "ids", residency: "run", retry: "safe",
   },
   retry: {
-    rpc: "Retry", route: "POST /runs/:id/retry", parameters: ["runId", "signal"], returns: "run",
+    rpc: "Retry", route: "POST /runs/:id/retry", parameters: ["runId", "signalOrOptions"], returns: "run",
     permission: "run", ids: ["runId"], content: "none", tenancy: "ids", residency: "run", retry: "safe",
   },
   move: {

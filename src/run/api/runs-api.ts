@@ -340,11 +340,12 @@ export interface RunsApi extends Partial<DataApi> {
   cancel(runId: string, signal?: AbortSignal): Promise<RunView>;
   /**
    * Continues failed, cancelled or dead-lettered work from the latest run of its chain, as a new run with a derived ID.
+   * Repeating the call returns that run, even if it has failed too. With `follow`, such a call tries once more.
    *
    * @throws `ThreadBusy` if the thread has an unfinished run, unless the old run never applied its input.
    * `FailedPrecondition` if there is nothing to retry or the thread has advanced since.
    */
-  retry(runId: string, signal?: AbortSignal): Promise<RunView>;
+  retry(runId: string, options?: GetOptions | AbortSignal): Promise<RunView>;
   /**
    * Continues a queued run on another version of its graph, even if it is pinned or the change is not additive. The run
    * keeps its ID and its place on the thread. Does nothing if it is already on a matching version that a worker serves.

@@ -15,6 +15,8 @@ export interface Webhook {
   readonly url: string;
   /** Identifies the submission that wrote this. Another one may have won the run ID. */
   readonly createdAtMs?: number;
+  /** Reports a paused run a second time, as cancelled, because new input has replaced its question. */
+  readonly replaced?: true | undefined;
   /** The number of delivery attempts so far. `problem` describes the last failure. */
   readonly tries: number;
   readonly problem?: string;
@@ -56,7 +58,7 @@ export async function registerWebhook(store: DocumentStore & RunStore, spec: Run
 /** Marks a webhook as undelivered, replacing what another submission with the run's ID left. */
 export async function storeWebhook(
   store: DocumentStore,
-  target: Pick<Webhook, "runId" | "url" | "createdAtMs">,
+  target: Pick<Webhook, "runId" | "url" | "createdAtMs" | "replaced">,
   { clock, ids }: Ports,
 ): Promise<void> {
   const key: DocumentKey = `webhook/${target.runId}`;

@@ -1,10 +1,10 @@
 /** Decides which runs of a chain are reported, so that the last webhook states the outcome of the work. */
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { Ports } from "../../ports.ts";
-import { isHeldRun, linkKindOf } from "../../run/chain-links.ts";
+import { isHeldRun, linkKindOf, submittedRunId } from "../../run/chain-links.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { type HeldWebhook, storeWebhook, type Webhook } from "../../run/store/webhook-documents.ts";
-import { readChain, readLatestRun, readNextRun } from "../../waits/chain/read-chain.ts";
+import { currentRunOf, readChain, readLatestRun, readNextRun, readThreadRuns } from "../../waits/chain/read-chain.ts";
 import { readWaitStatus } from "../../waits/read-wait-status.ts";
 import { DocumentCollection } from "../document-collection.ts";
 import type { WebhookRoute } from "./webhooks.ts";
@@ -35,6 +35,19 @@ export class ChainWebhooks {
     if (await this.#reportsNothing(run, previous)) return "drop";
     if (run.state.status === "interrupted") await this.#hold(run, url);
     return (await this.#isOutdated(run, url)) ? "drop" : { url, after: chain?.after };
+  }
+
+  /** Marks a final report as due if the run's work is paused and other work has taken its thread. Returns the paused run. */
+  async storeIfReplaced(runId: string): Promise<RunRecord | undefined> {
+    const run = await this.#saver.getRun(runId);
+    const paused = run && (await readLatestRun(this.#saver, run));
+    if (paused?.state.status !== "interrupted" || paused.spec.webhook === undefined) return undefined;
+    const { spec, ticket } = paused;
+    const ended = (await readThreadRuns(this.#saver, spec.threadId)).filter(({ state }) => isTerminal(state.status));
+    const current = currentRunOf(ended);
+    if (!current || current.ticket <= ticket || submittedRunId(current.spec) === submittedRunId(spec)) return undefined;
+    await storeWebhook(this.#saver, { runId: spec.runId, url: paused.spec.webhook, replaced: true }, this.#ports);
+    return paused;
   }
 
   /** Gives a held URL to the run's successor, if that was admitted without it. Call this once the pause is over. */

@@ -179,7 +179,7 @@ export class Webhooks {
 
   async #deliver(entry: DocumentEntry<Webhook>): Promise<void> {
     const { ports, runs, enforcer, regions = {} } = this.#options;
-    const { runId, tries } = entry.value;
+    const { runId, tries, replaced } = entry.value;
     const residency = await enforcer.ruleOf(runId);
     // This process may not read the result, so a coordinator in an allowed region delivers it.
     if (!enforcer.isInside(residency)) return;
@@ -190,13 +190,21 @@ export class Webhooks {
     await this.#inFlight.get(after);
     // Recording the attempt first acts as a lease: only one coordinator sends, and others retry if it crashes.
     const waitMs = Math.ceil(backoffDelayMs(deliveryBackoff, tries, ports.random));
-    const tried: Webhook = { runId, url, tries: tries + 1, nextMs: ports.clock.wallMs() + responseTimeoutMs + waitMs };
+    const tried: Webhook = {
+      runId,
+      url,
+      replaced,
+      tries: tries + 1,
+      nextMs: ports.clock.wallMs() + responseTimeoutMs + waitMs,
+    };
     if (!(await this.#collection.put(runId, tried, entry))) return;
     const result = await runs.wait(runId);
     const isInside =
       !residency ||
       allowsRegion(residency, regions[hostOf(url)] ?? outboundSettings().hosts.regionOf(new URL(url)) ?? "");
-    const problem = await outsideRun(() => this.#send(url, result, isInside));
+    const problem = await outsideRun(() =>
+      this.#send(url, replaced ? `${runId}~replaced` : runId, replaced ? asReplaced(result) : result, isInside),
+    );
     if (this.#closing.signal.aborted && problem !== undefined) return;
     const current = await this.#collection.get(runId);
     if (!current || current.value.tries !== tried.tries) return;
@@ -224,11 +232,11 @@ export class Webhooks {
   }
 
   /** Returns a description of the failure, or undefined after a 2xx response. */
-  async #send(url: string, result: RunResult, isInside: boolean): Promise<string | undefined> {
+  async #send(url: string, reportId: string, result: RunResult, isInside: boolean): Promise<string | undefined> {
     const { ports, hosts } = this.#options;
     // The list may have changed since the URL was stored.
     if (hosts && !hosts.includes(hostOf(url))) return "its host is not in webhooks.hosts";
-    const id = toWebhookId(result.run.runId);
+    const id = toWebhookId(reportId);
     const timestamp = Math.floor(ports.clock.wallMs() / 1_000);
     const body = buildPayload(result, timestamp, isInside);
     const timeout = new AbortController();
@@ -279,6 +287,12 @@ export class Webhooks {
     const key = await crypto.subtle.importKey("raw", this.#secret, algorithm, false, ["sign"]);
     return toBase64(new Uint8Array(await crypto.subtle.sign("HMAC", key, encoder.encode(text))));
   }
+}
+
+function asReplaced({ run, output }: RunResult): RunResult {
+  const message = "New input replaced the unanswered question.";
+  const error = { code: "Cancelled", message, details: { reason: "replaced" } } as const;
+  return { run: { ...run, status: "cancelled", error }, output, interrupts: [] };
 }
 
 /** Percent-encodes a run ID that a header would reject or trim. */

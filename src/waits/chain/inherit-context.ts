@@ -19,6 +19,12 @@ export function inheritContext(paused: Fields | undefined, own: ResumeSettings):
   return keepIdentity(paused, contextOverrides ? { ...context, ...paused, ...contextOverrides } : context);
 }
 
+/** A hosted graph's `recursionLimit` is its `maxSteps`, which a resume after a failure does not inherit. */
+export function omitStepLimit(context: Fields | undefined): Fields | undefined {
+  const client = context && clientOf(context);
+  return client ? { ...context, langgraph: { ...client, recursionLimit: undefined } } : context;
+}
+
 /** As in LangGraph, the config is merged key by key. Stream modes and breakpoints belong to one call. */
 function inheritHostedConfig(paused: Fields, own: Fields | undefined, overrides: Fields = own ?? {}): Fields {
   const [defaults, inherited, stated] = [
@@ -50,7 +56,7 @@ function keepIdentity(paused: Fields, merged: Fields): Fields {
   return { ...merged, ...Object.fromEntries(identity) };
 }
 
-function isHosted(context: Fields = {}): boolean {
+export function isHosted(context: Fields = {}): boolean {
   return context.__langgraph__ !== undefined || clientOf(context) !== undefined;
 }
 

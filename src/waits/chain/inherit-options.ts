@@ -13,7 +13,7 @@ import {
 } from "../../run/request/run-options.ts";
 import { type ResumeSettings, type RunSettings, readSettings } from "../../run/request/run-settings.ts";
 import type { ChainLink, LinkKind, RunSpec } from "../../run/run-record.ts";
-import { inheritContext } from "./inherit-context.ts";
+import { inheritContext, omitStepLimit } from "./inherit-context.ts";
 
 type Options = RunOptions & Pick<SpecFields, "context" | "settings" | "streams">;
 
@@ -50,13 +50,13 @@ function optionsOf({ maxSteps, metadata, ...spec }: RunSpec): RunOptions {
 function inheritSettings(previous: RunSpec, link: LinkKind, own: Options): Uint8Array | undefined {
   const inherited = pickInherited(runSettings, decodeSettings(previous), link);
   const given: ResumeSettings = decodeSettings(own);
-  const context = inheritContext(inherited.context, given);
+  const context = inheritContext(link === "answer" ? inherited.context : omitStepLimit(inherited.context), given);
   const set = Object.entries(given).filter(([name, value]) => value !== undefined && name !== "contextOverrides");
   const settings = { ...inherited, ...Object.fromEntries(set), ...(context && { context }) };
   return Object.keys(settings).length > 0 ? encodeValue(settings, "settings") : undefined;
 }
 
-function decodeSettings({ settings }: Pick<Options, "settings">): RunSettings {
+export function decodeSettings({ settings }: Pick<Options, "settings">): RunSettings {
   return settings ? readSettings(decodeValue(settings)) : {};
 }
 

@@ -1,18 +1,21 @@
 /** Links a run into the chain that it continues. Every entry point admits runs through this, so all inherit alike. */
-import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { Ports } from "../../ports.ts";
-import { zoneOf } from "../../run/ids.ts";
+import { withoutZone, zoneOf } from "../../run/ids.ts";
 import { buildRunSpec, type SpecFields } from "../../run/request/build-run-spec.ts";
 import { isTerminal, type LinkKind, type RunRecord, type RunSpec } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
+import { documentName } from "../../run/store/collections.ts";
+import { langgraphFeed } from "../../run/store/langgraph-thread-ids.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
-import { decodeTimer, timerPrefix } from "../../run/store/timer-documents.ts";
+import { decodeTimer, sortableTime, timerPrefix } from "../../run/store/timer-documents.ts";
 import { readHeldWebhook } from "../../run/store/webhook-documents.ts";
-import { wakeInputOf } from "../wake-run-request.ts";
+import { buildWakeRequest, wakeInputOf } from "../wake-run-request.ts";
 import { cancelledError, closesQuestions, findQuestions } from "./answer-binding.ts";
-import { inheritOptions } from "./inherit-options.ts";
+import { isHosted } from "./inherit-context.ts";
+import { decodeSettings, inheritOptions } from "./inherit-options.ts";
 import { readCurrentRun } from "./read-chain.ts";
 
 /** What admission needs to know of a resume's input. The engine validates it. */
@@ -26,7 +29,21 @@ type LinkRequest = SpecFields & Pick<BoundRequest, "subject" | "whenBusy">;
 type Continuation = Partial<SpecFields>;
 
 /** A deferred cancellation is due at once, so it is among the first timers. */
+const firstCheckedTimers = 8;
 const maxCheckedTimers = 100;
+const maxClockSkewMs = 5_000;
+/** The first bytes of the input that `fromLangGraph` sends for `null`, and for a Command without an answer. */
+const hostedResumes = ["go", "command"].map((kind) =>
+  encodeValue({ [langgraphFeed]: { kind } }).slice(0, -"}}".length),
+);
+
+/** Whether the run is a resume. A hosted graph's can have the kind `input`, which workers of every release accept. */
+export function continuesWork(spec: RunSpec): boolean {
+  if (spec.kind !== "input") return spec.kind === "resume";
+  // Comparing bytes spares decoding every input.
+  const matches = hostedResumes.some((prefix) => prefix.every((byte, index) => byte === spec.input[index]));
+  return matches && isHosted(decodeSettings(spec).context);
+}
 
 /**
  * Returns the spec of a resume with its link and inherited options. Call it after the residency check, because it reads the
@@ -37,19 +54,22 @@ const maxCheckedTimers = 100;
  */
 export async function linkRun(saver: Saver, spec: RunSpec, request: LinkRequest, ports: Ports): Promise<RunSpec> {
   const wake = wakeInputOf(spec);
-  if (!wake && (spec.chain || spec.kind !== "resume")) return spec;
+  if (!wake && (spec.chain || !continuesWork(spec))) return spec;
   const continuation = wake ? await continueWait(saver, spec, wake.after) : await continueThread(saver, spec, request);
   if (!continuation) return spec;
-  const { runId, inputHash, createdAtMs, residency, trace } = spec;
+  const { runId, createdAtMs, residency, trace } = spec;
   const linked = buildRunSpec({ ...request, ...continuation, runId }, ports);
+  const { inputHash } = continuation.input ? linked : spec;
   return { ...linked, inputHash, createdAtMs, ...(residency && { residency }), ...(trace && { trace }) };
 }
 
-/** A wake run that a remote application submits arrives without its link. */
+/** A wake run that a remote application submits arrives without its link. A deferred cancellation takes its place. */
 async function continueWait(saver: Saver, spec: RunSpec, waitingRunId: string): Promise<Continuation | undefined> {
   const waiting = await saver.getRun(waitingRunId);
   if (waiting?.spec.threadId !== spec.threadId) return undefined;
-  return await inherit(saver, waiting.spec, "wake", {});
+  const options = await inherit(saver, waiting.spec, "wake", {});
+  const isCancelled = await isCancelDeferred(saver, waiting, spec);
+  return isCancelled ? { ...options, input: buildWakeRequest(waiting, true).input } : options;
 }
 
 async function continueThread(saver: Saver, spec: RunSpec, request: LinkRequest): Promise<Continuation | undefined> {
@@ -115,7 +135,9 @@ function isSameOwner(previous: RunSpec, { caller = previous.caller, user = previ
   return caller === previous.caller && user === previous.user;
 }
 
-function readResume({ input }: RunSpec): Resume {
+function readResume({ kind, input }: RunSpec): Resume {
+  if (kind === "input")
+    return { redirects: (decodeValue(input) as { feed: { kind: string } }).feed.kind === "command" };
   type Answers = Resume["answer"] & { readonly kind?: string };
   const request = (decodeValue(input) ?? {}) as Answers & { answers?: Answers; update?: unknown; goto?: unknown[] };
   const answer = request.answers ?? request;
@@ -124,10 +146,19 @@ function readResume({ input }: RunSpec): Resume {
 }
 
 /** A coordinator outside the thread's regions acknowledges a cancellation once it has stored a timer for it. */
-async function isCancelDeferred(saver: Saver, paused: RunRecord, { threadId, residency }: RunSpec): Promise<boolean> {
+async function isCancelDeferred(
+  saver: Saver,
+  paused: RunRecord,
+  { threadId, residency, createdAtMs }: RunSpec,
+): Promise<boolean> {
   if (!residency || paused.state.status !== "interrupted") return false;
   const store = saver.zones?.get(zoneOf(threadId)) ?? saver;
-  const timers = await store.listDocuments({ prefix: timerPrefix, limit: maxCheckedTimers, strict: false });
+  const list = (limit: number) => store.listDocuments({ prefix: timerPrefix, limit, strict: false });
+  const first = await list(firstCheckedTimers);
+  const lastKey = first[firstCheckedTimers - 1]?.key;
+  const mayBeLater =
+    lastKey !== undefined && withoutZone(documentName(lastKey)) < sortableTime(createdAtMs + maxClockSkewMs);
+  const timers = mayBeLater ? await list(maxCheckedTimers) : first;
   return timers.some((document) => {
     try {
       const timer = decodeTimer(document);

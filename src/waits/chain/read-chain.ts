@@ -27,7 +27,7 @@ export async function readLatestRun(saver: Saver, run: RunRecord): Promise<RunRe
 export async function readNextRun(saver: Saver, run: RunRecord): Promise<RunRecord | undefined> {
   if (!mayBeContinued(run)) return undefined;
   const { runId, threadId } = run.spec;
-  const wakeRun = await saver.getRun(wakeRunId(runId));
+  const wakeRun = run.state.status === "dead" ? undefined : await saver.getRun(wakeRunId(runId));
   if (wakeRun?.spec.threadId === threadId && wakeRun.ticket === run.ticket + 1) return wakeRun;
   if ((await readLastAdmitted(saver, threadId))?.ticket === run.ticket) return undefined;
   return (await readChain(saver, run)).find(({ ticket }) => ticket > run.ticket);

@@ -124,6 +124,24 @@ it("keeps a hosted graph's config, and its second question from a duplicate answ
   expect(await answer(2)).toMatchObject({ out: expect.arrayContaining([1, 2, "acme"]) });
 });
 
+it("continues a hosted graph with its config, but without the limit that stopped it", async () => {
+  const counter = new langgraph.StateGraph(langgraph.Annotation.Root({ out: langgraph.Annotation<unknown[]> }))
+    .addNode("add", ({ out }, { configurable }) => ({ out: [...out, configurable?.account ?? "none"] }))
+    .addEdge(langgraph.START, "add")
+    .addConditionalEdges("add", ({ out }) => (out.length < 6 ? "add" : langgraph.END));
+  const graph = fromLangGraph(counter.compile(), { name: "counter", checkpointer: new MemorySaver() });
+  const continueAs = async (user: string, input: unknown) => {
+    const threadId = crypto.randomUUID();
+    const config = { threadId, user: "ann", recursionLimit: 1, configurable: { account: "acme" } };
+    await expect(graph.invoke({ out: [] }, config)).rejects.toThrow(/limit/i);
+    return ((await graph.invoke(input, { threadId, user })) as { out: string[] }).out.at(-1);
+  };
+  const update = new langgraph.Command({ update: { out: [] } });
+  expect(await continueAs("sam", null)).toBe("acme");
+  expect(await continueAs("ann", update)).toBe("acme");
+  expect(await continueAs("sam", update)).toBe("none");
+});
+
 it("accepts a staff approval only from a user with that permission", async () => {
   const { runs, threads } = api.client();
   const [threadId, command] = [await newThread(), { resume: true }];

@@ -15,8 +15,12 @@ const settings: Required<RunSettings> = {
   interruptBefore: ["send"],
   interruptAfter: ["plan", "write"],
   subgraphs: true,
+  chainLimits: { timeoutMs: 1e12, maxSteps: 50, budget },
+  keepStoppedText: "root",
+  steering: true,
 };
-const options: Required<NewRunOptions> = {
+// The client turns `timeout` into `deadlineMs` before this conversion.
+const options: Required<Omit<NewRunOptions, "timeout">> = {
   metadata: { owner: "ada" },
   events: ["values", "custom"],
   output: false,

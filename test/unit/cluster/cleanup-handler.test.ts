@@ -30,7 +30,12 @@ async function setup(work: (ctx: NodeContext) => unknown, options = {}) {
     runs.close();
     return { log, status: [...cluster.world.store.runs.values()].at(-1)!.state.status };
   };
-  return { cancel: () => cluster.settle(runs.cancel("r")), finish };
+  return {
+    cluster,
+    follow: () => cluster.settle(runs.get("r", { follow: true })),
+    cancel: () => cluster.settle(runs.cancel("r")),
+    finish,
+  };
 }
 
 const hang = () => new Promise(() => {});
@@ -43,6 +48,17 @@ test("another worker completes a cleanup without running the node again", async 
 test("a run that times out in the queue is cleaned up", async () => {
   const { finish } = await setup(hang, { deadlineMs: 9_000 });
   expect(await finish()).toEqual({ log: ["work", "timeout", "cleaned"], status: "failed" });
+});
+
+test("a dead letter is cleaned up, and stays the outcome of its chain", async () => {
+  const { cluster, finish, follow } = await setup(hang, { maxAttempts: 1 });
+  // The first attempt committed the input, so only this one counts.
+  const { proc } = await cluster.addWorker("w0");
+  await cluster.advance(30_000);
+  proc.kill();
+  await cluster.advance(10_000);
+  expect(await finish()).toEqual({ log: ["work", "work", "failed", "cleaned"], status: "failed" });
+  expect(await follow()).toMatchObject({ runId: "r", status: "dead" });
 });
 
 test.each([

@@ -1,10 +1,13 @@
 /** Inheritance, cancellation, answers, `follow` and webhooks along a chain of runs, in virtual time. */
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { restrictToPrincipal } from "../../../src/auth/principal.ts";
 import { Annotation, Command, END, MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import type { JoinedEvent, RunView, SubmitRequest } from "../../../src/run/api/runs-api.ts";
+import { writeDocument } from "../../../src/run/store/collections.ts";
+import { encodeTimer } from "../../../src/run/store/timer-documents.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
+import { virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 
@@ -194,14 +197,57 @@ test("misplaced and misspelled options are rejected", async () => {
   const { runs } = await start(["work"]);
   for (const name of ["budget", "residency", "recursionLimit", "thread_id", "maxStep", "timeoutMs", "prioirty"])
     await expect(runs.submit({ graph: "script", [name]: 1 })).rejects.toThrow(invalidField(name));
-  await expect(runs.submit({ graph: "script", context: { customer: 1 } as never })).rejects.toThrow(
-    invalidField("context.customer"),
-  );
   await expect(runs.resume({ threadId: "r", resume: true } as never)).rejects.toThrow(invalidField("resume"));
-  const run = { graph: "script", settings: { timeout: 1 } as never };
+  const run = { graph: "script", settings: { residency: "eu" } as never };
   await expect(runs.putSchedule({ scheduleId: "s", atMs: 1, run })).rejects.toThrow(
-    invalidField("run.settings.timeout"),
+    invalidField("run.settings.residency"),
   );
+});
+
+test("unknown keys of context and settings warn once", async () => {
+  using warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+  const options = { context: { shopper: 1 }, settings: { patience: 1 } } as never;
+  const { follow, settle, answer } = await start(["ask"], options);
+  await follow();
+  expect((await settle(answer("yes", options))).run.status).toBe("succeeded");
+  expect(warn.mock.calls.map(([text]) => String(text).split('"')[1])).toEqual(["context.shopper", "settings.patience"]);
+});
+
+test("only a retry with follow continues a failed retry", async () => {
+  const { runs, settle, follow } = await start(["fail once", "fail once"]);
+  await follow();
+  await settle(runs.retry("r"));
+  await follow();
+  expect(await settle(runs.retry("r"))).toMatchObject({ runId: "r~retry", status: "failed" });
+  await settle(runs.retry("r", { follow: true }));
+  expect((await follow()).run.status).toBe("succeeded");
+});
+
+test("a question is reported as cancelled once valid input has replaced it", async () => {
+  const { runs, settle, follow, deliveredHooks } = await start(["ask"]);
+  const send = (input: object) =>
+    settle(
+      runs.submit({ graph: "script", threadId: "r", input: input as never }).then(({ runId }) => runs.wait(runId)),
+    );
+  await follow();
+  expect((await send(["invalid"])).run.status).toBe("failed");
+  expect(await deliveredHooks()).toEqual(["r interrupted"]);
+  await send({ steps: ["work"] });
+  await send({ steps: ["work", "work"] });
+  expect(await deliveredHooks()).toEqual(["r interrupted", "r cancelled"]);
+});
+
+test("a cancellation that was left to another region ends a sleep that is due first", async () => {
+  const checkpointer = new MemorySaver({ region: "eu-west-1" });
+  const ports = virtualPorts();
+  const graph = script().compile({ checkpointer, ports, region: "eu-west-1" });
+  const result = graph
+    .invoke({ steps: ["sleep"] }, { threadId: "t", runId: "r", residency: "eu" })
+    .catch((thrown) => thrown);
+  await ports.advance(500);
+  const timer = { runId: "r", threadId: "t", cancel: true, dueMs: ports.clock.wallMs() + 2_000 };
+  await writeDocument(checkpointer, encodeTimer(timer, ports.ids));
+  expect(await ports.settle(result)).toMatchObject({ code: "Cancelled" });
 });
 
 test("in process, a rejected answer leaves no update, and the next one has the context", async () => {

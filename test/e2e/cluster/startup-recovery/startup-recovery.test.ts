@@ -4,7 +4,8 @@ import { ClusterConfig } from "../../../../adapters/cluster/mod.ts";
 import { openStore } from "../../../../adapters/host/config/open-store-from-url.ts";
 import { formatAddress } from "../../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../../adapters/node/mod.ts";
-import { AgentmaticError, MemorySaver } from "../../../../src/mod.ts";
+import { AgentmaticError, MemorySaver, systemPorts } from "../../../../src/mod.ts";
+import { Schedules } from "../../../../src/service/schedules.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { start } from "../../../support/process.ts";
@@ -23,7 +24,7 @@ const cases = runtimes().flatMap((runtime) =>
 );
 
 test.concurrent.each(cases)(
-  "an idle $runtime.name application wakes a run in $kind, and still exits by itself",
+  "an idle $runtime.name application wakes a run and fires a schedule in $kind, and still exits by itself",
   async ({ runtime, create }) => {
     const store = await create();
     await using cleanup = new AsyncDisposableStack();
@@ -34,12 +35,22 @@ test.concurrent.each(cases)(
     const earlier = defineReminder({ checkpointer: saver });
     await earlier.invoke({}, { threadId: "t", onWait: "return" });
     await earlier.stopTimers();
+    const schedules = new Schedules({ documents: saver, runs: { submit: vi.fn() }, ports: systemPorts });
+    await schedules.close();
+    await schedules.put({
+      scheduleId: "needs-webhooks",
+      atMs: 1,
+      run: { graph: "reminder", webhook: `http://${refusingAddress}` },
+    });
+    await schedules.put({ scheduleId: "due", atMs: 2, run: { graph: "reminder", threadId: "scheduled" } });
 
     const script = join(import.meta.dirname, "application.ts");
     const { cmd, args } = runtime.command([script, formatAddress(worker.address), refusingAddress]);
     await using application = await start(cmd, args, { env: { AGENTMATIC_STORE: store } });
     const isAwake = async () => (await earlier.getState({ threadId: "t" }))?.values === "reminded";
     await until(isAwake, { everyMs: 200, what: () => `the wake-up: ${application.output}` });
+    await until(() => earlier.getState({ threadId: "scheduled" }), { everyMs: 200, what: "the scheduled run" });
+    expect(await schedules.list({ scheduleId: "needs-webhooks" })).toMatchObject([{ nextMs: 1 }]);
     application.signal("SIGINT");
     expect(await until(() => application.exitStatus, { what: "the exit" })).toMatchObject({ code: 0 });
   },
