@@ -21,6 +21,7 @@ const packages = {
   kubernetes: ["kubernetes-client=1.34.3", "kubernetes-helm=4.2.0"],
   "control-plane": ["kubernetes-server=1.34.3"],
   compose: ["docker-compose=5.5.1"],
+  python: ["python=3.13", "pip"],
   actionlint: ["actionlint=1.7.12"],
 };
 

@@ -1,5 +1,6 @@
 // Installs test tools into tools/, and the dependencies of examples.
 // `npm run tools` installs everything; `npm run tools -- redis examples/edge` installs only what is named.
+
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync } from "node:fs";
 import { basename, join } from "node:path";
 import { findNetworkTools, networkDebs } from "../test/e2e/cluster/support/virtual-network.ts";
@@ -17,6 +18,7 @@ import { installConda } from "./conda.mjs";
 import { findProgram, unpackDebs, withDependencies } from "./debs.ts";
 import { withInstallLock } from "./install-lock.ts";
 import { installLocked, isInstalled } from "./locked.ts";
+import { findPython, installPythonPackages } from "./python.ts";
 
 interface Tool {
   label: string;
@@ -161,6 +163,12 @@ const tools: Record<string, Tool> = {
     label: "LangGraph's React and AG-UI clients",
     isAvailable: () => hasPackages("langgraph-clients"),
   },
+  python: {
+    label: "Python and LangGraph's Python SDK",
+    conda: true,
+    isAvailable: () => findPython(),
+    manualSetup: "Add micromamba to PATH.",
+  },
   mermaid: { label: "Mermaid", isAvailable: () => hasPackages("mermaid") },
   otlp: { label: "the OTLP protocol definitions", isAvailable: () => hasPackages("otlp") },
   package: { label: "publint and attw", isAvailable: () => hasPackages("package") },
@@ -204,6 +212,7 @@ function installTool(name: string): void {
     if (existsSync(join(folder, "package-lock.json"))) installLocked(folder, description);
     // Environments share micromamba's package cache.
     if (tool.conda) withInstallLock("conda", () => installConda(name, description));
+    if (name === "python") installPythonPackages();
     if (tool.debs && !tool.isAvailable()) {
       unpackDebs(folder, tool.withDependencies ? withDependencies(tool.debs) : tool.debs, description);
     }

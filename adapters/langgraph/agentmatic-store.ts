@@ -9,16 +9,14 @@ import {
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { invalid } from "../../src/errors.ts";
 import { type LangChainIndex, toEmbeddingIndex } from "../../src/long-term-store/langchain-embeddings.ts";
-import type { LongTermStore } from "../../src/long-term-store/long-term-store.ts";
+import type { LongTermStore, StoreTtl } from "../../src/long-term-store/long-term-store.ts";
 import { longTermStore } from "../../src/long-term-store/store-for-saver.ts";
 import type { StoreItem } from "../../src/run/api/thread-search-and-store-api.ts";
 
 /** Options for `AgentmaticStore`. */
-export interface AgentmaticStoreOptions {
+export interface AgentmaticStoreOptions extends StoreTtl {
   /** Enables semantic search. Without it, `query` is ignored, as in LangGraph. `dims` is accepted but not needed. */
   readonly index?: (LangChainIndex & { readonly dims?: number }) | undefined;
-  /** Expires each item this many milliseconds after its last write. Default: never. */
-  readonly ttlMs?: number | undefined;
 }
 
 /**
@@ -34,7 +32,8 @@ export class AgentmaticStore extends BaseStore {
   constructor(source: Saver | LongTermStore, options: AgentmaticStoreOptions = {}) {
     super();
     this.options = options;
-    const store = "withIndex" in source ? source : longTermStore(source);
+    const items = "withIndex" in source ? source : longTermStore(source);
+    const store = options.refreshOnRead ? items.withTtlRefresh() : items;
     this.#store = options.index ? store.withIndex(toEmbeddingIndex(options.index)) : store;
   }
 

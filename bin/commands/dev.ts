@@ -17,7 +17,7 @@ import { LangGraphListeners } from "../server/langgraph-listeners.ts";
 import { defaultLocalWorkers, maxLocalWorkers } from "../server/local-workers.ts";
 import { ReloadingLangGraphApi } from "../server/reloading-langgraph-api.ts";
 import { langGraphListenOption } from "../server/serve-flags.ts";
-import { langGraphPath, openProject, type ServedProject } from "../server/served-project.ts";
+import { langGraphPath, mountLangGraphApi, openProject, type ServedProject } from "../server/served-project.ts";
 import { SourceWatcher } from "../server/source-watcher.ts";
 import { listenForStopSignal } from "../server/stop-signal.ts";
 import type { WorkerCommand } from "../server/worker-process.ts";
@@ -66,8 +66,8 @@ async function runDev(project: ServedProject, flags: Flags, worker: WorkerComman
   // On loopback, the console and the other commands work even if the project has `auth`.
   const { runsApi } = accessPolicy({ ...settings, config: isLocal ? undefined : config });
   const api = new ReloadingLangGraphApi(coordinator, project, { ...settings, selfCallKey: listeners.selfCallKey });
-  listeners.serve((request) => api.fetch(request));
-  const mounts = { [langGraphPath]: (request: Request) => api.fetch(request) };
+  const mounts = mountLangGraphApi(project, (request) => api.fetch(request));
+  listeners.serve(mounts[langGraphPath]);
   const server = await serveRuns({
     ...runsApi,
     listen: await listeners.takeMainAddress(),

@@ -1,6 +1,7 @@
 /** Turns the exports that langgraph.json refers to into graphs that a worker can run. */
 
 import { type ExportedGraph, graphOf } from "../../adapters/host/config/exported-graphs.ts";
+import type { AgentmaticStoreOptions } from "../../adapters/langgraph/agentmatic-store.ts";
 import type { Embeddings, LangChainIndex } from "../../src/long-term-store/langchain-embeddings.ts";
 import { describeLoadError } from "../loader/describe-load-error.ts";
 import type { ModuleExports } from "../loader/import-module.ts";
@@ -20,14 +21,14 @@ export const adapterModule = "agentmatic/langgraph";
  * @throws `InvalidArgument` if a module cannot be loaded or does not export a graph.
  */
 export async function hostGraphs(
-  config: Pick<ProjectConfig, "graphs" | "index">,
+  config: Pick<ProjectConfig, "graphs" | "index" | "storeTtl">,
   load: ModuleLoader,
 ): Promise<ExportedGraph[]> {
   const index = config.index && (await loadIndex(config.index, load));
   const graphs: ExportedGraph[] = [];
   for (const [name, ref] of Object.entries(config.graphs)) {
     const exported = await loadExport(ref, load);
-    const graph = graphOf(exported) ?? (await hostGraph(name, exported, index, load));
+    const graph = graphOf(exported) ?? (await hostGraph(name, exported, { index, ...config.storeTtl }, load));
     if (graph.plan.name !== name)
       throw configError(ref.key, `is an agentmatic graph named "${graph.plan.name}"; use the same name in both places`);
     graphs.push(graph);
@@ -66,12 +67,12 @@ function toEmbeddings(key: string, source: unknown): Embeddings {
 async function hostGraph(
   name: string,
   exported: unknown,
-  index: LangChainIndex | undefined,
+  store: AgentmaticStoreOptions,
   load: ModuleLoader,
 ): Promise<ExportedGraph> {
   try {
     const { fromLangGraph } = (await load(adapterModule)) as unknown as LangGraphAdapter;
-    return fromLangGraph(exported, { name, store: { index, replacesInMemory: true } });
+    return fromLangGraph(exported, { name, store: { ...store, replacesInMemory: true } });
   } catch (thrown) {
     throw configError(`graphs.${name}`, `cannot be hosted: ${describeLoadError(thrown)}`);
   }

@@ -1,8 +1,12 @@
 /** Reads and validates langgraph.json, without running any of the project's code. */
+
 import { dirname, resolve } from "node:path";
 import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { AgentmaticError } from "../../src/errors.ts";
+import type { ConfigurableHeaders } from "../../src/langgraph-api/request/configurable-headers.ts";
+import type { StoreTtl } from "../../src/long-term-store/long-term-store.ts";
 import { isObject } from "../../src/run/request/field-validators.ts";
+import { maxTtlMs, type ThreadTtl } from "../../src/run/store/thread-record.ts";
 import { findUnsupportedKeys, routeGroups, type UnsupportedKey } from "./unsupported-keys.ts";
 
 type Section = Readonly<Record<string, unknown>>;
@@ -33,6 +37,12 @@ export interface ProjectConfig {
   readonly cors: Section | undefined;
   readonly disabledRoutes: (typeof routeGroups)[number][];
   readonly index: IndexConfig | undefined;
+  readonly app: ExportRef | undefined;
+  readonly configurableHeaders: ConfigurableHeaders;
+  /** A path such as `/my/api`, or "". */
+  readonly mountPrefix: string;
+  readonly storeTtl?: StoreTtl | undefined;
+  readonly threadTtl: ThreadTtl | undefined;
   readonly unsupported: readonly UnsupportedKey[];
 }
 
@@ -66,6 +76,11 @@ export function readProjectConfig(file: string): ProjectConfig {
     cors: http.cors === undefined ? undefined : parseCors(toSection("http.cors", http.cors)),
     disabledRoutes: routeGroups.filter((group) => toFlag(`http.disable_${group}`, http[`disable_${group}`])),
     index: parseIndex(toSection("store.index", toSection("store", json.store).index), folder),
+    app: http.app ? parseExportRef("http.app", http.app, folder) : undefined,
+    configurableHeaders: parseHeaders(http.configurable_headers),
+    mountPrefix: parseMountPrefix(http.mount_prefix ?? ""),
+    storeTtl: parseStoreTtl(toSection("store", json.store).ttl),
+    threadTtl: parseThreadTtl(toSection("checkpointer", json.checkpointer).ttl),
     unsupported: findUnsupportedKeys(json),
   };
 }
@@ -125,6 +140,42 @@ function parseIndex({ embed, fields, region }: Section, folder: string): IndexCo
   if (provider !== "openai")
     throw configError(key, `has the unknown provider "${provider}"; export its Embeddings as "./file.ts:export"`);
   return { ...settings, model, embed: { key, module: "@langchain/openai", name: "OpenAIEmbeddings" } };
+}
+
+function parseHeaders(value: unknown): ConfigurableHeaders {
+  const key = "http.configurable_headers";
+  const section = toSection(key, value);
+  // LangGraph accepts both spellings.
+  const read = (name: string) => toStrings(`${key}.${name}s`, section[`${name}s`] ?? section[name] ?? undefined);
+  return { includes: read("include"), excludes: read("exclude") };
+}
+
+function parseMountPrefix(prefix: unknown): string {
+  if (typeof prefix === "string" && /^(\/\w[\w.-]*)*\/?$/.test(prefix)) return prefix.replace(/\/$/, "");
+  throw configError("http.mount_prefix", 'must be a path such as "/api"');
+}
+
+function parseStoreTtl(value: unknown): StoreTtl | undefined {
+  if (!value) return undefined;
+  const { default_ttl, refresh_on_read } = toSection("store.ttl", value);
+  return {
+    ttlMs: minutesToMs("store.ttl.default_ttl", default_ttl),
+    refreshOnRead: toFlag("store.ttl.refresh_on_read", refresh_on_read ?? true),
+  };
+}
+
+function parseThreadTtl(value: unknown): ThreadTtl | undefined {
+  const { default_ttl, strategy = "delete" } = toSection("checkpointer.ttl", value);
+  if (strategy !== "delete" && strategy !== "keep_latest")
+    throw configError("checkpointer.ttl.strategy", 'must be "delete" or "keep_latest"');
+  const ttlMs = minutesToMs("checkpointer.ttl.default_ttl", default_ttl);
+  return ttlMs === undefined ? undefined : { strategy, ttlMs };
+}
+
+function minutesToMs(key: string, minutes: unknown): number | undefined {
+  if (minutes === undefined || minutes === null) return undefined;
+  if (typeof minutes === "number" && minutes > 0) return Math.min(maxTtlMs, Math.ceil(minutes * 60_000));
+  throw configError(key, "must be a positive number of minutes");
 }
 
 function toSection(key: string, value: unknown): Section {

@@ -37,5 +37,8 @@ export function workerModules({ graphs, index }: ProjectConfig): string[] {
 
 /** Lists the source files that langgraph.json refers to. */
 export function projectFiles(config: ProjectConfig): string[] {
-  return [...workerModules(config).filter(isAbsolute), ...(config.auth ? [config.auth.module] : [])];
+  return [
+    ...workerModules(config).filter(isAbsolute),
+    ...[config.auth, config.app].flatMap((ref) => ref?.module ?? []),
+  ];
 }

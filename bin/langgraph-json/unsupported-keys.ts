@@ -18,9 +18,19 @@ const absentFeatures = ["disable_mcp", "disable_a2a", "disable_ui"];
 const imageKeys = ["node_version", "dockerfile_lines", "dependencies", "image_distro"];
 
 const supportedBySection: ReadonlyMap<string, readonly string[]> = new Map([
-  ["", ["$schema", "graphs", "env", "auth", "http", "store", ...imageKeys]],
+  ["", ["$schema", "graphs", "env", "auth", "http", "store", "checkpointer", ...imageKeys]],
   ["auth", ["path", "disable_studio_auth"]],
-  ["http", ["cors", ...routeGroups.map((group) => `disable_${group}`), ...absentFeatures]],
+  [
+    "http",
+    [
+      "app",
+      "configurable_headers",
+      "cors",
+      "mount_prefix",
+      ...routeGroups.map((group) => `disable_${group}`),
+      ...absentFeatures,
+    ],
+  ],
   [
     "http.cors",
     [
@@ -33,21 +43,29 @@ const supportedBySection: ReadonlyMap<string, readonly string[]> = new Map([
       "max_age",
     ],
   ],
-  ["store", ["index"]],
+  ["http.configurable_headers", ["includes", "excludes", "include", "exclude"]],
+  ["checkpointer", ["ttl"]],
+  ["checkpointer.ttl", ["strategy", "default_ttl", "sweep_interval_minutes", "sweep_limit"]],
+  ["store", ["index", "ttl"]],
+  ["store.ttl", ["default_ttl", "refresh_on_read", "sweep_interval_minutes"]],
   ["store.index", ["embed", "dims", "fields", "region"]],
 ]);
 
 /** Also matches misspelt or misplaced keys, such as `authentication` or a top-level `cors`. */
 const securityKeyPattern = /^(auth(?!ors?$)|http|cors|encrypt|secur|tls|webhooks)/i;
-const harmlessKeys = ["auth.openapi", "auth.cache", "http.mount_prefix", "http.logging_headers"];
+const harmlessKeys = [
+  "auth.openapi",
+  "auth.cache",
+  "http.enable_custom_route_auth",
+  "http.middleware_order",
+  "http.logging_headers",
+];
 
 const adviceByKey: ReadonlyMap<string, string> = new Map([
-  ["http.app", "to keep custom routes and middleware, mount langGraphFetch in your own server"],
-  ["http.mount_prefix", "the API is served under /langgraph"],
+  ["http.enable_custom_route_auth", "custom routes are always authenticated"],
+  ["http.middleware_order", "authentication always comes first"],
   ["encryption", "set AGENTMATIC_ENCRYPTION_KEYS instead"],
   ["webhooks", "set AGENTMATIC_WEBHOOK_SECRET and AGENTMATIC_WEBHOOK_HOSTS instead"],
-  ["checkpointer", "use --store and --thread-ttl instead"],
-  ["store.ttl", "items expire only if they are written with a TTL"],
   ["ui", "bundle generative UI components with your front end"],
 ]);
 

@@ -11,7 +11,9 @@ export interface AccessSettings {
   readonly listen: string;
   /** The address of `--langgraph-listen`. The API follows the rules of whichever address is more exposed. */
   readonly rootListen?: string | undefined;
-  readonly config: Pick<ProjectConfig, "auth" | "cors" | "disabledRoutes"> | undefined;
+  readonly config:
+    | (Pick<ProjectConfig, "auth" | "cors" | "disabledRoutes"> & Partial<Pick<ProjectConfig, "app">>)
+    | undefined;
   /** Tokens or JWTs. */
   readonly access?: Access | undefined;
   readonly requiresClientCertificate?: boolean;
@@ -45,7 +47,8 @@ export function accessPolicy(settings: AccessSettings): AccessPolicy {
   }
   const hostCheck = isLocalOnly && { hosts: "loopback" as const };
   // The runs API does not apply langgraph.json's rules, so leaving it open would be a way around them.
-  const hasProjectRules = config !== undefined && (config.auth !== undefined || config.disabledRoutes.length > 0);
+  const hasProjectRules =
+    config !== undefined && (config.auth !== undefined || config.app !== undefined || config.disabledRoutes.length > 0);
   const isBehindLocalProxy = isLocal && settings.allowUnauthenticated;
   const runsAccess = access ?? (hasProjectRules ? rejectEveryone : isBehindLocalProxy && allowEveryone);
   const defaultCors = origins ? { origins } : isLocal && { cors: loopbackCors };

@@ -69,6 +69,11 @@ export class LangGraphListeners {
   /** Answers the requests that have been waiting. `api` expects paths under `langGraphPath`. */
   serve(api: Fetch): void {
     this.#api.resolve(api);
+    // In a custom route, `new Client()` uses this instead of the network. Its requests are authenticated like any other.
+    Reflect.set(globalThis, Symbol.for("langgraph_api:fetch"), (url: string | URL, init?: RequestInit) => {
+      const request = new Request(url, init);
+      return new URL(url).pathname.startsWith(`${langGraphPath}/`) ? api(request) : this.#forward(request);
+    });
   }
 
   /** Returns the main address. Workers need it before the server listens, so a random port was held until now. */

@@ -29,7 +29,7 @@ export interface ServeFlags extends PortFlags, AuthFlags, TlsFlags, ClusterFlags
 }
 
 export function addServeFlags(command: Command): Command {
-  const workers = "number of local workers (default: 2), or comma-separated host:port of a cluster's workers";
+  const workers = "number of local workers (default: 2), or comma-separated host:port of a cluster's workers or peers";
   const perClient = "maximum open connections from one address, such as a proxy (default: half of all)";
   const takeover = "time before a dead replica's runs are taken over (default: 6000)";
   const balancing = "how to choose the worker for a run (default: least-loaded)";

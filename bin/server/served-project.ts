@@ -1,12 +1,17 @@
 /** What `serve` and `dev` serve: a module that exports graphs, or a project described by langgraph.json. */
+
 import { existsSync } from "node:fs";
 import { resolve } from "node:path";
 import type { LangGraphFetchOptions } from "../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { environment } from "../../adapters/host/config/environment.ts";
 import { collectGraphs } from "../../adapters/host/config/exported-graphs.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
+import type { Fetch } from "../../adapters/host/server/request-listener.ts";
 import { invalid } from "../../src/errors.ts";
+import { copyRequest } from "../../src/http/copy-request.ts";
+import { RequestFields } from "../../src/langgraph-api/request/request-fields.ts";
 import { toEmbeddingIndex } from "../../src/long-term-store/langchain-embeddings.ts";
+import { operations } from "../../src/run/api/operations.ts";
 import { checkOneOf } from "../../src/run/request/field-validators.ts";
 import { hostGraphs, loadExport, loadIndex, type ModuleLoader } from "../langgraph-json/host-graphs.ts";
 import {
@@ -61,16 +66,53 @@ export async function loadApiOptions(
   const memoryScope = environment().AGENTMATIC_MEMORY_SCOPE || undefined;
   checkOneOf("AGENTMATIC_MEMORY_SCOPE", memoryScope, ["tenant", "user"]);
   const load = createProjectLoader(config, importFile);
-  const { auth, cors, index, disabledRoutes } = config;
+  const { auth, cors, index, disabledRoutes, app, configurableHeaders, storeTtl, threadTtl } = config;
   return {
     graphs: await hostGraphs(config, load),
     disable: disabledRoutes,
     keepStoppedText,
     ...(memoryScope && { memoryScope: memoryScope as LangGraphFetchOptions["memoryScope"] }),
+    configurableHeaders,
+    storeTtl,
+    threadTtl,
+    assistants: parseAssistantDefaults(environment().LANGGRAPH_CONFIG || "{}"),
+    ...(app && { app: (await loadExport(app, load)) as LangGraphFetchOptions["app"] }),
     ...(cors && { cors }),
     ...(auth && { auth: (await loadExport(auth, load)) as LangGraphFetchOptions["auth"] }),
     ...(index && { storeIndex: toEmbeddingIndex(await loadIndex(index, load)) }),
   };
+}
+
+/** Returns the handlers by top-level path: `langGraphPath`, and that of `http.mount_prefix`, which works below it too. */
+export function mountLangGraphApi(project: ServedProject | undefined, api: Fetch): Record<typeof langGraphPath, Fetch> {
+  const prefix = project?.config?.mountPrefix;
+  if (!prefix) return { [langGraphPath]: api };
+  const handler: Fetch = (request) => {
+    const url = new URL(request.url);
+    const base = [langGraphPath + prefix, prefix].find((path) => `${url.pathname}/`.startsWith(`${path}/`));
+    if (base) url.pathname = langGraphPath + url.pathname.slice(base.length);
+    return api(copyRequest(request, { url: url.href }));
+  };
+  const [, segment] = prefix.split("/");
+  if (segment !== "console" && !Object.values(operations).some(({ route }) => route?.split("/")[1] === segment))
+    return { [`/${segment}`]: handler, [langGraphPath]: handler };
+  warn(`langgraph.json: http.mount_prefix is ignored, because the server has its own routes under /${segment}`);
+  return { [langGraphPath]: api };
+}
+
+/** Reads `LANGGRAPH_CONFIG`, which holds each graph's default config. */
+function parseAssistantDefaults(text: string): LangGraphFetchOptions["assistants"] {
+  try {
+    const graphs = new RequestFields(JSON.parse(text));
+    const entries = Object.keys(graphs.json).map((name) => {
+      const { context: _context, ...config } = graphs.nested(name).json;
+      return [name, { config, context: graphs.nested(name).object("context") ?? {} }];
+    });
+    return Object.fromEntries(entries);
+  } catch {
+    warn('LANGGRAPH_CONFIG is ignored; it must be JSON such as { "agent": { "configurable": {} } }');
+    return undefined;
+  }
 }
 
 function warn(message: string): void {

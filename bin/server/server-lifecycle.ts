@@ -18,7 +18,7 @@ import { connectCluster, frontsCluster, startLocalCluster } from "./connect-or-s
 import { LangGraphListeners } from "./langgraph-listeners.ts";
 import type { ServeFlags } from "./serve-flags.ts";
 import { serveHealthAndMetrics } from "./serve-health-and-metrics.ts";
-import { langGraphPath, loadApiOptions, openProject, type ServedProject } from "./served-project.ts";
+import { langGraphPath, loadApiOptions, mountLangGraphApi, openProject, type ServedProject } from "./served-project.ts";
 import { listenForStopSignal } from "./stop-signal.ts";
 import type { WorkerCommand } from "./worker-process.ts";
 
@@ -58,7 +58,8 @@ export async function runServer(given: string | undefined, flags: ServeFlags, wo
 
   const langGraph =
     api && langGraphFetch(coordinator, { ...api, basePath: langGraphPath, selfCallKey: listeners.selfCallKey });
-  if (langGraph) listeners.serve(langGraph);
+  const mounts = langGraph && mountLangGraphApi(project, langGraph);
+  if (mounts) listeners.serve(mounts[langGraphPath]);
   const server = await serveRuns({
     ...runsApi,
     ...(tls && { tls }),
@@ -66,7 +67,7 @@ export async function runServer(given: string | undefined, flags: ServeFlags, wo
     coordinator,
     console: flags.console ?? false,
     limits,
-    mounts: langGraph && { [langGraphPath]: langGraph },
+    mounts,
   });
   const operations = flags.metrics ? await serveHealthAndMetrics(flags.metrics, coordinator, telemetry) : undefined;
   const address = formatAddress(server.address);

@@ -1,12 +1,15 @@
 /** The HTTP API of LangGraph's Agent Server, on top of the runs API. All durable state is in the store. */
+
 import { Hono } from "hono";
 import type { Action } from "../auth/grant.ts";
 import { limitBodySize } from "../http/limit-body-size.ts";
 import { checkOneOf } from "../run/request/field-validators.ts";
 import { assistantRoutes } from "./assistants/assistant-routes.ts";
 import { cronRoutes } from "./cron-routes.ts";
+import { addCustomRoutes, type CustomApp } from "./custom-routes.ts";
 import type { ApiCall, ApiEnv, CallerScope } from "./request/api-call-context.ts";
 import { notFound } from "./request/api-errors.ts";
+import { type ConfigurableHeaders, createHeaderSelector } from "./request/configurable-headers.ts";
 import { errorResponse } from "./request/error-responses.ts";
 import { runRoutes } from "./runs/run-routes.ts";
 import { storeRoutes } from "./store-routes.ts";
@@ -17,7 +20,12 @@ import { threadRoutes } from "./threads/thread-routes.ts";
 export type RouteGroup = "assistants" | "threads" | "runs" | "store" | "meta";
 
 export interface LangGraphAppOptions
-  extends Pick<ApiCall, "graphs" | "ports" | "storeIndex" | "keepStoppedText" | "onError"> {
+  extends Pick<
+    ApiCall,
+    "graphs" | "ports" | "storeIndex" | "assistants" | "storeTtl" | "threadTtl" | "keepStoppedText" | "onError"
+  > {
+  readonly customApp: CustomApp | undefined;
+  readonly configurableHeaders: ConfigurableHeaders | undefined;
   readonly disable: readonly RouteGroup[];
   /** Throws unless the request has valid credentials with the needed permissions. */
   authenticate(request: Request, needed: readonly Action[]): Promise<CallerScope>;
@@ -44,8 +52,15 @@ const readOnlyPosts = [
   /^\/store\/(items\/search|namespaces)$/,
 ];
 
-export function createLangGraphApp({ disable, authenticate, ...server }: LangGraphAppOptions): Hono<ApiEnv> {
+export function createLangGraphApp({
+  disable,
+  authenticate,
+  customApp,
+  configurableHeaders,
+  ...server
+}: LangGraphAppOptions): Hono<ApiEnv> {
   for (const group of disable) checkOneOf("disable", group, Object.keys(routeGroups));
+  const selectHeaders = createHeaderSelector(configurableHeaders);
   const respondWithError = (thrown: unknown) => errorResponse(thrown, server.onError);
   const app = new Hono<ApiEnv>();
   app.onError(respondWithError);
@@ -58,11 +73,13 @@ export function createLangGraphApp({ disable, authenticate, ...server }: LangGra
   app.use(async (c, next) => {
     c.set("call", {
       ...server,
+      configurableHeaders: selectHeaders(c.req.raw.headers),
       ...(await authenticate(c.req.raw, requiredActions(c.req.method, c.req.path))),
     });
     await next();
   });
   app.use(limitBodySize(maxBodyBytes));
+  if (customApp !== undefined) addCustomRoutes(app, customApp);
   for (const [group, factories] of Object.entries(routeGroups)) {
     if (!disable.includes(group as RouteGroup)) for (const createRoutes of factories) app.route("/", createRoutes());
   }

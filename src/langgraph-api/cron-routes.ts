@@ -138,7 +138,6 @@ async function toScheduleRequest(
   const thread = thread_id === null ? undefined : await findThread(call, thread_id, filter);
   if (thread_id !== null && !thread) throw notFound("Thread", thread_id);
   const fields = new RequestFields(event.kwargs);
-  fields.forbid("end_time", "Delete or disable the cron when it should end.");
   fields.forbid("command", "Pass an input.");
   const streamModes = readStreamModes(fields) ?? ["values"];
   const run = toSubmitRequest(call, {
@@ -151,6 +150,7 @@ async function toScheduleRequest(
   return omitUndefined({
     scheduleId: toStoredId(call, cron_id),
     cron: fields.requiredString("schedule"),
+    untilMs: fields.timestampMs("end_time"),
     timeZone: fields.string("timezone"),
     run: thread ? { ...run, threadId: thread.threadId } : run,
   });
@@ -182,7 +182,7 @@ function toWireCron(cron: Cron, schedule: ScheduleView | undefined): object {
     ...cron,
     schedule: cron.payload.schedule,
     timezone: cron.payload.timezone ?? null,
-    end_time: null,
+    end_time: cron.payload.end_time ?? null,
     on_run_completed: "keep",
     enabled: schedule !== undefined,
     // `toJSON` gives null for a schedule that never fires again.

@@ -10,7 +10,7 @@ import type { ApiCall, ApiEnv } from "./request/api-call-context.ts";
 import type { Authorizer } from "./request/authorizer.ts";
 import { type AuthFilter, matchesFilter } from "./request/metadata-filters.ts";
 import { readPage } from "./request/paging.ts";
-import { type RequestFields, readFields } from "./request/request-fields.ts";
+import { type RequestFields, readFields, readQuery } from "./request/request-fields.ts";
 
 export function storeRoutes(): Hono<ApiEnv> {
   const app = new Hono<ApiEnv>().basePath("/store");
@@ -21,18 +21,18 @@ export function storeRoutes(): Hono<ApiEnv> {
       key: fields.requiredString("key"),
       value: fields.nested("value").json,
     };
-    const ttlMinutes = fields.number("ttl");
+    const ttlMs = fields.minutesAsMs("ttl") ?? (fields.json.ttl === null ? undefined : c.var.call.storeTtl?.ttlMs);
     const index = fields.value("index") === false ? false : fields.strings("index");
     const store = await authorizeStore(c.var.call, "put", item);
     await store.put(item.namespace, item.key, item.value, {
       index,
-      ttlMs: ttlMinutes && Math.ceil(ttlMinutes * 60_000),
+      ttlMs,
     });
     return c.body(null, 204);
   });
   app.get("/items", async (c) => {
     const address = { namespace: c.req.query("namespace")?.split(".") ?? [], key: c.req.query("key") ?? "" };
-    const store = await authorizeStore(c.var.call, "get", address);
+    const store = await authorizeStore(c.var.call, "get", address, readQuery(c.req.raw).boolean("refresh_ttl"));
     const item = await store.get(address.namespace, address.key);
     return Response.json(item && toWireItem(item));
   });
@@ -51,7 +51,7 @@ export function storeRoutes(): Hono<ApiEnv> {
       query: fields.string("query"),
       ...readPage(fields),
     };
-    const store = await authorizeStore(c.var.call, "search", request);
+    const store = await authorizeStore(c.var.call, "search", request, fields.boolean("refresh_ttl"));
     const { namespace, filter, limit, offset } = request;
     // LangGraph's stores ignore the query if they have no index.
     const query = store.hasIndex ? request.query : undefined;
@@ -78,9 +78,10 @@ type ItemContent = Pick<StoreItem, "namespace" | "key" | "value">;
 type NamespaceAccess = "own" | "filtered" | "denied";
 
 async function authorizeStore(
-  { auth, data, context, zone, storeIndex, checkRegion }: ApiCall,
+  { auth, data, context, zone, storeIndex, storeTtl, checkRegion }: ApiCall,
   action: string,
   request: Pick<ItemContent, "namespace"> | ItemContent,
+  refreshTtl: boolean | undefined = storeTtl?.refreshOnRead,
 ): Promise<LongTermStore> {
   const requested = JSON.stringify(request.namespace);
   const filter = await auth.authorize(`store:${action}`, request);
@@ -99,7 +100,7 @@ async function authorizeStore(
       "The item's value does not match the authorization handler's filter.",
     );
   const items = withMiddleware(data, { request: (call) => ({ ...call.request, context, accepts }) });
-  return new LongTermStore(items, { zone: zone || undefined, user, index: storeIndex, checkRegion });
+  return new LongTermStore(items, { zone: zone || undefined, user, index: storeIndex, refreshTtl, checkRegion });
 }
 
 /** A catch-all filter is written for threads. It must not let a user add items to the namespace of another. */

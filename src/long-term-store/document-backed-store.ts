@@ -20,6 +20,7 @@ import { checkTenant, type Owned } from "../run/owner.ts";
 import { checkContext, checkCount } from "../run/request/field-validators.ts";
 import { checkJsonObject } from "../run/request/metadata.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
+import type { DocumentKey } from "../run/store/collections.ts";
 import { deleteIndexEntries, writeIndexedDocument } from "../run/store/document-index.ts";
 import { eachDocument, retryOnConflict } from "../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
@@ -39,11 +40,13 @@ import {
 import { bestSimilarity, checkVector, encodeVector, readVectors } from "./item-vectors.ts";
 
 /** Leaves room in the document for the namespace, the key and the residency rule. */
-const maxValueBytes = 1_000_000;
+const maxValueBytes = 5_000_000;
 const maxLimit = 1_000;
 const maxOffset = 100_000;
 const maxScannedItems = 250_000;
 const maxTtlMs = 100 * 365 * 24 * 60 * 60 * 1000;
+/** A refresh rewrites the item, so reads skip it until this share of the TTL has passed. */
+const minRefreshShare = 0.01;
 const rankedKeysPerPage = 1_000;
 
 /** Who uses the store. */
@@ -83,7 +86,9 @@ export class DocumentBackedStore implements ItemsApi {
 
   async getItem(request: ItemRequest): Promise<StoreItem | null> {
     for (const partition of readablePartitions(await this.#partition(request))) {
-      const record = this.#open(partition, await loadDocument(partition, request));
+      const document = await loadDocument(partition, request);
+      const record = this.#open(partition, document);
+      if (record && request.refreshTtl) await this.#refreshTtl(partition, document!, record.item);
       if (record) return record.item;
     }
     return null;
@@ -165,7 +170,32 @@ export class DocumentBackedStore implements ItemsApi {
     });
   }
 
+  async #refreshTtl(
+    { saver }: Partition,
+    document: StoredDocument,
+    { expiresAtMs, updatedAtMs }: StoreItem,
+  ): Promise<void> {
+    if (expiresAtMs === undefined) return;
+    const { clock, ids } = this.#access.ports;
+    const { ttlMs = expiresAtMs - updatedAtMs, ...record } = decodeItemRecord(document);
+    const nowMs = clock.wallMs();
+    if (nowMs + ttlMs - expiresAtMs < ttlMs * minRefreshShare) return;
+    const value = encodeItemRecord({ ...record, ttlMs, item: { ...record.item, expiresAtMs: nowMs + ttlMs } });
+    const write = { key: document.key as DocumentKey, version: ids.next(), expected: document.version, value };
+    await writeIndexedDocument(saver, write, { fields: {}, previous: {}, nowMs }).catch((thrown: unknown) => {
+      // The other write has set a new expiry time, or deleted the item.
+      if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
+    });
+  }
+
   async searchItems(request: SearchItemsRequest): Promise<StoreItem[]> {
+    const items = await this.#search(request);
+    for (const { namespace, key, expiresAtMs } of request.refreshTtl ? items : [])
+      if (expiresAtMs !== undefined) await this.getItem({ ...request, namespace, key });
+    return items;
+  }
+
+  async #search(request: SearchItemsRequest): Promise<StoreItem[]> {
     const { prefix = [], filter = {}, embedding, limit = 10, offset = 0 } = request;
     checkLabels("prefix", prefix);
     if (embedding !== undefined) checkVector("embedding", embedding);

@@ -25,6 +25,8 @@ const addressHashDigits = 40;
 /** The owner's fields name the last writer. `ownersOfItem` says whose data it is. */
 export interface ItemRecord extends Owned {
   readonly item: StoreItem;
+  /** Set once a read has restarted the TTL, which then no longer follows from the item's times. */
+  readonly ttlMs?: number;
   /** The other writers since the item was created, oldest first. */
   readonly earlierWriters?: readonly Owner[];
   /** Set once there were too many writers to list. */

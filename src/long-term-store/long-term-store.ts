@@ -20,8 +20,16 @@ export interface EmbeddingIndex {
   readonly region?: string | undefined;
 }
 
+/** When items expire. */
+export interface StoreTtl {
+  /** Expires each item this many milliseconds after its last write, unless that write has a TTL. Default: never. */
+  readonly ttlMs?: number | undefined;
+  /** Restarts an item's TTL whenever `get` or `search` returns it. Default: false. */
+  readonly refreshOnRead?: boolean | undefined;
+}
+
 /** Options for `LongTermStore`. */
-export interface LongTermStoreOptions extends Pick<ItemScope, "tenant" | "user" | "zone"> {
+export interface LongTermStoreOptions extends Pick<ItemScope, "tenant" | "user" | "zone" | "refreshTtl"> {
   readonly index?: EmbeddingIndex | undefined;
   /** Throws if data may not be sent to the embedding model's region. */
   readonly checkRegion?: (region: string | undefined) => void;
@@ -58,7 +66,12 @@ export class LongTermStore {
   constructor(items: ItemsApi, options: LongTermStoreOptions = {}) {
     this.#items = items;
     this.#options = options;
-    this.#scope = { tenant: options.tenant, user: options.user, zone: options.zone };
+    this.#scope = {
+      tenant: options.tenant,
+      user: options.user,
+      zone: options.zone,
+      ...(options.refreshTtl && { refreshTtl: true }),
+    };
   }
 
   /** Whether `search` accepts a `query`. */
@@ -71,12 +84,17 @@ export class LongTermStore {
     return new LongTermStore(this.#items, { ...this.#options, index });
   }
 
+  /** @internal Returns a view whose reads restart the TTL of the items that they return. */
+  withTtlRefresh(): LongTermStore {
+    return new LongTermStore(this.#items, { ...this.#options, refreshTtl: true });
+  }
+
   /** Resolves with null if the item does not exist or has expired. */
   get(namespace: readonly string[], key: string): Promise<StoreItem | null> {
     return this.#items.getItem({ ...this.#scope, namespace, key });
   }
 
-  /** Creates or replaces an item. Throws `InvalidArgument` unless the value is a JSON object of at most 1 MB. */
+  /** Creates or replaces an item. Throws `InvalidArgument` unless the value is a JSON object of at most 5 MB. */
   async put(namespace: readonly string[], key: string, value: object, options: StorePutOptions = {}): Promise<void> {
     checkNames("", options, { ttlMs: true, index: true }, { ttl: "ttlMs" });
     const { index } = this.#options;

@@ -8,7 +8,7 @@ import type { ScheduleView } from "../run/api/runs-api.ts";
 import { type CollectionName, documentName } from "../run/store/collections.ts";
 import { readDocument, type StoredDocument } from "../run/store/document-store-interface.ts";
 import { neverMs, upgradeSchedule } from "../run/store/schedule-documents.ts";
-import { decodeThreadRecord, temporaryKey, temporaryThreadIdleMs } from "../run/store/thread-record.ts";
+import { decodeThreadRecord, pendingTtlOf } from "../run/store/thread-record.ts";
 import { decodeTimer } from "../run/store/timer-documents.ts";
 import { type Webhook, webhookIndexFields } from "../run/store/webhook-documents.ts";
 import { decodeInbox, filterInbox } from "../waits/signal-inbox.ts";
@@ -80,7 +80,8 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     export: { type: "thread-metadata", read: decodeThreadRecord },
     describe: (document) => {
       const record = decodeThreadRecord(document);
-      const dueMs = record.metadata[temporaryKey] === true ? record.updatedAtMs + temporaryThreadIdleMs : undefined;
+      const ttl = pendingTtlOf(record.metadata);
+      const dueMs = ttl && record.updatedAtMs + ttl.ttlMs;
       return { owners: [record], usedAtMs: record.updatedAtMs, dueMs };
     },
   },

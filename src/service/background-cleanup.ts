@@ -1,4 +1,4 @@
-/** Deletes what no request will: expired memories, the threads of stateless runs, and the rest of crashed deletions. */
+/** Deletes what no request will: expired memories and threads, the threads of stateless runs, and the rest of crashed deletions. */
 import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
 import { deleteExpiredItems } from "../long-term-store/delete-expired-items.ts";
 import { finishThreadDeletions } from "../records/delete-thread.ts";
@@ -6,9 +6,11 @@ import { DueDocuments } from "../records/due-documents.ts";
 import type { DataApi } from "../run/api/thread-search-and-store-api.ts";
 import { documentName } from "../run/store/collections.ts";
 import { Poller } from "../util/poller.ts";
-import { deleteIfFinished, deleteTemporaryThreads } from "./operations/delete-temporary-threads.ts";
+import { deleteTemporaryThreads, expireIfUnused } from "./operations/delete-temporary-threads.ts";
 
 const intervalMs = 60 * 60 * 1000;
+/** A thread's TTL is given in minutes. */
+const threadIntervalMs = 60 * 1000;
 /** Searching for unindexed temporary threads reads every thread record on some stores, so it happens once a day. */
 const sweepsPerSearch = 24;
 
@@ -28,15 +30,15 @@ export class BackgroundCleanup {
         documents,
         collection: "thread",
         ports,
-        intervalMs,
-        subject: "temporary threads",
-        handle: ({ key }) => deleteIfFinished(coordinator, data(), documentName(key)),
+        intervalMs: threadIntervalMs,
+        subject: "expired threads",
+        handle: ({ key }) => expireIfUnused(coordinator, data(), documentName(key)),
       }),
     ];
   }
 
   start(): void {
-    for (const job of this.#jobs) job.start(intervalMs);
+    for (const job of this.#jobs) job.start(job instanceof DueDocuments ? threadIntervalMs : intervalMs);
   }
 
   async close(): Promise<void> {

@@ -20,12 +20,20 @@ import { whenBusyNames } from "../run/runner-interface.ts";
 import { storeOf } from "../run/store/document-index.ts";
 import { eachDocument, retryOnConflict } from "../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, documentConflict, type StoredDocument } from "../run/store/document-store-interface.ts";
-import { neverMs, schedulePrefix, upgradeSchedule } from "../run/store/schedule-documents.ts";
+import {
+  neverMs,
+  packResume,
+  schedulePrefix,
+  unpackResume,
+  upgradeSchedule,
+  withoutResume,
+} from "../run/store/schedule-documents.ts";
 import { DocumentCollection, type DocumentEntry } from "./document-collection.ts";
+import { validateEncodedRun } from "./operations/validate-encoded-run.ts";
 
 export interface SchedulesOptions {
   readonly documents: DocumentStore;
-  readonly runs: Pick<RunsApi, "submit">;
+  readonly runs: Pick<RunsApi, "submit"> & Partial<Pick<RunsApi, "cancel">>;
   readonly ports: Ports;
   /** The zones that schedule IDs may have. Without it, a tenant's listing reads all schedules. */
   readonly zones?: () => Promise<readonly string[]>;
@@ -98,18 +106,22 @@ export class Schedules {
     if (run.threadId !== undefined && zoneOf(run.threadId) !== zoneOf(scheduleId)) {
       throw invalid("scheduleId", "must have the same zone prefix as run.threadId");
     }
-    const view: ScheduleView = { ...request, run: normalizeScheduledRun(run), nextMs };
+    const view: ScheduleView = { ...request, run: normalizeScheduledRun(packResume(run)), nextMs };
     checkContext(view.run.context ?? {});
     await this.#options.beforePut?.(view);
     const stored = await retryOnConflict(async () => {
       const previous = await this.#collection.getVersion(scheduleId);
-      const entry = await this.#collection.put(scheduleId, withProgress(view, previous?.value), previous ?? null);
+      const entry = await this.#collection.put(
+        scheduleId,
+        withEnd(withProgress(view, previous?.value)),
+        previous ?? null,
+      );
       if (!entry) throw documentConflict(schedulePrefix + scheduleId);
       return entry.value;
     });
     this.#recordsRejections = true;
     this.#due.onWritten(stored.nextMs);
-    return stored;
+    return withoutResume(stored);
   }
 
   /** Deletes a schedule without affecting the runs it has started. Throws `NotFound`. */
@@ -130,7 +142,7 @@ export class Schedules {
   async list(hints: ScheduleHints = {}): Promise<readonly ScheduleView[]> {
     const views: ScheduleView[] = [];
     for await (const stored of this.#collection.decodeEach(this.#find(hints))) {
-      const view = upgradeSchedule(stored);
+      const view = withoutResume(upgradeSchedule(stored));
       const { input: _input, settings: _settings, ...run } = view.run;
       views.push(hints.omitInput ? { ...view, run } : view);
     }
@@ -160,7 +172,12 @@ export class Schedules {
     try {
       // Nobody is there to send a tick again, so it queues behind a durable wait too.
       const queues = run.threadId !== undefined && (run.whenBusy ?? "enqueue") === "enqueue";
-      await runs.submit({ ...run, ...(queues && { whenBusy: "hold" }), runId, threadId: run.threadId ?? runId });
+      await runs.submit({
+        ...unpackResume(run),
+        ...(queues && { whenBusy: "hold" }),
+        runId,
+        threadId: run.threadId ?? runId,
+      });
     } catch (thrown) {
       // The next poll retries the submission.
       if (isInfrastructureError(thrown) || !this.#recordsRejections) return;
@@ -178,13 +195,19 @@ export class Schedules {
       if (staysDue) return;
     }
     if (cron === undefined && problem === undefined) {
-      await this.#collection.remove(entry);
+      if (await this.#collection.remove(entry)) return;
+      // A cancellation that came during the submission found no run to cancel.
+      const current = await this.#collection.getVersion(scheduleId);
+      if (current?.value?.isCancelled) {
+        await runs.cancel?.(runId);
+        await this.#collection.remove(current);
+      }
       return;
     }
     // Ticks that were missed while no coordinator was running result in a single run.
     const nextMs = cron === undefined ? neverMs : nextTickMs({ cron, timeZone }, ports.clock.wallMs());
     const outcome = problem === undefined ? { lastRunId: runId } : { problem };
-    await this.#collection.put(scheduleId, { ...view, ...outcome, nextMs }, entry);
+    await this.#collection.put(scheduleId, withEnd({ ...view, ...outcome, nextMs }), entry);
     this.#due.onWritten(nextMs);
   }
 }
@@ -192,7 +215,12 @@ export class Schedules {
 /** An invalid option would fail every tick, and break the listing of all schedules over RPC. */
 function checkScheduledRun(run: ScheduleRequest["run"]): void {
   if (typeof run?.graph !== "string" || run.graph === "") throw invalid("run.graph", "must be the name of a graph");
-  if (run.encoded) throw invalid("run.encoded", "cannot be scheduled; pass `input` and `settings` as JSON");
+  if (run.encoded) {
+    const { kind, input, settings } = run.encoded;
+    if (kind !== "resume" || !(input instanceof Uint8Array) || settings)
+      throw invalid("run.encoded", "cannot be scheduled; pass `input` and `settings` as JSON");
+    validateEncodedRun(run.encoded);
+  }
   checkRunOptions(run);
   checkOneOf("whenBusy", run.whenBusy, whenBusyNames);
   if (run.version !== undefined) checkId("version", run.version);
@@ -207,6 +235,11 @@ function withProgress(schedule: ScheduleView, stored: ScheduleView | undefined):
   if (cron === undefined || stored?.cron !== cron || (stored.timeZone ?? "UTC") !== timeZone) return schedule;
   const { lastRunId } = stored;
   return { ...schedule, nextMs: Math.min(nextMs, stored.nextMs), ...(lastRunId !== undefined && { lastRunId }) };
+}
+
+function withEnd(schedule: ScheduleView): ScheduleView {
+  const { nextMs, untilMs = neverMs, isCancelled } = schedule;
+  return isCancelled || nextMs > untilMs ? { ...schedule, nextMs: neverMs } : schedule;
 }
 
 function nextTickMs(

@@ -10,10 +10,12 @@ import { checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
 import { type HttpGuardOptions, withHttpGuard } from "../../../src/http/http-guard.ts";
 import { withBasePath } from "../../../src/http/strip-base-path.ts";
 import { bodylessPosts, createLangGraphApp, type RouteGroup } from "../../../src/langgraph-api/app.ts";
+import type { CustomApp } from "../../../src/langgraph-api/custom-routes.ts";
 import { indexGraphs, type ServedGraph } from "../../../src/langgraph-api/graphs/served-graph-inspector.ts";
 import { RecordIndex } from "../../../src/langgraph-api/record-index.ts";
 import { RecordStore } from "../../../src/langgraph-api/record-store.ts";
-import type { CallerScope } from "../../../src/langgraph-api/request/api-call-context.ts";
+import type { AssistantDefaults, CallerScope } from "../../../src/langgraph-api/request/api-call-context.ts";
+import { unsupported } from "../../../src/langgraph-api/request/api-errors.ts";
 import {
   type AuthHandlers,
   allowAll,
@@ -21,10 +23,13 @@ import {
   type LangGraphAuth,
   readAuthHandlers,
 } from "../../../src/langgraph-api/request/authorizer.ts";
+import type { ConfigurableHeaders } from "../../../src/langgraph-api/request/configurable-headers.ts";
 import { type LangGraphCors, toCorsRules } from "../../../src/langgraph-api/request/cors.ts";
 import { errorResponse } from "../../../src/langgraph-api/request/error-responses.ts";
 import { threadChangeFeedOf } from "../../../src/langgraph-api/streams/thread-change-feed.ts";
-import type { EmbeddingIndex } from "../../../src/long-term-store/long-term-store.ts";
+import { ttlStrategies } from "../../../src/langgraph-api/threads/thread-ttl.ts";
+import type { EmbeddingIndex, StoreTtl } from "../../../src/long-term-store/long-term-store.ts";
+import { ThreadHistory } from "../../../src/records/thread-history.ts";
 import { checkOutboundCall } from "../../../src/residency/check-outbound-call.ts";
 import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { expandRule, intersectAllRules } from "../../../src/residency/rule.ts";
@@ -33,8 +38,9 @@ import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
 import type { ContextOf } from "../../../src/run/api/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
 import type { Owner } from "../../../src/run/owner.ts";
-import { checkOneOf } from "../../../src/run/request/field-validators.ts";
+import { checkCount, checkOneOf } from "../../../src/run/request/field-validators.ts";
 import { normalizeRunContext, pickContextFields } from "../../../src/run/request/normalize-run-context.ts";
+import { maxTtlMs, type ThreadTtl } from "../../../src/run/store/thread-record.ts";
 import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
 import { readProperty } from "../../../src/util/read-property.ts";
 import { identifyPrincipal, RegionBoundary } from "../../host/auth/caller-authorization.ts";
@@ -66,6 +72,16 @@ export interface LangGraphFetchOptions extends HttpGuardOptions {
   readonly disable?: readonly RouteGroup[] | undefined;
   /** Enables semantic search in the store routes. */
   readonly storeIndex?: EmbeddingIndex | undefined;
+  /** The defaults of the store routes. Give hosted graphs the same in `fromLangGraph`. Default: no expiry. */
+  readonly storeTtl?: StoreTtl | undefined;
+  /** The TTL of threads that are created or used without one. Default: none. */
+  readonly threadTtl?: Pick<ThreadTtl, "strategy" | "ttlMs"> | undefined;
+  /** The request headers to copy to a run's `configurable`. Default: none. */
+  readonly configurableHeaders?: ConfigurableHeaders | undefined;
+  /** The `config` and `context` of the default assistants, by graph name. Default: empty. */
+  readonly assistants?: AssistantDefaults | undefined;
+  /** A Hono app whose middleware and routes run after authentication, and before the built-in routes. */
+  readonly app?: CustomApp | undefined;
   readonly contextOf?: ContextOf | undefined;
   /** The workers' `AGENTMATIC_SELF_KEY`, with which graphs call this API as their run's user. Default: they cannot. */
   readonly selfCallKey?: string | undefined;
@@ -83,6 +99,11 @@ const optionNames: OptionNames<LangGraphFetchOptions> = {
   memoryScope: true,
   keepStoppedText: true,
   storeIndex: true,
+  storeTtl: true,
+  threadTtl: true,
+  configurableHeaders: true,
+  assistants: true,
+  app: true,
   contextOf: true,
   selfCallKey: true,
 };
@@ -103,7 +124,12 @@ export function langGraphFetch(
   checkNames("", options, optionNames);
   checkOneOf("memoryScope", options.memoryScope, ["tenant", "user"]);
   if (options.selfCallKey !== undefined) checkSelfCallKey("selfCallKey", options.selfCallKey);
-  const { basePath, origins, hosts, cors, disable = [], storeIndex } = options;
+  const { basePath, origins, hosts, cors, disable = [], storeIndex, storeTtl, threadTtl } = options;
+  if (storeTtl?.ttlMs !== undefined) checkCount("storeTtl.ttlMs", storeTtl.ttlMs, 1, maxTtlMs);
+  if (threadTtl) {
+    checkCount("threadTtl.ttlMs", threadTtl.ttlMs, 1, maxTtlMs);
+    checkOneOf("threadTtl.strategy", threadTtl.strategy ?? "", ttlStrategies);
+  }
   const { keepStoppedText = true } = options;
   if (typeof keepStoppedText !== "boolean") throw invalid("keepStoppedText", "must be true or false");
   const { ports } = coordinator;
@@ -113,6 +139,11 @@ export function langGraphFetch(
     ports,
     disable,
     storeIndex,
+    storeTtl,
+    threadTtl,
+    assistants: options.assistants ?? {},
+    configurableHeaders: options.configurableHeaders,
+    customApp: options.app,
     keepStoppedText,
     authenticate: createAuthenticator(coordinator, options),
     onError,
@@ -190,6 +221,7 @@ function createAuthenticator(
       zone,
       reauthorize,
       findCheckpointBeforeUpdate: createCheckpointFinder(saver, tenant),
+      historyOf: (threadId) => openHistory(coordinator, tenant, threadId),
       checkRegion(modelRegion) {
         for (const regions of zone ? [...rules, [zone]] : rules)
           checkOutboundCall(enforcer?.read({ regions }) ?? { regions }, "The embedding model", modelRegion, noMetrics);
@@ -219,10 +251,28 @@ function createCheckpointFinder(
   return async ({ threadId, runId, seq }) => {
     if (!saver?.head || !saver.commits) return undefined;
     const history = { head: saver.head.bind(saver), commits: saver.commits.bind(saver) };
-    const toStoredId = tenant === undefined ? (id: string) => id : new TenantNamespace(tenant).toStoredId;
+    const toStoredId = withTenantPrefix(tenant);
     const location = { threadId: toStoredId(threadId), runId: toStoredId(runId), seq };
     return await findCheckpointBeforeUpdate(history, location).catch(rethrowAsServiceError);
   };
+}
+
+function openHistory(
+  { saver, ports }: ServedRuns,
+  tenant: string | undefined,
+  threadId: string,
+): ReturnType<CallerScope["historyOf"]> {
+  if (!saver || !("prune" in saver)) throw unsupported("Deleting history without a saver", "Pass a Coordinator.");
+  const toStoredId = withTenantPrefix(tenant);
+  const history = new ThreadHistory(saver as Saver, toStoredId(threadId), ports);
+  return {
+    prune: () => history.prune().catch(rethrowAsServiceError),
+    deleteRun: (runId, restore) => history.deleteRun(toStoredId(runId), restore).catch(rethrowAsServiceError),
+  };
+}
+
+function withTenantPrefix(tenant: string | undefined): (id: string) => string {
+  return tenant === undefined ? (id) => id : new TenantNamespace(tenant).toStoredId;
 }
 
 function unguardedStoreActions({ callbacks = {} }: AuthHandlers): string[] {

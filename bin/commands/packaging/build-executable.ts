@@ -79,7 +79,7 @@ function projectEntry(config: ProjectConfig, { worker }: WorkerModules): string 
     ...workerModules(config).map((module) => loader(module)),
   ];
   return `import { hostGraphs, runWorker } from ${quotePath(worker)};
-const config = ${JSON.stringify({ graphs: config.graphs, index: config.index })};
+const config = ${JSON.stringify({ graphs: config.graphs, index: config.index, storeTtl: config.storeTtl })};
 const loaders = { ${loaders.join(", ")} };
 await runWorker(() => hostGraphs(config, (module) => loaders[module]()));
 `;

@@ -59,20 +59,22 @@ export function defaultAssistant(graphId: string): Assistant {
   };
 }
 
+function defaultAssistants({ graphs, assistants }: ApiCall): Assistant[] {
+  return [...graphs.keys()].map((name) => ({ ...defaultAssistant(name), ...assistants[name] }));
+}
+
 export async function findAssistant(call: ApiCall, idOrName: string): Promise<AssistantRecord | undefined> {
   const id = resolveAssistantId(call, idOrName);
   const stored = await call.records.get<AssistantRecord>("assistants", id);
   if (stored) return stored;
-  const current = [...call.graphs.keys()].map(defaultAssistant).find(({ assistant_id }) => assistant_id === id);
+  const current = defaultAssistants(call).find(({ assistant_id }) => assistant_id === id);
   return current && { current, versions: [current] };
 }
 
 /** Yields the assistants whose metadata matches, including the default ones that have not been edited. */
-export async function* listAssistants(
-  { graphs, records }: ApiCall,
-  filter: AuthFilter,
-): AsyncGenerator<Assistant, void> {
-  for (const assistant of [...graphs.keys()].map(defaultAssistant)) {
+export async function* listAssistants(call: ApiCall, filter: AuthFilter): AsyncGenerator<Assistant, void> {
+  const { records } = call;
+  for (const assistant of defaultAssistants(call)) {
     if (!matchesFilter(assistant.metadata, filter)) continue;
     if (!(await records.get("assistants", assistant.assistant_id).catch(ignoreWithheld))) yield assistant;
   }

@@ -5,11 +5,13 @@ import { retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
 import { type GraphInspector, inspectPlan } from "../graphs/served-graph-inspector.ts";
 import { toTimestamp } from "../iso-timestamp.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
-import { ignoreNotFound, notFound, unsupported } from "../request/api-errors.ts";
+import { ignoreDenied, ignoreNotFound, notFound } from "../request/api-errors.ts";
 import { withAuthUser } from "../request/authorizer.ts";
-import { hasEntries, matchesFilter } from "../request/metadata-filters.ts";
+import { equalityConditions, hasEntries, matchesFilter } from "../request/metadata-filters.ts";
 import { countMatches, readPage, sortedPageResponse } from "../request/paging.ts";
 import { RequestFields, readFields, readQuery } from "../request/request-fields.ts";
+import { mayAddress, toPublicId } from "../request/zone-prefixed-ids.ts";
+import { authorizeThread, deleteThread } from "../threads/thread-access.ts";
 import {
   type Assistant,
   type AssistantRecord,
@@ -41,9 +43,8 @@ export function assistantRoutes(): Hono<ApiEnv> {
   app.get("/:id", async (c) => Response.json((await authorizeAssistant(c.var.call, c.req.param("id"))).current));
   app.patch("/:id", updateRoute(addVersion));
   app.delete("/:id", async (c) => {
-    if (readQuery(c.req.raw).value("delete_threads"))
-      throw unsupported("delete_threads", "Search the threads by assistant_id and delete them.");
     const { current } = await authorizeAssistant(c.var.call, c.req.param("id"), "delete");
+    if (readQuery(c.req.raw).value("delete_threads")) await deleteThreadsOf(c.var.call, current);
     await c.var.call.records.delete("assistants", current.assistant_id);
     return c.body(null, 204);
   });
@@ -72,6 +73,22 @@ export function assistantRoutes(): Hono<ApiEnv> {
     return Response.json(Object.fromEntries(found));
   });
   return app;
+}
+
+/** Skips the threads that the user may not delete. */
+async function deleteThreadsOf(call: ApiCall, { assistant_id }: Assistant): Promise<void> {
+  const filter = await call.auth.authorize("threads:search", { metadata: { assistant_id } });
+  const metadata = { ...equalityConditions(filter), assistant_id };
+  let after: string | undefined;
+  do {
+    const page = await call.data.searchThreads({ metadata, after });
+    for (const thread of page.threads) {
+      const id = toPublicId(call, thread.threadId);
+      if (!mayAddress(call, id) || !matchesFilter(thread.metadata, filter)) continue;
+      if (await authorizeThread(call, id, "delete").catch(ignoreDenied)) await deleteThread(call, thread);
+    }
+    after = page.next;
+  } while (after !== undefined);
 }
 
 function readSettings(fields: RequestFields): Partial<Assistant> {

@@ -13,6 +13,9 @@ export function toPublicError(thrown: unknown, onError: ApiCall["onError"]): Age
 
 export function errorResponse(thrown: unknown, onError: ApiCall["onError"]): Response {
   if (thrown instanceof AuthRejection) return Response.json({ detail: thrown.message }, thrown.init);
+  // A custom route may throw Hono's `HTTPException`.
+  if (thrown instanceof Error && "getResponse" in thrown && typeof thrown.getResponse === "function")
+    return thrown.getResponse();
   const error = toPublicError(thrown, onError);
   const { status, headers } = toErrorResponse(error);
   // These errors get status 422, because the SDK would retry their usual statuses, 501 and 412.

@@ -86,7 +86,7 @@ export async function countMatches(matches: AsyncIterable<unknown>): Promise<num
 }
 
 function serializeSelected(item: object, fields: RequestFields): string {
-  const selected = fields.strings("select");
+  const selected = fields.strings("select")?.concat("extracted");
   return JSON.stringify(
     selected ? Object.fromEntries(Object.entries(item).filter(([key]) => selected.includes(key))) : item,
   );

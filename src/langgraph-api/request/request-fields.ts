@@ -1,8 +1,10 @@
 /** Typed access to a request's JSON. Null means absent, and unknown fields are ignored, because newer SDKs add some. */
+
 import { invalid } from "../../errors.ts";
 import { readJson } from "../../http/request-body.ts";
 import { checkCount, checkOneOf, isObject } from "../../run/request/field-validators.ts";
 import type { Json, JsonObject } from "../../run/request/json-types.ts";
+import { maxTtlMs } from "../../run/store/thread-record.ts";
 import { unsupported } from "./api-errors.ts";
 
 const maxIds = 1_000;
@@ -59,6 +61,21 @@ export class RequestFields {
     return this.#typed(name, "a number of at least 0", (value) => typeof value === "number" && value >= 0);
   }
 
+  minutesAsMs(name: string): number | undefined {
+    const isValid = (value: unknown) => typeof value === "number" && value > 0 && value * 60_000 <= maxTtlMs;
+    const minutes = this.#typed<number>(name, "a positive number of minutes, up to 100 years", isValid);
+    return minutes && Math.ceil(minutes * 60_000);
+  }
+
+  /** A time without an offset is in UTC, whatever the replica's time zone. */
+  timestampMs(name: string): number | undefined {
+    const text = this.string(name);
+    if (text === undefined) return undefined;
+    const atMs = Date.parse(/[T ][\d:.]+$/.test(text) ? `${text}Z` : text);
+    if (/^\d{4}-/.test(text) && atMs >= 0) return atMs;
+    throw invalid(this.#prefix + name, 'must be a time such as "2030-01-31T12:00:00Z"');
+  }
+
   integer(name: string, min = 0, max: number = Number.MAX_SAFE_INTEGER): number | undefined {
     const value = this.number(name);
     if (value !== undefined) checkCount(this.#prefix + name, value, min, max);
@@ -101,8 +118,9 @@ export async function readFields(request: Request): Promise<RequestFields> {
 export function readQuery(request: Request): RequestFields {
   const { searchParams } = new URL(request.url);
   const entries = [...searchParams.keys()].map((name) => {
-    const values = searchParams.getAll(name);
-    return [name, values.length > 1 ? values : parseParameter(values[0]!)];
+    // The Python SDK sends unset options as empty values.
+    const values = searchParams.getAll(name).filter((value) => value !== "");
+    return [name, values.length > 1 ? values : parseParameter(values[0] ?? "null")];
   });
   return new RequestFields(Object.fromEntries(entries));
 }

@@ -1,6 +1,8 @@
 /** Converts between the IDs that clients see and stored IDs, which start with the residency zone. */
+
 import { invalid } from "../../errors.ts";
 import { checkId, zoned, zoneOf } from "../../run/ids.ts";
+import { removeDueTime } from "../runs/delayed-run-ids.ts";
 import type { ApiCall } from "./api-call-context.ts";
 
 /** LangGraph clients choose plain UUIDs, so the server adds and removes the zone prefix. */
@@ -16,5 +18,5 @@ export function mayAddress({ auth }: ApiCall, publicId: string): boolean {
 }
 
 export function toPublicId({ zone }: ApiCall, id: string): string {
-  return zoneOf(id) === zone ? id.slice(zoned(zone, "").length) : id;
+  return zoneOf(id) === zone ? removeDueTime(id.slice(zoned(zone, "").length)) : id;
 }

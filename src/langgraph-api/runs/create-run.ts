@@ -1,7 +1,7 @@
 /** Authorizes a run, prepares its thread and submits it. */
 
 import { checkEndUserAnswers, toResumeValues } from "../../engine/interrupts/resume-values.ts";
-import { AgentmaticError } from "../../errors.ts";
+import { AgentmaticError, invalid } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { sleep } from "../../ports.ts";
 import type { SubmitRequest, ThreadState } from "../../run/api/runs-api.ts";
@@ -13,12 +13,15 @@ import type { JsonObject } from "../../run/request/json-types.ts";
 import { temporaryKey } from "../../run/store/thread-record.ts";
 import { findRunnableAssistant } from "../assistants/assistant-records.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
-import { ignoreNotFound, notFound, unsupported } from "../request/api-errors.ts";
+import { ignoreNotFound, notFound } from "../request/api-errors.ts";
 import { type AuthFilter, hasEntries } from "../request/metadata-filters.ts";
 import { RequestFields } from "../request/request-fields.ts";
 import { allEventKinds, readStreamModes, toEventKinds } from "../streams/stream-modes.ts";
 import { findThread, tryCreateThread } from "../threads/thread-access.ts";
-import { type FoundRun, listRunRecords, toDelayedRun, waitUntilAdmitted } from "./find-runs.ts";
+import { restartTtl } from "../threads/thread-ttl.ts";
+import { cancelRun, rollBackRuns } from "./cancel-runs.ts";
+import { newDelayedRunId } from "./delayed-run-ids.ts";
+import { type FoundRun, listDelayedRuns, listRunRecords, toDelayedRun, waitUntilAdmitted } from "./find-runs.ts";
 import { clientRunId, followWaits } from "./follow-run.ts";
 import { detailsKey, detailsOf } from "./run-views.ts";
 import { isEndUser, toSubmitRequest } from "./to-submit-request.ts";
@@ -32,6 +35,7 @@ const temporaryThreadLingerMs = 60_000;
 const maxOrdinalLookback = 100;
 /** Keeps a run's metadata within its size limit. */
 const maxAnsweredIds = 50;
+const maxDelaySeconds = 100 * 365 * 24 * 60 * 60;
 
 /** Without a `threadId`, the run is stateless. */
 export async function createRun(
@@ -42,8 +46,11 @@ export async function createRun(
 ): Promise<FoundRun> {
   const assistant = await findRunnableAssistant(call, body.requiredString("assistant_id"));
   const id = threadId ?? crypto.randomUUID();
-  const runId = crypto.randomUUID();
   const delaySeconds = body.number("after_seconds") ?? 0;
+  if (delaySeconds > maxDelaySeconds) throw invalid("after_seconds", "must be at most 100 years");
+  const atMs = Math.ceil(call.ports.clock.wallMs() + delaySeconds * 1_000);
+  const runId = delaySeconds > 0 ? newDelayedRunId(atMs) : crypto.randomUUID();
+  const configurable = { ...body.nested("config").object("configurable"), ...call.configurableHeaders };
   const mayCreate = threadId === undefined || body.oneOf("if_not_exists", ["create", "reject"]) === "create";
   const event = {
     thread_id: id,
@@ -54,7 +61,7 @@ export async function createRun(
     multitask_strategy: body.string("multitask_strategy") ?? "enqueue",
     if_not_exists: mayCreate ? "create" : "reject",
     after_seconds: delaySeconds,
-    kwargs: { ...body.json, config: { configurable: {}, ...body.object("config") } },
+    kwargs: { ...body.json, config: { ...body.object("config"), configurable } },
   };
   const filter = await call.auth.authorize("threads:create_run", event);
   const fields = new RequestFields(event.kwargs);
@@ -67,18 +74,21 @@ export async function createRun(
     assistant,
     fields,
     metadata: event.metadata,
+    threadMetadata: existing?.metadata,
     ordinal,
     isThreadBusy: existing?.status === "busy",
     ...modes,
   };
-  const request = toSubmitRequest(call, delaySeconds > 0 ? draft : { ...draft, runId });
+  const request = toSubmitRequest(call, { ...draft, runId });
+  const displaced = existing ? await findDisplacedDelayedRuns(call, existing, request, delaySeconds > 0) : [];
 
   const labels = { graph_id: assistant.graph_id, assistant_id: assistant.assistant_id };
   const isTemporary = threadId === undefined && body.oneOf("on_completion", ["delete", "keep"]) !== "keep";
   const metadata = { ...event.metadata, ...labels, ...(isTemporary && { [temporaryKey]: true }) };
   const thread = existing ?? (await createThreadForRun(call, id, metadata, filter));
-  if (!hasEntries(thread.metadata, labels))
-    await call.data.patchThread({ threadId: thread.threadId, metadata: labels });
+  const ttl = existing && restartTtl(call, existing.metadata);
+  if (ttl || !hasEntries(thread.metadata, labels))
+    await call.data.patchThread({ threadId: thread.threadId, metadata: { ...labels, ...ttl } });
 
   const bound = {
     ...(await addResumeDetails(call, thread, request, fields.nested("command"))),
@@ -88,8 +98,10 @@ export async function createRun(
   const storedId = zoned(zoneOf(thread.threadId), runId);
   const run =
     delaySeconds > 0
-      ? await scheduleRun(call, storedId, bound, delaySeconds)
+      ? await scheduleRun(call, storedId, bound, atMs)
       : await call.runs.submit({ ...bound, runId: storedId });
+  if (request.whenBusy === "rollback") await rollBackRuns(call, displaced);
+  else for (const delayed of displaced) await cancelRun(call, delayed);
   call.notifier.notify(thread.threadId);
   // A webhook is retried for a day and needs the run's result. The hourly sweep waits for its delivery.
   if (isTemporary && request.webhook === undefined) void deleteThreadAfterRun(call, run);
@@ -166,15 +178,30 @@ function findAnswered({ interrupts }: ThreadState, resume: unknown): string[] {
   return interrupts.map(({ id }) => id).filter((id) => interrupts.length === 1 || (isObject(resume) && id in resume));
 }
 
-async function scheduleRun(
+async function scheduleRun(call: ApiCall, scheduleId: string, run: SubmitRequest, atMs: number): Promise<FoundRun> {
+  // The thread may have moved on by the time the run starts.
+  const { resumedFrom: _checkpoint, ...details } = detailsOf(run);
+  const metadata = { ...run.metadata, [detailsKey]: { ...details, requestedAtMs: call.ports.clock.wallMs() } };
+  return toDelayedRun(await call.runs.putSchedule({ scheduleId, atMs, run: { ...run, metadata } }));
+}
+
+/** A multitask strategy also applies to delayed runs, which the store does not know yet. Throws `ThreadBusy` for `reject`. */
+async function findDisplacedDelayedRuns(
   call: ApiCall,
-  scheduleId: string,
-  run: SubmitRequest,
-  delaySeconds: number,
-): Promise<FoundRun> {
-  if (run.encoded) throw unsupported("after_seconds without an input", "Pass an input, or start the run at once.");
-  const atMs = Math.ceil(call.ports.clock.wallMs() + delaySeconds * 1_000);
-  return toDelayedRun(await call.runs.putSchedule({ scheduleId, atMs, run }));
+  { threadId, status }: ThreadView,
+  { whenBusy }: SubmitRequest,
+  isDelayed: boolean,
+): Promise<FoundRun[]> {
+  if (whenBusy === "enqueue" || whenBusy === "hold") return [];
+  const pending = (await listDelayedRuns(call, { threadId })).filter(
+    (run) => run.threadId === threadId && run.status === "queued" && detailsOf(run).assistantId,
+  );
+  if (whenBusy === "reject" && (pending.length > 0 || (isDelayed && status === "busy")))
+    throw new AgentmaticError(
+      "ThreadBusy",
+      "The thread has an unfinished run. Wait for it, or choose another multitask_strategy.",
+    );
+  return pending;
 }
 
 /** If this process stops first, or the run enters a durable wait, a coordinator's hourly sweep deletes the thread. */

@@ -11,6 +11,7 @@ import { ignoreNotFound, notFound } from "../request/api-errors.ts";
 import { scanPages } from "../request/paging.ts";
 import { toPublicId, toStoredId } from "../request/zone-prefixed-ids.ts";
 import { authorizeThread } from "../threads/thread-access.ts";
+import { addDueTime } from "./delayed-run-ids.ts";
 import { clientRunId, withLatestStatus } from "./follow-run.ts";
 import { isGraphRun, type RunSummary } from "./run-views.ts";
 
@@ -36,7 +37,7 @@ export async function authorizeRun(
   action = "read",
   value: object = {},
 ): Promise<FoundRun> {
-  const run = await findRun(call, toStoredId(call, runId));
+  const run = await findRun(call, toStoredId(call, addDueTime(runId)));
   if (!run || (threadId !== undefined && toStoredId(call, threadId) !== run.threadId)) throw notFound("Run", runId);
   const thread = await authorizeThread(call, toPublicId(call, run.threadId), action, { ...value, run_id: runId }).catch(
     ignoreNotFound,
@@ -84,12 +85,13 @@ async function* listCandidates(
 export async function* listRunRecords(
   { data }: ApiCall,
   query: { threadId: string | undefined; statuses?: readonly RunStatus[]; limit?: number },
+  includes: (run: RunView) => boolean = isGraphRun,
 ): AsyncGenerator<RunView, void> {
   const runs = scanPages(async (after) => {
     const page = await data.searchRuns({ ...query, after });
     return [page.runs, page.next];
   });
-  for await (const run of runs) if (isGraphRun(run)) yield run;
+  for await (const run of runs) if (includes(run)) yield run;
 }
 
 export async function listDelayedRuns({ runs }: ApiCall, hints: ScheduleHints): Promise<FoundRun[]> {
@@ -98,25 +100,27 @@ export async function listDelayedRuns({ runs }: ApiCall, hints: ScheduleHints): 
 }
 
 export function toDelayedRun(schedule: ScheduleView): FoundRun {
-  const { scheduleId, atMs = 0, problem, run } = schedule;
+  const { scheduleId, atMs = 0, problem, isCancelled, run } = schedule;
   return {
     runId: scheduledRunId(scheduleId, atMs),
     threadId: run.threadId!,
     graph: { name: run.graph },
-    status: problem ? "failed" : "queued",
+    status: isCancelled ? "cancelled" : problem ? "failed" : "queued",
     createdAtMs: atMs,
     metadata: run.metadata ?? {},
     schedule,
   };
 }
 
-/** Resolves once a delayed run has been admitted or cancelled. */
-export async function waitUntilAdmitted(call: ApiCall, run: FoundRun, signal: AbortSignal): Promise<void> {
+/** Resolves with true once a delayed run has been admitted or deleted, and with false if it was cancelled before that. */
+export async function waitUntilAdmitted(call: ApiCall, run: FoundRun, signal: AbortSignal): Promise<boolean> {
   const { timers, clock } = call.ports;
   for (let { schedule } = run; schedule; schedule = (await findRun(call, run.runId))?.schedule) {
+    if (schedule.isCancelled) return false;
     if (schedule.problem) throw new AgentmaticError("FailedPrecondition", schedule.problem);
     await sleep(timers, Math.min(maxPollMs, Math.max(minPollMs, schedule.nextMs - clock.wallMs())), signal);
   }
+  return true;
 }
 
 async function findRun(call: ApiCall, runId: string): Promise<FoundRun | undefined> {

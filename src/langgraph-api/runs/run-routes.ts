@@ -5,7 +5,7 @@ import { readJson } from "../../http/request-body.ts";
 import type { OnDisconnect } from "../../run/api/runs-api.ts";
 import { runStatuses } from "../../run/run-record.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
-import { ignoreDenied, ignoreNotFound, unsupported } from "../request/api-errors.ts";
+import { ignoreDenied, ignoreNotFound } from "../request/api-errors.ts";
 import { toPublicError, toRunError } from "../request/error-responses.ts";
 import { pageResponse, readPage, take } from "../request/paging.ts";
 import { RequestFields, readFields, readQuery } from "../request/request-fields.ts";
@@ -14,6 +14,7 @@ import { eventStreamResponse } from "../streams/event-stream-response.ts";
 import { type RunStreamOptions, streamRun } from "../streams/protocol-v1/run-stream.ts";
 import { readStreamModes } from "../streams/stream-modes.ts";
 import { authorizeThread } from "../threads/thread-access.ts";
+import { cancelRun, deleteRun, rollBackRuns } from "./cancel-runs.ts";
 import { createRun } from "./create-run.ts";
 import {
   authorizeRun,
@@ -24,7 +25,9 @@ import {
   waitUntilAdmitted,
 } from "./find-runs.ts";
 import { followWaits } from "./follow-run.ts";
-import { runPath, toWireOutput, toWireRun, wireStatuses } from "./run-views.ts";
+import { requestedAtMs, runPath, toWireOutput, toWireRun, wireStatuses } from "./run-views.ts";
+
+type CancelAction = "interrupt" | "rollback";
 
 const maxBatchSize = 100;
 
@@ -60,15 +63,16 @@ export function runRoutes(): Hono<ApiEnv> {
   }
   runs.post("/:runId/cancel", async (c) => {
     const query = readQuery(c.req.raw);
-    const run = await authorizeRun(c.var.call, c.req.param(), "update", readCancelAction(query));
-    await cancelRun(c.var.call, run);
+    const action = readCancelAction(query);
+    const run = await authorizeRun(c.var.call, c.req.param(), "update", { action });
+    await applyCancelAction(c.var.call, [run], action);
     if (!query.value("wait")) return c.body(null, 202);
     await c.var.call.runs.wait(run.runId, { ...followWaits, output: false }, c.req.raw.signal).catch(ignoreNotFound);
     return c.body(null, 204);
   });
   runs.delete("/:runId", async (c) => {
-    await authorizeRun(c.var.call, c.req.param(), "delete");
-    throw unsupported("Deleting one run", "Delete its thread, or configure run retention.");
+    await deleteRun(c.var.call, await authorizeRun(c.var.call, c.req.param(), "delete"));
+    return c.body(null, 204);
   });
 
   const app = new Hono<ApiEnv>();
@@ -93,7 +97,8 @@ export function runRoutes(): Hono<ApiEnv> {
     return Response.json(created);
   });
   app.post("/runs/cancel", async (c) => {
-    await cancelRuns(c.var.call, await readFields(c.req.raw), readCancelAction(readQuery(c.req.raw)));
+    const action = readCancelAction(readQuery(c.req.raw));
+    await applyCancelAction(c.var.call, selectRuns(c.var.call, await readFields(c.req.raw), action), action);
     return c.body(null, 204);
   });
   return app.route("/runs", runs).route("/threads/:threadId/runs", runs);
@@ -116,11 +121,11 @@ async function waitResponse(
   run: FoundRun,
   { onDisconnect }: { onDisconnect: OnDisconnect },
 ): Promise<Response> {
-  const result = waitUntilAdmitted(call, run, signal).then(() =>
-    call.runs.wait(run.runId, { ...followWaits, onDisconnect }, signal),
+  const result = waitUntilAdmitted(call, run, signal).then(async (isAdmitted) =>
+    isAdmitted ? toWireOutput(call, await call.runs.wait(run.runId, { ...followWaits, onDisconnect }, signal)) : {},
   );
   // The output of a functional graph need not be an object.
-  const body = result.then((ended) => ({ toJSON: () => toWireOutput(call, ended) }));
+  const body = result.then((output) => ({ toJSON: () => output }));
   const toFailure = (thrown: unknown) =>
     Response.json({ __error__: toRunError(errorValue(toPublicError(thrown, call.onError))) });
   const response = await keepAliveJsonResponse(body, call.ports.timers, toFailure);
@@ -144,40 +149,49 @@ async function* runsWithStatus(
   const delayed = (await listDelayedRuns(call, { threadId })).filter(
     (run) => run.threadId === (threadId ?? run.threadId) && statuses.includes(run.status),
   );
+  const delayedIds = new Set(delayed.map(({ runId }) => runId));
+  delayed.sort((a, b) => requestedAtMs(b) - requestedAtMs(a));
+  for await (const run of listRuns(call, { threadId, statuses })) {
+    while (delayed[0] && requestedAtMs(delayed[0]) >= requestedAtMs(run)) yield delayed.shift()!;
+    if (!delayedIds.has(run.runId)) yield run;
+  }
   yield* delayed;
-  for await (const run of listRuns(call, { threadId, statuses }))
-    if (!delayed.some(({ runId }) => runId === run.runId)) yield run;
 }
 
-function readCancelAction(query: RequestFields): { action: string } {
-  const action = query.oneOf("action", ["interrupt", "rollback"]) ?? "interrupt";
-  if (action === "rollback")
-    throw unsupported("Cancelling with rollback", 'Start the next run with multitask_strategy "rollback".');
-  return { action };
+function readCancelAction(query: RequestFields): CancelAction {
+  return query.oneOf("action", ["interrupt", "rollback"]) ?? "interrupt";
 }
 
-async function cancelRun({ runs }: ApiCall, { runId, schedule }: FoundRun): Promise<void> {
-  if (schedule) await runs.deleteSchedule(schedule.scheduleId).catch(ignoreNotFound);
-  await runs.cancel(runId).catch(ignoreNotFound);
+/** A rollback is complete before the response, so that a crash cannot lose it. It leaves runs that have ended by themselves. */
+async function applyCancelAction(
+  call: ApiCall,
+  runs: Iterable<FoundRun> | AsyncIterable<FoundRun>,
+  action: CancelAction,
+): Promise<void> {
+  const undone: FoundRun[] = [];
+  for await (const run of runs) {
+    if (action === "interrupt") await cancelRun(call, run);
+    else if (["queued", "running", "cancelled"].includes(run.status)) undone.push(run);
+  }
+  await rollBackRuns(call, undone);
 }
 
-async function cancelRuns(call: ApiCall, fields: RequestFields, action: object): Promise<void> {
+async function* selectRuns(call: ApiCall, fields: RequestFields, action: CancelAction): AsyncGenerator<FoundRun, void> {
   const threadId = fields.string("thread_id");
   const runIds = fields.ids("run_ids");
   if (runIds) {
-    for (const runId of runIds) await cancelRun(call, await authorizeRun(call, { threadId, runId }, "update", action));
+    for (const runId of runIds) yield await authorizeRun(call, { threadId, runId }, "update", { action });
     return;
   }
   const status = fields.oneOf("status", ["pending", "running", "all"]);
   if (!status) throw invalid("body", "must have run_ids or a status");
-  const thread = threadId === undefined ? undefined : await authorizeThread(call, threadId, "update", { ...action });
+  const thread = threadId === undefined ? undefined : await authorizeThread(call, threadId, "update", { action });
   for await (const run of runsWithStatus(
     call,
     thread?.threadId,
     status === "all" ? ["pending", "running"] : [status],
   )) {
     const id = toPublicId(call, run.threadId);
-    if (mayAddress(call, id) && (await authorizeThread(call, id, "update", { ...action }).catch(ignoreDenied)))
-      await cancelRun(call, run);
+    if (mayAddress(call, id) && (await authorizeThread(call, id, "update", { action }).catch(ignoreDenied))) yield run;
   }
 }

@@ -8,6 +8,7 @@ import { defaultAssistantId } from "../assistants/assistant-records.ts";
 import { toClientValues } from "../graphs/message-conversion.ts";
 import { toTimestamp } from "../iso-timestamp.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
+import { ignoreNotFound } from "../request/api-errors.ts";
 import { toRunError } from "../request/error-responses.ts";
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
 import { isQuestion } from "./follow-run.ts";
@@ -29,6 +30,8 @@ export type RunDetails = {
   readonly resumedFrom?: string;
   /** The IDs of the interrupts that the run answers. */
   readonly answered?: readonly string[];
+  /** When a delayed run was requested. */
+  readonly requestedAtMs?: number;
   readonly isStateUpdate?: boolean;
 };
 
@@ -55,6 +58,10 @@ export function isGraphRun(run: RunSummary): boolean {
   return !detailsOf(run).isStateUpdate && !run.runId.endsWith("~fork");
 }
 
+export function requestedAtMs(run: RunSummary): number {
+  return detailsOf(run).requestedAtMs ?? run.createdAtMs;
+}
+
 export function toWireRun(call: ApiCall, run: RunSummary): JsonObject {
   const { [detailsKey]: _details, ...metadata } = run.metadata ?? {};
   const { assistantId = defaultAssistantId(run.graph.name), strategy = "enqueue", streamModes = [] } = detailsOf(run);
@@ -66,8 +73,8 @@ export function toWireRun(call: ApiCall, run: RunSummary): JsonObject {
     metadata,
     kwargs: { stream_mode: streamModes },
     multitask_strategy: strategy,
-    created_at: toTimestamp(run.createdAtMs),
-    updated_at: toTimestamp(run.createdAtMs),
+    created_at: toTimestamp(requestedAtMs(run)),
+    updated_at: toTimestamp(requestedAtMs(run)),
   };
 }
 
@@ -83,14 +90,24 @@ export function failureOf({ status, error }: RunView): ReturnType<typeof toRunEr
   return toRunError(error ?? { code: "Internal", message: "The run failed." });
 }
 
-export function toWireOutput({ graphs }: ApiCall, { run, output, interrupts }: RunResult): Json {
+export async function toWireOutput(call: ApiCall, result: RunResult): Promise<Json> {
+  const { run, interrupts } = result;
   const failure = failureOf(run);
   if (failure) return { __error__: failure };
-  const values = toClientValues(graphs.get(run.graph.name), output ?? {});
+  const values = toClientValues(call.graphs.get(run.graph.name), await readFinalValues(call, result));
   const questions = interrupts.filter(isQuestion);
   if (questions.length === 0) return values;
   return {
     ...(isObject(values) ? (values as JsonObject) : {}),
     __interrupt__: questions.map(({ id, value }) => ({ id, value })),
   };
+}
+
+/** LangGraph's server returns the last `values` event, which also has the keys that the output schema leaves out. */
+async function readFinalValues({ graphs, runs }: ApiCall, { run, output }: RunResult): Promise<Json> {
+  const { threadId, checkpointId, graph } = run;
+  const values = output ?? {};
+  if (!checkpointId || !isObject(values) || !graphs.get(graph.name)?.plan.hosted) return values;
+  const state = await runs.getState({ threadId, checkpointId }).catch(ignoreNotFound);
+  return isObject(state?.values) ? { ...(state.values as JsonObject), ...(values as JsonObject) } : values;
 }

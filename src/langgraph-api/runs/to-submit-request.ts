@@ -1,4 +1,5 @@
 /** Translates the body of a LangGraph run into a request to the runs API. */
+
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { toResumeValues } from "../../engine/interrupts/resume-values.ts";
 import { invalid } from "../../errors.ts";
@@ -7,6 +8,7 @@ import type { EncodedRun, SubmitRequest } from "../../run/api/runs-api.ts";
 import type { Json, JsonObject } from "../../run/request/json-types.ts";
 import type { ResumeSettings, RunSettings } from "../../run/request/run-settings.ts";
 import { whenBusyNames } from "../../run/runner-interface.ts";
+import { ttlKey } from "../../run/store/thread-record.ts";
 import { type Assistant, requireGraph } from "../assistants/assistant-records.ts";
 import { fromClientInput, fromClientValues } from "../graphs/message-conversion.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
@@ -27,6 +29,7 @@ export interface RunDraft {
   readonly recordedModes: readonly string[];
   /** The ID as the client knows it. Absent for a cron. */
   readonly runId?: string;
+  readonly threadMetadata?: JsonObject | undefined;
   readonly ordinal?: number;
   readonly isThreadBusy?: boolean;
 }
@@ -54,7 +57,7 @@ export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
     return nodes?.includes("*") && !graph.plan.hosted ? [...graph.plan.nodes.keys()] : nodes;
   };
   const input = fields.object("command") ? undefined : fields.value("input");
-  const withoutDefaults = { ...draft, assistant: { ...assistant, context: {}, metadata: {} } };
+  const withoutDefaults = { ...draft, threadMetadata: {}, assistant: { ...assistant, context: {}, metadata: {} } };
   const settings: ResumeSettings = omitUndefined({
     contextOverrides:
       input === undefined && draft.runId
@@ -115,10 +118,17 @@ function buildContext(
   for (const key of reservedContextKeys)
     if (key in context) throw invalid(`context.${key}`, "is reserved; choose another name");
   const ids = omitUndefined({ assistant_id: assistant.assistant_id, graph_id: assistant.graph_id, run_id: runId });
+  const { [ttlKey]: _ttl, ...threadMetadata } = draft.threadMetadata ?? {};
   const checkpoint_map = fields.nested("checkpoint").object("checkpoint_map");
   const options = omitUndefined({
     configurable: omitUndefined({ ...withAuthUser(auth, configurable), ...ids, checkpoint_map }),
-    metadata: withAuthUser(allowAll, { ...assistant.metadata, ...config.object("metadata"), ...metadata, ...ids }),
+    metadata: withAuthUser(allowAll, {
+      ...assistant.metadata,
+      ...threadMetadata,
+      ...config.object("metadata"),
+      ...metadata,
+      ...ids,
+    }),
     tags: config.strings("tags"),
     runName: config.string("run_name"),
     streamModes: toHostedModes(recordedModes, fields.boolean("stream_subgraphs") ?? false),
@@ -128,15 +138,21 @@ function buildContext(
 
 /** An empty command continues from the checkpoint, like a null input. */
 function encodeCommand(call: ApiCall, graph: ServedGraph, command: RequestFields): EncodedRun {
-  const [resume, update, goto] = ["resume", "update", "goto"].map((name) => command.value(name));
-  const targets = Array.isArray(goto) ? goto : [goto];
+  const [resume, update] = ["resume", "update"].map((name) => command.value(name));
   const request = omitUndefined({
     answers: resume === undefined ? { kind: "none" } : toResumeValues(resume),
     isEndUser: isEndUser(call) || undefined,
     update: update === undefined ? undefined : fromClientValues(graph, update),
-    goto: goto === undefined ? undefined : targets.map((target) => toTarget(graph, target)),
+    goto: readGoto(graph, command),
   });
   return { kind: "resume", input: encodeValue(request, "command") };
+}
+
+export function readGoto(graph: ServedGraph, command: RequestFields): Json[] | undefined {
+  const goto = command.value("goto");
+  return goto === undefined
+    ? undefined
+    : (Array.isArray(goto) ? goto : [goto]).map((target) => toTarget(graph, target));
 }
 
 function toTarget(graph: ServedGraph, target: Json): Json {

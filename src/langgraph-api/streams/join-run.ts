@@ -24,7 +24,7 @@ export async function* joinRun(
   options: JoinOptions,
   signal: AbortSignal,
 ): AsyncGenerator<JoinFrame, void> {
-  await waitUntilAdmitted(call, run, signal);
+  if (!(await waitUntilAdmitted(call, run, signal))) return;
   const prelude = options.after === undefined ? await readResumedCheckpoint(call, run) : [];
   for await (const frame of call.runs.join(run.runId, { ...options, ...followWaits }, signal)) {
     if (prelude.length > 0) yield* prelude.splice(0);

@@ -1,11 +1,10 @@
 /** The streams that span a thread's runs, and the commands of protocol v2. */
 import { Hono } from "hono";
 import type { ApiEnv } from "../request/api-call-context.ts";
-import { unsupported } from "../request/api-errors.ts";
 import { readFields, readQuery } from "../request/request-fields.ts";
 import { authorizeThread, findThread } from "../threads/thread-access.ts";
 import { eventStreamResponse } from "./event-stream-response.ts";
-import { streamThreadV1 } from "./protocol-v1/thread-stream.ts";
+import { readThreadStreamModes, streamThreadV1 } from "./protocol-v1/thread-stream.ts";
 import { executeCommand } from "./protocol-v2/execute-command.ts";
 import { readSubscription, streamThreadV2 } from "./protocol-v2/thread-stream.ts";
 import { watchThreadForRuns } from "./watch-thread-for-runs.ts";
@@ -29,16 +28,12 @@ export function threadStreamRoutes(): Hono<ApiEnv> {
   app.get("/stream", async (c) => {
     const { call } = c.var;
     const id = c.req.param("id");
-    if (
-      readQuery(c.req.raw)
-        .strings("stream_mode")
-        ?.some((mode) => mode !== "run_modes")
-    )
-      throw unsupported('A stream_mode other than "run_modes"', "Use client.threads.stream().");
+    const modes = readThreadStreamModes(readQuery(c.req.raw));
     await authorizeThread(call, id);
     const open = (signal: AbortSignal) =>
-      streamThreadV1(call, watchThreadForRuns(call, id, signal), c.req.header("last-event-id"), signal);
-    return eventStreamResponse(call, c.req.raw, open, { location: `/threads/${encodeURIComponent(id)}/stream` });
+      streamThreadV1(call, id, { modes, lastEventId: c.req.header("last-event-id") }, signal);
+    const location = `/threads/${encodeURIComponent(id)}/stream${new URL(c.req.url).search}`;
+    return eventStreamResponse(call, c.req.raw, open, { location });
   });
   return app;
 }

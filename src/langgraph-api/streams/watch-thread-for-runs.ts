@@ -25,6 +25,7 @@ export async function* watchThreadForRuns(
   call: ApiCall,
   id: string,
   signal: AbortSignal,
+  includes?: (run: RunView) => boolean,
 ): AsyncGenerator<FoundRun[], void> {
   const threadId = toStoredId(call, id);
   const seen = new Set<string>();
@@ -40,7 +41,7 @@ export async function* watchThreadForRuns(
   try {
     for (let isFirst = true; !signal.aborted; isFirst = false) {
       hasChanged = false;
-      const runs = await toClientRuns(call, await findNewRuns(call, threadId, seen), streamedUntilMs);
+      const runs = await toClientRuns(call, await findNewRuns(call, threadId, seen, includes), streamedUntilMs);
       if (runs.length > 0 || isFirst) {
         // Checked after the listing, because another user may have created the thread since the last poll.
         if (runs.length > 0) await authorizeThread({ ...call, auth: await call.auth.refresh() }, id);
@@ -59,12 +60,17 @@ export async function* watchThreadForRuns(
   }
 }
 
-async function findNewRuns(call: ApiCall, threadId: string, seen: Set<string>): Promise<RunView[]> {
+async function findNewRuns(
+  call: ApiCall,
+  threadId: string,
+  seen: Set<string>,
+  includes: ((run: RunView) => boolean) | undefined,
+): Promise<RunView[]> {
   const isFirst = seen.size === 0;
   const limit = isFirst ? maxReplayedRuns : overlapRuns;
   const found: RunView[] = [];
   let old = 0;
-  for await (const run of listRunRecords(call, { threadId, limit })) {
+  for await (const run of listRunRecords(call, { threadId, limit }, includes)) {
     const isSeen = seen.has(run.runId);
     if (!isSeen) found.push(run);
     seen.add(run.runId);

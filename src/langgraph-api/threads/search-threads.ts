@@ -7,12 +7,13 @@ import { equalityConditions, hasEntries, matchesFilter } from "../request/metada
 import { pageResponse, readPage, scanPages, sortAndSlice, take } from "../request/paging.ts";
 import type { RequestFields } from "../request/request-fields.ts";
 import { mayAddress, toPublicId } from "../request/zone-prefixed-ids.ts";
+import { readExtractor } from "./extract-paths.ts";
 import { readWireState } from "./state-views.ts";
 import { findThread } from "./thread-access.ts";
 import { toThreadSummary, toWireThread, withClientStatus } from "./thread-views.ts";
 
 export async function searchThreads(call: ApiCall, fields: RequestFields): Promise<Response> {
-  fields.forbid("extract", "Select values instead.");
+  const extract = readExtractor(fields);
   const { limit, offset } = readPage(fields);
   const isIndexOrder =
     (fields.string("sort_by") ?? "created_at") === "created_at" &&
@@ -22,8 +23,10 @@ export async function searchThreads(call: ApiCall, fields: RequestFields): Promi
   const needsState = fields.strings("select")?.some((name) => name === "values" || name === "interrupts") ?? true;
   const sortable = found.map((thread) => ({ ...toThreadSummary(call, thread), thread }));
   const page: object[] = [];
-  for (const { thread, ...summary } of sortAndSlice(sortable, fields))
-    page.push(needsState ? await toWireThread(call, thread) : summary);
+  for (const { thread, ...summary } of sortAndSlice(sortable, fields)) {
+    const wire = needsState || extract ? await toWireThread(call, thread) : summary;
+    page.push({ ...wire, extracted: extract?.(wire) });
+  }
   return pageResponse(page, found.length, fields);
 }
 

@@ -1,7 +1,10 @@
 import { Hono } from "hono";
-import { invalid } from "../../errors.ts";
+import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { fromErrorValue, invalid } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
+import type { CheckpointRef, UpdateStateRequest } from "../../run/api/runs-api.ts";
 import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
+import type { Json } from "../../run/request/json-types.ts";
 import { fromClientValues } from "../graphs/message-conversion.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
 import { withAuthUser } from "../request/authorizer.ts";
@@ -10,6 +13,7 @@ import { readPage, scanPages } from "../request/paging.ts";
 import { type RequestFields, readFields, readQuery } from "../request/request-fields.ts";
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
 import { stateUpdateMetadata } from "../runs/run-views.ts";
+import { readGoto } from "../runs/to-submit-request.ts";
 import { readWireState, type StateQuery, toCheckpoint, toWireState, type WireState } from "./state-views.ts";
 import { waitForStoppedText } from "./stopped-answers.ts";
 import { authorizeThread, graphOfThread } from "./thread-access.ts";
@@ -49,21 +53,35 @@ export async function updateState(call: ApiCall, thread: ThreadView, fields: Req
   if (ns && !graph.plan.hosted)
     throw invalid("checkpoint.checkpoint_ns", "must be empty unless the graph is a LangGraph.js graph");
   const options = omitUndefined({ checkpointNs: ns, configurable: withAuthUser(call.auth) });
-  const updated = await call.runs.updateState(
-    omitUndefined({
-      threadId: thread.threadId,
-      graph: graph.plan.name,
-      values: fromClientValues(graph, fields.value("values") ?? null),
-      asNode: fields.string("as_node"),
-      checkpointId,
-      context: call.context,
-      metadata: stateUpdateMetadata,
-      settings: graph.plan.hosted && { context: { __langgraph__: options } },
-    }),
-  );
+  const command = fields.nested("command");
+  const request = omitUndefined({
+    threadId: thread.threadId,
+    graph: graph.plan.name,
+    values: fromClientValues(graph, command.value("update") ?? fields.value("values") ?? null),
+    asNode: fields.string("as_node"),
+    checkpointId,
+    context: call.context,
+    metadata: stateUpdateMetadata,
+    settings: graph.plan.hosted && { context: { __langgraph__: options } },
+  });
+  const goto = readGoto(graph, command);
+  const updated = await (goto ? updateAndGoto(call, request, goto) : call.runs.updateState(request));
+  call.notifier.notify(thread.threadId);
   const written = ns ? await call.runs.getState({ threadId: thread.threadId, ns }) : updated;
   const checkpoint = toCheckpoint(toPublicId(call, thread.threadId), written.checkpointId, ns);
   return { checkpoint, configurable: checkpoint };
+}
+
+async function updateAndGoto(
+  { runs }: ApiCall,
+  { values, asNode, ...request }: UpdateStateRequest & { readonly graph: string },
+  goto: readonly Json[],
+): Promise<CheckpointRef> {
+  const input = encodeValue(omitUndefined({ kind: "update", values, asNode, goto }), "command");
+  const { runId, threadId } = await runs.submit({ ...request, whenBusy: "reject", encoded: { kind: "update", input } });
+  const { run } = await runs.wait(runId, { output: false });
+  if (run.error) throw fromErrorValue(run.error);
+  return { threadId, checkpointId: run.checkpointId! };
 }
 
 function readCheckpoint(fields: RequestFields): StateQuery {

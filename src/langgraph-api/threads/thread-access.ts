@@ -1,4 +1,5 @@
 /** Finds, creates and deletes threads on behalf of a user. A thread's metadata decides who may use it and its runs. */
+
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
@@ -7,6 +8,7 @@ import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound, notFound } from "../request/api-errors.ts";
 import { type AuthFilter, matchesFilter } from "../request/metadata-filters.ts";
 import { toStoredId } from "../request/zone-prefixed-ids.ts";
+import { restartTtl } from "./thread-ttl.ts";
 
 /** Matches the predictable IDs of cron threads. They are reserved, so that no other user can create such a thread first. */
 const scheduledThreadId = /@[\d-]{10}T[\d:.]{12}Z$/;
@@ -41,7 +43,11 @@ export async function tryCreateThread(
   if (scheduledThreadId.test(id))
     throw invalid("thread_id", "must not end in @ and a timestamp, which is reserved for crons");
   try {
-    return await call.data.createThread({ threadId: toStoredId(call, id), metadata, context: call.context });
+    return await call.data.createThread({
+      threadId: toStoredId(call, id),
+      metadata: { ...metadata, ...restartTtl(call, metadata) },
+      context: call.context,
+    });
   } catch (thrown) {
     if (AgentmaticError.is(thrown, "AlreadyExists")) return undefined;
     throw thrown;

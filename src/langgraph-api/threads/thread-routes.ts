@@ -3,16 +3,15 @@ import { AgentmaticError } from "../../errors.ts";
 import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
 import { temporaryKey } from "../../run/store/thread-record.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
-import { ignoreNotFound, unsupported } from "../request/api-errors.ts";
+import { ignoreNotFound } from "../request/api-errors.ts";
 import { matchesFilter } from "../request/metadata-filters.ts";
 import { take } from "../request/paging.ts";
 import { RequestFields, readFields } from "../request/request-fields.ts";
 import { matchingThreads, searchThreads } from "./search-threads.ts";
 import { updateState } from "./state-routes.ts";
 import { authorizeThread, deleteThread, tryCreateThread } from "./thread-access.ts";
+import { readTtl, ttlStrategies } from "./thread-ttl.ts";
 import { toWireThread } from "./thread-views.ts";
-
-const retentionHint = "Configure retention on the store instead.";
 
 export function threadRoutes(): Hono<ApiEnv> {
   const app = new Hono<ApiEnv>().basePath("/threads");
@@ -29,10 +28,11 @@ export function threadRoutes(): Hono<ApiEnv> {
   app.on("PATCH", ["/:id", "/:id/state"], async (c) => {
     const { call } = c.var;
     const fields = await readFields(c.req.raw);
-    fields.forbid("ttl", retentionHint);
+    const ttl = readTtl(fields);
+    if (ttl) await authorizeThread(call, c.req.param("id")!, "delete");
     const changes = { metadata: fields.object("metadata") ?? {} };
     const { threadId } = await authorizeThread(call, c.req.param("id")!, "update", changes);
-    const thread = await call.data.patchThread({ threadId, metadata: changes.metadata });
+    const thread = await call.data.patchThread({ threadId, metadata: { ...changes.metadata, ...ttl } });
     return c.req.header("prefer") === "return=minimal" ? c.body(null, 204) : respond(call, thread);
   });
   app.delete("/:id", async (c) => {
@@ -58,9 +58,9 @@ async function copyThread(call: ApiCall, id: string): Promise<ThreadView> {
 }
 
 async function createThread(call: ApiCall, fields: RequestFields): Promise<ThreadView> {
-  fields.forbid("ttl", retentionHint);
+  const ttl = readTtl(fields);
   const updates = fields.nestedList("supersteps").flatMap((superstep) => superstep.nestedList("updates"));
-  for (const update of updates) update.forbid("command", "Pass values and as_node.");
+  for (const update of updates) update.nested("command").forbid("resume", "A new thread has no interrupt to answer.");
   const id = fields.string("thread_id") ?? crypto.randomUUID();
   const request = {
     thread_id: id,
@@ -76,7 +76,7 @@ async function createThread(call: ApiCall, fields: RequestFields): Promise<Threa
         `The user may not update thread ${id}. Create it without supersteps.`,
       );
   }
-  const created = await tryCreateThread(call, id, request.metadata);
+  const created = await tryCreateThread(call, id, { ...request.metadata, ...ttl });
   if (created) {
     for (const update of updates) await updateState(call, created, update);
     return created;
@@ -88,14 +88,13 @@ async function createThread(call: ApiCall, fields: RequestFields): Promise<Threa
 }
 
 async function pruneThreads(call: ApiCall, fields: RequestFields): Promise<number> {
-  if (fields.oneOf("strategy", ["delete", "keep_latest"]) === "keep_latest")
-    throw unsupported("keep_latest", retentionHint);
+  const keepsLatest = fields.oneOf("strategy", ttlStrategies) === "keep_latest";
   let count = 0;
   for (const id of fields.ids("thread_ids") ?? []) {
     const thread = await authorizeThread(call, id, "delete").catch(ignoreNotFound);
     if (!thread) continue;
-    await deleteThread(call, thread);
-    count++;
+    if (!keepsLatest) await deleteThread(call, thread);
+    if (!keepsLatest || (await call.historyOf(thread.threadId).prune())) count++;
   }
   return count;
 }

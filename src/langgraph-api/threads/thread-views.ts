@@ -3,6 +3,7 @@
 import type { ThreadState } from "../../run/api/runs-api.ts";
 import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
+import { ttlKey, ttlOf } from "../../run/store/thread-record.ts";
 import { toClientValues } from "../graphs/message-conversion.ts";
 import { toTimestamp } from "../iso-timestamp.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
@@ -16,11 +17,20 @@ export function toThreadSummary(
   call: ApiCall,
   { threadId, status, metadata, createdAtMs, updatedAtMs }: ThreadView,
 ): JsonObject {
+  const { [ttlKey]: _ttl, ...shown } = metadata;
+  const ttl = ttlOf(metadata);
   const updated = toTimestamp(updatedAtMs);
   return {
     thread_id: toPublicId(call, threadId),
     status,
-    metadata,
+    metadata: shown,
+    ...(ttl && {
+      ttl: {
+        strategy: ttl.strategy,
+        ttl_minutes: ttl.ttlMs / 60_000,
+        expires_at: toTimestamp(updatedAtMs + ttl.ttlMs),
+      },
+    }),
     config: {},
     created_at: toTimestamp(createdAtMs),
     updated_at: updated,

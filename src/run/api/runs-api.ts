@@ -291,6 +291,10 @@ export interface ScheduleRequest {
   readonly timeZone?: string;
   /** Runs once at this Unix time in milliseconds, instead of using `cron`. */
   readonly atMs?: number;
+  /** @internal No tick after this Unix time starts a run. Not for remote clients. */
+  readonly untilMs?: number;
+  /** @internal Keeps a one-off schedule readable, but never starts its run. Not for remote clients. */
+  readonly isCancelled?: boolean;
   /** The run to submit. Without a `threadId`, each run gets a new thread. */
   readonly run: Omit<SubmitRequest, "runId">;
 }

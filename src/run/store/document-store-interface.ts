@@ -61,7 +61,7 @@ export const maxDocumentsPerQuery = 1000;
 export const maxDocumentBytes = 65_536;
 /** The collection of the long-term store. */
 export const itemPrefix = "item/";
-const maxItemBytes = 1_048_576;
+const maxItemBytes = 6 * 1024 * 1024;
 /** The allowance for bytes that wrappers such as encryption add to a value. */
 const maxOverheadBytes = 1_024;
 

@@ -1,5 +1,6 @@
 /** A schedule is a document named after its ID. */
-import type { ScheduleView } from "../api/runs-api.ts";
+import { bytesToHex, hexToBytes } from "@noble/hashes/utils.js";
+import type { ScheduleRequest, ScheduleView } from "../api/runs-api.ts";
 import { isResidencyShorthand } from "../request/normalize-run-context.ts";
 import { normalizeScheduledRun } from "../request/normalize-scheduled-run.ts";
 
@@ -17,4 +18,20 @@ export function upgradeSchedule(stored: ScheduleView): ScheduleView {
     // The rule is invalid in any form. Each tick reports that in `problem`.
     return stored;
   }
+}
+
+type ScheduledRun = ScheduleRequest["run"];
+
+/** Makes a delayed resume fit JSON. It stays in `encoded`, so that an older release rejects it instead of starting new work. */
+export function packResume(run: ScheduledRun): ScheduledRun {
+  return run.encoded ? { ...run, encoded: { kind: "resume", input: bytesToHex(run.encoded.input) as never } } : run;
+}
+
+export function unpackResume(run: ScheduledRun): ScheduledRun {
+  const input: unknown = run.encoded?.input;
+  return typeof input === "string" ? { ...run, encoded: { kind: "resume", input: hexToBytes(input) } } : run;
+}
+
+export function withoutResume({ run: { encoded: _encoded, ...run }, ...schedule }: ScheduleView): ScheduleView {
+  return { ...schedule, run };
 }

@@ -13,7 +13,32 @@ export const threadRecordPrefix = "thread/";
 export const temporaryKey = "__temporary__";
 /** A temporary thread is kept this long, which leaves clients ample time to fetch a result from another replica. */
 export const temporaryThreadIdleMs: number = 60 * 60 * 1000;
+/** The metadata key that holds a `ThreadTtl`. */
+export const ttlKey = "__ttl__";
+export const maxTtlMs: number = 100 * 365 * 24 * 60 * 60 * 1000;
 const format = 1;
+
+/** What happens to a thread once it has been unused for `ttlMs`. */
+export type ThreadTtl = {
+  readonly strategy: "delete" | "keep_latest";
+  readonly ttlMs: number;
+  /** Set once `keep_latest` has been applied, until the thread's next run. */
+  readonly isPruned?: boolean;
+};
+
+export function ttlOf(metadata: JsonObject): ThreadTtl | undefined {
+  const ttl = metadata[ttlKey];
+  const isValid =
+    isObject(ttl) && Number.isInteger(ttl.ttlMs) && Number(ttl.ttlMs) > 0 && Number(ttl.ttlMs) <= maxTtlMs;
+  return isValid ? (ttl as ThreadTtl) : undefined;
+}
+
+/** Returns the TTL that has yet to be applied, which a temporary thread always has. */
+export function pendingTtlOf(metadata: JsonObject): ThreadTtl | undefined {
+  if (metadata[temporaryKey] === true) return { strategy: "delete", ttlMs: temporaryThreadIdleMs };
+  const ttl = ttlOf(metadata);
+  return ttl?.isPruned ? undefined : ttl;
+}
 
 /** The owner is whoever created the thread. */
 export interface ThreadRecord extends Owned {

@@ -2,14 +2,14 @@ import { ownersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { sleep } from "../../ports.ts";
+import { awaitsResume, loadThreadRuns } from "../../records/cleanup-eligibility.ts";
 import { deleteRunDocuments } from "../../records/delete-thread.ts";
+import { claimIdsOf, loadDeletableClaims } from "../../records/hosted-graph-history.ts";
 import { AuditRecordStore } from "../../residency/audit/audit-record-store.ts";
 import { groupIntoChains, isHeldRun, linkKindOf, wakeRunId } from "../../run/chain-links.ts";
 import { isTerminal, type RunRecord, type RunSpec, type RunStatus } from "../../run/run-record.ts";
 import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
-import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
-import { claimIdsOf, loadDeletableClaims } from "./hosted-graph-history.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
 import { withoutRefresh } from "./ttl-refreshing-saver.ts";
 

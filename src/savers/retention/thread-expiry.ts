@@ -2,10 +2,10 @@ import { defaultReleaseAfterMs, releaseIdleClaims } from "../../checkpoint/langg
 import { touchThread } from "../../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
+import { awaitsResume, awaitsTimer, loadThreadRuns } from "../../records/cleanup-eligibility.ts";
 import { deleteUnusedThreadDocuments, finishThreadDeletions } from "../../records/delete-thread.ts";
 import { deleteOrphanedDocuments, findThreadsWithPendingWork } from "../../records/expire-documents.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
-import { awaitsResume, awaitsTimer, loadThreadRuns } from "./cleanup-eligibility.ts";
 import { expireOwnerOfCompanion, refreshCompanions } from "./companion-expiry.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
 import { fitRefreshInterval, withoutRefresh } from "./ttl-refreshing-saver.ts";

@@ -1,15 +1,20 @@
-/** Deletes the threads of stateless runs that the API replica which created them did not delete. */
+/** Applies threads' TTLs, and deletes the threads of stateless runs that their API replica did not delete. */
+
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { findLinkedDocuments, isPendingWork } from "../../records/declared-documents.ts";
+import { findLinkedDocuments, isPendingWork, replaceDocument } from "../../records/declared-documents.ts";
+import { ThreadHistory } from "../../records/thread-history.ts";
 import type { DataApi, ThreadView } from "../../run/api/thread-search-and-store-api.ts";
 import { isUnreadable, sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
 import {
   decodeThreadRecord,
+  encodeThreadRecord,
+  pendingTtlOf,
   temporaryKey,
   temporaryThreadIdleMs,
   threadRecordPrefix,
+  ttlKey,
 } from "../../run/store/thread-record.ts";
 import { readActiveWaits } from "../../waits/read-wait-status.ts";
 
@@ -17,21 +22,36 @@ const pageSize = 1_000;
 
 /** Searches for temporary threads, because those of releases before 0.3 are not in the due-time index. */
 export function deleteTemporaryThreads(coordinator: CoordinatorCore, data: DataApi): Promise<void> {
-  const visit = (threadId: string) => deleteIfFinished(coordinator, data, threadId);
+  const visit = (threadId: string) => expireIfUnused(coordinator, data, threadId);
   return visitTemporaryThreads(coordinator.saver, data, idleBeforeMs(coordinator), visit);
 }
 
-/** Deletes a temporary thread unless a run, a wait, a delayed run or a webhook still needs it. */
-export async function deleteIfFinished(coordinator: CoordinatorCore, data: DataApi, threadId: string): Promise<void> {
-  const { saver, enforcer } = coordinator;
+/** Applies a thread's TTL unless a run, a wait, a delayed run or a webhook still needs it. */
+export async function expireIfUnused(coordinator: CoordinatorCore, data: DataApi, threadId: string): Promise<void> {
+  const { saver, enforcer, ports } = coordinator;
   try {
     if (!enforcer.isInside(await enforcer.threadRule(threadId))) return;
     if ((await findLinkedDocuments(saver, threadId)).some(isPendingWork)) return;
-    if (await isFinished(saver, await data.getThread({ threadId }), idleBeforeMs(coordinator)))
-      await data.deleteThread({ threadId });
+    const thread = await data.getThread({ threadId });
+    const ttl = pendingTtlOf(thread.metadata);
+    if (!ttl || !(await isFinished(saver, thread, ports.clock.wallMs() - ttl.ttlMs))) return;
+    await (ttl.strategy === "delete" ? data.deleteThread({ threadId }) : pruneOnce(coordinator, threadId));
   } catch (thrown) {
-    if (!isUnreadable(thrown) && !AgentmaticError.is(thrown, "ThreadBusy", "NotFound")) throw thrown;
+    if (!isUnreadable(thrown) && !AgentmaticError.is(thrown, "ThreadBusy", "NotFound", "Conflict")) throw thrown;
   }
+}
+
+/** Marks the record, which takes it out of the due-time index. */
+async function pruneOnce({ saver, ports }: CoordinatorCore, threadId: string): Promise<void> {
+  const document = await saver.getDocument(threadRecordPrefix + threadId);
+  if (!document) return;
+  await new ThreadHistory(saver, threadId, ports).prune();
+  const record = decodeThreadRecord(document);
+  const ttl = pendingTtlOf(record.metadata);
+  if (ttl?.strategy !== "keep_latest") return;
+  const metadata = { ...record.metadata, [ttlKey]: { ...ttl, isPruned: true } };
+  const write = { ...encodeThreadRecord(threadId, { ...record, metadata }), version: ports.ids.next() };
+  await replaceDocument(saver, document, write, ports.clock.wallMs());
 }
 
 function idleBeforeMs({ ports }: CoordinatorCore): number {

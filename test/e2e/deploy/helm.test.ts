@@ -178,7 +178,12 @@ it("adds servers that reach the workers and stay in their region", async () => {
   );
 });
 
-it.each(["peers.count=3", "server.extraArgs={--listen=80}"])("rejects servers with %s", (value) => {
+it("puts servers in front of peers", () => {
+  const manifests = JSON.stringify(template("server.enabled=true", "peers.count=3"));
+  for (const flag of ["--peers=", "--dns="]) expect(manifests).toContain(flag);
+});
+
+it.each(["server.extraArgs={--listen=80}"])("rejects servers with %s", (value) => {
   expect(() => template("server.enabled=true", value)).toThrow(/execution error.*server\./);
 });
 

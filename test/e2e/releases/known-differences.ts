@@ -36,6 +36,10 @@ export const knownDifferences: Record<Release, Record<string, readonly string[]>
       (where) => `unit/ai-sdk/chat-handler: chatHandler ${where} cancels an answer on the stop route`,
     ),
     "mocks an internal module": ["integration/features/runner-import: retries a failed import"],
+    "expects a cancelled delayed run to vanish, unlike any other run": [
+      "integration/langgraph-api/request-guards: a page on another origin cancels runs and copies threads",
+      "integration/langgraph-api/runs-and-replicas: runs gives a delayed run an ID at once",
+    ],
     "expects a limitation that has been lifted": [
       "e2e/serve/serve-command: serves a LangGraph project to separate users",
       "integration/langgraph-api/runs-and-replicas: replicas resumes a v1 stream with the next token, or elsewhere",

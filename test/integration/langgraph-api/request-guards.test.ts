@@ -22,7 +22,7 @@ describe("a page on another origin", () => {
       const { thread_id } = await threads.create({ metadata: { topic: "tea" } });
       const { run_id } = await runs.create(thread_id, "settings", { input, afterSeconds: 3_600 });
       await runs.cancel(thread_id, run_id);
-      expect(await runs.list(thread_id)).toEqual([]);
+      expect(await runs.list(thread_id)).toMatchObject([{ status: "interrupted" }]);
       expect(await threads.copy(thread_id)).toMatchObject({ metadata: { topic: "tea" } });
     },
   );

@@ -205,7 +205,9 @@ describe("runs", () => {
     await runs.cancel(id, late.run_id);
     const { run_id } = await runs.create(id, "chat", { input, afterSeconds: 0.1 });
     expect(await runs.join(id, run_id)).toMatchObject({ messages: { length: 2 } });
-    await expect.poll(() => runs.list(id), eventually).toMatchObject([{ run_id, status: "success" }]);
+    await expect
+      .poll(() => runs.list(id), eventually)
+      .toMatchObject([{ run_id, status: "success" }, { status: "interrupted" }]);
   });
 
   it("runs a cron while it is enabled, and deletes it with its thread", async () => {

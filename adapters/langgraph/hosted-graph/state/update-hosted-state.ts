@@ -12,6 +12,7 @@ import { belongsToInvocation, claimRunPrefix } from "../../checkpointer/claim-ru
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 import { type CompiledLangGraph, copyGraph } from "../definition/compiled-graph-helpers.ts";
 import { type HostedSettings, hasPlainOptions, omitReservedKeys } from "../invocation/decode-run-settings.ts";
+import { importLangGraph } from "../lazy-import-langgraph.ts";
 import type { CompanionThreadSync } from "../persistence/companion-thread-sync.ts";
 import { prependStoppedMessages } from "./stopped-text.ts";
 import { fromWire, type WireValue } from "./wire-values.ts";
@@ -19,6 +20,7 @@ import { fromWire, type WireValue } from "./wire-values.ts";
 export interface HostedUpdate {
   readonly values: unknown;
   readonly asNode?: string | undefined;
+  readonly goto?: readonly unknown[] | undefined;
   readonly checkpointId?: string | undefined;
   readonly ns?: string | undefined;
   readonly configurable?: Readonly<Record<string, unknown>> | undefined;
@@ -79,7 +81,7 @@ async function applyUpdate(
   { saver, scope: { threadId } }: RuntimeContext,
   graph: CompiledLangGraph,
   thread: CompanionThreadSync,
-  { values, asNode, checkpointId, ns = "", configurable }: HostedUpdate,
+  { values, asNode, goto, checkpointId, ns = "", configurable }: HostedUpdate,
 ): Promise<void> {
   const { invoke } = thread;
   const read = (id?: string) => saver.get(toStoredThreadId(threadId), encodeNamespace(ns), id);
@@ -99,7 +101,7 @@ async function applyUpdate(
   try {
     await copyGraph(graph, { checkpointer }).updateState(
       { configurable: { ...configurable, ...location } },
-      prependStoppedMessages(values, stopped),
+      await withGoto(prependStoppedMessages(values, stopped), goto),
       asNode,
     );
   } catch (cause) {
@@ -110,4 +112,13 @@ async function applyUpdate(
       { cause },
     );
   }
+}
+
+async function withGoto(update: unknown, targets: HostedUpdate["goto"]): Promise<unknown> {
+  if (!targets?.length) return update;
+  const { Command, Send } = await importLangGraph();
+  const goto = targets.map((target) =>
+    isObject(target) ? new Send(String(target.node), target.args) : String(target),
+  );
+  return new Command({ goto, ...(isObject(update) && { update }) });
 }

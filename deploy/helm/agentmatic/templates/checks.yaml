@@ -36,9 +36,6 @@
 {{- fail "podLabels: app.kubernetes.io/name cannot be set, because the chart's selectors depend on it" }}
 {{- end }}
 {{- if (.Values.server).enabled }}
-{{- if int .Values.peers.count }}
-{{- fail "server.enabled cannot be combined with peers.count, because peers coordinate their own runs" }}
-{{- end }}
 {{- range .Values.server.extraArgs }}
 {{- if regexMatch "^--(listen|metrics|dns|workers|store|region)(=|$)" . }}
 {{- fail (printf "server.extraArgs: %s is set by the chart" (regexFind "^[^=]+" .)) }}

@@ -32,7 +32,9 @@ describe("langgraph.json", () => {
     ["auth.file", { auth: { file: "./auth.ts:auth" } }],
     ["authentication", { authentication: { path: "./auth.ts:auth" } }],
     ["encryption", { encryption: { path: "./keys.ts:keys" } }],
-    ["http.app", { http: { app: "./app.ts:app" } }],
+    ["http.app", { http: { app: "./app.py:app" } }],
+    ["http.mount_prefix", { http: { mount_prefix: "/:id" } }],
+    ["checkpointer.ttl.default_ttl", { checkpointer: { ttl: { default_ttl: -1 } } }],
     ["http.disable_webhooks", { http: { disable_webhooks: true } }],
     ["http.disable_store", { http: { disable_store: "true" } }],
     ["http.cors.allow_origins", { http: { cors: { allow_origins: "https://app.example" } } }],
@@ -43,10 +45,21 @@ describe("langgraph.json", () => {
 
   it("warns about other unsupported keys and a missing env file", () => {
     const warn = vi.spyOn(console, "error").mockImplementation(() => {});
-    open({ $schema: "x", ui: {}, store: { ttl: {} }, env: ".env.absent" });
+    open({ $schema: "x", ui: {}, checkpointer: { ttl: {}, serde: {} }, env: ".env.absent" });
     expect(warn.mock.calls.flat()).toEqual(
-      [" ui ", "store.ttl", ".env.absent"].map((key) => expect.stringContaining(key)),
+      [" ui ", "checkpointer.serde", ".env.absent"].map((key) => expect.stringContaining(key)),
     );
+  });
+
+  it("reads TTLs in minutes, and both spellings of the header lists", () => {
+    const ttl = { default_ttl: 2, sweep_interval_minutes: 1 };
+    const http = { configurable_headers: { include: ["x-*"], excludes: ["x-key"] } };
+    expect(open({ store: { ttl }, checkpointer: { ttl }, http }).config).toMatchObject({
+      storeTtl: { ttlMs: 120_000, refreshOnRead: true },
+      threadTtl: { ttlMs: 120_000, strategy: "delete" },
+      configurableHeaders: { includes: ["x-*"], excludes: ["x-key"] },
+      unsupported: [],
+    });
   });
 
   it("ranks env above ./.env and below the real environment", () => {

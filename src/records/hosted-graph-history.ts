@@ -1,12 +1,12 @@
 /** Finds what the runs of a hosted LangGraph.js graph wrote to their companion thread. */
 
-import { findCompanionThread } from "../../checkpoint/langgraph/companion-thread.ts";
-import { isEnvelope, unpackEnvelope } from "../../checkpoint/langgraph/multi-value-envelope.ts";
-import { parseSerialized } from "../../checkpoint/langgraph/plain-message-conversion.ts";
-import type { Saver, StoredCommit } from "../../checkpoint/saver.ts";
-import { isObject } from "../../run/request/field-validators.ts";
-import type { RunRecord, RunSpec } from "../../run/run-record.ts";
-import { forkLabel, runLabel } from "../../run/store/langgraph-write-labels.ts";
+import { findCompanionThread } from "../checkpoint/langgraph/companion-thread.ts";
+import { isEnvelope, unpackEnvelope } from "../checkpoint/langgraph/multi-value-envelope.ts";
+import { parseSerialized } from "../checkpoint/langgraph/plain-message-conversion.ts";
+import type { Saver, StoredCommit } from "../checkpoint/saver.ts";
+import { isObject } from "../run/request/field-validators.ts";
+import type { RunRecord, RunSpec } from "../run/run-record.ts";
+import { forkLabel, runLabel } from "../run/store/langgraph-write-labels.ts";
 import { loadThreadRuns } from "./cleanup-eligibility.ts";
 
 const commitsPerPage = 50;
@@ -17,11 +17,15 @@ const commitsPerPage = 50;
  */
 export async function loadDeletableClaims(saver: Saver, threadId: string): Promise<RunRecord[]> {
   const companion = await findCompanionThread(saver, threadId);
-  if (companion === undefined) return [];
+  if (companion === undefined || (await hasDeltaChannel(saver, companion))) return [];
+  return await loadThreadRuns(saver, companion);
+}
+
+export async function hasDeltaChannel(saver: Saver, companion: string): Promise<boolean> {
   for (let afterSeq = 0; ; ) {
     const page = await saver.commits({ threadId: companion, afterSeq, limit: commitsPerPage });
-    if (page.some(mayNeedAncestors)) return [];
-    if (page.length < commitsPerPage) return await loadThreadRuns(saver, companion);
+    if (page.some(mayNeedAncestors)) return true;
+    if (page.length < commitsPerPage) return false;
     afterSeq = page.at(-1)!.seq;
   }
 }

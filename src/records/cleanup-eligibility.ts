@@ -1,12 +1,12 @@
 /** Determines from a thread's run records whether it may be cleaned up. */
 
-import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
-import type { Saver } from "../../checkpoint/saver.ts";
-import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
-import type { RunRecord } from "../../run/run-record.ts";
-import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
-import { pendingWaits } from "../../waits/pending-waits.ts";
-import { readActiveWaits } from "../../waits/read-wait-status.ts";
+import { pendingInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import { importGraph } from "../run/lifecycle/claim-only-runs.ts";
+import type { RunRecord } from "../run/run-record.ts";
+import { eachRun, maxRunsPerQuery } from "../run/store/run-store-interface.ts";
+import { pendingWaits } from "../waits/pending-waits.ts";
+import { readActiveWaits } from "../waits/read-wait-status.ts";
 
 /** Returns the thread's runs, newest first. */
 export async function loadThreadRuns(saver: Saver, threadId: string): Promise<RunRecord[]> {

@@ -1,0 +1,210 @@
+/** Delayed runs, rollback, deletion, expiry and the options that langgraph.json sets. The store has a residency zone. */
+import { Annotation, START, StateGraph } from "@langchain/langgraph";
+import { Auth } from "@langchain/langgraph-sdk/auth";
+import { Hono } from "hono";
+import { HTTPException } from "hono/http-exception";
+import { afterAll, describe, expect, it } from "vitest";
+import { resolvePorts } from "../../../adapters/cluster/cluster-options.ts";
+import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
+import { Annotation as NativeAnnotation, StateGraph as NativeGraph } from "../../../src/mod.ts";
+import type { Ports } from "../../../src/ports.ts";
+import { collect, post, startCluster, userInput, type Wire } from "./test-cluster.ts";
+
+const log = { reducer: (a: string[], b: string[]) => [...a, ...b], default: (): string[] => [] };
+const State = Annotation.Root({ log: Annotation<string[]>(log), out: Annotation<unknown> });
+const work = (state: Wire) => (state.log.at(-1) === "hang" ? new Promise<never>(() => {}) : { log: ["done"] });
+const echo = new StateGraph({ stateSchema: State, output: Annotation.Root({ out: State.spec.out }) })
+  .addNode("work", (_state, { configurable = {} }) => ({
+    out: Object.keys(configurable).filter((key) => key.startsWith("x-")),
+  }))
+  .addEdge(START, "work");
+const cluster = await startCluster(
+  [
+    fromLangGraph(new StateGraph(State).addNode("work", work).addEdge(START, "work"), { name: "hosted" }),
+    fromLangGraph(echo, { name: "echo" }),
+    new NativeGraph({ log: NativeAnnotation<string[]>(log) })
+      .addNode("work", work)
+      .addEdge(START, "work")
+      .compile({ name: "native" }),
+  ],
+  "eu",
+);
+afterAll(() => cluster.close());
+
+const access = () => ({ subject: "app", tenant: "acme", actions: ["run", "read"] as const });
+const api = cluster.replica({ access });
+const { runs, threads, assistants, crons, store } = api.client();
+const eventually = { timeout: 20_000 };
+const say = (word: string) => ({ input: { log: [word] } });
+const newThread = async () => (await threads.create()).thread_id;
+const logOf = async (id: string) => (await threads.getState<Wire>(id)).values.log;
+const statuses = async (id: string) => (await runs.list(id)).map(({ status }) => status);
+
+describe.each(["hosted", "native"])("a %s graph", (graph) => {
+  it.each([0, 1])("rolls back a cancelled run after %i others", async (earlier) => {
+    const { thread_id: id } = await threads.create({ metadata: { topic: "tea" } });
+    if (earlier) await runs.wait(id, graph, say("a"));
+    const before = await logOf(id);
+    const { run_id } = await runs.create(id, graph, say("hang"));
+    await expect.poll(() => logOf(id), eventually).toContain("hang");
+    await runs.cancel(id, run_id, true, "rollback");
+    await expect(runs.get(id, run_id)).rejects.toMatchObject({ status: 404 });
+    expect(await logOf(id)).toEqual(before);
+    expect(JSON.stringify(await threads.getHistory(id))).not.toContain("hang");
+    expect(await threads.get(id)).toMatchObject({ status: "idle", metadata: { topic: "tea" } });
+    expect(await runs.wait(id, graph, say("b"))).toEqual({ log: [...(before ?? []), "b", "done"] });
+  });
+
+  it("does not roll back under a queued run", async () => {
+    const id = await newThread();
+    const { run_id } = await runs.create(id, graph, say("hang"));
+    await expect.poll(() => logOf(id), eventually).toContain("hang");
+    await runs.create(id, graph, say("b"));
+    await expect(runs.cancel(id, run_id, true, "rollback")).rejects.toMatchObject({ status: 409 });
+    await runs.cancelMany({ threadId: id, status: "all", action: "rollback" });
+    expect([await statuses(id), await logOf(id)]).toEqual([[], undefined]);
+  });
+
+  it("deletes runs and prunes history", async () => {
+    const id = await newThread();
+    for (const word of ["a", "b", "c"]) await runs.wait(id, graph, say(word));
+    const [last, kept, first] = await runs.list(id);
+    for (const run of [first, last]) await runs.delete(id, run!.run_id);
+    expect(await runs.list(id)).toEqual([kept]);
+    expect(await threads.prune([id], { strategy: "keep_latest" })).toEqual({ pruned_count: 1 });
+    expect(await threads.getHistory(id)).toHaveLength(1);
+    expect(await runs.wait(id, graph, say("d"))).toEqual({ log: ["a", "done", "b", "done", "d", "done"] });
+  });
+
+  it("applies a command in supersteps", async () => {
+    const updates = [{ values: null, asNode: "work", command: { update: { log: ["a"] }, goto: "work" } }];
+    const { thread_id } = await threads.create({ graphId: graph, supersteps: [{ updates }] });
+    expect(await threads.getState(thread_id)).toMatchObject({ values: { log: ["a"] }, next: ["work"] });
+  });
+});
+
+describe("a delayed run", () => {
+  const later = { ...say("a"), afterSeconds: 36_000 };
+
+  it("has a UUID, and stays readable once cancelled", async () => {
+    const id = await newThread();
+    const run = await runs.create(id, "hosted", later);
+    expect(run.run_id).toMatch(/^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/);
+    await runs.cancel(id, run.run_id, true);
+    expect(await cluster.replica({ access }).client().runs.get(id, run.run_id)).toEqual({
+      ...run,
+      status: "interrupted",
+    });
+    expect(await runs.join(id, run.run_id)).toEqual({});
+  });
+
+  it("is subject to the multitask strategies of later runs", async () => {
+    const id = await newThread();
+    await runs.create(id, "hosted", later);
+    await expect(runs.create(id, "hosted", { ...later, multitaskStrategy: "reject" })).rejects.toMatchObject({
+      status: 409,
+    });
+    await runs.create(id, "hosted", { ...later, multitaskStrategy: "rollback" });
+    await runs.wait(id, "hosted", { ...say("b"), multitaskStrategy: "interrupt" });
+    expect((await statuses(id)).sort()).toEqual(["interrupted", "success"]);
+  });
+
+  it("can answer an interrupt", async () => {
+    const id = await newThread();
+    await runs.wait(id, "approval", say("a"));
+    const { run_id } = await runs.create(id, "approval", { command: { resume: "yes" }, afterSeconds: 0.01 });
+    expect(await runs.join(id, run_id)).toEqual({ log: ["a", "draft", "answer: yes"] });
+  });
+});
+
+it("waits for all values, whatever the output schema", async () => {
+  expect(await runs.wait(null, "echo", say("a"))).toEqual({ log: ["a"], out: [] });
+});
+
+it("extracts paths, and deletes an assistant's threads", async () => {
+  const { assistant_id } = await assistants.create({ graphId: "chat" });
+  const ids = [await newThread(), await newThread()];
+  await runs.wait(ids[0]!, assistant_id, { input: userInput("Hi") });
+  const extract = { last: "values.messages[-1].content", absent: "metadata.constructor" };
+  const found = await api.request("/threads/search", post({ ids: [ids[0]], select: ["status"], extract }));
+  expect(await found.json()).toEqual([{ status: "idle", extracted: { last: "Hey", absent: null } }]);
+  await assistants.delete(assistant_id, { deleteThreads: true });
+  expect(await threads.search({ ids })).toMatchObject([{ thread_id: ids[1] }]);
+});
+
+it("streams a thread's lifecycle and state updates", async () => {
+  const id = await newThread();
+  await runs.wait(id, "hosted", say("a"));
+  await threads.updateState(id, { values: { log: ["edit"] } });
+  const stream = threads.joinStream(id, { lastEventId: "-", streamMode: ["lifecycle", "state_update"] });
+  expect(await collect(stream, ({ event }) => event === "state_update")).toMatchObject([
+    { event: "metadata", data: { attempt: 1 } },
+    { event: "metadata", data: { status: "run_done" } },
+    { data: { state: { values: { log: ["a", "done", "edit"] } } } },
+  ]);
+});
+
+it("stores a 3 MB item", async () => {
+  await store.putItem(["files"], "large", { text: "x".repeat(3 * 1024 * 1024) });
+  expect((await store.getItem(["files"], "large"))?.value.text).toHaveLength(3 * 1024 * 1024);
+});
+
+it("copies the selected headers, but never credentials", async () => {
+  const replica = cluster.replica({ configurableHeaders: { includes: ["X-*"], excludes: ["*secret*"] } });
+  const client = replica.client({ "x-plan": "pro", "x-my-secret": "1", "x-api-key": "2" });
+  expect(await client.runs.wait(null, "echo", say("a"))).toMatchObject({ out: ["x-plan"] });
+});
+
+it("runs custom routes and middleware after authentication", async () => {
+  const app = new Hono<{ Variables: { auth: Wire } }>()
+    .use("/runs/wait", async (c, next) => {
+      (await c.req.json()).input.log.push("edited");
+      await next();
+    })
+    .get("/me", (c) => c.text(c.get("auth").user.identity))
+    .get("/teapot", () => Promise.reject(new HTTPException(418)));
+  const auth = new Auth().authenticate(({ headers }) => headers.get("x-user") ?? "");
+  const replica = cluster.replica({ app, auth, disable: ["store"] });
+  const headers = { "x-user": "ada" };
+  expect((await replica.request("/me")).status).toBe(401);
+  expect(await (await replica.request("/me", { headers })).text()).toBe("ada");
+  expect((await replica.request("/teapot", { headers })).status).toBe(418);
+  expect(await replica.client(headers).runs.wait(null, "hosted", say("a"))).toEqual({ log: ["a", "edited", "done"] });
+});
+
+describe("expiry", () => {
+  /** Returns ports whose clock is ahead, and on which the sweep of each minute comes quickly. */
+  function portsAfter(minutes: number): { ports: Ports } {
+    const ports = resolvePorts({ topology: "coordinator-worker" });
+    const clock = { ...ports.clock, wallMs: () => Date.now() + minutes * 60_000 };
+    const after: Ports["timers"]["after"] = (ms, ...rest) => ports.timers.after(ms === 60_000 ? 50 : ms, ...rest);
+    return { ports: { ...ports, clock, timers: { after } } };
+  }
+
+  it("deletes or prunes unused threads, and ends crons", async () => {
+    const [expired, pruned, kept] = [await newThread(), await newThread(), await newThread()] as const;
+    await api.request(`/threads/${pruned}`, { ...post({ ttl: { ttl: 5, strategy: "keep_latest" } }), method: "PATCH" });
+    await threads.update(kept, { ttl: 600 });
+    const client = cluster.replica({ access, threadTtl: { strategy: "delete", ttlMs: 300_000 } }).client();
+    for (const id of [expired, pruned, kept]) await client.runs.wait(id, "hosted", say("a"));
+    const end_time = new Date(Date.now() + 300_000).toISOString();
+    await api.request("/runs/crons", post({ assistant_id: "hosted", schedule: "* * * * *", end_time }));
+    expect(await crons.search()).toMatchObject([{ end_time, next_run_date: expect.any(String) }]);
+
+    cluster.replica({}, portsAfter(10));
+    await expect.poll(() => threads.search({ ids: [expired] }), eventually).toEqual([]);
+    await expect.poll(() => threads.getHistory(pruned), eventually).toHaveLength(1);
+    await expect.poll(() => crons.search(), eventually).toMatchObject([{ next_run_date: null }]);
+    expect(await threads.getHistory(kept)).toHaveLength(3);
+  });
+
+  it("restarts the TTL of the items that are read", async () => {
+    const storeTtl = { ttlMs: 600_000, refreshOnRead: true };
+    const storeAfter = (minutes: number) => cluster.replica({ storeTtl }, portsAfter(minutes)).client().store;
+    for (const key of ["read", "unread"]) await storeAfter(0).putItem(["notes"], key, {});
+    await storeAfter(8).getItem(["notes"], "read");
+    expect(await storeAfter(16).searchItems(["notes"])).toMatchObject({ items: [{ key: "read" }] });
+    expect(await storeAfter(24).getItem(["notes"], "read", { refreshTtl: false })).not.toBeNull();
+    expect(await storeAfter(27).getItem(["notes"], "read")).toBeNull();
+  });
+});
