@@ -48,15 +48,7 @@ export const stockClients = {
   },
 
   async "useStream v2"(send) {
-    // `@langchain/react` pins its own version of the SDK.
-    const requireSdk = createRequire(requireClient.resolve("@langchain/react"));
-    const client = new (requireSdk("@langchain/langgraph-sdk").Client)(clientOptions(send));
-    await client.threads.create({ threadId });
-    const { StreamController } = requireSdk("@langchain/langgraph-sdk/stream");
-    const reconnects = { maxReconnectAttempts: 1_000, reconnectDelayMs: () => 0 };
-    const controller = new StreamController({ assistantId: graphName, client, threadId, fetch: send, ...reconnects });
-    onTestFinished(() => controller.dispose());
-    await controller.hydrationPromise;
+    const controller = await openStreamController(send);
     return { ended: controller.submit(input), texts: () => answersIn(controller.rootStore.getSnapshot().messages) };
   },
 
@@ -86,6 +78,20 @@ export const stockClients = {
     return { ended: agent.runAgent(), texts: () => answersIn(agent.messages) };
   },
 } satisfies Record<string, (send: typeof fetch) => Promise<OpenChat>>;
+
+/** Loads the thread into the state machine of protocol v2's `useStream`. */
+export async function openStreamController(send: typeof fetch): Promise<Wire> {
+  // `@langchain/react` pins its own version of the SDK.
+  const requireSdk = createRequire(requireClient.resolve("@langchain/react"));
+  const client = new (requireSdk("@langchain/langgraph-sdk").Client)(clientOptions(send));
+  await client.threads.create({ threadId, ifExists: "do_nothing" });
+  const { StreamController } = requireSdk("@langchain/langgraph-sdk/stream");
+  const reconnects = { maxReconnectAttempts: 1_000, reconnectDelayMs: () => 0 };
+  const controller = new StreamController({ assistantId: graphName, client, threadId, fetch: send, ...reconnects });
+  onTestFinished(() => controller.dispose());
+  await controller.hydrationPromise;
+  return controller;
+}
 
 export function answersIn(messages: readonly Wire[]): string[] {
   return messages

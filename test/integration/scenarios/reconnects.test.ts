@@ -1,7 +1,5 @@
 /** Each stock client is disconnected after every new event and reconnects to the next replica. */
 // @isolate It shortens the LangGraph SDK's reconnection delay, which has no option in protocol v1.
-import { connect, createServer, type Socket } from "node:net";
-import { pipeline } from "node:stream";
 import type { CallbackManagerForLLMRun } from "@langchain/core/callbacks/manager";
 import { AIMessageChunk } from "@langchain/core/messages";
 import { ChatGenerationChunk } from "@langchain/core/outputs";
@@ -10,14 +8,13 @@ import { MessagesAnnotation, START, StateGraph } from "@langchain/langgraph";
 import { Client } from "@langchain/langgraph-sdk";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { ClusterConfig, langGraphFetch } from "../../../adapters/cluster/mod.ts";
-import { bind } from "../../../adapters/host/network/bind.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { serveWorker } from "../../../adapters/node/mod.ts";
 import { chatHandler } from "../../../src/ai-sdk/mod.ts";
 import { Agent, CompiledGraph, createReactAgent, MemorySaver, MemoryStore, type TextUpdate } from "../../../src/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { TestChat } from "../../unit/ai-sdk/test-chat.ts";
 import { collect, type Wire } from "../langgraph-api/test-cluster.ts";
+import { startWorker } from "./loopback.ts";
 import { answersIn, clientOptions, graphName, type OpenChat, stockClients, threadId } from "./stock-clients.ts";
 
 type Fault = "no fault" | "a model retry" | "a lost worker";
@@ -77,29 +74,12 @@ function hostedGraph(speaker: Speaker) {
   return fromLangGraph(graph.compile(), { name: graphName });
 }
 
-/** `kill` cuts a worker off for good. Its model call never continues, so nothing tells it from a dead process. */
-async function startWorker(graphs: Wire[], store: MemoryStore) {
-  const worker = await serveWorker({ listen: "127.0.0.1:0", graphs, store: new MemorySaver({ store }) });
-  const sockets: Socket[] = [];
-  const proxy = createServer({ noDelay: true }, (socket) => {
-    sockets.push(socket);
-    pipeline(socket, connect({ ...worker.address, noDelay: true }), socket, () => socket.destroy());
-  });
-  const { port } = await bind(proxy, { host: "127.0.0.1", port: 0 });
-  const kill = () => {
-    proxy.close();
-    for (const socket of sockets) socket.destroy();
-  };
-  onTestFinished(() => worker.close({ drainMs: 0 }).finally(kill));
-  return { address: `127.0.0.1:${port}`, kill };
-}
-
 async function setUp(engine: Engine) {
   const speaker = new Speaker();
   const native = nativeGraph(speaker);
   const graphs = [engine === "native" ? native : hostedGraph(speaker)];
   const store = new MemoryStore();
-  const workers = [await startWorker(graphs, store), await startWorker(graphs, store)];
+  const workers = await Promise.all([1, 2].map(() => startWorker({ graphs, store: new MemorySaver({ store }) })));
   const replicas: ReturnType<typeof addReplica>[] = [];
   function addReplica() {
     const checkpointer = new MemorySaver({ store });
@@ -239,7 +219,10 @@ it("a hosted stream with several modes fails if its chunks are no longer availab
     .addEdge(START, "answer")
     .compile();
   const store = new MemoryStore();
-  const { address, kill } = await startWorker([fromLangGraph(graph, { name: graphName })], store);
+  const { address, kill } = await startWorker({
+    graphs: [fromLangGraph(graph, { name: graphName })],
+    store: new MemorySaver({ store }),
+  });
   await using cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [address] });
   const hosted = fromLangGraph(graph, { name: graphName, cluster, checkpointer: new MemorySaver({ store }) });
   const config: Wire = {

@@ -1,0 +1,139 @@
+/** An encrypted EU store, workers in the EU and the US, and an application replica that serves every entry point. */
+import { AsyncLocalStorage } from "node:async_hooks";
+import { Auth } from "@langchain/langgraph-sdk/auth";
+import { onTestFinished } from "vitest";
+import { ClusterConfig, langGraphFetch, parseTokens, serveRuns, tokenAccess } from "../../../adapters/cluster/mod.ts";
+import { chatHandler } from "../../../src/ai-sdk/mod.ts";
+import { MemorySaver, MemoryStore, type Saver } from "../../../src/mod.ts";
+import { ambientRun } from "../../../src/residency/ambient-run.ts";
+import type { RunRecord } from "../../../src/run/run-record.ts";
+import { encrypted, KeyRing } from "../../../src/savers/mod.ts";
+import { readThreadRuns } from "../../../src/waits/chain/read-chain.ts";
+import { type RecordingServer, startRecordingServer } from "../../support/recording-server.ts";
+import type { Wire } from "../langgraph-api/test-cluster.ts";
+import { type Endpoint, startProxy, startWorker } from "./loopback.ts";
+import { RefundWork, type WorkPlan } from "./refund-work.ts";
+import { threadId } from "./stock-clients.ts";
+
+export const tenant = "acme";
+/** The customer who submits the work, and a member of staff. */
+export const [owner, staff] = ["ilse", "sam"];
+export const context = { customer: "c-17" };
+export const token = "acme-0123456789abcdef";
+export const region = "eu-west-1";
+/** A node finds its own worker by the region. A scenario can kill all but one. */
+export const workerRegions = ["eu-central-1", "eu-north-1", "eu-west-3"];
+
+const secret = btoa("0123456789abcdef".repeat(2));
+const keys = KeyRing.parse(`k1:${secret}`);
+const access = tokenAccess(parseTokens(`acme-app ${token} read,run ${tenant} eu`));
+const auth = new Auth().authenticate(({ headers }) => ({ identity: headers.get("x-user")!, permissions: [] }));
+
+/** The options with which the application itself does what the tenant's token does for remote clients. */
+export function actingFor(user: string) {
+  return { threadId: `${tenant}/${threadId}`, caller: tenant, user, residency: "eu" };
+}
+
+interface Replica {
+  readonly graph: Wire;
+  readonly runs: ReturnType<ClusterConfig["coordinator"]>["runs"];
+  readonly address: Awaited<ReturnType<typeof serveRuns>>["address"];
+  handle(request: Request): Promise<Response>;
+  close(): Promise<void>;
+}
+
+export class Deployment {
+  readonly plan: WorkPlan;
+  readonly work: RefundWork;
+  replica!: Replica;
+  /** The load balancer in front of the runs API. */
+  balancer!: Endpoint;
+  webhookReceiver!: RecordingServer;
+  readonly #store = new MemoryStore();
+  readonly #workers = new Map<string, Endpoint>();
+  readonly saver: Saver = this.#openSaver();
+
+  constructor(plan: WorkPlan) {
+    this.plan = plan;
+    // A replica that was started inside a node would inherit that node's async context.
+    const inTest = AsyncLocalStorage.snapshot();
+    this.work = new RefundWork(plan, {
+      killWorker: () => new Promise(() => this.#workers.get(ambientRun()!.region)!.kill()),
+      replaceReplica: () => inTest(() => this.#replaceReplica()),
+    });
+  }
+
+  async startCluster(): Promise<void> {
+    const kills = this.plan.stages.flat(2).filter((name) => name === "worker-kill").length;
+    const graphs = this.work.workerGraphs();
+    for (const region of ["us-east-1", ...workerRegions.slice(0, kills + 1)])
+      this.#workers.set(region, await startWorker({ graphs, region, store: this.#openSaver() }));
+    this.webhookReceiver = await startRecordingServer();
+    onTestFinished(async () => await this.webhookReceiver[Symbol.asyncDispose]());
+    this.replica = await this.#startReplica();
+    onTestFinished(() => this.replica.close());
+    this.balancer = await startProxy(() => this.replica.address);
+  }
+
+  /** Sends a signed-in user's requests to the current replica's chat and LangGraph handlers. */
+  fetchAs(user: string): typeof fetch {
+    return (url, init) => {
+      const request = new Request(url, init);
+      request.headers.set("x-api-key", token);
+      request.headers.set("x-user", user);
+      return this.replica.handle(request);
+    };
+  }
+
+  /** Returns the thread's records in admission order. */
+  async storedRuns(): Promise<RunRecord[]> {
+    return (await readThreadRuns(this.saver, actingFor(owner).threadId)).sort((a, b) => a.ticket - b.ticket);
+  }
+
+  /** Returns the submitted run's ID as the tenant knows it. */
+  async submittedId(): Promise<string> {
+    return (await this.storedRuns())[0]!.spec.runId.replace(`${tenant}/`, "");
+  }
+
+  #openSaver(): Saver {
+    return encrypted(new MemorySaver({ store: this.#store, region }), { keys });
+  }
+
+  async #replaceReplica(): Promise<void> {
+    const [next, previous] = [await this.#startReplica(), this.replica];
+    this.replica = next;
+    this.balancer.disconnect();
+    await previous.close();
+  }
+
+  async #startReplica(): Promise<Replica> {
+    const checkpointer = this.#openSaver();
+    const cluster = new ClusterConfig({
+      topology: "coordinator-worker",
+      workers: [...this.#workers.values()].map(({ address }) => address),
+      region,
+      takeoverMs: 300,
+      webhooks: { secret: `whsec_${secret}`, regions: { [this.webhookReceiver.host]: region } },
+    });
+    const coordinator = cluster.coordinator(checkpointer);
+    const graph = this.work.compile({ checkpointer, cluster });
+    const server = await serveRuns({ listen: "127.0.0.1:0", coordinator, access });
+    const api = langGraphFetch(coordinator, {
+      graphs: [graph],
+      basePath: "/langgraph",
+      access,
+      auth,
+      disable: ["store"],
+    });
+    const authorize = ({ request }: { request: Request }) =>
+      request.headers.get("x-user") === owner ? { ...actingFor(owner), context } : { ...actingFor(staff), staff: true };
+    const chat = this.plan.engine === "native" && chatHandler(graph, { authorize });
+    return {
+      graph,
+      runs: coordinator.runs,
+      address: server.address,
+      handle: (request) => (chat && request.url.includes("/api/chat") ? chat : api)(request),
+      close: () => server.close().then(() => cluster.close({ drainMs: 0 })),
+    };
+  }
+}

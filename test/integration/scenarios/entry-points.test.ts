@@ -1,0 +1,44 @@
+/**
+ * Inserting a sleep, an approval, a retry, a sub-agent, a worker kill or a replica change alters neither the result nor the
+ * context, owner, residency, total usage, cancellation or final webhook, through any entry point.
+ */
+import { describe, it } from "vitest";
+import { generator, givenSeed, isLong, sampled } from "../../support/seed.ts";
+import { checkScenario } from "./check-scenario.ts";
+import {
+  cancelPointNames,
+  driverNames,
+  findObstacle,
+  generateScenario,
+  insertionNames,
+  type Scenario,
+} from "./scenario.ts";
+
+const seeds = Array.from({ length: isLong ? 40 : 4 }, (_, index) => (givenSeed() ?? 0) + index);
+const rows = driverNames
+  .flatMap((driver) => (["native", "hosted"] as const).map((engine) => ({ driver, engine, stages: [] })))
+  .filter((plain) => !findObstacle(plain));
+
+for (const [row, plain] of rows.entries()) {
+  const { driver, engine } = plain;
+  const test = (cases: readonly (readonly [string, Partial<Scenario>])[], count = 1) => {
+    const playable = cases.filter(([, changes]) => !findObstacle({ ...plain, ...changes }));
+    for (const [title, changes] of sampled(playable, count, row))
+      it(title, () => checkScenario({ ...plain, ...changes }));
+  };
+
+  describe(`${driver} with a ${engine} graph`, () => {
+    const supported = insertionNames.filter((name) => !findObstacle({ ...plain, stages: [[[name]]] }));
+    test([["every insertion in turn", { stages: supported.map((name) => [[name]]) }]]);
+    // These only help to locate a fault, so they are left to the whole matrix.
+    test([["no insertion", {}], ...supported.map((name) => [`only ${name}`, { stages: [[[name]]] }] as const)], 0);
+    test(cancelPointNames.map((name) => [name, { stages: [[["approval"]], [[name]]] }]));
+    test(
+      driverNames.map((staffDriver) => [
+        `staff approve with ${staffDriver}`,
+        { staffDriver, stages: [[["approval"]]] },
+      ]),
+    );
+    test(seeds.map((seed) => [`seed ${seed}`, generateScenario(generator(seed * rows.length + row), driver, engine)]));
+  });
+}
