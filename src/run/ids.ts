@@ -26,9 +26,10 @@ export function zoned(zone: string, local: string): string {
   return zone === "" ? local : `${zone}${zoneSeparator}${local}`;
 }
 
-/** The id of a new run, in the zone of its thread. */
-export function newRunId(ids: Ids, threadId = ""): string {
-  return zoned(zoneOf(threadId), ids.near?.() ?? ids.next());
+/** The id of a new run, in the zone of its thread. It shares the thread's tenant prefix, so that the tenant can address it. */
+export function newRunId(ids: Ids, threadId = "", tenant?: string): string {
+  const prefix = tenant && withoutZone(threadId).startsWith(`${tenant}/`) ? `${tenant}/` : "";
+  return zoned(zoneOf(threadId), prefix + (ids.near?.() ?? ids.next()));
 }
 
 /** Generates the thread ID for a fork, in the zone of the source thread. */

@@ -1,12 +1,13 @@
 import type { Ids } from "../../ports.ts";
 import { newRunId, newThreadIdInSameZone } from "../ids.ts";
+import { tenantOf } from "../owner.ts";
 import type { Call, CallRequest } from "./middleware.ts";
 
 /** Fills in the ID or key that makes a call safe to send again, unless the caller has set it. */
 export function withRetryKey({ operation, request }: Call, ids: Ids): CallRequest {
   switch (operation.retry) {
     case "runId":
-      return { ...request, runId: request.runId ?? newRunId(ids, request.threadId) };
+      return { ...request, runId: request.runId ?? newRunId(ids, request.threadId, tenantOf(request.context ?? {})) };
     case "newThreadId":
       return { ...request, newThreadId: request.newThreadId ?? newThreadIdInSameZone(ids, request.threadId!) };
     case "threadId":

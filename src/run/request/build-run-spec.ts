@@ -5,7 +5,7 @@ import type { Ports } from "../../ports.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
 import { type EventKind, provisionalKinds } from "../events/run-event.ts";
 import { checkId, newRunId, zoneOf } from "../ids.ts";
-import { ownerOf } from "../owner.ts";
+import { ownerOf, tenantOf } from "../owner.ts";
 import { type ChainLink, type Priority, priorities, type RunKind, type RunSpec } from "../run-record.ts";
 import type { GraphRef, RunContext } from "../worker-protocol-types.ts";
 import { checkContext, checkCount, checkLength, checkOneOf } from "./field-validators.ts";
@@ -69,7 +69,7 @@ export function checkRunOptions(
 export function buildRunSpec(fields: SpecFields, ports: Ports): RunSpec {
   const { threadId, graph, kind, input, fromCheckpointId, context = {} } = fields;
   checkId("threadId", threadId);
-  const runId = fields.runId !== undefined ? fields.runId : newRunId(ports.ids, threadId);
+  const runId = fields.runId !== undefined ? fields.runId : newRunId(ports.ids, threadId, tenantOf(context));
   checkId("runId", runId);
   if (zoneOf(runId) !== zoneOf(threadId)) throw invalid("runId", "must be in the same zone as threadId");
   checkRunOptions(fields);

@@ -25,6 +25,15 @@ export function omitStepLimit(context: Fields | undefined): Fields | undefined {
   return client ? { ...context, langgraph: { ...client, recursionLimit: undefined } } : context;
 }
 
+/** Removes the authenticated user that the LangGraph API has added to a request's context. */
+export function omitIdentity(context: Fields): Fields {
+  const omit = (fields: Fields) =>
+    Object.fromEntries(Object.entries(fields).filter(([key]) => !key.startsWith(identityKeyPrefix)));
+  const hosted = fieldsOf(context.__langgraph__);
+  if (!isObject(hosted.configurable)) return omit(context);
+  return { ...omit(context), __langgraph__: { ...hosted, configurable: omit(hosted.configurable) } };
+}
+
 /** As in LangGraph, the config is merged key by key. Stream modes and breakpoints belong to one call. */
 function inheritHostedConfig(paused: Fields, own: Fields | undefined, overrides: Fields = own ?? {}): Fields {
   const [defaults, inherited, stated] = [

@@ -13,7 +13,7 @@ import {
 } from "../../run/request/run-options.ts";
 import { type ResumeSettings, type RunSettings, readSettings } from "../../run/request/run-settings.ts";
 import type { ChainLink, LinkKind, RunSpec } from "../../run/run-record.ts";
-import { inheritContext, omitStepLimit } from "./inherit-context.ts";
+import { inheritContext, omitIdentity, omitStepLimit } from "./inherit-context.ts";
 
 type Options = RunOptions & Pick<SpecFields, "context" | "settings" | "streams">;
 
@@ -49,11 +49,21 @@ function optionsOf({ maxSteps, metadata, ...spec }: RunSpec): RunOptions {
 
 function inheritSettings(previous: RunSpec, link: LinkKind, own: Options): Uint8Array | undefined {
   const inherited = pickInherited(runSettings, decodeSettings(previous), link);
-  const given: ResumeSettings = decodeSettings(own);
+  // A run that another entry point submitted has no LangGraph identity to keep, and must not gain the approver's.
+  const isOtherUser = previous.user !== undefined && previous.user !== (own.context?.user ?? previous.user);
+  const given = isOtherUser ? withoutIdentity(decodeSettings(own)) : decodeSettings(own);
   const context = inheritContext(link === "answer" ? inherited.context : omitStepLimit(inherited.context), given);
   const set = Object.entries(given).filter(([name, value]) => value !== undefined && name !== "contextOverrides");
   const settings = { ...inherited, ...Object.fromEntries(set), ...(context && { context }) };
   return Object.keys(settings).length > 0 ? encodeValue(settings, "settings") : undefined;
+}
+
+function withoutIdentity({ context, contextOverrides, ...settings }: ResumeSettings): ResumeSettings {
+  return {
+    ...settings,
+    ...(context && { context: omitIdentity(context) }),
+    ...(contextOverrides && { contextOverrides: omitIdentity(contextOverrides) }),
+  };
 }
 
 export function decodeSettings({ settings }: Pick<Options, "settings">): RunSettings {

@@ -6,6 +6,7 @@ import type {
   SearchRunsRequest,
   SearchThreadsRequest,
 } from "../../../src/run/api/thread-search-and-store-api.ts";
+import { end } from "../../../src/run/lifecycle/state-transitions.ts";
 import { compressed, deleteExpiredItems, encrypted, erase, KeyRing, ThreadExpiry } from "../../../src/savers/mod.ts";
 import { openDataApi, portsAt, seedRun } from "../../support/data-api.ts";
 import type { Harness, HarnessContext } from "../conformance/harness.ts";
@@ -47,14 +48,14 @@ describe.each([
   afterEach(() => context.dispose(), 60_000);
 
   test("a question stays listed after the input behind it was cancelled", async () => {
-    const [executing, queued] = [Promise.withResolvers<void>(), new AbortController()];
+    const executing = Promise.withResolvers<void>();
     const graph = new StateGraph({ answer: Annotation<unknown>() })
       .addNode("ask", (_, ctx) => executing.promise.then(() => ({ answer: ctx.interrupt("OK?") })))
       .addEdge(START, "ask")
       .compile({ name: "asker", checkpointer: saver });
     const first = await graph.start({}, { threadId: "t" }, []);
-    const second = await graph.start({}, { threadId: "t", signal: queued.signal }, []);
-    queued.abort();
+    const second = await graph.start({}, { threadId: "t" }, []);
+    await saver.updateRun(second.runId, end((await saver.getRun(second.runId))!, "cancelled", { checkpointId: null }));
     expect((await second.end).status).toBe("cancelled");
     executing.resolve();
     await first.end;

@@ -4,7 +4,7 @@ import { Auth } from "@langchain/langgraph-sdk/auth";
 import { onTestFinished } from "vitest";
 import { ClusterConfig, langGraphFetch, parseTokens, serveRuns, tokenAccess } from "../../../adapters/cluster/mod.ts";
 import { chatHandler } from "../../../src/ai-sdk/mod.ts";
-import { MemorySaver, MemoryStore, type Saver } from "../../../src/mod.ts";
+import { MemorySaver, MemoryStore, type Saver, systemPorts } from "../../../src/mod.ts";
 import { ambientRun } from "../../../src/residency/ambient-run.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
 import { encrypted, KeyRing } from "../../../src/savers/mod.ts";
@@ -113,6 +113,7 @@ export class Deployment {
       workers: [...this.#workers.values()].map(({ address }) => address),
       region,
       takeoverMs: 300,
+      ports: systemPorts,
       webhooks: { secret: `whsec_${secret}`, regions: { [this.webhookReceiver.host]: region } },
     });
     const coordinator = cluster.coordinator(checkpointer);

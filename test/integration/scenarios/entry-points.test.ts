@@ -2,7 +2,7 @@
  * Inserting a sleep, an approval, a retry, a sub-agent, a worker kill or a replica change alters neither the result nor the
  * context, owner, residency, total usage, cancellation or final webhook, through any entry point.
  */
-import { describe, it } from "vitest";
+import { beforeAll, describe, it, vi } from "vitest";
 import { generator, givenSeed, isLong, sampled } from "../../support/seed.ts";
 import { checkScenario } from "./check-scenario.ts";
 import {
@@ -18,6 +18,9 @@ const seeds = Array.from({ length: isLong ? 40 : 4 }, (_, index) => (givenSeed()
 const rows = driverNames
   .flatMap((driver) => (["native", "hosted"] as const).map((engine) => ({ driver, engine, stages: [] })))
   .filter((plain) => !findObstacle(plain));
+
+// Workers would log every inserted failure.
+beforeAll(() => void vi.stubEnv("AGENTMATIC_LOG", "error"));
 
 for (const [row, plain] of rows.entries()) {
   const { driver, engine } = plain;
