@@ -1,6 +1,7 @@
 /** Runs a worker as a server, with its store, RPC port, operations port and graceful shutdown. */
 
 import { valueToJson } from "../../src/checkpoint/codec/to-lossy-json.ts";
+import { objectDeltasFromEnvironment } from "../../src/checkpoint/deltas/object-delta-setting.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { createOperationsApp, type Health } from "../../src/http/routes/health-and-metrics-routes.ts";
@@ -160,6 +161,7 @@ class Server implements WorkerServer {
       ...(options.zones ? { zones: new Zones(options.zones) } : {}),
       tokenWindowMs: options.tokenWindowMs ?? defaultTokenWindowMs,
       readUsage: options.readUsage,
+      objectDeltas: objectDeltasFromEnvironment() ?? "if-new-store",
       graphs: plans,
       saver: withCommitMetrics(saver, telemetry.metrics, ports.clock),
       ports,

@@ -1,5 +1,7 @@
-/** Rebuilds a checkpoint's state from each channel's stored value and list deltas. */
+/** Rebuilds a checkpoint's state from each channel's stored value and deltas. */
+
 import { decodeValue } from "./codec/state-codec.ts";
+import { applyByteDeltas, areByteDeltas } from "./deltas/byte-deltas.ts";
 import { applyListDeltas, decodeListDelta } from "./deltas/list-deltas.ts";
 import type { Checkpoint } from "./saver.ts";
 
@@ -9,12 +11,13 @@ export function decodeChannelValues(checkpoint: Pick<Checkpoint, "values" | "pie
   return Object.fromEntries(
     Object.entries(values).map(([name, bytes]) => [
       name,
-      decodeChannel(bytes, Object.hasOwn(encodedDeltas, name) ? encodedDeltas[name]! : []),
+      decodeChannel(bytes, Object.hasOwn(encodedDeltas, name) ? encodedDeltas[name]! : [], name),
     ]),
   );
 }
 
 /** Decodes a channel's full value and applies its deltas. Throws `DataLoss` for corrupt data. */
-export function decodeChannel(full: Uint8Array, encodedDeltas: readonly Uint8Array[]): unknown {
+export function decodeChannel(full: Uint8Array, encodedDeltas: readonly Uint8Array[], name: string): unknown {
+  if (areByteDeltas(encodedDeltas)) return decodeValue(applyByteDeltas(full, encodedDeltas, name));
   return applyListDeltas(decodeValue(full), encodedDeltas.map(decodeListDelta));
 }

@@ -1,5 +1,6 @@
 /** Runs graphs in this process: admits, claims and executes, with the same records and fences as a worker. */
 
+import { objectDeltasFromEnvironment } from "../checkpoint/deltas/object-delta-setting.ts";
 import { loadRunResult } from "../checkpoint/load-run-result.ts";
 import { MemorySaver } from "../checkpoint/memory/memory-saver.ts";
 import { residencyAuditedSaver } from "../checkpoint/residency-audited-saver.ts";
@@ -66,6 +67,7 @@ export class LocalRunner implements Runner {
   readonly #options: LocalRunnerOptions & { readonly saver: Saver };
   readonly #leases: LeaseKeeper;
   readonly #leaseMs: number;
+  readonly #objectDeltas: boolean = objectDeltasFromEnvironment() ?? false;
   readonly #incarnation: string;
   readonly #regionChecker: RegionChecker = createRegionChecker(installedMetrics);
   #enforcer: ResidencyEnforcer;
@@ -292,6 +294,7 @@ export class LocalRunner implements Runner {
         plan,
         saver: residencyAuditedSaver(saver, claim, auditWriter, this.#incarnation),
         documents: saver,
+        objectDeltas: this.#objectDeltas,
         claim,
         lease,
         ports,

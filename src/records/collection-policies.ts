@@ -101,6 +101,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
   due: { owner: "document" },
   link: { owner: "document" },
   cache: { owner: "cluster" },
+  feature: { owner: "cluster" },
   graph: { owner: "cluster" },
   limit: { owner: "cluster" },
   peers: { owner: "cluster" },

@@ -18,12 +18,20 @@ interface CapabilityDefinition {
 }
 
 /** The names are sent between releases, so never rename or remove one. */
-export type Capability = "chain-limits" | "event-replay" | "steering" | "tool-fingerprint" | "stated-owner";
+export type Capability =
+  | "chain-limits"
+  | "event-replay"
+  | "object-deltas"
+  | "steering"
+  | "tool-fingerprint"
+  | "stated-owner";
 
 const definitions: Record<Capability, CapabilityDefinition> = {
   "chain-limits": { isNeededBy: (_spec, settings) => settings.chainLimits !== undefined },
   /** Answers `replay` frames. Without it, a subscriber that missed provisional events gets a `gap`. */
   "event-replay": {},
+  /** Reads objects that are stored as deltas. No worker writes them until all have this. */
+  "object-deltas": {},
   /** An older worker would answer a delivered steering message again. */
   steering: { isNeededBy: (_spec, settings) => settings.steering === true },
   /** Reads a dispatch's tool fingerprint from its own field, as well as from the version's suffix. */

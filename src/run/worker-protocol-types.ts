@@ -73,6 +73,8 @@ export interface Dispatch {
   readonly epoch?: number;
   /** True if no caller wants the final state. An older worker sends it anyway. */
   readonly omitOutput?: boolean;
+  /** True if every worker of the coordinator can read objects that are stored as deltas. */
+  readonly objectDeltas?: boolean;
   /** The `region` of `hello`, for a dispatch that is sent outside a session. */
   readonly coordinatorRegion?: string | undefined;
   /** The coordinator's custom zones, which the residency rules of subgraphs may name. Sent only for a run with a rule. */

@@ -30,6 +30,8 @@ export interface WorkerOptions {
   readonly leaseMs?: number;
   /** Never move runs to or from this worker's graph versions automatically. */
   readonly pinVersions?: boolean;
+  /** Whether to store objects as deltas when the dispatch allows it. Default: false. */
+  readonly objectDeltas?: boolean | "if-new-store";
   readonly packageVersion?: string;
   readonly config?: Readonly<Record<string, unknown>>;
   readonly metrics?: Metrics;

@@ -1,5 +1,6 @@
 /** Manages a worker's execution slots: accepts or rejects dispatched runs, and drains them at shutdown. */
 
+import { enableObjectDeltasIfNew } from "../checkpoint/deltas/object-delta-setting.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { CancellationScope } from "../engine/execution/cancellation-scope.ts";
 import { AgentmaticError } from "../errors.ts";
@@ -68,6 +69,7 @@ export class RunExecutionSlots {
   #store: StoreRef | undefined;
   #draining = false;
   #reserved = 0;
+  #objectDeltas = false;
 
   constructor(options: WorkerOptions) {
     checkWorkerOptions(options);
@@ -117,8 +119,17 @@ export class RunExecutionSlots {
     const { id, zone, region } = await saver.identity();
     this.enforcer.warnAboutUnknownRegions(region);
     await registerGraphsInCatalog(saver, this.ports, this.#options.graphs, this.#options.pinVersions ?? false);
+    const { objectDeltas = false } = this.#options;
+    this.#objectDeltas =
+      objectDeltas === "if-new-store"
+        ? !saver.zones && (await enableObjectDeltasIfNew(saver, this.ports.ids))
+        : objectDeltas;
     this.#store = { id, kind: saver.kind, zone, region, shared: saver.shared };
     this.#notifyChange();
+  }
+
+  get objectDeltas(): boolean {
+    return this.#objectDeltas;
   }
 
   get info(): WorkerInfo {

@@ -1,7 +1,7 @@
 /**
- * Deltas for opaque values that another library serialized. A delta stores the lengths of the unchanged prefix and
- * suffix and the bytes between them, so a growing list costs only what was added. These values and deltas start with a
- * marker byte that the state codec never writes first.
+ * Deltas between serialized values: objects in the state codec, and opaque values that another library serialized. A
+ * delta stores the lengths of the unchanged prefix and suffix and the bytes between them, so a growing value costs only
+ * what was added. Opaque values and all these deltas start with a marker byte that the state codec never writes first.
  */
 import { AgentmaticError } from "../../errors.ts";
 
@@ -12,6 +12,11 @@ const headerBytes = 9;
 /** Whether the value is opaque and therefore uses byte deltas. */
 export function isOpaqueValue(value: Uint8Array): boolean {
   return value[0] === opaqueMarker;
+}
+
+/** Whether a channel's deltas are byte deltas. They are never mixed with list deltas. */
+export function areByteDeltas(deltas: readonly Uint8Array[]): boolean {
+  return deltas[0]?.[0] === opaqueMarker;
 }
 
 /** Layout: the marker, the prefix length and suffix length (uint32, little-endian), then the new bytes. */
@@ -32,21 +37,23 @@ export function createByteDelta(before: Uint8Array, after: Uint8Array): Uint8Arr
 
 /** Throws `DataLoss` if a delta does not match the value it is applied to. */
 export function applyByteDeltas(full: Uint8Array, deltas: readonly Uint8Array[], channel: string): Uint8Array {
-  return deltas.reduce((before, delta) => applyByteDelta(before, delta, channel), full);
-}
-
-function applyByteDelta(before: Uint8Array, delta: Uint8Array, channel: string): Uint8Array {
-  if (delta.length < headerBytes || delta[0] !== opaqueMarker) throw corruptionError(channel);
-  const view = new DataView(delta.buffer, delta.byteOffset, delta.byteLength);
-  const prefix = view.getUint32(1, true);
-  const suffix = view.getUint32(5, true);
-  if (prefix + suffix > before.length) throw corruptionError(channel);
-  const added = delta.subarray(headerBytes);
-  const after = new Uint8Array(prefix + added.length + suffix);
-  after.set(before.subarray(0, prefix));
-  after.set(added, prefix);
-  after.set(before.subarray(before.length - suffix), prefix + added.length);
-  return after;
+  if (deltas.length === 0) return full;
+  // Editing one buffer in place avoids copying the whole value for each delta.
+  const buffer = new Uint8Array(deltas.reduce((sum, delta) => sum + delta.length, full.length));
+  buffer.set(full);
+  let { length } = full;
+  for (const delta of deltas) {
+    if (delta.length < headerBytes || delta[0] !== opaqueMarker) throw corruptionError(channel);
+    const view = new DataView(delta.buffer, delta.byteOffset, delta.byteLength);
+    const prefix = view.getUint32(1, true);
+    const suffix = view.getUint32(5, true);
+    if (prefix + suffix > length) throw corruptionError(channel);
+    const added = delta.subarray(headerBytes);
+    buffer.copyWithin(prefix + added.length, length - suffix, length);
+    buffer.set(added, prefix);
+    length = prefix + added.length + suffix;
+  }
+  return buffer.slice(0, length);
 }
 
 function corruptionError(channel: string): AgentmaticError {

@@ -9,6 +9,7 @@ import type { Ports } from "../../ports.ts";
 import { servesVersion } from "../../run/graph-version.ts";
 import { zoneOf } from "../../run/ids.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
+import { type Capability, hasCapability } from "../../run/worker-capabilities.ts";
 import type { Dialer, GraphRef, StoreRef, ToCoordinator } from "../../run/worker-protocol-types.ts";
 import { DiscoveryPoller } from "./discovery-poller.ts";
 import { type ConnectionProblem, classifyConnectionError } from "./explain-connection-errors.ts";
@@ -148,6 +149,11 @@ export class Fleet {
     if (this.#discoveryPoller && !this.#discoveryPoller.hasFoundWorkers) return false;
     const links = [...this.#links.values()];
     return links.length > 0 && links.every(({ view }) => view !== undefined);
+  }
+
+  /** A worker that has never been reached may be of any release, so it counts as lacking the capability. */
+  allWorkersHave(capability: Capability): boolean {
+    return [...this.#links.values()].every(({ view }) => view && hasCapability(view.info, capability));
   }
 
   /** Returns a healthy link to the worker, other than `except`. */

@@ -149,7 +149,11 @@ export class GraphLoop implements Waiter {
   }
 
   get #builder(): CheckpointBuilder {
-    this.#lazyBuilder ??= new CheckpointBuilder(this.#plan, this.#scope.journal.deltasPerRead);
+    this.#lazyBuilder ??= new CheckpointBuilder(
+      this.#plan,
+      this.#scope.journal.deltasPerRead,
+      this.#scope.objectDeltas,
+    );
     return this.#lazyBuilder;
   }
 

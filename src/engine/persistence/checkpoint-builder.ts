@@ -1,11 +1,12 @@
 /**
  * Builds and loads incremental checkpoints. It tracks what the store holds for each channel to decide whether the next
- * checkpoint writes the full value, a list delta, or nothing.
+ * checkpoint writes the full value, a delta, or nothing.
  */
 
 import { type CheckpointSource, decodeBody, encodeBody, type StoredUpdate } from "../../checkpoint/checkpoint-body.ts";
 import { decodeMemoized } from "../../checkpoint/codec/memoized-decode.ts";
-import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { applyByteDeltas, areByteDeltas, createByteDelta } from "../../checkpoint/deltas/byte-deltas.ts";
 import {
   applyListDeltas,
   applySplice,
@@ -41,6 +42,8 @@ interface StoredChannel {
   readonly items?: unknown[];
   /** For a list with deltas, every item that it has contained since it was last written in full. */
   readonly members?: Set<unknown>;
+  /** For a value that may get byte deltas, its current encoding. */
+  readonly encoded?: Uint8Array | undefined;
 }
 
 /** Smaller values are always stored in full, because a single read is cheaper than the bytes saved. */
@@ -48,6 +51,9 @@ const minBytesForDeltas = 2_048;
 /** A value is rewritten in full once its deltas exceed this multiple of its size plus the allowance below. */
 const maxGrowthFactor = 4;
 const growthAllowanceBytes = 1_048_576;
+const minBytesForObjectDeltas = 8_192;
+/** What reading one more commit costs, expressed in bytes. It keeps a small object from collecting hundreds of deltas. */
+const deltaOverheadBytes = 256;
 
 export interface CheckpointFields {
   readonly ns: string;
@@ -82,13 +88,15 @@ export class CheckpointBuilder {
    * This many deltas are merged into one. It is half the per-read limit, which leaves the other half for merged deltas.
    */
   readonly #mergeAt: number;
+  readonly #objectDeltas: boolean;
   readonly #entries: Map<string, StoredChannel> = new Map();
   /** What new checkpoints record about the graph. Differs from the plan after loading another version's state. */
   #header: { version: string; output?: readonly string[] | undefined; preserved?: readonly string[] };
   #migrated: AdaptedSnapshot["migrated"];
 
-  /** `deltasPerRead` is the store's preferred limit on deltas per value. */
-  constructor(plan: Plan, deltasPerRead: number = piecesMax) {
+  /** `deltasPerRead` is the store's preferred limit on deltas per value. Without `objectDeltas`, only lists get deltas. */
+  constructor(plan: Plan, deltasPerRead: number = piecesMax, objectDeltas = false) {
+    this.#objectDeltas = objectDeltas;
     this.#plan = plan;
     this.#header = plan;
     this.#mergeAt = Math.max(2, Math.floor(Math.min(deltasPerRead, piecesMax) / 2));
@@ -147,14 +155,10 @@ export class CheckpointBuilder {
     const body = decodeBody(checkpoint);
     const values: Record<string, unknown> = {};
     this.#entries.clear();
-    for (const [name, bytes] of Object.entries(checkpoint.values)) {
-      // Check own properties only: a channel may be named like an inherited one, such as "constructor".
-      const encodedDeltas = Object.hasOwn(checkpoint.pieces, name) ? checkpoint.pieces[name]! : [];
-      values[name] = applyListDeltas(decodeMemoized(bytes), encodedDeltas.map(decodeListDelta));
-      this.#entries.set(
-        name,
-        toStoredChannel(name, checkpoint, bytes.length, encodedDeltas, values[name], this.#mergeAt),
-      );
+    for (const name of Object.keys(checkpoint.values)) {
+      const { value, entry } = loadChannel(checkpoint, name, this.#mergeAt);
+      values[name] = value;
+      this.#entries.set(name, entry);
     }
     const { next, sends, joins, deferred = [] } = body;
     const { checkpointId, step } = checkpoint;
@@ -186,11 +190,16 @@ export class CheckpointBuilder {
       this.#entries.delete(name);
       return;
     }
+    // Internal channels are read without their deltas.
+    if (this.#objectDeltas && !Array.isArray(state[name]) && !name.startsWith("__")) {
+      this.#writeObject(name, state[name], seq, values, changes);
+      return;
+    }
     // A node that writes a whole list may have mutated any item, so only reducer output is diffed by identity.
     if (kind !== "reduce" && kind !== "topic") {
       const bytes = encodeValue(state[name], name);
       values[name] = bytes;
-      this.#entries.set(name, { version: seq, fullBytes: bytes.length, deltaSeqs: [], unmerged: [], deltaBytes: 0 });
+      this.#entries.set(name, storedInFull(seq, bytes));
       return;
     }
     const value = state[name];
@@ -208,8 +217,33 @@ export class CheckpointBuilder {
     }
     const bytes = encodeValue(value, name);
     values[name] = bytes;
-    const entry: StoredChannel = { version: seq, fullBytes: bytes.length, deltaSeqs: [], unmerged: [], deltaBytes: 0 };
+    const entry = storedInFull(seq, bytes);
     this.#entries.set(name, Array.isArray(value) ? { ...entry, items: value.slice() } : entry);
+  }
+
+  /** Compares encodings, which also finds what a node or reducer has mutated in place. */
+  #writeObject(
+    name: string,
+    value: unknown,
+    seq: number,
+    values: Record<string, Uint8Array>,
+    changes: Record<string, Uint8Array>,
+  ): void {
+    const encoded = encodeValue(value, name);
+    const before = this.#entries.get(name);
+    if (before?.encoded && encoded.length >= minBytesForObjectDeltas && before.deltaSeqs.length < this.#mergeAt * 2) {
+      const delta = createByteDelta(before.encoded, encoded);
+      const deltaSeqs = [...before.deltaSeqs, seq];
+      const deltaBytes = before.deltaBytes + delta.length;
+      const readBytes = before.fullBytes + deltaBytes + deltaSeqs.length * deltaOverheadBytes;
+      if (delta.length * 2 <= encoded.length && readBytes <= encoded.length * 2) {
+        changes[name] = delta;
+        this.#entries.set(name, { ...before, deltaSeqs, deltaBytes, encoded });
+        return;
+      }
+    }
+    values[name] = encoded;
+    this.#entries.set(name, { ...storedInFull(seq, encoded), encoded });
   }
 
   #buildDelta(
@@ -291,24 +325,32 @@ function appendDelta(
   return { entry, bytes: merged };
 }
 
-function toStoredChannel(
-  name: string,
-  checkpoint: Checkpoint,
-  fullBytes: number,
-  encodedDeltas: readonly Uint8Array[],
-  value: unknown,
-  mergeAt: number,
-): StoredChannel {
-  const deltaSeqs = encodedDeltas.length > 0 ? [...checkpoint.deltas![name]!] : [];
+function storedInFull(version: number, bytes: Uint8Array): StoredChannel {
+  return { version, fullBytes: bytes.length, deltaSeqs: [], unmerged: [], deltaBytes: 0 };
+}
+
+function loadChannel(checkpoint: Checkpoint, name: string, mergeAt: number): { value: unknown; entry: StoredChannel } {
+  const full = checkpoint.values[name]!;
+  // Check own properties only: a channel may be named like an inherited one, such as "constructor".
+  const pieces = Object.hasOwn(checkpoint.pieces, name) ? checkpoint.pieces[name]! : [];
+  const entry = {
+    ...storedInFull(checkpoint.versions[name]!, full),
+    deltaSeqs: pieces.length > 0 ? [...checkpoint.deltas![name]!] : [],
+    deltaBytes: pieces.reduce((sum, piece) => sum + piece.length, 0),
+  };
+  if (areByteDeltas(pieces)) {
+    const encoded = applyByteDeltas(full, pieces, name);
+    return { value: decodeValue(encoded), entry: { ...entry, encoded } };
+  }
+  const deltas = pieces.map(decodeListDelta);
+  const value = applyListDeltas(decodeMemoized(full), deltas);
+  if (!Array.isArray(value)) return { value, entry: { ...entry, encoded: full } };
   // The store does not record which deltas were merged, so infer it from their item counts.
-  const merged = encodedDeltas.findLastIndex((bytes) => countItems(bytes) >= mergeAt);
-  const deltaBytes = encodedDeltas.reduce((sum, chunk) => sum + chunk.length, 0);
-  const unmerged = encodedDeltas.slice(merged + 1);
-  const items = Array.isArray(value) ? { items: value.slice() } : {};
-  return { version: checkpoint.versions[name]!, fullBytes, deltaSeqs, unmerged, deltaBytes, ...items };
+  const merged = deltas.findLastIndex((splices) => countItems(splices) >= mergeAt);
+  return { value, entry: { ...entry, unmerged: pieces.slice(merged + 1), items: value.slice() } };
 }
 
 /** Counts the items in a delta. An unmerged delta usually has few. */
-function countItems(bytes: Uint8Array): number {
-  return decodeListDelta(bytes).reduce((sum, [, , added]) => sum + Math.max(1, added.length), 0);
+function countItems(splices: readonly Splice[]): number {
+  return splices.reduce((sum, [, , added]) => sum + Math.max(1, added.length), 0);
 }

@@ -11,6 +11,7 @@ export type CollectionName =
   | "due"
   | "erasure"
   | "evidence"
+  | "feature"
   | "graph"
   | "held"
   | "heldwebhook"

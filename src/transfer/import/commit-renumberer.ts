@@ -8,7 +8,7 @@
 
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { decodeChannel } from "../../checkpoint/decode-channel-values.ts";
-import { applyByteDeltas, isOpaqueValue } from "../../checkpoint/deltas/byte-deltas.ts";
+import { applyByteDeltas, areByteDeltas, isOpaqueValue } from "../../checkpoint/deltas/byte-deltas.ts";
 import type { EncodedValues, NewCheckpoint, StoredCommit } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { commitSize } from "./commit-size.ts";
@@ -181,9 +181,10 @@ export class CommitRenumberer {
   #mergeChain({ channel, rows }: DeltaChain): Uint8Array {
     const [full, ...pieces] = rows.map((source, index) => readChainBytes(source, channel, index));
     if (pieces.length === 0) return full!;
-    const merged = isOpaqueValue(full!)
-      ? applyByteDeltas(full!, pieces, channel)
-      : encodeValue(decodeChannel(full!, pieces), channel);
+    const merged =
+      areByteDeltas(pieces) || isOpaqueValue(full!)
+        ? applyByteDeltas(full!, pieces, channel)
+        : encodeValue(decodeChannel(full!, pieces, channel), channel);
     this.#reserveBytes(merged.length);
     return merged;
   }

@@ -35,6 +35,7 @@ export interface ExecutingWorker {
   readonly enforcer: ResidencyEnforcer;
   readonly info: WorkerInfo;
   readonly draining: boolean;
+  readonly objectDeltas: boolean;
   readonly drainPolicy: DrainPolicy;
 }
 
@@ -141,6 +142,7 @@ export class AttemptExecutor {
       wants: (kind) => publisher.wants(kind),
       emit: (event) => publisher.emit(event),
       packsTokens: true,
+      objectDeltas: this.#worker.objectDeltas && dispatch.objectDeltas,
       onCommit: (seq) => publisher.log.markCommit(seq),
       timeline: new TimelineRecorder(ports.clock, { attempt: dispatch.attempt, workerId, workerName, region }),
       omitOutput: dispatch.omitOutput,

@@ -120,7 +120,7 @@ export class CheckpointPublisher {
   }
 
   #createBuilder(): CheckpointBuilder {
-    return new CheckpointBuilder(this.#plan, this.#scope.journal.deltasPerRead);
+    return new CheckpointBuilder(this.#plan, this.#scope.journal.deltasPerRead, this.#scope.objectDeltas);
   }
 
   async #toSnapshot({ tuple, changed }: StoredSuperstep, options: PublishOptions): Promise<Snapshot> {
