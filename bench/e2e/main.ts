@@ -1,4 +1,5 @@
 /** `npm run bench -- [--quick] [WORKLOAD | WORKLOAD/SYSTEM ...]`. docs/benchmarks.md explains the figures. */
+
 import { availableParallelism, loadavg } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
@@ -9,9 +10,12 @@ import { installLocked } from "../../scripts/locked.ts";
 import type { System } from "./harness/deployment.ts";
 import { markdownTable, type Row } from "./harness/report.ts";
 import { chat } from "./workloads/chat.ts";
+import { files } from "./workloads/files.ts";
 import { growth } from "./workloads/growth.ts";
 import { idle } from "./workloads/idle.ts";
+import { lag } from "./workloads/lag.ts";
 import { steps } from "./workloads/steps.ts";
+import { thread } from "./workloads/thread.ts";
 
 interface Workload {
   run(system: System, quick: boolean): AsyncIterable<Row>;
@@ -28,7 +32,18 @@ const onEachRuntime = (system: System): Workload["systems"] => ({
   bun: { ...system, runtime: "bun" },
 });
 
+const stockClients = {
+  usechat: { ...cluster, provider: true, protocol: "ui" },
+  "serve-v1": { app: "serve", workers: 2, provider: true, protocol: "v1" },
+  "serve-v2": { app: "serve", workers: 2, provider: true, protocol: "v2" },
+  langgraph: { app: "createAgent", provider: true },
+} satisfies Workload["systems"];
+
 const workloads: Readonly<Record<string, Workload>> = {
+  real: { run: chat, systems: { streamtext: { app: "streamText", provider: true, protocol: "ui" }, ...stockClients } },
+  lag: { run: lag, systems: stockClients },
+  thread: { run: thread, systems: stockClients },
+  files: { run: files, systems: { "serve-v1": stockClients["serve-v1"], langgraph: stockClients.langgraph } },
   chat: {
     run: chat,
     systems: { ...onEachRuntime(service), "in-process": { app: "native" }, hosted, langgraph, bare: { app: "bare" } },
@@ -44,6 +59,7 @@ const workloads: Readonly<Record<string, Workload>> = {
       sqlite: { app: "native", store: "sqlite" },
       s3: { app: "native", store: "s3" },
       langgraph,
+      restate: { app: "restate", store: "restate" },
       dbos: { app: "dbos" },
     },
   },
@@ -68,7 +84,8 @@ if (process.platform !== "linux") throw new Error("This benchmark reads CPU time
 
 const build = await buildIfNeeded();
 if (!build.ok) throw new Error(build.output);
-for (const baseline of ["langgraph", "dbos"]) installLocked(join(root, "tools", baseline), `the ${baseline} baseline`);
+for (const baseline of ["langgraph", "langchain", "dbos", "restate"])
+  installLocked(join(root, "tools", baseline), `the ${baseline} baseline`);
 console.log(`Node ${process.versions.node}, ${availableParallelism()} cores, load average ${loadavg()[0]!.toFixed(1)}`);
 
 for (const [name, { run, systems }] of Object.entries(workloads)) {

@@ -8,6 +8,8 @@ export interface AnswerScript {
   readonly intervalMs: number;
   /** Whether the model calls a tool before it answers. */
   readonly callsTool: boolean;
+  /** Makes that call write a file of this length. */
+  readonly fileLength?: number;
 }
 
 /** Starts every token and occurs nowhere else, so that the client can count tokens however they were merged. */

@@ -6,6 +6,9 @@ export const chainLength = 10;
 export interface Backend {
   /** Runs one chat turn and yields the answer's text. */
   chat?(threadId: string, input: ChatInput): AsyncIterable<string>;
+  /** Answers a request of `useChat`. */
+  fetch?(request: Request): Promise<Response>;
+  readState?(threadId: string): Promise<unknown>;
   /** Runs a chain of `chainLength` increments on a new thread, and returns the count. */
   runChain?(): Promise<number>;
 }

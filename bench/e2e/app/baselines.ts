@@ -1,10 +1,14 @@
-/** The single-process systems that agentmatic is compared with. */
+/** The systems that agentmatic is compared with. */
+import { once } from "node:events";
+import { type IncomingMessage, request } from "node:http";
+import { createServer } from "node:http2";
+import type { AddressInfo } from "node:net";
+import process from "node:process";
+import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { readScript, streamTokens } from "./answer-script.ts";
 import { type Backend, chainLength } from "./backend.ts";
-import { storeUrl } from "./built-package.ts";
-
-const tools = new URL("../../../tools/", import.meta.url);
+import { importTool, storeUrl } from "./built-package.ts";
 
 /** Streams the mock model's tokens with no framework and no store. */
 export const bareBaseline: Backend = {
@@ -17,16 +21,66 @@ export const bareBaseline: Backend = {
 
 export async function langGraphBaseline(): Promise<Backend> {
   const { buildGraphs, langGraphBackend } = await import("./langgraph-graphs.ts");
-  const { PostgresSaver } = await import(
-    `${tools}langgraph/node_modules/@langchain/langgraph-checkpoint-postgres/dist/index.js`
-  );
+  return langGraphBackend(buildGraphs(await openLangGraphSaver()));
+}
+
+export async function createAgentBaseline(): Promise<Backend> {
+  const { buildGraphs, langGraphBackend } = await import("./langgraph-graphs.ts");
+  const agent = (await import("./langchain-agent.ts")).buildAgent(await openLangGraphSaver());
+  return {
+    ...langGraphBackend({ ...buildGraphs(), agent }),
+    readState: (threadId) => agent.graph.getState({ configurable: { thread_id: threadId } }),
+  };
+}
+
+async function openLangGraphSaver() {
+  const { PostgresSaver } = await importTool("langgraph", "@langchain/langgraph-checkpoint-postgres/dist/index.js");
   const checkpointer = PostgresSaver.fromConnString(storeUrl);
   await checkpointer.setup();
-  return langGraphBackend(buildGraphs(checkpointer));
+  return checkpointer;
+}
+
+/** The AI SDK's own `useChat` route, which stores nothing. */
+export async function streamTextBaseline(): Promise<Backend> {
+  const { convertToModelMessages, stepCountIs, streamText, tool } = await import("ai");
+  const { z } = await import("zod");
+  const { providerModel: model } = await import("./provider-model.ts");
+  const inputSchema = z.object({ city: z.string() });
+  const tools = { weather: tool({ description: "Reports the weather", inputSchema, execute: () => "rain" }) };
+  return {
+    ...bareBaseline,
+    async fetch(incoming) {
+      const messages = await convertToModelMessages((await incoming.json()).messages);
+      return streamText({ model, tools, messages, stopWhen: stepCountIs(5) }).toUIMessageStreamResponse();
+    },
+  };
+}
+
+export async function restateBaseline(): Promise<Backend> {
+  const { createEndpointHandler, service } = await importTool("restate", "@restatedev/restate-sdk/dist/index.js");
+  const chain = async (context: { run(name: string, step: () => number): Promise<number> }) => {
+    let count = 0;
+    while (count < chainLength) count = await context.run(`step${count}`, () => count + 1);
+    return count;
+  };
+  const services = [service({ name: "bench", handlers: { chain } })];
+  const server = createServer(createEndpointHandler({ services, logger() {} }));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const uri = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  await postJson(`${process.env.BENCH_RESTATE_ADMIN}/deployments`, { uri });
+  return { runChain: async () => Number(await postJson(`${storeUrl}/bench/chain`, {})) };
+}
+
+/** Avoids `fetch`, whose higher CPU cost would count against the baseline. */
+async function postJson(url: string, body: object): Promise<string> {
+  const outgoing = request(url, { method: "POST", headers: { "content-type": "application/json" } });
+  const [response] = (await once(outgoing.end(JSON.stringify(body)), "response")) as [IncomingMessage];
+  if (response.statusCode! >= 300) throw new Error(`POST ${url} failed: ${await text(response)}`);
+  return text(response);
 }
 
 export async function dbosBaseline(): Promise<Backend> {
-  const { DBOS } = await import(`${tools}dbos/node_modules/@dbos-inc/dbos-sdk/dist/src/index.js`);
+  const { DBOS } = await importTool("dbos", "@dbos-inc/dbos-sdk/dist/src/index.js");
   DBOS.setConfig({ name: "bench", systemDatabaseUrl: storeUrl, logLevel: "error", runAdminServer: false });
   const chain = async () => {
     let count = 0;

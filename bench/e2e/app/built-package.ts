@@ -3,6 +3,7 @@ import type { Saver } from "../../../src/mod.ts";
 
 interface Entries {
   "": typeof import("../../../src/mod.ts");
+  "/ai-sdk": typeof import("../../../src/ai-sdk/mod.ts");
   "/cluster": typeof import("../../../adapters/cluster/mod.ts");
   "/langgraph": typeof import("../../../adapters/langgraph/mod.ts");
   "/postgres": typeof import("../../../adapters/postgres/mod.ts");
@@ -14,6 +15,11 @@ interface Entries {
 /** Imports from dist, which is what users run. The types come from the source, so type checks need no build. */
 export function importBuilt<Entry extends keyof Entries>(entry: Entry): Promise<Entries[Entry]> {
   return import(`agentmatic${entry}`);
+}
+
+/** Imports a file that is installed in a folder of `tools`. It has no types, because type checks do not install it. */
+export function importTool(folder: string, path: string) {
+  return import(new URL(`../../../tools/${folder}/node_modules/${path}`, import.meta.url).href);
 }
 
 export const storeUrl: string = process.env.AGENTMATIC_STORE ?? "";

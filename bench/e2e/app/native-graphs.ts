@@ -1,4 +1,5 @@
 /** The agent and the chain, written with agentmatic. Workers load this module. */
+import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { LanguageModelV3, LanguageModelV3Prompt, LanguageModelV3StreamPart } from "@ai-sdk/provider";
 import { z } from "zod";
@@ -45,7 +46,7 @@ function toStream<T>(source: AsyncIterator<T>): ReadableStream<T> {
   });
 }
 
-const model: LanguageModelV3 = {
+const scriptedModel: LanguageModelV3 = {
   specificationVersion: "v3",
   provider: "bench",
   modelId: "scripted",
@@ -53,6 +54,8 @@ const model: LanguageModelV3 = {
   doGenerate: () => Promise.reject(new Error("The benchmark only streams.")),
   doStream: async ({ prompt }) => ({ stream: toStream(answer(prompt)) }),
 };
+
+const model = process.env.BENCH_MODEL_URL ? (await import("./provider-model.ts")).providerModel : scriptedModel;
 
 const weather = tool({
   name: "weather",
@@ -77,9 +80,11 @@ function buildGraphs(binding: Binding) {
 
 export const { agent, chain } = buildGraphs({});
 
-export function nativeBackend(binding: Binding): Backend {
+export async function nativeBackend(binding: Binding): Promise<Backend> {
+  const { chatHandler } = await importBuilt("/ai-sdk");
   const { agent, chain } = buildGraphs(binding);
   return {
+    fetch: chatHandler(agent, { authorize: () => true }),
     async *chat(threadId, input) {
       for await (const event of agent.stream(input, { threadId, streamMode: "messages" })) {
         const [chunk] = event as readonly [{ type: string; delta: string }, unknown];

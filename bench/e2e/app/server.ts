@@ -1,11 +1,20 @@
 /** The application process: `node server.ts APP PORT [WORKER...]`. */
+
 import { once } from "node:events";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import process from "node:process";
 import { json } from "node:stream/consumers";
+import { getRequestListener } from "@hono/node-server";
 import { runConcurrently } from "../harness/run-concurrently.ts";
 import { type Backend, type ChatInput, chainLength } from "./backend.ts";
-import { bareBaseline, dbosBaseline, langGraphBaseline } from "./baselines.ts";
+import {
+  bareBaseline,
+  createAgentBaseline,
+  dbosBaseline,
+  langGraphBaseline,
+  restateBaseline,
+  streamTextBaseline,
+} from "./baselines.ts";
 import { importBuilt, openSaver } from "./built-package.ts";
 
 const [app, port, ...workers] = process.argv.slice(2) as [string, string, ...string[]];
@@ -14,6 +23,9 @@ const native = async () => (await import("./native-graphs.ts")).nativeBackend(aw
 const backends = {
   bare: async () => bareBaseline,
   langgraph: langGraphBaseline,
+  createAgent: createAgentBaseline,
+  streamText: streamTextBaseline,
+  restate: restateBaseline,
   dbos: dbosBaseline,
   native,
   raft: native,
@@ -34,9 +46,12 @@ if (app === "service") {
   });
 } else {
   const backend = await backends[app as keyof typeof backends]();
+  const useChatRoute = backend.fetch && getRequestListener(backend.fetch);
   // A failure is an unhandled rejection, which ends this process and fails the benchmark.
   const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
-    void (request.url === "/chains" ? runChains : streamChat)(backend, request, response);
+    if (request.url === "/api/chat") void useChatRoute!(request, response);
+    else if (request.method === "GET") void sendState(backend, request, response);
+    else void (request.url === "/chains" ? runChains : streamChat)(backend, request, response);
   });
   await once(server.listen(Number(port), "127.0.0.1"), "listening");
 }
@@ -62,6 +77,10 @@ async function streamChat(backend: Backend, request: IncomingMessage, response: 
   for await (const delta of backend.chat!(threadId, input)) send("messages", { delta });
   send("end", { status: "succeeded" });
   response.end();
+}
+
+async function sendState(backend: Backend, request: IncomingMessage, response: ServerResponse): Promise<void> {
+  response.end(JSON.stringify(await backend.readState!(request.url!.split("/").at(-2)!)));
 }
 
 async function runChains(backend: Backend, request: IncomingMessage, response: ServerResponse): Promise<void> {

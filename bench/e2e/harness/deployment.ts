@@ -7,13 +7,19 @@ import { freeAddresses, freePort } from "../../../test/support/free-port.ts";
 import { type Child, start } from "../../../test/support/process.ts";
 import { type RuntimeName, runtimes } from "../../../test/support/runtimes.ts";
 import type { AppName } from "../app/server.ts";
+import { ChatClient, type Protocol } from "./chat-client.ts";
+import type { MeteringProxy } from "./metering-proxy.ts";
 import { cpuTimeMs } from "./process-stats.ts";
 import { type Row, sum } from "./report.ts";
-import type { RequestCounter } from "./request-counter.ts";
 import { type Store, type StoreKind, startStore } from "./stores.ts";
 
 export interface System {
-  readonly app: AppName;
+  /** `serve` is the command `agentmatic serve`. */
+  readonly app: AppName | "serve";
+  readonly protocol?: Protocol;
+  /** Whether the agent calls the model server through a real provider package. Otherwise its model is a mock object. */
+  readonly provider?: boolean;
+  readonly deepAgent?: boolean;
   readonly workers?: number;
   /** The workers' runtime. The application always runs on Node. */
   readonly runtime?: RuntimeName;
@@ -23,6 +29,7 @@ export interface System {
 /** A store, workers and an application, as separate processes with default flags. */
 export interface Deployment extends AsyncDisposable {
   readonly url: string;
+  readonly client: ChatClient;
   readonly store: Store;
   readonly app: Child;
   readonly workers: readonly Child[];
@@ -30,24 +37,39 @@ export interface Deployment extends AsyncDisposable {
 }
 
 const appFolder = join(import.meta.dirname, "../app");
+const graphModules: Partial<Record<System["app"], string>> = { hosted: "hosted-graphs.ts", serve: "langgraph.json" };
 const startTimeout = { timeoutMs: 120_000 };
 
-export async function deploy(system: System, counter?: RequestCounter): Promise<Deployment> {
+export async function deploy(
+  system: System,
+  proxies: { store?: MeteringProxy; workers?: MeteringProxy } = {},
+): Promise<Deployment> {
   await using cleanup = new AsyncDisposableStack();
   const folder = cleanup.adopt(mkdtempSync(join(tmpdir(), "agentmatic-bench-")), (path) =>
     rmSync(path, { recursive: true }),
   );
   const store = await startStore(system.store ?? "postgres", folder, cleanup);
-  const env = { ...store.env, AGENTMATIC_STORE: (await counter?.intercept(store.url)) ?? store.url };
+  const env: Record<string, string> = {
+    LANGSMITH_TRACING: "false",
+    ...store.env,
+    AGENTMATIC_STORE: (await proxies.store?.intercept(store.url)) ?? store.url,
+  };
   const launch = async (cmd: string, args: readonly string[], readyLine: RegExp) => {
-    const child = cleanup.adopt(await start(cmd, args, { env }), stopProcess);
+    const child = cleanup.adopt(await start(cmd, args, { env, cwd: appFolder }), stopProcess);
     await child.line(readyLine, startTimeout);
     return child;
   };
 
+  if (system.deepAgent) env.BENCH_DEEP_AGENT = "true";
+  if (system.provider) {
+    const modelPort = await freePort();
+    await launch(process.execPath, ["model-server.ts", `${modelPort}`], /^ready$/);
+    env.BENCH_MODEL_URL = `http://127.0.0.1:${modelPort}`;
+  }
+
   const addresses = await freeAddresses(system.workers ?? 0);
   const runtime = runtimes().find(({ name }) => name === (system.runtime ?? "node"))!;
-  const graphs = join(appFolder, system.app === "hosted" ? "hosted-graphs.ts" : "native-graphs.ts");
+  const graphs = join(appFolder, graphModules[system.app] ?? "native-graphs.ts");
   const startMs = performance.now();
   const workers = await Promise.all(
     addresses.map((address, index) => {
@@ -60,14 +82,20 @@ export async function deploy(system: System, counter?: RequestCounter): Promise<
   const workerStartMs = performance.now() - startMs;
 
   const port = await freePort();
-  const app = await launch(
-    process.execPath,
-    [join(appFolder, "server.ts"), system.app, `${port}`, ...addresses],
-    /^ready$/,
-  );
-  const resources = cleanup.move();
+  const links = await Promise.all(addresses.map((address) => proxies.workers?.intercept(address) ?? address));
+  const serveFlags = ["--listen", `127.0.0.1:${port}`, "--workers", links.join(), "--max-client-connections", "4000"];
+  const app = await (system.app === "serve"
+    ? launch(
+        process.execPath,
+        [join(root, "dist/bin/agentmatic.js"), "serve", ...serveFlags],
+        new RegExp(`127.0.0.1:${port}`),
+      )
+    : launch(process.execPath, ["server.ts", system.app, `${port}`, ...links], /^ready$/));
   const url = `http://127.0.0.1:${port}`;
-  return { url, store, app, workers, workerStartMs, [Symbol.asyncDispose]: () => resources.disposeAsync() };
+  const client = new ChatClient(url, system.protocol ?? "compact");
+  cleanup.defer(() => client.disconnect());
+  const resources = cleanup.move();
+  return { url, client, store, app, workers, workerStartMs, [Symbol.asyncDispose]: () => resources.disposeAsync() };
 }
 
 async function stopProcess(child: Child): Promise<void> {
@@ -85,5 +113,5 @@ export async function measureCpu<T>(
   const before = sample();
   const results = await work();
   const used = sample().map((ms, index) => (ms - before[index]!) / results.length);
-  return { results, cpu: { "CPU ms": sum(used), app: used[0]!, workers: used[1]!, Postgres: used[2]! } };
+  return { results, cpu: { "CPU ms": sum(used), app: used[0]!, workers: used[1]!, store: used[2]! } };
 }

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { chatTurn, type Turn } from "../harness/chat-client.ts";
+import type { Turn } from "../harness/chat-client.ts";
 import { deploy, measureCpu, type System } from "../harness/deployment.ts";
 import { percentile, type Row, sum } from "../harness/report.ts";
 import { runConcurrently } from "../harness/run-concurrently.ts";
@@ -19,15 +19,16 @@ const modelDelayMs = 2 * script.intervalMs;
 /** Users arrive over one turn's duration on threads of 20 messages, and take a second turn unless the first ran late. */
 export async function* chat(system: System, quick: boolean): AsyncGenerator<Row> {
   await using deployment = await deploy(system);
-  const { url } = deployment;
-  await runConcurrently(quick ? 2 : 150, 25, (index) => chatTurn(url, `warm-up-${index}`, warmUp));
-  for (const users of quick ? [2] : [50, 500]) {
-    await runConcurrently(users, 16, (user) => chatTurn(url, `${users}-${user}`, seed));
+  const { client } = deployment;
+  await runConcurrently(quick ? 2 : system.provider ? 75 : 150, 25, (index) => client.turn(`warm-up-${index}`, warmUp));
+  for (const users of quick ? [2] : system.provider ? [50] : [50, 500]) {
+    client.disconnect();
+    await runConcurrently(users, 16, (user) => client.turn(`${users}-${user}`, seed));
     const lastStartMs = performance.now() + 2 * turnMs;
     const converse = async (user: number) => {
       await sleep((user / users) * turnMs);
-      const turns = [await chatTurn(url, `${users}-${user}`, measured)];
-      if (performance.now() < lastStartMs) turns.push(await chatTurn(url, `${users}-${user}`, measured));
+      const turns = [await client.turn(`${users}-${user}`, measured)];
+      if (performance.now() < lastStartMs) turns.push(await client.turn(`${users}-${user}`, measured));
       return turns;
     };
     const { results, cpu } = await measureCpu(deployment, async () =>

@@ -1,4 +1,4 @@
-import { chatTurn, type Turn } from "../harness/chat-client.ts";
+import type { Turn } from "../harness/chat-client.ts";
 import { deploy, measureCpu, type System } from "../harness/deployment.ts";
 import { peakMemoryMiB } from "../harness/process-stats.ts";
 import type { Row } from "../harness/report.ts";
@@ -13,16 +13,16 @@ const turn: Turn = { script: { tokens: 8, tokenLength: 128, intervalMs: 0, calls
  */
 export async function* growth(system: System, quick: boolean): AsyncGenerator<Row> {
   await using deployment = await deploy(system);
-  const { url, app, store } = deployment;
-  const takeTurns = (count: number) => runConcurrently(count, 1, () => chatTurn(url, "long", turn));
+  const { client, app, store } = deployment;
+  const takeTurns = (count: number) => runConcurrently(count, 1, () => client.turn("long", turn));
   const walBytes = () => queryNumber(store.url, "SELECT pg_current_wal_insert_lsn() - '0/0'");
   const sampleSize = system.app === "service" ? 16 : 6;
-  await runConcurrently(quick ? 2 : 200, 8, (index) => chatTurn(url, `warm-up-${index % 40}`, turn));
+  await runConcurrently(quick ? 2 : 200, 8, (index) => client.turn(`warm-up-${index % 40}`, turn));
   let taken = 0;
   for (const target of quick ? [10] : [10, 1_000]) {
     const skipped = target - sampleSize / 2 - taken;
     if (system.app === "service") await takeTurns(skipped);
-    else await chatTurn(url, "long", { ...turn, earlierMessages: 2 * (skipped - 1) });
+    else await client.turn("long", { ...turn, earlierMessages: 2 * (skipped - 1) });
     const walBefore = await walBytes();
     const { results, cpu } = await measureCpu(deployment, () => takeTurns(sampleSize));
     taken += skipped + sampleSize;

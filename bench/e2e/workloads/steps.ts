@@ -5,7 +5,10 @@ import { percentile, type Row } from "../harness/report.ts";
 export async function* steps(system: System, quick: boolean): AsyncGenerator<Row> {
   await using deployment = await deploy(system);
   const isFast = ["native", "raft"].includes(system.app) && system.store !== "s3";
-  const body = JSON.stringify({ runs: quick ? 4 : isFast ? 2_000 : 192, concurrency: 64 });
+  const body = JSON.stringify({
+    runs: quick ? 4 : isFast ? 2_000 : system.app === "restate" ? 640 : 192,
+    concurrency: 64,
+  });
   const runChains = async (): Promise<number[]> =>
     (await fetch(`${deployment.url}/chains`, { method: "POST", body })).json();
   await runChains();
