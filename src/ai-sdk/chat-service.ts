@@ -93,6 +93,7 @@ export class ChatService {
     }
     if (this.#options.steering && kind === "send" && conversation.interrupts.length === 0)
       return await this.#steer(thread, conversation, message, client);
+    const wasIdle = !isBusy(conversation) && !conversation.checkpointIsPaused;
     // `useChat` only disconnects on stop(), so the previous answer may still be running.
     if (isBusy(conversation)) {
       await thread.stop();
@@ -104,7 +105,8 @@ export class ChatService {
     const kept = position < 0 ? messages : messages.slice(0, position);
     const removals = messages.slice(kept.length + 1).map(({ id }) => removeMessage(id!));
     // Uncommitted results are added first, because only messages in the state can be removed.
-    const run = await thread.send([...uncommitted, question, ...removals]);
+    const input = [...uncommitted, question, ...removals];
+    const run = await (wasIdle ? thread.sendToIdle(input) : thread.send(input));
     return this.#follow(thread, { messages: [...kept, question], uncommitted: [], interrupts: [] }, run, client);
   }
 

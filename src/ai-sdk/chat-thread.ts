@@ -162,15 +162,32 @@ export class ChatThread {
     const mayAnswer = (interrupt: OpenInterrupt) =>
       needsAnswer(interrupt) && (this.isStaff || !isStaffApproval(interrupt));
     const waits = state.interrupts.filter((interrupt) => !mayAnswer(interrupt));
-    return { messages, uncommitted, interrupts: state.interrupts.filter(mayAnswer), waits, writerId: state.runId };
+    return {
+      messages,
+      uncommitted,
+      interrupts: state.interrupts.filter(mayAnswer),
+      waits,
+      writerId: state.runId,
+      checkpointIsPaused: state.interrupts.length > 0,
+    };
   }
 
   async send(
     messages: readonly (AgentMessage | RemoveMessage)[],
-    whenBusy: "interrupt" | "hold" = "interrupt",
+    whenBusy: "interrupt" | "hold" | "reject" = "interrupt",
   ): Promise<RunHandle> {
     const config = { ...this.#config, whenBusy };
     return this.#record(await this.#graph.start({ messages } as never, config, eventKinds, delivery, this.#settings));
+  }
+
+  /** Like `send`, for a chat that was idle a moment ago. Looking for work to interrupt would read the conversation again. */
+  async sendToIdle(messages: readonly (AgentMessage | RemoveMessage)[]): Promise<RunHandle> {
+    try {
+      return await this.send(messages, "reject");
+    } catch (thrown) {
+      if (!AgentmaticError.is(thrown, "ThreadBusy")) throw thrown;
+      return await this.send(messages);
+    }
   }
 
   /** `resume` holds the answers by interrupt ID. With `subgraphs`, the run also streams the results of nested agents. */
