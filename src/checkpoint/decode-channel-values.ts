@@ -1,7 +1,7 @@
 /** Rebuilds a checkpoint's state from each channel's stored value and deltas. */
 
+import { applyByteDeltas, areByteDeltas } from "../util/byte-deltas.ts";
 import { decodeValue } from "./codec/state-codec.ts";
-import { applyByteDeltas, areByteDeltas } from "./deltas/byte-deltas.ts";
 import { applyListDeltas, decodeListDelta } from "./deltas/list-deltas.ts";
 import type { Checkpoint } from "./saver.ts";
 

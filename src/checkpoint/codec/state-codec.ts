@@ -9,7 +9,7 @@
  * which refers to another machine's files. Object identity is not preserved: a shared reference decodes as two copies.
  */
 import { AgentmaticError, invalid } from "../../errors.ts";
-import { isOpaqueValue } from "../deltas/byte-deltas.ts";
+import { isOpaqueValue } from "../../util/byte-deltas.ts";
 import { fromTaggedJson } from "./from-tagged-json.ts";
 import { tagKey } from "./json-type-tags.ts";
 import { toTaggedJson } from "./to-tagged-json.ts";

@@ -37,18 +37,29 @@ function arrayToJson(array: readonly unknown[], depth: number): Json {
 }
 
 function objectToJson(value: object, depth: number): Json {
-  const entries: [string, unknown][] =
-    value instanceof Error
-      ? [["name", value.name], ["message", value.message], ...Object.entries(value)]
-      : Object.entries(value);
-  const converted = entries
-    .filter(([, item]) => item !== undefined)
-    .map(([key, item]) => [key, toJson(item, depth + 1)] as const);
-  const unchanged =
-    Object.getPrototypeOf(value) === Object.prototype &&
-    converted.length === entries.length &&
-    converted.every(([, item], index) => item === entries[index]![1]);
-  return unchanged ? (value as Json) : Object.fromEntries(converted);
+  const plain = value instanceof Error ? { name: value.name, message: value.message, ...(value as object) } : value;
+  const source = (Object.getPrototypeOf(plain) === Object.prototype ? plain : { ...plain }) as Record<string, unknown>;
+  let result = source;
+  for (const key of Object.keys(source)) {
+    const item = source[key];
+    const converted = toJson(item, depth + 1);
+    if (converted === item) continue;
+    // Spreading makes every key an own property, so that assigning to `__proto__` is safe.
+    if (result === source) result = { ...source };
+    if (item === undefined) delete result[key];
+    else result[key] = converted;
+  }
+  return result as Json;
+}
+
+/** Whether a value is JSON already. Returns false for a cyclic one. */
+export function isJson(value: unknown, depth = 0): value is Json {
+  if (typeof value !== "object")
+    return typeof value === "string" || typeof value === "boolean" || Number.isFinite(value);
+  if (value === null) return true;
+  if (depth > maxJsonDepth || (!Array.isArray(value) && Object.getPrototypeOf(value) !== Object.prototype))
+    return false;
+  return Object.values(value).every((item) => isJson(item, depth + 1));
 }
 
 function asText(value: object): string | undefined {

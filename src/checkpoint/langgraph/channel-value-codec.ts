@@ -1,7 +1,7 @@
 /** Encodes channel values, and decides when to store a delta instead of the full value. */
 
 import { AgentmaticError } from "../../errors.ts";
-import { applyByteDeltas, createByteDelta, isOpaqueValue, opaqueMarker } from "../deltas/byte-deltas.ts";
+import { applyByteDeltas, createByteDelta, isOpaqueValue, opaqueMarker } from "../../util/byte-deltas.ts";
 import { piecesMax } from "../saver.ts";
 import type { SerializedValue } from "./multi-value-envelope.ts";
 

@@ -4,8 +4,8 @@
  * `DeltaChannel`s and pending writes, which need the graph's reducers.
  */
 import { isObject } from "../../run/request/field-validators.ts";
+import { applyByteDeltas } from "../../util/byte-deltas.ts";
 import type { OpenInterrupt } from "../decode-stored-interrupts.ts";
-import { applyByteDeltas } from "../deltas/byte-deltas.ts";
 import type { Checkpoint, StoredCheckpoint, TaskWrites } from "../saver.ts";
 import { unpackValue } from "./channel-value-codec.ts";
 import type { HostedTask } from "./hosted-graph-checkpoint-copy.ts";

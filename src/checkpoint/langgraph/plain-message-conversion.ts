@@ -53,8 +53,10 @@ function flatten(value: unknown, depth: number): unknown {
   if (Array.isArray(value)) return value.map((item) => flatten(item, depth + 1));
   const object = value as Readonly<Record<string, unknown>>;
   if (object.lc === 2 && object.type === "undefined") return undefined;
-  const entries = Object.entries(toFlatMessage(object) ?? object);
-  return Object.fromEntries(entries.map(([key, item]) => [key, flatten(item, depth + 1)]));
+  // The object was just parsed, so it can be changed in place.
+  const flat = (toFlatMessage(object) ?? object) as Record<string, unknown>;
+  for (const key of Object.keys(flat)) if (typeof flat[key] === "object") flat[key] = flatten(flat[key], depth + 1);
+  return flat;
 }
 
 function toFlatMessage({ lc, id, kwargs }: Readonly<Record<string, unknown>>): object | undefined {

@@ -1,5 +1,5 @@
 /** Creates the `messages` events of one task as packed events, so that a token costs no serialization. */
-import { packToken } from "../../run/events/packed-model-tokens.ts";
+import { findTokenOffset, maxTokenLength, packToken } from "../../run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
 import { isPlainObject } from "../../run/request/field-validators.ts";
 
@@ -12,9 +12,6 @@ interface Template {
   readonly event: RunEvent;
   readonly offset: number;
 }
-
-/** Longer text gains nothing from packing, and is subject to the codec's size limit. */
-const maxTokenLength = 16 * 1024;
 
 export class TokenEventPacker {
   readonly #createEvent: (chunk: unknown, metadata: Fields) => RunEvent;
@@ -40,9 +37,9 @@ export class TokenEventPacker {
     if (!isFlat(chunk) || !isFlat(metadata)) return undefined;
     const event = this.#createEvent(chunk, metadata);
     const probe = this.#createEvent({ ...chunk, delta: "x" }, metadata).data;
-    // A chunk that cannot be serialized becomes an error payload, which has no place for a token.
-    if (probe.length !== event.data.length + 1) return undefined;
-    this.#template = { chunk, metadata, event, offset: probe.findIndex((byte, index) => byte !== event.data[index]) };
+    const offset = findTokenOffset(event.data, probe);
+    if (offset === undefined) return undefined;
+    this.#template = { chunk, metadata, event, offset };
     return this.#template;
   }
 }

@@ -6,7 +6,6 @@
 import { type CheckpointSource, decodeBody, encodeBody, type StoredUpdate } from "../../checkpoint/checkpoint-body.ts";
 import { decodeMemoized } from "../../checkpoint/codec/memoized-decode.ts";
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { applyByteDeltas, areByteDeltas, createByteDelta } from "../../checkpoint/deltas/byte-deltas.ts";
 import {
   applyListDeltas,
   applySplice,
@@ -19,6 +18,7 @@ import {
 import { type Checkpoint, type NewCheckpoint, piecesMax } from "../../checkpoint/saver.ts";
 import { isOverwrite } from "../../graph/command.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
+import { applyByteDeltas, areByteDeltas, createByteDelta } from "../../util/byte-deltas.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { applyHeldWrites } from "../state/hold-writes-to-unknown-channels.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";

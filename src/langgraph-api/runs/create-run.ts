@@ -16,6 +16,7 @@ import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound, notFound } from "../request/api-errors.ts";
 import { type AuthFilter, hasEntries } from "../request/metadata-filters.ts";
 import { RequestFields } from "../request/request-fields.ts";
+import { toStoredId } from "../request/zone-prefixed-ids.ts";
 import { allEventKinds, readStreamModes, toEventKinds } from "../streams/stream-modes.ts";
 import { findThread, tryCreateThread } from "../threads/thread-access.ts";
 import { restartTtl } from "../threads/thread-ttl.ts";
@@ -65,11 +66,14 @@ export async function createRun(
   };
   const filter = await call.auth.authorize("threads:create_run", event);
   const fields = new RequestFields(event.kwargs);
+  // Both reads delay the first token, so they overlap. The ordinal is used only if the thread passes the filter.
+  const followingOrdinal = threadId === undefined ? undefined : nextOrdinal(call, toStoredId(call, id));
+  followingOrdinal?.catch(() => undefined);
   const existing = await findThread(call, id, filter);
   if (!existing && !mayCreate) throw notFound("Thread", id);
 
   const { events, ...modes } = planStreaming(fields, delivery);
-  const ordinal = existing?.lastRunId ? await nextOrdinal(call, existing) : 1;
+  const ordinal = existing?.lastRunId && followingOrdinal ? await followingOrdinal : 1;
   const draft = {
     assistant,
     fields,
@@ -126,7 +130,7 @@ function planStreaming(
   }
 }
 
-async function nextOrdinal(call: ApiCall, { threadId }: ThreadView): Promise<number> {
+async function nextOrdinal(call: ApiCall, threadId: string): Promise<number> {
   let distance = 1;
   for await (const run of listRunRecords(call, { threadId, limit: 2 })) {
     const { ordinal } = detailsOf(run);

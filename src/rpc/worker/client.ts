@@ -76,6 +76,7 @@ export function workerClient(
       // The transport does not close the request iterator when the call ends, so `onEnd` does.
       let supportsBatches = false;
       const codec = new EventBatchCodec();
+      codec.usesStateDeltas = true;
       const write = (frames: readonly ToWorker[]) => encodeLinkRequests(frames, supportsBatches);
       const read = (message: LinkResponse) => {
         if (message.frame.case === "welcome") supportsBatches = message.frame.value.takesBatches;

@@ -9,8 +9,12 @@ import { continuesTokens, countTokens } from "../../run/events/packed-model-toke
 import type { RunEvent } from "../../run/events/run-event.ts";
 import { eventFromWire, eventToWire } from "../conversion/common-proto-messages.ts";
 import { type EventBatch, EventBatchSchema } from "../gen/agentmatic/v1/worker_pb.ts";
+import { StateDeltaCodec } from "./state-delta-codec.ts";
 
 export class EventBatchCodec {
+  /** A worker sets this once its coordinator has announced that it reads state deltas. */
+  usesStateDeltas = false;
+  readonly #states: StateDeltaCodec = new StateDeltaCodec();
   readonly #lastPacked: Map<string, RunEvent> = new Map();
 
   encode(events: readonly RunEvent[]): EventBatch {
@@ -24,7 +28,7 @@ export class EventBatchCodec {
         batch.continuedRunIds.push(runId);
         batch.continuedTokens.push(tokens.text);
       } else {
-        batch.events.push(eventToWire(event));
+        batch.events.push(eventToWire(carriesState(event) ? { ...event, data: this.encodeState(event.data) } : event));
         runsWithFullEvent.add(runId);
       }
       if (tokens) this.#lastPacked.set(runId, event);
@@ -47,13 +51,25 @@ export class EventBatchCodec {
       const event = eventFromWire(`events[${index}]`, message);
       // The template is copied because it is a view that would keep the whole network message in memory.
       if (event.tokens) this.#lastPacked.set(event.runId, { ...event, data: new Uint8Array(event.data) });
-      events.push(event);
+      events.push(carriesState(event) ? { ...event, data: this.decodeState(event.data) } : event);
     }
     return events;
+  }
+
+  encodeState(state: Uint8Array): Uint8Array {
+    return this.usesStateDeltas ? this.#states.encode(state) : state;
+  }
+
+  decodeState(encoded: Uint8Array): Uint8Array {
+    return this.usesStateDeltas ? this.#states.decode(encoded) : encoded;
   }
 
   /** Both ends call this at a run's `end` frame. */
   forget(runId: string): void {
     this.#lastPacked.delete(runId);
   }
+}
+
+function carriesState({ kind }: RunEvent): boolean {
+  return kind === "values" || kind === "checkpoints";
 }

@@ -51,6 +51,7 @@ function linkRequestFrame(frame: ToWorker): MessageInitShape<typeof wire.LinkReq
           packageVersion: frame.packageVersion,
           ...(frame.region !== undefined && { region: frame.region }),
           takesBatches: true,
+          takesStateDeltas: true,
           takesPackedTokens: frame.takesPackedTokens ?? false,
         },
       };
@@ -175,7 +176,10 @@ function linkResponseFrame(
     }
     case "end":
       codec.forget(frame.runId);
-      return { case: "end", value: endToWire(frame) };
+      return {
+        case: "end",
+        value: endToWire(frame.values ? { ...frame, values: codec.encodeState(frame.values) } : frame),
+      };
     case "heartbeat":
       return { case: "heartbeat", value: heartbeatToWire(frame) };
     case "draining":
@@ -207,9 +211,11 @@ export function decodeLinkResponse(
       const events = frame.value.events.map((event, index) => eventFromWire(`replayed.events[${index}]`, event));
       return { type: "replayed", requestId: toSafeInteger("replayed.request_id", requestId), events, found, hasMore };
     }
-    case "end":
+    case "end": {
       codec.forget(frame.value.runId);
-      return endFromWire("end", frame.value);
+      const end = endFromWire("end", frame.value);
+      return end.values ? { ...end, values: codec.decodeState(end.values) } : end;
+    }
     case "heartbeat":
       return heartbeatFromWire(frame.value);
     case "draining":

@@ -8,6 +8,17 @@ import { type EventNumber, isLater, type RunEvent } from "./run-event.ts";
 const tokenStart = "\n";
 const encoder = new TextEncoder();
 
+/** Longer text gains nothing from packing, and is subject to the codec's size limit. */
+export const maxTokenLength: number = 16 * 1024;
+
+/**
+ * Finds a token's place by comparing the payloads of an empty token and of "x". Returns undefined if there is not exactly
+ * one, as in the error payload of a chunk that cannot be serialized.
+ */
+export function findTokenOffset(template: Uint8Array, probe: Uint8Array): number | undefined {
+  return probe.length === template.length + 1 ? probe.findIndex((byte, index) => byte !== template[index]) : undefined;
+}
+
 /** Converts a token to its form in `PackedTokens.text`. */
 export function packToken(token: string): string {
   return tokenStart + JSON.stringify(token).slice(1, -1);

@@ -8,9 +8,9 @@
 
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { decodeChannel } from "../../checkpoint/decode-channel-values.ts";
-import { applyByteDeltas, areByteDeltas, isOpaqueValue } from "../../checkpoint/deltas/byte-deltas.ts";
 import type { EncodedValues, NewCheckpoint, StoredCommit } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
+import { applyByteDeltas, areByteDeltas, isOpaqueValue } from "../../util/byte-deltas.ts";
 import { commitSize } from "./commit-size.ts";
 
 /** The whole thread is held in memory until it is written, because any commit may refer to earlier values. */

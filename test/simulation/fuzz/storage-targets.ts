@@ -7,7 +7,6 @@ import { fromWire } from "../../../adapters/langgraph/hosted-graph/state/wire-va
 import { packChanged, unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
 import { decodeValue, encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
 import { toJson } from "../../../src/checkpoint/codec/to-lossy-json.ts";
-import { createByteDelta } from "../../../src/checkpoint/deltas/byte-deltas.ts";
 import { applyListDeltas, decodeListDelta, encodeListDelta } from "../../../src/checkpoint/deltas/list-deltas.ts";
 import { packValue } from "../../../src/checkpoint/langgraph/channel-value-codec.ts";
 import { packEnvelope } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
@@ -22,6 +21,7 @@ import { depthValue, readQueueDepths } from "../../../src/run/store/queue-depth-
 import { threadState } from "../../../src/service/response-views.ts";
 import { Schedules } from "../../../src/service/schedules.ts";
 import { exportThread, importThread } from "../../../src/transfer/mod.ts";
+import { createByteDelta } from "../../../src/util/byte-deltas.ts";
 import { decoderTarget, type Target } from "./fuzz.ts";
 import { mutate, randomInt } from "./mutate.ts";
 

@@ -4,7 +4,6 @@ import { join } from "node:path";
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { toStoredThreadId } from "../../../adapters/langgraph/codec/stored-thread-id.ts";
-import { applyByteDeltas, createByteDelta } from "../../../src/checkpoint/deltas/byte-deltas.ts";
 import {
   computeDelta,
   packValue,
@@ -19,6 +18,7 @@ import {
 import { decodeNamespace, encodeNamespace } from "../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import { piecesMax } from "../../../src/checkpoint/saver.ts";
 import { threadOf } from "../../../src/run/store/langgraph-thread-ids.ts";
+import { applyByteDeltas, createByteDelta } from "../../../src/util/byte-deltas.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 import { givenSeed } from "../../support/seed.ts";
 

@@ -18,6 +18,8 @@ export interface LangGraphRunOptions {
    * `streamEvents` version 2, and `protocol` for version 3. Default: the event kinds of native graphs.
    */
   readonly streamModes?: readonly string[];
+  /** Leaves the root graph's values and updates out of the mode `protocol`, since commits stream them too. Default: false. */
+  readonly omitCommitted?: boolean;
   /** The subgraph that a state update applies to. Default: the root graph. */
   readonly checkpointNs?: string;
 }
@@ -26,6 +28,7 @@ export interface StreamSettings {
   /** Undefined for the event kinds of native graphs. */
   readonly modes?: readonly string[] | undefined;
   readonly subgraphs?: boolean | undefined;
+  readonly omitCommitted?: boolean | undefined;
   /** Set by `LangGraphGraph.streamEvents`. Without `includesMode`, the graph's own chunks are not paired with their mode. */
   readonly events?: { readonly version: "v1" | "v2" | "v3"; readonly includesMode: boolean };
 }
@@ -104,7 +107,8 @@ async function readClientSettings(client: ClientSettings): Promise<HostedSetting
 function readPlainSettings({ scope: { settings }, claim }: RuntimeContext): HostedSettings {
   const { __langgraph__: options = {}, ...context } = settings.context ?? {};
   if (!isObject(options)) throw invalid("context.__langgraph__", "must be an object");
-  const { configurable, metadata, tags, runName, streamModes, checkpointNs } = options as LangGraphRunOptions;
+  const { configurable, metadata, tags, runName, streamModes, omitCommitted, checkpointNs } =
+    options as LangGraphRunOptions;
   if (streamModes !== undefined && !Array.isArray(streamModes)) throw invalid("streamModes", "must be a list");
   const breakpoints = (names: readonly string[] | undefined) => (names?.includes("*") ? "*" : names);
   const config = {
@@ -117,5 +121,5 @@ function readPlainSettings({ scope: { settings }, claim }: RuntimeContext): Host
     tags,
     runName,
   } as const;
-  return { config, stream: { modes: streamModes, subgraphs: settings.subgraphs }, checkpointNs };
+  return { config, stream: { modes: streamModes, subgraphs: settings.subgraphs, omitCommitted }, checkpointNs };
 }

@@ -27,6 +27,7 @@ import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 import { isInterruptId } from "../interrupts/interrupt-ledger.ts";
 import { addBreakpointSentinel, removeBreakpointSentinel } from "../interrupts/reapply-breakpoints.ts";
+import { messageCachingSerde } from "../state/serialized-messages.ts";
 
 export interface AttemptSaverOptions {
   readonly invoke: HostedInvocation;
@@ -93,7 +94,7 @@ export class AttemptSaver extends AgentmaticSaver {
   #failure: { readonly thrown: unknown } | undefined;
 
   constructor(saver: Saver, options: AttemptSaverOptions) {
-    super(saver, { invoke: options.invoke });
+    super(saver, { invoke: options.invoke, serde: messageCachingSerde });
     this.#saver = saver;
     this.#options = options;
   }

@@ -23,6 +23,7 @@ import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
 import { type CompiledLangGraph, outputChannels, stateChannels } from "../definition/compiled-graph-helpers.ts";
 import { readGraphState } from "../state/read-graph-state.ts";
 import { commonPrefixLength, isEqual, reuseUnchangedValues } from "../state/reuse-unchanged-values.ts";
+import { toSharedPlainData } from "../state/serialized-messages.ts";
 import { toPlainData } from "../state/wire-values.ts";
 import type { StoredSuperstep } from "./attempt-saver.ts";
 
@@ -129,7 +130,7 @@ export class CheckpointPublisher {
     const channels = Object.entries(values).map(async ([name, value]) => {
       const isUnchanged =
         changed && !changed.includes(name) && name in this.#graph.channels && Object.hasOwn(before, name);
-      return [name, isUnchanged ? before[name] : reuseUnchangedValues(before[name], await toPlainData(value))];
+      return [name, isUnchanged ? before[name] : reuseUnchangedValues(before[name], await toSharedPlainData(value))];
     });
     const details: PublishedDetails = { tasks, output: outputChannels(this.#graph), ...options };
     return {
@@ -147,7 +148,7 @@ export class CheckpointPublisher {
     const toUpdate = async (taskId: string, node: string): Promise<StoredUpdate> => {
       const taskWrites = writes.filter(([id, channel]) => id === taskId && this.#plan.channels.has(channel));
       const plain = await Promise.all(
-        taskWrites.map(async ([, name, value]) => [name, await toPlainData(value)] as const),
+        taskWrites.map(async ([, name, value]) => [name, await toSharedPlainData(value)] as const),
       );
       if (new Map(plain).size < plain.length) return [node, [], {}, plain];
       const last = plain.filter(([name, value]) => isEqual(values[name], value)).map(([name]) => name);

@@ -26,5 +26,8 @@ export function isEqual(a: unknown, b: unknown): boolean {
     const other = b as ArrayLike<unknown>;
     return a.length === other.length && a.every((item, index) => isEqual(item, other[index]));
   }
-  return Object.keys({ ...a, ...b }).every((key) => isEqual(Reflect.get(a, key), Reflect.get(b, key)));
+  const [left, right] = [a, b] as [Record<string, unknown>, Record<string, unknown>];
+  for (const key in left) if (!isEqual(left[key], right[key])) return false;
+  for (const key in right) if (right[key] !== undefined && !Object.hasOwn(left, key)) return false;
+  return true;
 }

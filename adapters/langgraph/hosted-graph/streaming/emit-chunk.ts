@@ -1,11 +1,21 @@
 /** Sends LangGraph's stream chunks to a run's subscribers as provisional events. */
+
+import { isJson } from "../../../../src/checkpoint/codec/to-lossy-json.ts";
 import { createEvent } from "../../../../src/engine/events/stream-events.ts";
 import type { RunScope } from "../../../../src/engine/execution/run-scope-types.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { redactAuthUser } from "../../../../src/run/request/reject-identity-keys.ts";
 import type { HostedSettings } from "../invocation/decode-run-settings.ts";
 import { toPlainData, toWire } from "../state/wire-values.ts";
+import { MessageChunkPacker } from "./message-chunk-packer.ts";
 import type { LangGraphChunk } from "./stream-graph.ts";
+
+interface ProtocolEvent {
+  readonly method: string;
+  readonly params: { readonly namespace: readonly string[] };
+}
+
+const packers: WeakMap<RunScope, MessageChunkPacker> = new WeakMap();
 
 /** These modes can contain the run's config, whose user may hold a bearer token. Anyone who may read the run gets them. */
 const modesWithConfig: ReadonlySet<string> = new Set(["debug", "checkpoints", "tasks", "events", "protocol"]);
@@ -24,11 +34,27 @@ async function emitVerbatim(
     ? stream.events.version === "v3" || mode === "events"
     : stream.modes?.includes(mode);
   if (!isRequested || !scope.wants("custom")) return;
+  if (mode === "protocol" && stream.omitCommitted && repeatsCommit(data as ProtocolEvent)) return;
   const shown = modesWithConfig.has(mode) ? redactAuthUser(data) : data;
   const isOperators = client && !scope.tenant && !scope.user;
-  const safe = mode === "events" && !isOperators ? withoutErrorStack(shown) : shown;
-  const langgraph = [path, mode, await (client ? toWire(safe) : toPlainData(safe))];
-  scope.emit(createEvent(scope, "", "custom", { data: { langgraph } }));
+  const chunk = [path, mode, mode === "events" && !isOperators ? withoutErrorStack(shown) : shown] as const;
+  const toEvent = async ([, , payload]: LangGraphChunk) => {
+    const isPlainToken = mode === "protocol" && (payload as ProtocolEvent).method === "messages" && isJson(payload);
+    const converted = client ? await toWire(payload) : isPlainToken ? payload : await toPlainData(payload);
+    return createEvent(scope, "", "custom", { data: { langgraph: [path, mode, converted] } });
+  };
+  // A client's chunk is JSON text within JSON, where a token would have to be escaped twice.
+  const isPackable = mode === "messages" && scope.packsTokens && !client;
+  scope.emit(await (isPackable ? packerOf(scope).pack(chunk, toEvent) : toEvent(chunk)));
+}
+
+function repeatsCommit({ method, params }: ProtocolEvent): boolean {
+  return params.namespace.length === 0 && (method === "values" || method === "updates");
+}
+
+function packerOf(scope: RunScope): MessageChunkPacker {
+  if (!packers.has(scope)) packers.set(scope, new MessageChunkPacker());
+  return packers.get(scope)!;
 }
 
 async function emitAsNativeEvent(scope: RunScope, [path, mode, chunk]: LangGraphChunk): Promise<void> {

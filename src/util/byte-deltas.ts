@@ -3,7 +3,7 @@
  * delta stores the lengths of the unchanged prefix and suffix and the bytes between them, so a growing value costs only
  * what was added. Opaque values and all these deltas start with a marker byte that the state codec never writes first.
  */
-import { AgentmaticError } from "../../errors.ts";
+import { AgentmaticError } from "../errors.ts";
 
 /** The ASCII letter "L". */
 export const opaqueMarker = 0x4c;

@@ -1,0 +1,56 @@
+/** Turns a model's text chunks into packed events, so that a message's IDs and metadata are serialized only once. */
+import { findTokenOffset, maxTokenLength, packToken } from "../../../../src/run/events/packed-model-tokens.ts";
+import type { RunEvent } from "../../../../src/run/events/run-event.ts";
+import { type Fingerprint, fingerprintOf, isLangChainMessage, isSameFingerprint } from "../state/value-fingerprint.ts";
+import type { LangGraphChunk } from "./stream-graph.ts";
+
+type Message = Readonly<Record<string, unknown>>;
+type ToEvent = (chunk: LangGraphChunk) => Promise<RunEvent>;
+
+interface Template {
+  readonly event: RunEvent;
+  readonly offset: number | undefined;
+}
+
+/** Concatenating chunks adds these fields up, so chunks that have them must not be merged as text. */
+const additiveFields = ["tool_calls", "tool_call_chunks", "invalid_tool_calls", "additional_kwargs", "usage_metadata"];
+
+export class MessageChunkPacker {
+  /** The previous chunk without its text. */
+  #last: { readonly fingerprint: Fingerprint; template?: Template } | undefined;
+
+  /** Returns a packed event if a `messages` chunk differs from the previous one only in its text, or else an ordinary one. */
+  async pack(chunk: LangGraphChunk, toEvent: ToEvent): Promise<RunEvent> {
+    const [path, mode, data] = chunk;
+    const [message, metadata] = data as readonly unknown[];
+    if (!isTextChunk(message)) return await toEvent(chunk);
+    const withText = (content: string): LangGraphChunk => [path, mode, [withContent(message, content), metadata]];
+    const fingerprint = fingerprintOf(withText(""));
+    const last = this.#last;
+    if (!fingerprint || !last || !isSameFingerprint(last.fingerprint, fingerprint)) {
+      this.#last = fingerprint && { fingerprint };
+      return await toEvent(chunk);
+    }
+    if (!last.template) {
+      const [event, probe] = await Promise.all([toEvent(withText("")), toEvent(withText("x"))]);
+      last.template = { event, offset: findTokenOffset(event.data, probe.data) };
+    }
+    const { event, offset } = last.template;
+    return offset === undefined
+      ? await toEvent(chunk)
+      : { ...event, tokens: { offset, text: packToken(message.content) } };
+  }
+}
+
+function isTextChunk(message: unknown): message is Message & { readonly content: string } {
+  if (!isLangChainMessage(message) || typeof message.content !== "string" || !message.tool_call_chunks) return false;
+  return (
+    message.content.length <= maxTokenLength &&
+    additiveFields.every((name) => Object.keys(message[name] ?? {}).length === 0)
+  );
+}
+
+function withContent(message: Message, content: string): Message {
+  const lc_kwargs = { ...(message.lc_kwargs as object), content };
+  return Object.assign(Object.create(Object.getPrototypeOf(message)), message, { content, lc_kwargs });
+}
