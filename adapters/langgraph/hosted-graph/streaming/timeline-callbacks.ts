@@ -1,20 +1,15 @@
-import type { BaseCallbackHandlerInput, CallbackHandlerMethods } from "@langchain/core/callbacks/base";
 import type { AIMessage } from "@langchain/core/messages";
 import type { EndSpan, TimelineRecorder } from "../../../../src/engine/events/timeline-recorder.ts";
-
-type Handler = CallbackHandlerMethods & BaseCallbackHandlerInput & { readonly awaitHandlers: true };
+import { InlineCallbackHandler } from "./inline-callback-handler.ts";
 
 /** Returns a LangChain callback handler that adds a hosted graph's model and tool calls to the run's timeline. */
-export function timelineCallbacks(timeline: TimelineRecorder): Handler {
+export function timelineCallbacks(timeline: TimelineRecorder): InlineCallbackHandler {
   const open = new Map<string, EndSpan>();
   const end = (callId: string, ...result: Parameters<EndSpan>) => {
     open.get(callId)?.(...result);
     open.delete(callId);
   };
-  return {
-    ignoreChain: true,
-    // LangChain would otherwise queue the callbacks, and they could arrive after the run's last commit.
-    awaitHandlers: true,
+  return new InlineCallbackHandler("agentmatic_timeline", {
     handleChatModelStart(model, _messages, callId, _parentId, _params, _tags, metadata) {
       open.set(callId, timeline.start("model", String(metadata?.ls_model_name ?? model.id.at(-1))));
     },
@@ -28,5 +23,5 @@ export function timelineCallbacks(timeline: TimelineRecorder): Handler {
     },
     handleToolEnd: (_output, callId) => end(callId, "ok"),
     handleToolError: (error, callId) => end(callId, error?.name === "GraphInterrupt" ? "interrupted" : "failed"),
-  };
+  });
 }
