@@ -48,7 +48,9 @@ const byState: readonly [RegExp, ErrorCode, string][] = [
   ],
   [/^28/, "Unauthenticated", "authentication failed. Check the user and password"],
   [/^42501$/, "PermissionDenied", "permission denied. Grant the user access to the schema and its tables"],
-  [/^53/, "ResourceExhausted", "the server is out of disk, memory or connections"],
+  // `ResourceExhausted` would reach clients as 429, which blames them and which alerts ignore.
+  [/^53100$/, "Unavailable", "the server's disk is full. Add space or delete threads"],
+  [/^53/, "Unavailable", "the server is out of memory or another resource"],
   [/^54/, "ResourceExhausted", "a server limit was exceeded"],
   [/^58030$/, "Unavailable", "the server could not read or write a file"],
   [

@@ -21,7 +21,7 @@ const transientCodes: ReadonlySet<string> = new Set([
 type KnownError = readonly [code: ErrorCode, meaning: string, reason?: string];
 
 const errorsByCode: Readonly<Record<string, KnownError>> = {
-  OOM: ["ResourceExhausted", "the server is out of memory; raise maxmemory or delete threads"],
+  OOM: ["Unavailable", "the server is out of memory; raise maxmemory or delete threads"],
   NOAUTH: ["Unauthenticated", "the server requires a password; add it to the URL"],
   WRONGPASS: ["Unauthenticated", "the username, password or token is invalid"],
   NOPERM: ["PermissionDenied", "the user lacks permission for a command that the saver needs; check its ACL"],
@@ -58,6 +58,7 @@ const errorsByMessage: readonly (readonly [RegExp, ...KnownError])[] = [
     "unknown-database",
   ],
   [connectionLimit, "Unavailable", "the server has reached its connection limit; raise maxclients or retry later"],
+  [/capacity quota/i, "Unavailable", "the database is full; raise its quota or delete threads"],
   [serviceLimit, "ResourceExhausted", "a quota, rate or size limit of the service was exceeded"],
   [
     /user executing the script can't|ACL failure in script/i,

@@ -98,7 +98,7 @@ export function toSaverError(thrown: unknown, operation: string): AgentmaticErro
   }
   if (/Quota/i.test(name)) {
     const text = `S3: the storage quota is exceeded (${operation}: ${name}, ${status}). Raise the quota or delete threads.`;
-    return new AgentmaticError("ResourceExhausted", text, { cause: redactError(thrown), details });
+    return new AgentmaticError("Unavailable", text, { cause: redactError(thrown), details });
   }
   const [code, meaning] = byStatus[status ?? 0] ?? ["Internal", "the request failed"];
   return new AgentmaticError(code, `S3: ${meaning} (${operation}: ${name}, ${status})`, {

@@ -281,13 +281,13 @@ test("P21: an out-of-memory server rejects commits atomically, but still reads, 
   };
   let last = await fill();
   while (last?.ok) last = await fill();
-  expect(last?.error.code).toBe("ResourceExhausted");
+  expect(last?.error.code).toBe("Unavailable");
   expect(big.head.seq).toBeGreaterThan(3);
   await fixture.command("CONFIG", "SET", "maxmemory", "64mb");
   await commitFinalStep(saver, big);
   await fixture.command("CONFIG", "SET", "maxmemory", "1mb");
   const commit = nextCommit(small, { finish: finishOf(small), writes: [taskWrites(small, "t")] });
-  expect(await saver.commit([commit])).toMatchObject([{ ok: false, error: { code: "ResourceExhausted" } }]);
+  expect(await saver.commit([commit])).toMatchObject([{ ok: false, error: { code: "Unavailable" } }]);
   expect((await saver.get(small.threadId, ""))?.writes).toEqual([]);
   expect((await requireRun(saver, small.runId)).state.status).toBe("running");
   expect(await saver.prune({ threadId: big.threadId })).toBe(big.head.seq - 1);

@@ -20,3 +20,7 @@ it.each([
 ])("classifies %s XX000 %j as %s", (severity, message, code) => {
   expect(toSaverError({ code: "XX000", severity_local: severity, message }).code).toBe(code);
 });
+
+it.each(["53000", "53100", "53200"])("reports exhausted server resources (%s) as the server's fault", (code) => {
+  expect(toSaverError({ code, severity_local: "ERROR" })).toMatchObject({ code: "Unavailable", retryable: true });
+});

@@ -3,7 +3,7 @@ import { isTransient, toSaverError } from "../../../../adapters/redis/connection
 import { ReplyError } from "../../../../adapters/redis/connection/transport-interface.ts";
 
 test.each([
-  ["OOM command not allowed when used memory > 'maxmemory'.", "ResourceExhausted", false],
+  ["OOM command not allowed when used memory > 'maxmemory'.", "Unavailable", false],
   ["LOADING Redis is loading the dataset in memory", "Unavailable", true],
   ["READONLY You can't write against a read only replica.", "Unavailable", true],
   ["MISCONF Errors writing to the AOF file: No space left on device", "Unavailable", true],
@@ -21,7 +21,7 @@ test.each([
   ["ERR The user executing the script can't run this command or subcommand", "PermissionDenied", false],
   ["ERR max daily request limit exceeded. Limit: 10000", "ResourceExhausted", false],
   ["ERR max request size exceeded. Limit: 1048576 bytes", "ResourceExhausted", false],
-  ["ERR DB capacity quota exceeded", "ResourceExhausted", false],
+  ["ERR DB capacity quota exceeded", "Unavailable", false],
   ["ERR Your database has been temporarily rate-limited", "ResourceExhausted", false],
   ["ERR max concurrent connections exceeded", "Unavailable", true],
   ["ERR unknown command 'EVALSHA', with args beginning with: 'abc'", "FailedPrecondition", false],
