@@ -28,11 +28,24 @@ export const loadBalancings: readonly LoadBalancing[] = ["least-loaded", "round-
 /**
  * Chooses the worker with the most free permits. Ties go to the fewest runs from this coordinator, then to the lowest
  * ID.
+ *
+ * A worker with several coordinators gives more permits to those that already have runs on it, so that rule would keep
+ * choosing the same workers. The smallest used share of the permits decides instead, and ties take turns.
  */
 export function leastLoaded(): Strategy {
+  const inTurn = roundRobin();
   return {
     name: "least-loaded",
-    choose: (workers) => workers.reduce((best, worker) => (compare(worker, best) < 0 ? worker : best)),
+    choose: (workers, run, eligible) => {
+      const order = workers.every(isShared) ? compareShares : compare;
+      const best = workers.reduce((a, b) => (order(b, a) < 0 ? b : a));
+      if (order === compare) return best;
+      return inTurn.choose(
+        workers.filter((worker) => order(worker, best) === 0),
+        run,
+        eligible,
+      );
+    },
   };
 }
 
@@ -96,6 +109,14 @@ export function resolveStrategy(choice: LoadBalancing | Strategy): Strategy {
 
 function compare(a: WorkerView, b: WorkerView): number {
   return b.permits - a.permits || a.active - b.active || (a.info.workerId < b.info.workerId ? -1 : 1);
+}
+
+function compareShares(a: WorkerView, b: WorkerView): number {
+  return a.active * b.permits - b.active * a.permits || b.permits - a.permits;
+}
+
+function isShared({ permits, active, info }: WorkerView): boolean {
+  return permits + active < info.slots;
 }
 
 /** The most runs that a worker may have after the next run is placed. */
