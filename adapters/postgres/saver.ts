@@ -34,7 +34,7 @@ import {
   maxDocumentsPerQuery,
   type StoredDocument,
 } from "../../src/run/store/document-store-interface.ts";
-import type { Admission, Admitted, Member, RunQuery } from "../../src/run/store/run-store-interface.ts";
+import type { Admission, Admitted, Member, OwnedRunsQuery, RunQuery } from "../../src/run/store/run-store-interface.ts";
 import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
@@ -50,7 +50,7 @@ import { deleteDocument, getDocument, listDocuments, putDocument } from "./opera
 import { beat, members, removeMember } from "./operations/member-heartbeats.ts";
 import { deleteRun, prune } from "./operations/prune.ts";
 import { renewLeases } from "./operations/renew-leases.ts";
-import { admit, getRun, listRuns, updateRun } from "./operations/runs.ts";
+import { admit, getRun, listOwnedRunIds, listRuns, updateRun } from "./operations/runs.ts";
 import { createSearchIndex } from "./operations/search.ts";
 import { checkOptions, optionNames, type PostgresSaverOptions } from "./options.ts";
 import { checkTexts } from "./sql/validate-values.ts";
@@ -191,6 +191,10 @@ export class PostgresSaver implements Saver {
 
   listRuns(query: RunQuery): Promise<readonly RunRecord[]> {
     return listRuns(this.#store, query);
+  }
+
+  listOwnedRunIds(query: OwnedRunsQuery): Promise<readonly string[]> {
+    return listOwnedRunIds(this.#store, query);
   }
 
   updateRun(runId: string, next: RunState): Promise<RunRecord> {

@@ -45,6 +45,7 @@ import {
   type Admitted,
   type Member,
   maxRunsPerQuery,
+  type OwnedRunsQuery,
   type RunQuery,
 } from "../../src/run/store/run-store-interface.ts";
 import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
@@ -210,6 +211,10 @@ export class SqliteSaver implements Saver {
     const { zone } = await this.identity();
     checkIds(zone, runId);
     return this.#read((session) => runs.findRun(session, runId)?.record);
+  }
+
+  async listOwnedRunIds(query: OwnedRunsQuery): Promise<readonly string[]> {
+    return this.#read((session) => runs.listOwnedRunIds(session, query));
   }
 
   async listRuns(query: RunQuery): Promise<readonly RunRecord[]> {

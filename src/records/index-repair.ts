@@ -3,8 +3,8 @@
  * each step reads only the next few documents, so an idle process's cost does not grow with the collection.
  */
 import type { Ports } from "../ports.ts";
-import { repairIndexEntries } from "../run/store/document-index.ts";
-import { eachDocument } from "../run/store/document-scans-and-updates.ts";
+import { indexedSuffix, repairIndexEntries } from "../run/store/document-index.ts";
+import { eachDocument, isUnreadable } from "../run/store/document-scans-and-updates.ts";
 import type { DocumentStore, StoredDocument } from "../run/store/document-store-interface.ts";
 import { indexedVersionOf } from "./declared-documents.ts";
 
@@ -15,10 +15,17 @@ export class IndexRepair {
   readonly #ports: Pick<Ports, "clock">;
   readonly #fullScans: Map<DocumentStore, Promise<boolean>> = new Map();
   readonly #cursors: Map<DocumentStore, string> = new Map();
+  readonly #omitValues: boolean;
   #needsFullScan = false;
   #closed = false;
 
-  constructor(keyPrefix: string, ports: Pick<Ports, "clock">) {
+  /** With `onlyUnindexed`, it loads only what earlier releases wrote, and does not restore the entries of overdue documents. */
+  constructor(
+    keyPrefix: string,
+    ports: Pick<Ports, "clock">,
+    { onlyUnindexed = false }: { readonly onlyUnindexed?: boolean } = {},
+  ) {
+    this.#omitValues = onlyUnindexed;
     this.#keyPrefix = keyPrefix;
     this.#ports = ports;
   }
@@ -48,7 +55,10 @@ export class IndexRepair {
   async #scanAll(store: DocumentStore): Promise<boolean> {
     let hasDocuments = false;
     const batch: StoredDocument[] = [];
-    for await (const document of eachDocument(store, this.#keyPrefix, { strict: false })) {
+    for await (const document of eachDocument(store, this.#keyPrefix, {
+      strict: false,
+      omitValues: this.#omitValues,
+    })) {
       if (this.#closed) return false;
       hasDocuments = true;
       if (batch.push(document) === documentsPerStep) await this.#repair(store, batch.splice(0));
@@ -61,7 +71,13 @@ export class IndexRepair {
     const start = this.#keyPrefix;
     const prefix = start.slice(0, start.indexOf("/") + 1);
     const after = this.#cursors.get(store) ?? start;
-    const listed = await store.listDocuments({ prefix, after, limit: documentsPerStep, strict: false });
+    const listed = await store.listDocuments({
+      prefix,
+      after,
+      limit: documentsPerStep,
+      strict: false,
+      omitValues: this.#omitValues,
+    });
     const page = listed.filter(({ key }) => key.startsWith(start));
     await this.#repair(store, page);
     this.#cursors.set(store, page.length < documentsPerStep ? start : page.at(-1)!.key);
@@ -70,6 +86,22 @@ export class IndexRepair {
 
   async #repair(store: DocumentStore, documents: readonly StoredDocument[]): Promise<void> {
     const nowMs = this.#ports.clock.wallMs();
-    await Promise.all(documents.map((document) => repairIndexEntries(store, indexedVersionOf(document), nowMs)));
+    const repairs = documents.map(async (listed) => {
+      const document = this.#omitValues ? await loadIfUnindexed(store, listed) : listed;
+      if (document) await repairIndexEntries(store, indexedVersionOf(document), nowMs);
+    });
+    await Promise.all(repairs);
+  }
+}
+
+async function loadIfUnindexed(
+  store: DocumentStore,
+  { key, version }: StoredDocument,
+): Promise<StoredDocument | undefined> {
+  try {
+    return version.endsWith(indexedSuffix) ? undefined : await store.getDocument(key);
+  } catch (thrown) {
+    if (isUnreadable(thrown)) return undefined;
+    throw thrown;
   }
 }

@@ -8,6 +8,7 @@ import {
   type Admission,
   type Admitted,
   maxRunsPerQuery,
+  type OwnedRunsQuery,
   type RunQuery,
 } from "../../../src/run/store/run-store-interface.ts";
 import { admitEntry } from "../batching/statement-parameters.ts";
@@ -72,7 +73,7 @@ export async function getRun(store: StoreContext, runId: string): Promise<RunRec
 export async function listRuns(store: StoreContext, query: RunQuery): Promise<readonly RunRecord[]> {
   checkLimit(query.limit, maxRunsPerQuery);
   await store.ready();
-  const { threadId } = query;
+  const { threadId, skipQueuedBy = [], before = null } = query;
   const parameters = [
     query.after ?? "",
     query.coordinator ?? null,
@@ -82,9 +83,15 @@ export async function listRuns(store: StoreContext, query: RunQuery): Promise<re
   ];
   const rows =
     threadId === undefined
-      ? await store.client.run(store.statements.listRuns, parameters)
+      ? await store.client.run(store.statements.listRuns, [...parameters, textArray(skipQueuedBy), before])
       : await store.client.run(store.statements.listThreadRuns, [...parameters, threadId]);
   return rows.map((row) => toRecord(nameRecordRow(row)));
+}
+
+export async function listOwnedRunIds(store: StoreContext, query: OwnedRunsQuery): Promise<readonly string[]> {
+  const { after = "", coordinator, limit } = query;
+  await store.ready();
+  return (await store.client.run(store.statements.listOwnedRunIds, [after, coordinator, limit])).flat().map(String);
 }
 
 export async function updateRun(store: StoreContext, runId: string, next: RunState): Promise<RunRecord> {

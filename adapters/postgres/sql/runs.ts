@@ -11,6 +11,7 @@ export interface RunStatements {
   /** Like `getRun`, plus the thread's fence and head. It returns only once what it read is durable. */
   readonly confirmRun: string;
   readonly listRuns: string;
+  readonly listOwnedRunIds: string;
   readonly listThreadRuns: string;
   readonly updateRun: string;
 }
@@ -37,8 +38,13 @@ export function runStatements(schema: string): RunStatements {
     listRuns: `SELECT ${record}
       FROM unnest($4::text[]) AS wanted (status) CROSS JOIN LATERAL (
         SELECT r.* FROM ${schema}.runs r WHERE r.status = wanted.status AND (r.status, r.run_id) > (wanted.status, $1)
+        AND (r.status = 'queued' AND r.coordinator = ANY ($6::text[])) IS NOT TRUE
         ${coordinatorFilter} ORDER BY r.status, r.run_id LIMIT $5::bigint
-      ) r ${joinSpecAndThread} ORDER BY r.run_id LIMIT $5::bigint`,
+      ) r ${joinSpecAndThread} WHERE $7::text IS NULL OR r.run_id < $7 ORDER BY r.run_id LIMIT $5::bigint`,
+    listOwnedRunIds: `SELECT r.run_id FROM unnest('{queued,running}'::text[]) AS wanted (status) CROSS JOIN LATERAL (
+        SELECT r.run_id FROM ${schema}.runs r WHERE r.status = wanted.status AND (r.status, r.run_id) > (wanted.status, $1)
+        AND r.coordinator = $2 ORDER BY r.status, r.run_id LIMIT $3::bigint
+      ) r ORDER BY r.run_id LIMIT $3::bigint`,
     // Unfinished runs start at the active run's ticket, which skips the thread's history. `|| ''` hides the ID and
     // status indexes, which the planner would scan in full if there are few threads.
     listThreadRuns: `SELECT ${record} FROM (

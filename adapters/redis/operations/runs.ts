@@ -1,6 +1,6 @@
 /** Reads, lists and updates run records. */
 
-import { pageOf } from "../../../src/checkpoint/code-point-order.ts";
+import { compareCodePoints, pageOf } from "../../../src/checkpoint/code-point-order.ts";
 import { checkLimit, revisionConflict, runNotFound } from "../../../src/checkpoint/store-errors.ts";
 import { isTerminal, type RunRecord, type RunState, type RunStatus } from "../../../src/run/run-record.ts";
 import { maxRunsPerQuery, type RunQuery } from "../../../src/run/store/run-store-interface.ts";
@@ -98,7 +98,8 @@ export async function listRuns(store: StoreContext, query: RunQuery): Promise<re
   for (let orphans = 0; ; ) {
     // Fetch at least 50 entries, so that a selective filter does not need many round trips.
     const count = Math.min(maxPageSize, Math.max(query.limit - found.length, 50));
-    const entries = await listEntries(store, query.threadId, live, after, count);
+    const listed = await listEntries(store, query.threadId, live, after, count);
+    const entries = listed.filter(([runId]) => !query.before || compareCodePoints(runId, query.before) < 0);
     const replies = await Promise.all(
       entries.map(([runId, threadId]) =>
         store.onThread(recordScript, threadId, [runId, ...filter], { trafficClass: "reads" }),

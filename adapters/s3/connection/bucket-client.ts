@@ -56,6 +56,7 @@ export interface ListedObject {
   readonly key: string;
   /** The modification time according to the server's clock. */
   readonly modifiedMs: number;
+  readonly etag?: string | undefined;
 }
 
 export const maxListKeys = 1000;
@@ -171,8 +172,8 @@ export class BucketClient {
     for (let page = 0; page < maxListPages; page++) {
       const input = { Bucket: this.#options.bucket, Prefix: prefix, MaxKeys: limit - listed.length, ...from };
       const { Contents = [], IsTruncated, NextContinuationToken } = await this.#page(input);
-      for (const { Key = "", LastModified } of Contents)
-        listed.push({ key: Key, modifiedMs: LastModified?.getTime() ?? 0 });
+      for (const { Key = "", LastModified, ETag } of Contents)
+        listed.push({ key: Key, modifiedMs: LastModified?.getTime() ?? 0, etag: ETag });
       if (!IsTruncated || listed.length >= limit) return listed;
       if (NextContinuationToken) from = { ContinuationToken: NextContinuationToken };
       else if (listed.length > 0) from = { StartAfter: listed.at(-1)!.key };

@@ -17,6 +17,7 @@ import {
 } from "../../../src/run/store/document-store-interface.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import type { ListedObject } from "../connection/bucket-client.ts";
+import { LruCache } from "../lru-cache.ts";
 import { pack, unpack } from "../object-format.ts";
 import type { StoreContext } from "../store-context.ts";
 import { listAndLoad } from "./scan-prefix.ts";
@@ -27,11 +28,16 @@ interface DocumentObject extends StoredDocument {
   readonly etag: string;
 }
 
+const maxVersionCacheBytes = 16 * 1024 * 1024;
+/** The approximate size of a cache entry, apart from its keys. */
+const versionEntryBytes = 256;
 const maxAttempts = 8;
 const conflictBackoff: BackoffPolicy = { initialMs: 5, maxMs: 1_280, jitter: [0.5, 1.5] };
 
 export class S3Documents {
   readonly #store: StoreContext;
+  /** Documents without their values, by object key. A listing reveals only ETags, and a version is inside its object. */
+  readonly #versions: LruCache<DocumentObject> = new LruCache(maxVersionCacheBytes);
 
   constructor(store: StoreContext) {
     this.#store = store;
@@ -61,7 +67,8 @@ export class S3Documents {
     const { keys } = this.#store;
     const { from, after } = documentRange(query);
     const start = after > from ? keys.document(after) : undefined;
-    const load = async ({ key }: ListedObject) => toDocument(await this.#read(key));
+    const load = async (listed: ListedObject) =>
+      toDocument(await (query.omitValues ? this.#readVersion(listed) : this.#read(listed.key)));
     const documents: StoredDocument[] = [];
     for await (const document of listAndLoad(this.#store, keys.document(from), start, load)) {
       if (documents.push(document) === query.limit) break;
@@ -92,6 +99,15 @@ export class S3Documents {
       "Unavailable",
       `Could not confirm the write of document ${key} after ${maxAttempts} attempts. Retry with the same version.`,
     );
+  }
+
+  async #readVersion({ key, etag }: ListedObject): Promise<DocumentObject | undefined> {
+    const cached = this.#versions.get(key);
+    if (cached && cached.etag === etag) return cached;
+    const found = await this.#read(key);
+    const entry = found && { ...found, value: new Uint8Array(0) };
+    if (entry) this.#versions.set(key, entry, versionEntryBytes + 2 * key.length);
+    return entry;
   }
 
   async #read(at: string): Promise<DocumentObject | undefined> {

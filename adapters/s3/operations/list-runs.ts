@@ -59,7 +59,10 @@ async function collectRuns(
   load: (listed: ListedObject) => Promise<RunRecord | undefined>,
 ): Promise<RunRecord[]> {
   const found: RunRecord[] = [];
-  for await (const record of listAndLoad(store, prefix, start, load)) {
+  const end = query.before && prefix + store.keys.run(query.before).slice(store.keys.runs.length);
+  const loadInRange = async (listed: ListedObject) => (end && listed.key >= end ? "end" : await load(listed));
+  for await (const record of listAndLoad<RunRecord | "end">(store, prefix, start, loadInRange)) {
+    if (record === "end") break;
     // Skip duplicates, because a failed admission can leave a second marker for a run.
     if (!matches(record, query) || found.at(-1)?.spec.runId === record.spec.runId) continue;
     found.push(record);

@@ -18,7 +18,7 @@ import {
   type RunState,
   type RunStatus,
 } from "../../../src/run/run-record.ts";
-import type { Admission, Admitted, RunQuery } from "../../../src/run/store/run-store-interface.ts";
+import type { Admission, Admitted, OwnedRunsQuery, RunQuery } from "../../../src/run/store/run-store-interface.ts";
 import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import {
@@ -29,6 +29,7 @@ import {
   raiseEpoch,
   releaseThread,
   selectCancel,
+  selectOwnedRunIds,
   selectRunById,
   selectRuns,
   selectState,
@@ -168,18 +169,26 @@ export function finish(session: SqliteSession, { runId, status, outcome }: RunFi
 }
 
 export function listRuns(session: SqliteSession, query: RunQuery): RunRecord[] {
-  const { statuses, threadId, coordinator, notCoordinator, after, limit } = query;
+  const { statuses, threadId, coordinator, notCoordinator, after, before, limit } = query;
+  const skipQueuedBy = query.skipQueuedBy && JSON.stringify(query.skipQueuedBy);
   const text = selectRuns({
     thread: threadId !== undefined,
     coordinator: coordinator !== undefined,
     notCoordinator: notCoordinator !== undefined,
     after: after !== undefined,
+    before: before !== undefined,
+    skipQueuedBy: skipQueuedBy !== undefined,
     statuses: statuses?.length,
     live: statuses?.every((status) => !isTerminal(status)) ?? false,
   });
-  const values = [threadId, coordinator, notCoordinator, after, ...(statuses ?? [])];
+  const values = [threadId, coordinator, notCoordinator, after, before, skipQueuedBy, ...(statuses ?? [])];
   const rows = session.sql<RunRow>(text).all(...values.filter((value) => value !== undefined), limit);
   return rows.map(recordOf);
+}
+
+export function listOwnedRunIds(session: SqliteSession, { coordinator, after = "", limit }: OwnedRunsQuery): string[] {
+  const rows = session.sql<{ run: string }>(selectOwnedRunIds).all(coordinator, after, limit);
+  return rows.map(({ run }) => run);
 }
 
 /**

@@ -94,6 +94,8 @@ export interface RunFilters {
   readonly coordinator: boolean;
   readonly notCoordinator: boolean;
   readonly after: boolean;
+  readonly before?: boolean;
+  readonly skipQueuedBy?: boolean;
   /** The number of statuses to match, or undefined for any status. */
   readonly statuses: number | undefined;
   /** Whether all requested statuses are non-terminal. */
@@ -111,6 +113,9 @@ export function selectRuns(filters: RunFilters): string {
   if (filters.coordinator) conditions.push("r.coordinator = ?");
   if (filters.notCoordinator) conditions.push("r.coordinator IS NOT ?");
   if (filters.after) conditions.push("r.run > ?");
+  if (filters.before) conditions.push("r.run < ?");
+  if (filters.skipQueuedBy)
+    conditions.push("(r.status = 'queued' AND r.coordinator IN (SELECT value FROM json_each(?))) IS NOT TRUE");
   if (filters.statuses !== undefined) {
     const list = Array(filters.statuses).fill("?").join(", ");
     conditions.push(`${filters.thread ? "+" : ""}r.status IN (${list})`);
@@ -119,6 +124,10 @@ export function selectRuns(filters: RunFilters): string {
   const chosen = `SELECT r.id FROM agentmatic_runs r WHERE ${conditions.join(" AND ")} ORDER BY r.run LIMIT ?`;
   return `${selectRun} WHERE r.id IN (${chosen}) ORDER BY r.run`;
 }
+
+export const selectOwnedRunIds: string = `
+  SELECT run FROM agentmatic_runs INDEXED BY agentmatic_runs_live
+  WHERE live = 1 AND status IN ('queued', 'running') AND coordinator = ? AND run > ? ORDER BY run LIMIT ?`;
 
 export const insertRun: string = `
   INSERT INTO agentmatic_runs (run, thread, ticket, live, status, coordinator, revision, lease, cancel, state)

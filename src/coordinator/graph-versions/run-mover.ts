@@ -33,6 +33,9 @@ export interface RunMoverOptions {
 }
 
 const scanIntervalMs = 250;
+/** A scan visits every queued run, so a long queue with nothing to move is scanned less often. */
+const idleScanMsPerRun = 0.5;
+const maxScanIntervalMs = 30_000;
 /** How often a run that cannot move is checked again while no new worker connects. */
 const recheckMs = 30_000;
 const maxMovesPerScan = 64;
@@ -51,12 +54,15 @@ export class RunMover {
   }
 
   /** Scans the queue periodically until it is empty. */
-  watchQueue(): void {
+  watchQueue(delayMs: number = scanIntervalMs): void {
     if (this.#closed) return;
-    this.#cancelTimer ??= this.#options.ports.timers.after(scanIntervalMs, async () => {
-      await Promise.all(this.#dueRuns().map((tracked) => this.#tryMove(tracked)));
+    this.#cancelTimer ??= this.#options.ports.timers.after(delayMs, async () => {
+      const due = this.#dueRuns();
+      await Promise.all(due.map((tracked) => this.#tryMove(tracked)));
       this.#cancelTimer = undefined;
-      if (this.#options.queued().length > 0) this.watchQueue();
+      const { length } = this.#options.queued();
+      const idleMs = due.length > 0 ? 0 : Math.min(maxScanIntervalMs, length * idleScanMsPerRun);
+      if (length > 0) this.watchQueue(Math.max(scanIntervalMs, idleMs));
     });
   }
 

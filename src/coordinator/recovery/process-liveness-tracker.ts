@@ -24,9 +24,15 @@ export class ProcessLivenessTracker {
   #known: ReadonlySet<string> = new Set();
   /** The coordinators listed in the store, or undefined before the first sweep. */
   #listed: ReadonlySet<string> | undefined;
+  #deaths = 0;
 
   constructor(clock: Clock, takeoverMs: number) {
     this.#heartbeats = new StallDetector(clock, takeoverMs);
+  }
+
+  /** Increases whenever a coordinator is found dead. */
+  get deaths(): number {
+    return this.#deaths;
   }
 
   /** Reads the coordinators' heartbeats from the store. */
@@ -47,6 +53,7 @@ export class ProcessLivenessTracker {
     for (const id of departed) dead.add(id);
     this.#known = new Set([...departed, ...listed]);
     this.#heartbeats.retain(this.#known);
+    for (const id of dead) if (!this.#dead.has(id)) this.#deaths++;
     this.#dead = dead;
     this.#listed = listed;
   }
@@ -54,6 +61,7 @@ export class ProcessLivenessTracker {
   /** Records that the peers declared a process dead, so its runs can be adopted without waiting for the timeout. */
   markPeerDead({ coordinatorId, workerId }: PeerProcess): void {
     this.#declaredDead.set(coordinatorId, undefined);
+    this.#deaths++;
     this.#deadWorkers.add(workerId);
     for (const departed of [this.#declaredDead, this.#deadWorkers]) {
       const [oldest] = departed.keys();

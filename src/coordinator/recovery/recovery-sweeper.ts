@@ -13,9 +13,11 @@ import type { Ports } from "../../ports.ts";
 import { invokeGraph, isPlaceholderRun } from "../../run/lifecycle/claim-only-runs.ts";
 import { StallDetector } from "../../run/lifecycle/heartbeat-stall-detector.ts";
 import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
-import { anyone, type RunRecord } from "../../run/run-record.ts";
+import { anyone, isTerminal, type RunRecord } from "../../run/run-record.ts";
+import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
 import type { RunQuery } from "../../run/store/run-store-interface.ts";
 import type { TrackedRun } from "../dispatch/tracked-run.ts";
+import { BacklogReadLimiter } from "./backlog-read-limiter.ts";
 import { ProcessLivenessTracker } from "./process-liveness-tracker.ts";
 
 export interface RecoveryOptions {
@@ -52,18 +54,30 @@ const maxPagesPerSweep = 20;
 
 /** A paginated scan of run records, which may span several sweeps. */
 interface RunScan {
-  readonly filter: Pick<RunQuery, "coordinator" | "notCoordinator">;
-  /** Detects the scanned records that have stopped changing. */
-  readonly detector: StallDetector;
+  readonly filter: Pick<RunQuery, "coordinator" | "notCoordinator" | "statuses">;
+  /** Detects the scanned records that have stopped changing. Absent if the scan sees only some of them. */
+  readonly detector: StallDetector | undefined;
   readonly seen: Set<string>;
   after: string | undefined;
+}
+
+interface RunPage {
+  readonly runIds: readonly string[];
+  /** May leave out the records of tracked runs. */
+  readonly records: readonly RunRecord[];
 }
 
 export class RecoverySweeper {
   readonly #options: RecoveryOptions;
   readonly liveness: ProcessLivenessTracker;
   readonly #leases: StallDetector;
+  readonly #ownRecords: StallDetector;
+  readonly #backlog: BacklogReadLimiter;
   readonly #otherRunsScan: RunScan;
+  /** Replaces the other scans while the backlog is not read. */
+  readonly #runningScan: RunScan;
+  /** The tracked runs that this sweep has found running for other coordinators. */
+  readonly #startedIds: Set<string> = new Set();
   /** Finds this coordinator's untracked records, whose admission response was lost. */
   readonly #ownRunsScan: RunScan;
   /** Locally queued runs that the current scan of own records has not found yet. */
@@ -87,7 +101,10 @@ export class RecoverySweeper {
     this.liveness = new ProcessLivenessTracker(ports.clock, takeoverMs);
     this.#leases = watch(takeoverMs);
     this.#otherRunsScan = createScan({ notCoordinator: coordinatorId }, this.#leases);
-    this.#ownRunsScan = createScan({ coordinator: coordinatorId }, watch(takeoverMs * 2));
+    this.#runningScan = createScan({ notCoordinator: coordinatorId, statuses: ["running"] });
+    this.#ownRecords = watch(takeoverMs * 2);
+    this.#ownRunsScan = createScan({ coordinator: coordinatorId }, this.#ownRecords);
+    this.#backlog = new BacklogReadLimiter(options.saver, this.liveness);
   }
 
   start(): void {
@@ -115,7 +132,7 @@ export class RecoverySweeper {
   #scheduleHeartbeat(): void {
     const { saver, ports, coordinatorId, takeoverMs, requestScoped, hasConsensus } = this.#options;
     this.#cancelHeartbeatTimer = ports.timers.after(takeoverMs / sweepsPerTimeout, () => {
-      for (const watch of [this.liveness, this.#leases, this.#ownRunsScan.detector]) watch.checkForPause();
+      for (const watch of [this.liveness, this.#leases, this.#ownRecords]) watch.checkForPause();
       if (this.#sweeping && !this.isIdle && !requestScoped && hasConsensus()) {
         // Send one heartbeat at a time. Errors are ignored because the sweep logs store failures.
         this.#pendingHeartbeat ??= saver
@@ -187,7 +204,9 @@ export class RecoverySweeper {
         await this.liveness.refresh(saver);
         if (!requestScoped) await this.#sweepAll();
       }
-      for (const tracked of this.#options.waiting()) this.#options.reconcile(tracked);
+      const due = this.#backlog.selectWaiting(this.#options.waiting(), this.#startedIds);
+      this.#startedIds.clear();
+      for (const tracked of due) this.#options.reconcile(tracked);
     } catch (thrown) {
       this.wake();
       ports.logger.log("warn", "The recovery sweep for orphaned runs failed; retrying at the next interval", {
@@ -208,29 +227,41 @@ export class RecoverySweeper {
   }
 
   async #sweepAll(): Promise<void> {
+    const readsBacklog = await this.#backlog.beginSweep();
+    if (!readsBacklog || this.#backlog.skipped.length > 0) this.wake();
+    const scan = readsBacklog ? this.#otherRunsScan : this.#runningScan;
+    if (readsBacklog && scan.after === undefined) this.#backlog.beginScan();
     // Keep the lease observations of waiting runs, which the scan skips because they are tracked.
     for (const { runId } of this.#options.waiting()) this.#otherRunsScan.seen.add(runId);
     const abandoned: RunRecord[] = [];
     const unfinished = new Set<string>();
-    await this.#continueScan(this.#otherRunsScan, (record) => {
+    await this.#continueScan(scan, (record) => {
       unfinished.add(record.spec.runId);
       if (isPlaceholderRun(record.spec)) {
         if (this.#isAbandonedInvoke(record)) abandoned.push(record);
       } else if (this.#shouldAdopt(record)) this.#options.adopt(record);
     });
-    if (this.#otherRunsScan.after === undefined) this.liveness.finishScan();
+    if (readsBacklog && scan.after === undefined) {
+      this.liveness.finishScan();
+      this.#backlog.finishScan(() => [...this.#options.queued(), ...this.#options.waiting()]);
+    }
     for (const record of abandoned) {
       // An unfinished run keeps its claim or replaces it in its next attempt, so its record need not be read.
       const holderId = readClaimHolder(record)?.runId;
       if (holderId && (unfinished.has(holderId) || this.#options.isTracked(holderId))) continue;
       await releaseAbandonedClaim(this.#options.saver, record);
     }
+    if (!readsBacklog) {
+      // The sweep that ends the pause also scans this coordinator's records.
+      this.#sweeps = 0;
+      return;
+    }
     if (this.#sweeps++ % ownSweepEvery === 0) await this.#sweepOwn();
   }
 
   /** A stored run counts as accepted even if the store's response was lost and the caller saw an error (P12). */
   async #sweepOwn(): Promise<void> {
-    const { detector } = this.#ownRunsScan;
+    const detector = this.#ownRecords;
     const { queued, adopt, reconcile } = this.#options;
     detector.beginPoll();
     if (this.#ownRunsScan.after === undefined) {
@@ -247,32 +278,70 @@ export class RecoverySweeper {
   }
 
   async #continueScan(scan: RunScan, visit: (record: RunRecord) => void): Promise<void> {
-    const { saver, isTracked } = this.#options;
-    const { filter, detector, seen } = scan;
+    const { detector, seen } = scan;
     for (let page = 0; page < maxPagesPerSweep; page++) {
-      const records = await saver.listRuns({
-        statuses: ["queued", "running"],
-        ...filter,
-        limit: pageSize,
-        ...(scan.after === undefined ? {} : { after: scan.after }),
-      });
-      if (records.length > 0) this.wake();
+      const { runIds, records } = await (scan === this.#ownRunsScan ? this.#readOwnPage() : this.#readOthersPage(scan));
+      if (runIds.length > 0) this.wake();
       for (const record of records) {
-        const { runId } = record.spec;
-        if (scan === this.#ownRunsScan) this.#unseenQueued.delete(runId);
-        else if (record.state.coordinator !== null) this.liveness.markBusy(record.state.coordinator);
-        if (isTracked(runId)) continue;
-        seen.add(runId);
+        if (this.#options.isTracked(record.spec.runId)) continue;
+        seen.add(record.spec.runId);
         visit(record);
       }
-      if (records.length < pageSize) {
+      if (runIds.length < pageSize) {
         scan.after = undefined;
-        detector.retain(seen);
+        detector?.retain(seen);
         seen.clear();
         return;
       }
-      scan.after = records.at(-1)!.spec.runId;
+      scan.after = runIds.at(-1);
     }
+  }
+
+  async #readOthersPage(scan: RunScan): Promise<RunPage> {
+    const page = await this.#readPage(scan);
+    for (const record of page.records) {
+      const { spec, state } = record;
+      if (state.coordinator !== null) this.liveness.markBusy(state.coordinator);
+      if (state.status === "running" && this.#options.isTracked(spec.runId)) this.#startedIds.add(spec.runId);
+      this.#backlog.count(record);
+    }
+    return page;
+  }
+
+  /** Loads only the untracked records, if the store can list IDs. */
+  async #readOwnPage(): Promise<RunPage> {
+    const { saver, coordinatorId: coordinator } = this.#options;
+    const runIds = await saver.listOwnedRunIds?.({
+      coordinator,
+      after: this.#ownRunsScan.after ?? "",
+      limit: pageSize,
+    });
+    const page = runIds
+      ? { runIds, records: await this.#loadUntracked(runIds) }
+      : await this.#readPage(this.#ownRunsScan);
+    for (const runId of page.runIds) this.#unseenQueued.delete(runId);
+    return page;
+  }
+
+  async #loadUntracked(runIds: readonly string[]): Promise<RunRecord[]> {
+    const { saver, coordinatorId, isTracked } = this.#options;
+    const reads = runIds
+      .filter((runId) => !isTracked(runId))
+      .map((runId) => saver.getRun(runId).catch(ignoreUnreadable));
+    const records = (await Promise.all(reads)).filter((record) => record !== undefined);
+    return records.filter(({ state }) => state.coordinator === coordinatorId && !isTerminal(state.status));
+  }
+
+  async #readPage({ filter, after }: RunScan): Promise<RunPage> {
+    const { skipped } = this.#backlog;
+    const records = await this.#options.saver.listRuns({
+      statuses: ["queued", "running"],
+      ...filter,
+      limit: pageSize,
+      ...(after === undefined ? {} : { after }),
+      ...(skipped.length > 0 && { skipQueuedBy: skipped }),
+    });
+    return { runIds: records.map(({ spec }) => spec.runId), records };
   }
 
   /**
@@ -297,8 +366,12 @@ export class RecoverySweeper {
   }
 }
 
-function createScan(filter: RunScan["filter"], detector: StallDetector): RunScan {
+function createScan(filter: RunScan["filter"], detector?: StallDetector): RunScan {
   return { filter, detector, seen: new Set(), after: undefined };
+}
+
+function ignoreUnreadable(thrown: unknown): undefined {
+  if (!isUnreadable(thrown)) throw thrown;
 }
 
 const ignore = () => undefined;

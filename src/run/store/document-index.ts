@@ -40,7 +40,7 @@ export const linkPrefix = "link/";
 const format = 1;
 const hashDigits = 32;
 /** Ends the versions that were written with their entries. Releases before 0.3 write none. */
-const indexedSuffix = ".i";
+export const indexedSuffix = ".i";
 /** Far longer than a write takes. A younger entry may belong to a document that is still being written. */
 export const writeGraceMs = 30_000;
 

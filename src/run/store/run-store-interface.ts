@@ -37,10 +37,18 @@ export interface RunQuery {
   readonly notCoordinator?: string;
   /** Only runs whose id comes after this one, in code-point order; results come in that order. */
   readonly after?: string;
+  /** The caller discards the runs from this ID on, so a store may leave them out. */
+  readonly before?: string;
+  /** The caller ignores the queued runs of these coordinators, so a store may leave them out. */
+  readonly skipQueuedBy?: readonly string[];
   /** The page size, from 1 to 1,000. */
   readonly limit: number;
   /** Whether a record that cannot be decrypted is an error, or is left out. Default: an error in the list of one thread. */
   readonly strict?: boolean;
+}
+
+export interface OwnedRunsQuery extends Pick<RunQuery, "after" | "limit"> {
+  readonly coordinator: string;
 }
 
 export const maxRunsPerQuery = 1000;
@@ -87,6 +95,12 @@ export interface RunStore {
   getRun(runId: string): Promise<RunRecord | undefined>;
 
   listRuns(query: RunQuery): Promise<readonly RunRecord[]>;
+
+  /**
+   * Lists the IDs of a coordinator's unfinished runs in order. A store that has this must also apply `skipQueuedBy`. On
+   * other stores, recovery reads a large backlog less often.
+   */
+  readonly listOwnedRunIds?: ((query: OwnedRunsQuery) => Promise<readonly string[]>) | undefined;
 
   /**
    * Writes `next` if the stored revision is `next.revision - 1`, and otherwise throws `Conflict`. Terminal records

@@ -100,6 +100,10 @@ export class TransformedSaver implements Saver {
     return this.#inner.releases;
   }
 
+  get listOwnedRunIds(): Saver["listOwnedRunIds"] {
+    return this.#inner.listOwnedRunIds?.bind(this.#inner);
+  }
+
   get searchIndex(): Saver["searchIndex"] {
     const { searchIndex } = this.#inner;
     const { blindTerms } = this.#transform;

@@ -1,0 +1,44 @@
+import { expect, onTestFinished, test, vi } from "vitest";
+import { listRuns } from "../../../src/service/operations/list-runs.ts";
+import { runView } from "../../../src/service/response-views.ts";
+import { seedRun } from "../../support/data-api.ts";
+import { harness as postgres } from "../conformance/postgres.ts";
+import { harness as redis } from "../conformance/redis.ts";
+import { harness as s3 } from "../conformance/s3.ts";
+import { harness as sqlite } from "../conformance/sqlite.ts";
+
+async function openSaver(harness: typeof sqlite) {
+  const context = await harness.create();
+  onTestFinished(() => context.dispose());
+  return await context.open();
+}
+
+test.each([sqlite, postgres, redis, s3])("$name loads no other tenant's run for a tenant's list", async (harness) => {
+  const saver = await openSaver(harness);
+  for (const runId of ["a/1", "b/1", "b0/1", "c/1"]) await seedRun(saver, { runId, atMs: 1, status: "queued" });
+  const reads = vi.spyOn(saver, "listRuns");
+  for (const statuses of [[], ["queued"]] as const) {
+    const page = await listRuns(saver, { tenant: "b", after: "b/", statuses }, async (record) => runView(record));
+    expect(page).toMatchObject({ runs: [{ runId: "b/1" }] });
+    expect(await reads.mock.results.at(-1)!.value).toHaveLength(1);
+  }
+});
+
+test.each([sqlite, postgres])("$name skips a coordinator's queued runs and lists its IDs", async (harness) => {
+  const saver = await openSaver(harness);
+  const states = [
+    ["queued", "a"],
+    ["running", "a"],
+    ["queued", "b"],
+    ["queued", null],
+    ["queued", "a"],
+  ] as const;
+  for (const [n, [status, coordinator]] of states.entries()) {
+    const { state } = await seedRun(saver, { runId: `r${n}`, atMs: 1, status: "queued" });
+    await saver.updateRun(`r${n}`, { ...state, revision: 2, status, coordinator });
+  }
+  const records = await saver.listRuns({ statuses: ["queued", "running"], skipQueuedBy: ["a"], limit: 3 });
+  expect(records.map(({ spec }) => spec.runId)).toEqual(["r1", "r2", "r3"]);
+  expect(await saver.listOwnedRunIds!({ coordinator: "a", limit: 2 })).toEqual(["r0", "r1"]);
+  expect(await saver.listOwnedRunIds!({ coordinator: "a", after: "r1", limit: 2 })).toEqual(["r4"]);
+});

@@ -1,0 +1,101 @@
+/** What recovery sweeps read of a backlog, on a store that can skip it and on one that cannot. */
+import { describe, expect, onTestFinished, test } from "vitest";
+import { MemorySaver } from "../../../../src/checkpoint/memory/memory-saver.ts";
+import type { Saver } from "../../../../src/checkpoint/saver.ts";
+import { TrackedRun } from "../../../../src/coordinator/dispatch/tracked-run.ts";
+import { BacklogStats } from "../../../../src/coordinator/queue/backlog-stats.ts";
+import { RecoverySweeper } from "../../../../src/coordinator/recovery/recovery-sweeper.ts";
+import { buildRunSpec } from "../../../../src/run/request/build-run-spec.ts";
+import { anyone } from "../../../../src/run/run-record.ts";
+import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
+import { overrideMethods } from "../../../../src/util/override-methods.ts";
+
+const backlog = 200;
+
+describe.each([true, false])("a store that skips backlogs: %s", (canSkip) => {
+  async function setUp(owner: string, { isJoined = false } = {}) {
+    const [ports, store] = [virtualPorts(), new MemorySaver()];
+    const seen = { reads: 0, adopted: new Set<string>(), reconciled: [] as string[] };
+    const listOwnedRunIds: Saver["listOwnedRunIds"] = async (query) =>
+      (await store.listRuns({ ...query, statuses: ["queued", "running"] })).map(({ spec }) => spec.runId);
+    const saver = overrideMethods<Saver>(store, {
+      listOwnedRunIds: canSkip ? listOwnedRunIds : undefined,
+      async listRuns(query) {
+        const records = (await store.listRuns(query)).filter(
+          ({ state }) => !query.skipQueuedBy?.includes(state.coordinator!),
+        );
+        seen.reads += records.length;
+        return records;
+      },
+    });
+    const admit = async (runId: string, coordinator: string) => {
+      const run = { runId, threadId: runId, graph: { name: "g", version: "1" }, input: new Uint8Array(10_000) };
+      return (
+        await store.admit({ spec: buildRunSpec({ ...run, kind: "input" }, ports), coordinator, whenBusy: "enqueue" })
+      ).record;
+    };
+    const tracked = new Map<string, TrackedRun>();
+    for (let n = 0; n < backlog; n++) {
+      const run = new TrackedRun(await admit(`r${n}`, owner), new BacklogStats());
+      if (isJoined) run.waitForOwner();
+      else run.enqueue(0);
+      if (isJoined || owner === "self") tracked.set(run.runId, run);
+    }
+    const inPhase = (phase: string) => () => [...tracked.values()].filter((run) => run.phase === phase);
+    const sweeper = new RecoverySweeper({
+      saver,
+      ports,
+      coordinatorId: "self",
+      takeoverMs: 6_000,
+      requestScoped: false,
+      hasConsensus: () => true,
+      hasRuns: () => tracked.size > 0,
+      isTracked: (runId) => tracked.has(runId),
+      isConnected: () => false,
+      isPlaceable: () => true,
+      adopt: ({ spec }) => seen.adopted.add(spec.runId),
+      waiting: inPhase("waiting"),
+      queued: inPhase("queued"),
+      reconcile: ({ runId }) => seen.reconciled.push(runId),
+      released: () => {},
+    });
+    await store.beat("other");
+    sweeper.start();
+    onTestFinished(() => sweeper.close());
+    const pass = async (seconds: number, { isOtherAlive = true } = {}) => {
+      for (let second = 0; second < seconds; second++) {
+        if (isOtherAlive) await store.beat("other");
+        await ports.advance(1_000);
+      }
+    };
+    return { store, seen, admit, pass };
+  }
+
+  test("leaves a live coordinator's backlog unread, and adopts it as soon as that one dies", async () => {
+    const { seen, pass } = await setUp("other");
+    await pass(25);
+    expect(seen).toMatchObject({ reads: canSkip ? backlog : 2 * backlog, adopted: new Set() });
+    await pass(8, { isOtherAlive: false });
+    expect(seen.adopted.size).toBe(backlog);
+  });
+
+  test("finds unassigned, unacknowledged and cancelled runs behind its own backlog", async () => {
+    const { store, seen, admit, pass } = await setUp("self");
+    await pass(10);
+    expect(seen.reads).toBe(canSkip ? 0 : backlog);
+    await admit("unassigned", anyone);
+    await admit("unacknowledged", "self");
+    const { state } = (await store.getRun("r7"))!;
+    await store.updateRun("r7", { ...state, revision: 2, status: "cancelled", outcome: { checkpointId: null } });
+    await pass(canSkip ? 16 : 40);
+    expect(seen.adopted).toEqual(new Set(["unassigned", "unacknowledged"]));
+    expect(new Set(seen.reconciled)).toEqual(new Set(["r7"]));
+  });
+
+  test("rereads joined runs in turn", async () => {
+    const { seen, pass } = await setUp("other", { isJoined: true });
+    await pass(25);
+    expect(new Set(seen.reconciled).size).toBe(backlog);
+    expect(seen.reconciled.length).toBeLessThan(2 * backlog);
+  });
+});
