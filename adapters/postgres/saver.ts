@@ -38,6 +38,7 @@ import type { Admission, Admitted, Member, OwnedRunsQuery, RunQuery } from "../.
 import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
+import { DocumentReader } from "./batching/document-reader.ts";
 import { BatchedCommit, checkClaimer, checkWrite } from "./batching/statement-parameters.ts";
 import { createWriteBatchers, failedCommit, maxQueued, type WriteBatchers } from "./batching/write-batchers.ts";
 import { driverOptions } from "./connection/driver-options.ts";
@@ -60,6 +61,8 @@ const defaultSchema = "agentmatic";
 const defaultConnections = 6;
 const defaultCommitConcurrency = 4;
 const defaultStatementTimeoutMs = 2_000;
+/** The small documents that a search reads for each result. */
+const batchedDocuments = /^(thread|residency)\//;
 const poolerResponseTimeoutMs = 10_000;
 
 /**
@@ -78,6 +81,7 @@ export class PostgresSaver implements Saver {
   readonly searchIndex: SearchIndex;
   readonly #store: StoreContext;
   readonly #batchers: WriteBatchers;
+  readonly #documentReader: DocumentReader;
   /** Undefined behind a pooler, because LISTEN needs a dedicated session. */
   readonly #listener: NotificationListener | undefined;
 
@@ -124,6 +128,7 @@ export class PostgresSaver implements Saver {
       pooler: pooler || options.prepare === false,
       ids: ports.ids,
     });
+    this.#documentReader = new DocumentReader(this.#store);
     this.searchIndex = createSearchIndex(this.#store, schema);
     // Unless told otherwise, assume that prepared statements were disabled because of a pooler.
     const mayBePooled = options.pooler ?? location?.pooler ?? options.prepare === false;
@@ -214,7 +219,7 @@ export class PostgresSaver implements Saver {
   }
 
   getDocument(key: string): Promise<StoredDocument | undefined> {
-    return getDocument(this.#store, key);
+    return batchedDocuments.test(key) ? this.#documentReader.get(key) : getDocument(this.#store, key);
   }
 
   putDocument(put: DocumentPut): Promise<void> {

@@ -1,5 +1,6 @@
 /** The optional part of the `Saver` interface that answers searches from indexes. A saver without it is scanned. */
 
+import type { ThreadRange } from "../run/api/thread-listing.ts";
 import type { ThreadStatus } from "../run/api/thread-search-and-store-api.ts";
 import type { RunStatus } from "../run/run-record.ts";
 import { compareCodePoints } from "./code-point-order.ts";
@@ -45,10 +46,34 @@ export interface ScoredKey {
   readonly score: number;
 }
 
+export interface ThreadFilter extends Pick<SearchQuery<ThreadStatus>, "statuses" | "tenantPrefix"> {
+  /** A thread must have all terms of one set. There is a set for each encryption key, and all are equally long. */
+  readonly termSets: readonly (readonly string[])[];
+  readonly excludedTerms: readonly string[];
+  /** Leaves out IDs with a slash or a zone separator after the zone and tenant. */
+  readonly plainIdsOnly: boolean;
+}
+
+export interface ListedHit extends ThreadHit {
+  readonly updatedAtMs: number;
+  /** The graph of the last run, unless that is a placeholder. */
+  readonly graph: string | undefined;
+  readonly isEmpty: boolean;
+}
+
+/** Sorts, counts and pages threads in the store. Its results are complete only while no record is outdated. */
+export interface ThreadLister {
+  list(filter: ThreadFilter, range: ThreadRange): Promise<readonly ListedHit[]>;
+  count(filter: ThreadFilter): Promise<number>;
+  /** Lists, in ID order, the threads whose record was indexed without its lists and update time, as 0.2 does. */
+  outdated(after: string, limit: number): Promise<readonly string[]>;
+}
+
 /** Hits are ordered by `newestFirst`. Placeholder runs and LangGraph companion threads are left out. */
 export interface SearchIndex {
   runs(query: SearchQuery<RunStatus>): Promise<readonly SearchHit[]>;
   threads(query: SearchQuery<ThreadStatus>): Promise<readonly ThreadHit[]>;
+  readonly lister?: ThreadLister | undefined;
   /** Ranks documents by the cosine similarity of their embeddings. Absent if the store has no vector search. */
   readonly nearest?: ((query: NearestQuery) => Promise<readonly ScoredKey[]>) | undefined;
 }

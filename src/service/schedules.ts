@@ -50,6 +50,7 @@ export class Schedules {
   readonly #options: SchedulesOptions;
   readonly #collection: DocumentCollection<ScheduleView>;
   readonly #due: DueDocuments;
+  /** The repair that requests wait for, which must not load other owners' schedules. */
   readonly #repair: IndexRepair;
   #recordsRejections = false;
 
@@ -61,14 +62,14 @@ export class Schedules {
         typeof scheduleId === "string" && typeof nextMs === "number" && typeof run?.graph === "string",
       logger: ports.logger,
     });
-    this.#repair = new IndexRepair(schedulePrefix, ports);
+    this.#repair = new IndexRepair(schedulePrefix, ports, { onlyUnindexed: true });
     this.#due = new DueDocuments({
       documents,
       collection: "schedule",
       ports,
       intervalMs: pollIntervalMs,
       subject: "schedules",
-      repair: this.#repair,
+      repair: new IndexRepair(schedulePrefix, ports),
       handle: (document) => this.#tick({ document, value: upgradeSchedule(this.#collection.decode(document).value) }),
     });
   }
@@ -85,6 +86,7 @@ export class Schedules {
   }
 
   close(): Promise<void> {
+    this.#repair.close();
     return this.#due.close();
   }
 

@@ -13,6 +13,7 @@ import { deleteThread } from "../records/delete-thread.ts";
 import type { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
 import { allowsReader, intersectRules } from "../residency/rule.ts";
 import type { RunsPage, RunView } from "../run/api/run-response-types.ts";
+import type { ThreadListingRequest } from "../run/api/thread-listing.ts";
 import {
   type CreateThreadRequest,
   type DataApi,
@@ -23,7 +24,6 @@ import {
   type PutItemRequest,
   type SearchItemsRequest,
   type SearchRunsRequest,
-  type SearchThreadsRequest,
   type StoreItem,
   type ThreadRequest,
   type ThreadStatus,
@@ -56,6 +56,7 @@ import { executeSearch, searchIndexOf } from "../search/execute-search.ts";
 import { threadStatusAfter } from "../search/scanning-index.ts";
 import { readCurrentRun } from "../waits/chain/read-chain.ts";
 import { listGraphs } from "./operations/list-graphs.ts";
+import { listThreads } from "./operations/list-threads.ts";
 import { readTimeline } from "./operations/read-timeline.ts";
 import type { Schedules } from "./schedules.ts";
 import type { WaitingRuns } from "./waiting-run-operations.ts";
@@ -108,7 +109,12 @@ export class DataService implements DataApi {
     return { runs: views, ...cursor };
   }
 
-  async searchThreads(request: SearchThreadsRequest): Promise<ThreadsPage> {
+  async searchThreads(request: ThreadListingRequest): Promise<ThreadsPage> {
+    if (request.listing) {
+      const allows = (rule: ResidencyRule | undefined) => this.#allows(request, rule);
+      const viewStopped = (hit: ThreadHit) => this.#viewThread(hit);
+      return await listThreads({ ...this.#options, allows, viewStopped }, request.listing, request);
+    }
     const { views, ...cursor } = await executeSearch(this.#saver, request, {
       statuses: threadStatuses,
       find: (index, query) =>

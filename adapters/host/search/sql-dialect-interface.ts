@@ -6,6 +6,7 @@ export interface SearchDialect {
   query(statement: string, parameters: SearchParameters): Promise<readonly (readonly unknown[])[]>;
   /** Tests whether a value is in a list parameter. */
   isIn(value: string, list: string): string;
+  readonly greatest: "greatest" | "max";
 
   /** The table of run specs as `s`, and indexed expressions over it. */
   readonly spec: {
@@ -18,6 +19,9 @@ export interface SearchDialect {
     /** Compares the run's graph with a parameter that holds `graphKey(name)`. */
     hasGraph(parameter: string): string;
     graphKey(name: string): string;
+    /** The run's graph, in a form that `graphName` reads. */
+    readonly graph: string;
+    graphName(value: unknown): string;
     /** Tests for all of `@terms`. */
     readonly hasTerms: string;
   };
@@ -49,7 +53,16 @@ export interface SearchDialect {
     readonly byTerm: string;
     /** NULL if the thread has no record. */
     createdAt(threadId: string): string;
-    /** Tests for all of `@terms`. */
-    hasTerms(threadId: string): string;
+    /** Tests for all terms of a list parameter, by default `@terms`. */
+    hasTerms(threadId: string, list?: string): string;
+    /** NULL or false if the thread has no record. */
+    hasAnyTerm(threadId: string, list: string): string;
+    /** Selects the `id` of the records that have any term of a list parameter. */
+    byAnyTerm(list: string): string;
+    /** Selects the `id` and `updated_at` of every record that is not outdated. */
+    readonly byUpdate: string;
+    updatedAt(threadId: string): string;
+    /** Selects the `id` of the records that were indexed without an update time. */
+    readonly outdated: string;
   };
 }

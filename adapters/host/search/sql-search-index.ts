@@ -17,17 +17,20 @@ import { zoned } from "../../../src/run/ids.ts";
 import { importGraph, invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
 import type { RunStatus } from "../../../src/run/run-record.ts";
 import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
+import {
+  allOf,
+  inTenantRange,
+  isNoCompanion,
+  type Optional,
+  runStatusesOf,
+  threadCreatedAt,
+  threadStatusOf,
+} from "./sql-conditions.ts";
 import type { SearchDialect, SearchParameters } from "./sql-dialect-interface.ts";
+import { SqlThreadLister } from "./sql-thread-lister.ts";
 
 /** A filter with fewer matches than this has them sorted. */
 const maxCandidates = 1_000;
-
-const runStatusesOf: Readonly<Record<ThreadStatus, readonly RunStatus[]>> = {
-  idle: ["succeeded", "cancelled"],
-  busy: ["queued", "running"],
-  interrupted: ["interrupted"],
-  error: ["failed", "dead"],
-};
 
 /** Selects a superset of the matching IDs from an index. */
 interface Candidates {
@@ -37,6 +40,7 @@ interface Candidates {
 
 export class SqlSearchIndex implements SearchIndex {
   readonly nearest: SearchIndex["nearest"];
+  readonly lister: SqlThreadLister;
   readonly #sql: SearchDialect;
   readonly #zone: () => Promise<string>;
 
@@ -44,6 +48,7 @@ export class SqlSearchIndex implements SearchIndex {
     this.#sql = dialect;
     this.#zone = zone;
     this.nearest = nearest;
+    this.lister = new SqlThreadLister(dialect, zone);
   }
 
   async runs(query: SearchQuery<RunStatus>): Promise<SearchHit[]> {
@@ -76,14 +81,14 @@ export class SqlSearchIndex implements SearchIndex {
   }
 
   async threads(query: SearchQuery<ThreadStatus>): Promise<ThreadHit[]> {
-    const { spec, run, thread, record } = this.#sql;
+    const { record } = this.#sql;
     const parameters = await this.#parameters(
       query,
       query.statuses?.flatMap((status) => runStatusesOf[status]),
     );
     const candidates = await this.#threadCandidates(query, parameters);
     if (candidates) {
-      const createdAt = `coalesce(${record.createdAt("c.id")}, ${run.lookup(thread.firstRun("c.id"), spec.createdAt)})`;
+      const createdAt = threadCreatedAt(this.#sql, "c.id");
       const source = `SELECT c.id, ${createdAt} AS created_at FROM (SELECT DISTINCT id FROM (${candidates.sql}) u) c`;
       return await this.#selectThreads(inOrder(source, query), query, { ...parameters, term: candidates.term });
     }
@@ -131,11 +136,10 @@ export class SqlSearchIndex implements SearchIndex {
   ): Promise<ThreadHit[]> {
     const { spec, run, thread, record, isIn } = this.#sql;
     const lastRun = thread.lastRun("x.id");
-    const lastStatus = run.lookup(thread.lastInvocation("x.id"), "r.status");
-    const status = `CASE WHEN ${thread.isBusy("x.id")} THEN 'busy' ELSE CASE ${lastStatus}
-      WHEN 'interrupted' THEN 'interrupted' WHEN 'failed' THEN 'error' WHEN 'dead' THEN 'error' ELSE 'idle' END END`;
+    const status = threadStatusOf(this.#sql, "x.id");
     const matches = allOf(
-      "x.created_at IS NOT NULL AND substr(x.id, 1, length(@companionPrefix)) <> @companionPrefix",
+      "x.created_at IS NOT NULL",
+      isNoCompanion("x.id"),
       query.tenantPrefix !== undefined && inTenantRange("x.id"),
       query.terms.length > 0 && record.hasTerms("x.id"),
       query.graph !== undefined && run.lookup(lastRun, spec.hasGraph("@graph")),
@@ -199,8 +203,6 @@ export class SqlSearchIndex implements SearchIndex {
   }
 }
 
-type Optional<T> = T | false | "" | undefined;
-
 /**
  * Orders a source's rows within the query's time range. The limit is a subquery so that no planner knows it: the plan
  * then returns its first rows quickly, and outer filters stay outside.
@@ -211,12 +213,4 @@ function inOrder(source: string, { sinceMs, after }: SearchQuery<string>): strin
     after && "created_at <= @afterMs AND (created_at < @afterMs OR id < @afterId)",
   );
   return `SELECT * FROM (${source}) o WHERE ${inRange} ORDER BY created_at DESC, id DESC LIMIT (SELECT @unlimited)`;
-}
-
-function inTenantRange(id: string): string {
-  return `${id} >= @tenantPrefix AND ${id} < @tenantEnd`;
-}
-
-function allOf(...conditions: readonly Optional<string>[]): string {
-  return conditions.filter(Boolean).join(" AND ") || "TRUE";
 }

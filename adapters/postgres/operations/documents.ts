@@ -11,6 +11,7 @@ import {
 import type { Parameter } from "../connection/retrying-client.ts";
 import { byteLiteral, textArray } from "../sql/array-literals.ts";
 import { toDocument } from "../sql/documents.ts";
+import { storedTerms } from "../sql/search.ts";
 import { checkText, toTimestamp } from "../sql/validate-values.ts";
 import type { StoreContext } from "../store-context.ts";
 import { explainMissingSearchSchema } from "./search.ts";
@@ -38,7 +39,7 @@ export async function putDocument(store: StoreContext, put: DocumentPut): Promis
 }
 
 function searchColumns({ index, embedding, extraEmbeddings = [] }: DocumentPut): Parameter[] | undefined {
-  if (index) return [toTimestamp(index.createdAtMs), textArray(index.terms), null];
+  if (index) return [toTimestamp(index.createdAtMs), textArray(storedTerms(index)), null];
   if (!embedding) return embedding === null ? [null, null, null] : undefined;
   const rows = [embedding, ...extraEmbeddings].map((vector) => `{${vector.map(Math.fround)}}`);
   return [null, null, rows.length === 1 ? rows[0]! : `{${rows}}`];

@@ -29,7 +29,9 @@ export async function setupSearch(client: RetryingClient, name: string, isBehind
     if (!valid.includes("documents_terms")) await transact(documentSearchSchema(schema));
     const missing = missingIndexes(valid);
     if (missing.length === 0) return;
-    const [bytes] = (await client.run(`SELECT pg_table_size('${schema}.specs')`, [])).flat();
+    const [bytes] = (
+      await client.run(`SELECT pg_table_size('${schema}.specs') + pg_table_size('${schema}.documents')`, [])
+    ).flat();
     if (isBehindPooler || Number(bytes) <= maxBlockingBytes) {
       // An index is also invalid while another process builds it concurrently, and that process holds this lock.
       const unlessBuilding = (statements: readonly string[]) =>

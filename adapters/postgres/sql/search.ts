@@ -3,6 +3,7 @@
  * the stored spec, so they cover the runs of older processes too, and no commit touches them.
  */
 import { Buffer } from "node:buffer";
+import type { DocumentPut } from "../../../src/run/store/document-store-interface.ts";
 import type { SearchDialect } from "../../host/search/sql-dialect-interface.ts";
 import { runsOf } from "./shared-fragments.ts";
 
@@ -22,14 +23,25 @@ const tenantPrefix = `(substring(${textAfter('"threadId":"', 100)}, '^[^/"]*/') 
 const hasMetadata = `${positionOf('"terms":"')} > 0`;
 const terms = `string_to_array(split_part(${textAfter('"terms":"', 2_200)}, '"', 1), ' ')`;
 const recordId = "substr(key, 8)";
+const recordUpdatedAt = "(substring(terms[1], '^~([0-9]+)')::bigint)";
+const isCurrentRecord = "terms[1] LIKE '~%'";
+const isOutdatedRecord = `created_ms IS NOT NULL AND (${isCurrentRecord}) IS NOT TRUE`;
 
-/** The definitions of the indexes on runs, by name. */
+/** The update time is stored as the first term. A write by 0.2 then removes it, whereas it would leave a column stale. */
+export function storedTerms(index: NonNullable<DocumentPut["index"]>): readonly string[] {
+  return index.updatedAtMs === undefined ? index.terms : [`~${Math.floor(index.updatedAtMs)}`, ...index.terms];
+}
+
+/** The definitions of the indexes that may have to be built on a large table, by name. */
 export function runIndexes(schema: string): Readonly<Record<string, string>> {
   return {
     specs_created: `${schema}.specs (${createdAt})`,
     specs_graph: `${schema}.specs (${graph}, ${groupedCreatedAt})`,
     specs_tenant: `${schema}.specs (${tenantPrefix}, ${groupedCreatedAt}) WHERE ${tenantPrefix} IS NOT NULL`,
     specs_terms: `${schema}.specs USING gin (${terms}) WITH (fastupdate = off) WHERE ${hasMetadata}`,
+    documents_updated: `${schema}.documents (${recordUpdatedAt}) WHERE ${isCurrentRecord}`,
+    // The `|| ''` stops the planner from using the index of all records instead.
+    documents_outdated: `${schema}.documents ((${recordId} || '')) WHERE ${isOutdatedRecord}`,
   };
 }
 
@@ -57,6 +69,7 @@ export function searchDialect(schema: string): Omit<SearchDialect, "query"> {
   const isInvocation = `(SELECT ${positionOf('"kind":"update"')} = 0 AND NOT (${isWithdrawn}) FROM ${schema}.specs p WHERE p.run_id = e.run_id)`;
   return {
     isIn: (value, list) => `${value} = ANY (${list})`,
+    greatest: "greatest",
     spec: {
       table: `${schema}.specs s`,
       runId: "s.run_id",
@@ -65,6 +78,8 @@ export function searchDialect(schema: string): Omit<SearchDialect, "query"> {
       tenantPrefix,
       hasGraph: (parameter) => `${graph} = decode(${parameter}, 'hex')`,
       graphKey: (name) => Buffer.from(`"name":${JSON.stringify(name)}`).toString("hex", 0, maxGraphKeyBytes),
+      graph: `substr(spec, ${positionOf('"name":')}, abs(${graphBytes}))`,
+      graphName: (value) => parseGraphName(Buffer.from(value as Uint8Array).toString()),
       hasTerms: `${hasMetadata} AND ${terms} @> @terms`,
     },
     run: {
@@ -86,7 +101,12 @@ export function searchDialect(schema: string): Omit<SearchDialect, "query"> {
       all: `SELECT ${recordId} AS id, created_ms AS created_at FROM ${schema}.documents WHERE created_ms IS NOT NULL`,
       byTerm: `SELECT ${recordId} AS id FROM ${schema}.documents WHERE terms @> ARRAY[@term]`,
       createdAt: (id) => ofRecord(id, "d.created_ms"),
-      hasTerms: (id) => ofRecord(id, "d.terms @> @terms"),
+      hasTerms: (id, list = "@terms") => ofRecord(id, `d.terms @> ${list}`),
+      hasAnyTerm: (id, list) => ofRecord(id, `d.terms && ${list}`),
+      byAnyTerm: (list) => `SELECT ${recordId} AS id FROM ${schema}.documents WHERE terms && ${list}`,
+      byUpdate: `SELECT ${recordId} AS id, ${recordUpdatedAt} AS updated_at FROM ${schema}.documents WHERE ${isCurrentRecord}`,
+      updatedAt: (id) => ofRecord(id, recordUpdatedAt),
+      outdated: `SELECT ${recordId} || '' AS id FROM ${schema}.documents WHERE ${isOutdatedRecord}`,
     },
   };
 }
@@ -107,4 +127,13 @@ export function nearestStatement(schema: string, extension: string | null): stri
       END AS score
     FROM ${schema}.documents WHERE key >= $1 AND key < $2 AND array_length(embedding, array_ndims(embedding)) = $4::integer
     ORDER BY score DESC, key OFFSET $5::bigint LIMIT $6::bigint`;
+}
+
+/** A corrupt spec gives an empty name, so that it cannot fail a search. */
+function parseGraphName(field: string): string {
+  try {
+    return String(JSON.parse(`{${field}}`).name ?? "");
+  } catch {
+    return "";
+  }
 }

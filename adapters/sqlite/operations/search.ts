@@ -4,7 +4,13 @@ import type { DocumentPut } from "../../../src/run/store/document-store-interfac
 import { threadRecordPrefix } from "../../../src/run/store/thread-record.ts";
 import type { SearchParameters } from "../../host/search/sql-dialect-interface.ts";
 import type { SqliteSession } from "../connection/connection.ts";
-import { deleteThreadTerms, insertRunTerm, insertThreadTerm, selectSearchSchema } from "../sql/search.ts";
+import {
+  deleteThreadTerms,
+  insertRunTerm,
+  insertThreadTerm,
+  selectSearchSchema,
+  updateTimeTerm,
+} from "../sql/search.ts";
 
 export function executeSearch(session: SqliteSession, statement: string, parameters: SearchParameters): unknown[][] {
   requireSearchSchema(session);
@@ -29,6 +35,8 @@ export function indexThreadRecord(session: SqliteSession, { key, index }: Docume
   requireSearchSchema(session);
   const threadId = key.slice(threadRecordPrefix.length);
   session.sql(deleteThreadTerms).run(threadId);
+  // This row comes first, or the record would be marked as outdated.
+  if (index.updatedAtMs !== undefined) session.sql(insertThreadTerm).run(threadId, updateTimeTerm, index.updatedAtMs);
   for (const term of ["", ...index.terms]) session.sql(insertThreadTerm).run(threadId, term, index.createdAtMs);
 }
 

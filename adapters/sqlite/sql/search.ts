@@ -38,7 +38,16 @@ export const searchSchema: string = `
   CREATE INDEX IF NOT EXISTS agentmatic_thread_terms_term ON agentmatic_thread_terms (term, created_at);
   CREATE TRIGGER IF NOT EXISTS agentmatic_documents_unindex AFTER DELETE ON agentmatic_documents
   WHEN OLD.key GLOB 'thread/*'
-  BEGIN DELETE FROM agentmatic_thread_terms WHERE thread = substr(OLD.key, 8); END;`;
+  BEGIN DELETE FROM agentmatic_thread_terms WHERE thread = substr(OLD.key, 8); END;
+
+  -- A record's row with the term '~' has its update time. 0.2 writes none, so the term '!' marks its records.
+  INSERT OR IGNORE INTO agentmatic_thread_terms SELECT thread, '!', 0 FROM agentmatic_thread_terms
+  WHERE NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'agentmatic_thread_terms_outdated') AND term = '';
+  CREATE TRIGGER IF NOT EXISTS agentmatic_thread_terms_outdated AFTER INSERT ON agentmatic_thread_terms
+  WHEN NEW.term = '' AND NOT EXISTS (SELECT 1 FROM agentmatic_thread_terms WHERE thread = NEW.thread AND term = '~')
+  BEGIN INSERT OR IGNORE INTO agentmatic_thread_terms VALUES (NEW.thread, '!', 0); END;`;
+
+export const updateTimeTerm = "~";
 
 export const selectSearchSchema: string = "SELECT 1 FROM sqlite_schema WHERE name = 'agentmatic_thread_terms'";
 export const insertRunTerm: string = "INSERT OR IGNORE INTO agentmatic_run_terms (run, term) VALUES (?, ?)";
@@ -51,11 +60,12 @@ const runsOf = (id: string) =>
   `agentmatic_runs e WHERE e.thread = (SELECT t.id FROM agentmatic_threads t WHERE t.thread = ${id})`;
 const isWithdrawn = `e.status = 'cancelled' AND json_type(e.state, '$.base') IS NULL AND ${specField("kind")} = 'input'`;
 const isInvocation = `(SELECT ${specField("kind")} <> 'update' AND NOT (${isWithdrawn}) FROM agentmatic_specs p WHERE p.id = e.id)`;
-const hasTerms = (rows: string) =>
-  `(SELECT count(*) FROM ${rows} AND ${isIn("k.term", "@terms")}) = json_array_length(@terms)`;
+const hasTerms = (rows: string, list = "@terms") =>
+  `(SELECT count(*) FROM ${rows} AND ${isIn("k.term", list)}) = json_array_length(${list})`;
 
 export const searchDialect: Omit<SearchDialect, "query"> = {
   isIn,
+  greatest: "max",
   spec: {
     table: "agentmatic_specs s",
     runId: "(SELECT e.run FROM agentmatic_runs e WHERE e.id = s.id)",
@@ -64,6 +74,8 @@ export const searchDialect: Omit<SearchDialect, "query"> = {
     tenantPrefix,
     hasGraph: (parameter) => `${graph} = ${parameter}`,
     graphKey: (name) => name,
+    graph,
+    graphName: String,
     hasTerms: hasTerms("agentmatic_run_terms k WHERE k.run = s.id"),
   },
   run: {
@@ -89,6 +101,12 @@ export const searchDialect: Omit<SearchDialect, "query"> = {
     all: "SELECT thread AS id, created_at FROM agentmatic_thread_terms WHERE term = ''",
     byTerm: "SELECT thread AS id FROM agentmatic_thread_terms WHERE term = @term",
     createdAt: (id) => `(SELECT k.created_at FROM agentmatic_thread_terms k WHERE k.thread = ${id} AND k.term = '')`,
-    hasTerms: (id) => hasTerms(`agentmatic_thread_terms k WHERE k.thread = ${id}`),
+    hasTerms: (id, list) => hasTerms(`agentmatic_thread_terms k WHERE k.thread = ${id}`, list),
+    hasAnyTerm: (id, list) =>
+      `EXISTS (SELECT 1 FROM agentmatic_thread_terms k WHERE k.thread = ${id} AND ${isIn("k.term", list)})`,
+    byAnyTerm: (list) => `SELECT thread AS id FROM agentmatic_thread_terms WHERE ${isIn("term", list)}`,
+    byUpdate: "SELECT thread AS id, created_at AS updated_at FROM agentmatic_thread_terms WHERE term = '~'",
+    updatedAt: (id) => `(SELECT k.created_at FROM agentmatic_thread_terms k WHERE k.thread = ${id} AND k.term = '~')`,
+    outdated: "SELECT thread AS id FROM agentmatic_thread_terms WHERE term = '!' AND created_at = 0",
   },
 };

@@ -1,17 +1,38 @@
 /** Matches a resource's metadata against the filters of searches and authorization handlers. */
 import { isObject } from "../../run/request/field-validators.ts";
 import type { Json, JsonObject } from "../../run/request/json-types.ts";
-import { canonicalJson } from "../../run/request/metadata.ts";
+import { canonicalJson, listTerms, metadataTerms } from "../../run/request/metadata.ts";
 
 /** For each metadata key, an equal value, `{ $eq }` or `{ $contains }`. */
 export type AuthFilter = Readonly<Record<string, unknown>>;
 
+/** No record has this term, because it is no hash. */
+const absentTerm = "none";
+
 /** An unknown operator or an undefined value matches nothing, so that a mistake in a handler denies access. */
 export function matchesFilter(metadata: JsonObject, filter: AuthFilter): boolean {
   return Object.entries(filter).every(([key, condition]) => {
-    const operators = isObject(condition) ? Object.entries(condition) : [["$eq", condition] as const];
+    const operators = operatorsOf(condition);
     return operators.length > 0 && operators.every(([name, operand]) => applyOperator(name, metadata[key], operand));
   });
+}
+
+/** Returns the index terms that a thread has if and only if it matches the filter. */
+export function filterTerms(filter: AuthFilter): string[] {
+  return Object.entries(filter).flatMap(([key, condition]) => {
+    const terms = operatorsOf(condition).flatMap(([name, operand]) => {
+      if (name === "$eq" && operand !== undefined) return metadataTerms({ [key]: operand as Json });
+      const items = [operand].flat();
+      if (name !== "$contains" || items.includes(undefined)) return [absentTerm];
+      // Any item implies the list's own term, which comes last and is too common to be worth looking up.
+      return listTerms(key, items as Json[]).slice(0, items.length > 0 ? -1 : undefined);
+    });
+    return terms.length > 0 ? terms : [absentTerm];
+  });
+}
+
+function operatorsOf(condition: unknown): [name: string, operand: unknown][] {
+  return isObject(condition) ? Object.entries(condition) : [["$eq", condition]];
 }
 
 function applyOperator(name: string, actual: Json | undefined, operand: unknown): boolean {

@@ -5,9 +5,8 @@ import { temporaryKey } from "../../run/store/thread-record.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
 import { matchesFilter } from "../request/metadata-filters.ts";
-import { take } from "../request/paging.ts";
 import { RequestFields, readFields } from "../request/request-fields.ts";
-import { matchingThreads, searchThreads } from "./search-threads.ts";
+import { countThreads, searchThreads } from "./search-threads.ts";
 import { updateState } from "./state-routes.ts";
 import { authorizeThread, deleteThread, tryCreateThread } from "./thread-access.ts";
 import { readTtl, ttlStrategies } from "./thread-ttl.ts";
@@ -18,9 +17,7 @@ export function threadRoutes(): Hono<ApiEnv> {
   const respond = async (call: ApiCall, thread: ThreadView) => Response.json(await toWireThread(call, thread));
   app.post("/", async (c) => respond(c.var.call, await createThread(c.var.call, await readFields(c.req.raw))));
   app.post("/search", async (c) => searchThreads(c.var.call, await readFields(c.req.raw)));
-  app.post("/count", async (c) =>
-    Response.json((await take(matchingThreads(c.var.call, await readFields(c.req.raw)))).length),
-  );
+  app.post("/count", async (c) => Response.json(await countThreads(c.var.call, await readFields(c.req.raw))));
   app.post("/prune", async (c) =>
     Response.json({ pruned_count: await pruneThreads(c.var.call, await readFields(c.req.raw)) }),
   );

@@ -45,6 +45,11 @@ export function metadataTerms(metadata: JsonObject): string[] {
   return definedEntries(metadata).map((entry) => hashJson(entry, termLength));
 }
 
+/** Returns the terms that find a thread by the items of a top-level list: one for the list, and one for each item. */
+export function listTerms(key: string, items: readonly Json[]): string[] {
+  return [...new Set(items.map((item) => hashJson([key, "contains", item], termLength))), hashJson([key], termLength)];
+}
+
 /** Returns the first hexadecimal digits of the value's SHA-256. */
 export function hashJson(value: Json, digits: number): string {
   return bytesToHex(sha256(encoder.encode(canonicalJson(value)))).slice(0, digits);

@@ -23,7 +23,7 @@ export interface DocumentPut {
   /** At most 65,536 bytes, or 1 MiB for an item of the long-term store. */
   readonly value: Uint8Array;
   /** How to index a thread record. Savers without a `searchIndex` ignore this and `embedding`. */
-  readonly index?: { readonly createdAtMs: number; readonly terms: readonly string[] };
+  readonly index?: { readonly createdAtMs: number; readonly updatedAtMs?: number; readonly terms: readonly string[] };
   /** An item's vector for semantic search. Null removes it. */
   readonly embedding?: readonly number[] | null;
   /** The item's other vectors, which have the same length. The most similar one ranks it. */

@@ -3,7 +3,7 @@ import type { Ports } from "../../ports.ts";
 import type { Owned } from "../owner.ts";
 import { isObject } from "../request/field-validators.ts";
 import type { JsonObject } from "../request/json-types.ts";
-import { metadataTerms } from "../request/metadata.ts";
+import { listTerms, metadataTerms } from "../request/metadata.ts";
 import type { DocumentWrite } from "./collections.ts";
 import { putIfAbsent, readVersionedDocument } from "./document-scans-and-updates.ts";
 import { type DocumentStore, damagedDocument, type StoredDocument } from "./document-store-interface.ts";
@@ -54,8 +54,13 @@ export function encodeThreadRecord(
   return {
     key: `${threadRecordPrefix}${threadId}`,
     value: new TextEncoder().encode(JSON.stringify({ ...record, format })),
-    index: { createdAtMs: record.createdAtMs, terms: metadataTerms(record.metadata) },
+    index: { createdAtMs: record.createdAtMs, updatedAtMs: record.updatedAtMs, terms: threadTerms(record.metadata) },
   };
+}
+
+function threadTerms(metadata: JsonObject): string[] {
+  const lists = Object.entries(metadata).flatMap(([key, value]) => (Array.isArray(value) ? listTerms(key, value) : []));
+  return [...metadataTerms(metadata), ...lists];
 }
 
 /** Throws `DataLoss` if the document is corrupt. */

@@ -3,6 +3,8 @@ import {
   type SearchHit,
   type SearchIndex,
   type SearchQuery,
+  type ThreadFilter,
+  type ThreadLister,
 } from "../../checkpoint/search-index-interface.ts";
 
 /** Returns the terms as stored under each encryption key, the current key first. */
@@ -20,5 +22,22 @@ export function blindedSearchIndex(index: SearchIndex, blind: BlindTerms): Searc
       const pages = (await blind(query.terms)).map((terms) => search({ ...query, terms }));
       return await mergeHits(pages, query.limit);
     };
-  return { runs: underEachKey((query) => index.runs(query)), threads: underEachKey((query) => index.threads(query)) };
+  return {
+    runs: underEachKey((query) => index.runs(query)),
+    threads: underEachKey((query) => index.threads(query)),
+    lister: index.lister && blindedLister(index.lister, blind),
+  };
+}
+
+function blindedLister(lister: ThreadLister, blind: BlindTerms): ThreadLister {
+  const blindFilter = async (filter: ThreadFilter): Promise<ThreadFilter> => ({
+    ...filter,
+    termSets: (await Promise.all(filter.termSets.map(blind))).flat(),
+    excludedTerms: (await blind(filter.excludedTerms)).flat(),
+  });
+  return {
+    list: async (filter, range) => await lister.list(await blindFilter(filter), range),
+    count: async (filter) => await lister.count(await blindFilter(filter)),
+    outdated: (after, limit) => lister.outdated(after, limit),
+  };
 }

@@ -84,11 +84,16 @@ const queries: readonly (readonly [
     60,
   ],
   ["claim", (all) => all.claim, ["{t1000}", "{r1000}", "{1}", "{nonce}", "{NULL}", "{owner}"], 60],
-  ["find orphaned runs", (all) => all.listRuns, ["", null, "me", "{queued,running}", page.limit] as never, 200],
+  [
+    "find orphaned runs",
+    (all) => all.listRuns,
+    ["", null, "me", "{queued,running}", page.limit, "{}", null] as never,
+    200,
+  ],
   [
     "find orphaned runs after a cursor",
     (all) => all.listRuns,
-    ["r5", null, "me", "{queued,running}", page.limit] as never,
+    ["r5", null, "me", "{queued,running}", page.limit, "{}", null] as never,
     200,
   ],
   [

@@ -1,0 +1,208 @@
+/**
+ * Sorts, counts and pages threads in a SQL database, in two statements. As in `SqlSearchIndex`, the first finds the most
+ * selective filter. The second sorts its matches if they are few, and otherwise reads indexes in the requested order.
+ */
+import type { ListedHit, ThreadFilter, ThreadLister } from "../../../src/checkpoint/search-index-interface.ts";
+import type { ThreadOrder, ThreadRange } from "../../../src/run/api/thread-listing.ts";
+import type { ThreadStatus } from "../../../src/run/api/thread-search-and-store-api.ts";
+import { zoned } from "../../../src/run/ids.ts";
+import { importGraph, invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
+import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
+import {
+  allOf,
+  inTenantRange,
+  isNoCompanion,
+  runStatusesOf,
+  threadCreatedAt,
+  threadStatusOf,
+} from "./sql-conditions.ts";
+import type { SearchDialect, SearchParameters } from "./sql-dialect-interface.ts";
+
+/** A filter with fewer matches than this has them sorted. */
+const maxCandidates = 1_000;
+/** Each number of terms is another prepared statement, so only the first few are considered as the source. */
+const maxProbedTerms = 4;
+
+/** Selects a superset of the matching IDs, possibly with duplicates. */
+interface Source {
+  readonly sql: string;
+  readonly size: number;
+}
+
+export class SqlThreadLister implements ThreadLister {
+  readonly #sql: SearchDialect;
+  readonly #zone: () => Promise<string>;
+
+  constructor(dialect: SearchDialect, zone: () => Promise<string>) {
+    this.#sql = dialect;
+    this.#zone = zone;
+  }
+
+  async list(filter: ThreadFilter, { order, offset, limit }: ThreadRange): Promise<ListedHit[]> {
+    const { spec, run, thread } = this.#sql;
+    const parameters = { ...(await this.#parameters(filter)), offset, limit, end: offset + limit };
+    const source = await this.#smallestSource(filter, parameters);
+    const ids =
+      source.size >= maxCandidates && hasIndex(order)
+        ? this.#leadingThreads(filter, order)
+        : `SELECT x.id FROM (SELECT DISTINCT id FROM (${source.sql}) u LIMIT (SELECT @unlimited)) x WHERE ${this.#matchesOne(filter)}`;
+    const keys = this.#sortKeys("x.id");
+    const page = `SELECT x.id, ${keys[order.by]} AS sort_key FROM (${ids}) x ${orderBy(order)} LIMIT @limit OFFSET @offset`;
+    const heads = `SELECT count(*) FROM (${thread.all}) h WHERE h.id IN (x.id, @companionPrefix || substr(x.id, length(@zonePrefix) + 1))`;
+    const statement = `SELECT x.id, ${keys.createdAt} AS created_at, ${keys.updatedAt} AS updated_at, ${keys.status} AS status,
+      ${thread.lastRun("x.id")} AS last_run, ${run.lookup(thread.lastRun("x.id"), spec.graph)} AS graph, (${heads}) AS heads
+      FROM (${page}) x ${orderBy(order)}`;
+    return (await this.#sql.query(statement, parameters)).map((row) => this.#toHit(row));
+  }
+
+  async count(filter: ThreadFilter): Promise<number> {
+    const { record, thread } = this.#sql;
+    const parameters = await this.#parameters(filter);
+    const { sql } = await this.#smallestSource(filter, parameters);
+    // Set operations are cheaper than a lookup for each of very many threads.
+    const deleted = `SELECT u.id FROM (${inScope(thread.all, filter)} EXCEPT ${inScope(record.all, filter)}) u WHERE ${thread.firstRun("u.id")} IS NULL`;
+    const ids = `SELECT id FROM (${sql}) u EXCEPT ${record.byAnyTerm("@excludedTerms")} ${sql === this.#allThreads(filter) ? `EXCEPT ${deleted}` : ""}`;
+    const [row] = await this.#sql.query(`SELECT count(*) FROM (${ids}) x WHERE ${this.#matches(filter)}`, parameters);
+    return Number(row![0]);
+  }
+
+  async outdated(after: string, limit: number): Promise<string[]> {
+    await this.#zone();
+    const statement = `SELECT id FROM (${this.#sql.record.outdated}) x WHERE id > @after ORDER BY id LIMIT @limit`;
+    return (await this.#sql.query(statement, { after, limit })).flat().map(String);
+  }
+
+  async #smallestSource(filter: ThreadFilter, parameters: SearchParameters): Promise<Source> {
+    const { record, run } = this.#sql;
+    const options = probedTerms(filter).map((_, index) => record.byAnyTerm(`@term${index}`));
+    if (filter.statuses && !filter.statuses.includes("idle"))
+      options.push(`SELECT ${run.lookup("m.id", run.threadId)} AS id FROM (${run.byStatus}) m`);
+    if (options.length === 0 || filter.tenantPrefix !== undefined) options.push(this.#allThreads(filter));
+    const counts = options.map(
+      (sql, index) => `(SELECT count(*) FROM (SELECT 1 FROM (${sql}) o LIMIT ${maxCandidates}) n) AS n${index}`,
+    );
+    const [row] = await this.#sql.query(`SELECT ${counts.join()}`, parameters);
+    return options
+      .map((sql, index) => ({ sql, size: Number(row![index]) }))
+      .reduce((a, b) => (b.size < a.size ? b : a));
+  }
+
+  #allThreads(filter: ThreadFilter): string {
+    return `${inScope(this.#sql.record.all, filter)} UNION ALL ${inScope(this.#sql.thread.all, filter)}`;
+  }
+
+  /**
+   * Selects a superset of the first `@end` matches. A thread's position comes from its record or from one of its runs, so
+   * this takes that many from each. Runs beyond the last of those records cannot be needed.
+   */
+  #leadingThreads(filter: ThreadFilter, order: ThreadOrder): string {
+    const { record, run, spec, thread } = this.#sql;
+    const leading = (source: string, condition?: string) => `SELECT x.id, x.sort_key
+      FROM (SELECT * FROM (${source}) o ${orderBy(order)} LIMIT (SELECT @unlimited)) x
+      WHERE ${allOf(condition, this.#matchesOne(filter))} LIMIT @end`;
+    const withKey = (source: string, key: string) => `SELECT id, ${key} AS sort_key FROM (${source}) m`;
+    if (order.by === "id") {
+      const sources = hasTerms(filter) ? [record.all] : [record.all, thread.all];
+      return sources.map((ids) => `SELECT id FROM (${leading(withKey(inScope(ids, filter), "id"))}) l`).join(" UNION ");
+    }
+    const isByUpdate = order.by === "updatedAt";
+    const records = leading(isByUpdate ? withKey(record.byUpdate, "updated_at") : withKey(record.all, "created_at"));
+    if (!isByUpdate && hasTerms(filter)) return records;
+    const inTenant = filter.tenantPrefix !== undefined && `${spec.tenantPrefix} = @tenantPrefix`;
+    const time = inTenant ? spec.groupedCreatedAt : spec.createdAt;
+    const [operator, last, unbounded] = order.isAscending ? ["<=", "max", "@unlimited"] : [">=", "min", "0"];
+    const bound = `(SELECT CASE WHEN count(*) = @end THEN ${last}(sort_key) ELSE ${unbounded} END FROM records)`;
+    const runs = `SELECT ${run.lookup("m.run_id", run.threadId)} AS id, m.run_id, m.sort_key FROM (
+      SELECT ${spec.runId} AS run_id, ${time} AS sort_key FROM ${spec.table} WHERE ${allOf(inTenant, `${time} ${operator} ${bound}`)}) m`;
+    const setsPosition = isByUpdate
+      ? `x.run_id = ${thread.lastRun("x.id")}`
+      : `${record.createdAt("x.id")} IS NULL AND x.run_id = ${thread.firstRun("x.id")}`;
+    return `WITH records AS MATERIALIZED (${records}) SELECT id FROM records UNION SELECT id FROM (${leading(runs, setsPosition)}) l`;
+  }
+
+  #sortKeys(id: string): Record<ThreadOrder["by"], string> {
+    const { record, run, spec, thread, greatest } = this.#sql;
+    const lastRunAt = run.lookup(thread.lastRun(id), spec.createdAt);
+    return {
+      id,
+      createdAt: threadCreatedAt(this.#sql, id),
+      updatedAt: `${greatest}(coalesce(${record.updatedAt(id)}, 0), coalesce(${lastRunAt}, 0))`,
+      status: threadStatusOf(this.#sql, id),
+    };
+  }
+
+  /** Tests the thread `x`, which may be deleted or excluded. */
+  #matchesOne(filter: ThreadFilter): string {
+    return allOf(
+      this.#matches(filter),
+      `(${this.#sql.record.hasAnyTerm("x.id", "@excludedTerms")}) IS NOT TRUE`,
+      !hasTerms(filter) && `${threadCreatedAt(this.#sql, "x.id")} IS NOT NULL`,
+    );
+  }
+
+  #matches(filter: ThreadFilter): string {
+    const { record, isIn } = this.#sql;
+    const name = "substr(x.id, length(@idPrefix) + 1)";
+    return allOf(
+      isNoCompanion("x.id"),
+      filter.tenantPrefix !== undefined && inTenantRange("x.id"),
+      filter.plainIdsOnly && `${name} NOT LIKE '%/%' AND ${name} NOT LIKE '%::%'`,
+      hasTerms(filter) &&
+        `(${filter.termSets.map((_, index) => record.hasTerms("x.id", `@terms${index}`)).join(" OR ")})`,
+      filter.statuses && isIn(threadStatusOf(this.#sql, "x.id"), "@statuses"),
+    );
+  }
+
+  async #parameters(filter: ThreadFilter): Promise<SearchParameters> {
+    const { termSets, excludedTerms, statuses, tenantPrefix } = filter;
+    const zonePrefix = zoned(await this.#zone(), "");
+    return {
+      ...Object.fromEntries(termSets.map((terms, index) => [`terms${index}`, terms])),
+      ...Object.fromEntries(probedTerms(filter).map((variants, index) => [`term${index}`, variants])),
+      excludedTerms,
+      statuses,
+      runStatuses: statuses?.flatMap((status) => runStatusesOf[status]),
+      zonePrefix,
+      idPrefix: tenantPrefix ?? zonePrefix,
+      companionPrefix: zonePrefix + langgraphPrefix,
+      tenantPrefix,
+      tenantEnd: tenantPrefix?.replace(/\/$/, "0"),
+      unlimited: Number.MAX_SAFE_INTEGER,
+    };
+  }
+
+  #toHit([id, createdAt, updatedAt, status, lastRunId, graph, heads]: readonly unknown[]): ListedHit {
+    const name = graph === null ? undefined : this.#sql.spec.graphName(graph);
+    return {
+      id: String(id),
+      createdAtMs: Number(createdAt),
+      updatedAtMs: Number(updatedAt),
+      status: status as ThreadStatus,
+      lastRunId: (lastRunId as string | null) ?? undefined,
+      graph: name === importGraph.name || name === invokeGraph.name ? undefined : name,
+      isEmpty: Number(heads) === 0,
+    };
+  }
+}
+
+/** An update time is the later of two indexed times, so only the latest updates can be read in order. */
+function hasIndex({ by, isAscending }: ThreadOrder): boolean {
+  return by === "updatedAt" ? !isAscending : by !== "status";
+}
+
+function orderBy({ isAscending }: ThreadOrder): string {
+  return isAscending ? "ORDER BY sort_key, id" : "ORDER BY sort_key DESC, id DESC";
+}
+
+function inScope(ids: string, { tenantPrefix }: ThreadFilter): string {
+  return `SELECT id FROM (${ids}) m WHERE ${tenantPrefix === undefined ? isNoCompanion("id") : inTenantRange("id")}`;
+}
+
+function hasTerms({ termSets }: ThreadFilter): boolean {
+  return termSets[0]!.length > 0;
+}
+
+/** Returns each of the first terms as it is stored under every key. */
+function probedTerms({ termSets }: ThreadFilter): string[][] {
+  return termSets[0]!.slice(0, maxProbedTerms).map((_, index) => termSets.map((terms) => terms[index]!));
+}

@@ -1,0 +1,17 @@
+/** `node bench/scale/main.ts search|backlog|fleet [SIZE]`. The size counts threads, queued runs or workers. */
+import process from "node:process";
+import { markdownTable, type Row } from "../e2e/harness/report.ts";
+import { backlog } from "./backlog.ts";
+import { BenchCluster } from "./bench-cluster.ts";
+import { fleet } from "./fleet.ts";
+import { search } from "./search.ts";
+
+const [name = "", size] = process.argv.slice(2);
+const workload = new Map(Object.entries({ search, backlog, fleet })).get(name);
+if (!workload || !/^[1-9]\d*$/.test(size ?? "1"))
+  throw new Error("Usage: node bench/scale/main.ts search|backlog|fleet [SIZE]");
+
+await using cluster = await BenchCluster.start();
+const rows: Row[] = [];
+for await (const row of workload(cluster, size === undefined ? undefined : Number(size))) rows.push(row);
+console.log(markdownTable(rows));
