@@ -1,5 +1,6 @@
 /** The high-level `Agent` class and its builder, which wrap `createReactAgent`. */
 
+import type { ModelMessage } from "@ai-sdk/provider-utils";
 import type { ClusterBinding, CompiledGraph } from "../api/compiled-graph.ts";
 import type { InvokeConfig } from "../api/invoke-config.ts";
 import type { Result } from "../api/invoke-result.ts";
@@ -50,7 +51,11 @@ import { checkPrice, type Price } from "./usage/token-usage.ts";
 type Saver = Exclude<NonNullable<StateGraphCompileOptions["checkpointer"]>, boolean>;
 
 /** A user message, messages to append or remove, a `Command` that resumes, or `null` to continue the thread. */
-export type AgentInput = string | { readonly messages: readonly (MessageInput | RemoveMessage)[] } | Command | null;
+export type AgentInput =
+  | string
+  | { readonly messages: readonly (MessageInput | ModelMessage | RemoveMessage)[] }
+  | Command
+  | null;
 
 /**
  * The agent's final state. `text` is the text of the last message, or "" if it has none (for example, at an approval
@@ -60,6 +65,8 @@ export type AgentResult<Output = undefined> = Result<AgentChannels<Output>> & {
   readonly text: string;
   /** Why the latest response ended. "length" and "content-filter" mean that `text` is incomplete. */
   readonly finishReason?: FinishReason;
+  /** What the model has cited since the latest user message. Absent if it cited nothing. */
+  readonly sources?: AgentMessage["sources"];
 };
 
 /**
@@ -103,7 +110,10 @@ export class Agent<Output = undefined> {
   async invoke(input: AgentInput, config: InvokeConfig = {}): Promise<AgentResult<Output>> {
     const result = await this.graph.invoke(readInput(input), config);
     const last = result.messages?.at(-1);
+    const turn = result.messages?.slice(result.messages.findLastIndex(({ role }) => role === "user") + 1) ?? [];
+    const sources = turn.flatMap((message) => message.sources ?? []);
     return {
+      ...(sources.length > 0 && { sources }),
       ...result,
       text: textOf(last),
       ...(last && last.role !== "user" && { finishReason: finishReasonOf(last) }),
@@ -172,7 +182,7 @@ export class AgentBuilder<Output = undefined> {
     return this;
   }
 
-  /** Sets the timeout of one model step, including its retries and fallbacks, in milliseconds or as a policy. */
+  /** Sets the timeout of one model step, in milliseconds or as a policy. Each fallback adds the same time again. */
   timeout(timeout: number | TimeoutPolicy): this {
     Object.assign(this.#options, nodePolicies({ timeout }, ""));
     return this;

@@ -1,6 +1,11 @@
 /** Types and validation for agent conversations, which are stored as plain AI SDK prompt messages. */
 
-import type { LanguageModelV4Message, LanguageModelV4ToolCallPart } from "@ai-sdk/provider";
+import type {
+  LanguageModelV4Message,
+  LanguageModelV4Source,
+  LanguageModelV4ToolCallPart,
+  SharedV4Warning,
+} from "@ai-sdk/provider";
 import { invalid } from "../errors.ts";
 import { Annotation, type Channel } from "../graph/state/channels.ts";
 import {
@@ -9,6 +14,7 @@ import {
   type RemoveMessage,
   registerMessagesReducer,
 } from "../graph/state/messages-channel.ts";
+import { readFileData } from "./context/read-file-data.ts";
 
 /**
  * A `user`, `assistant` or `tool` message. The system prompt is an agent setting and is not stored in the thread. A
@@ -18,6 +24,10 @@ export type AgentMessage = Exclude<LanguageModelV4Message, { role: "system" }> &
   readonly id?: string;
   /** Set on a model response that did not end normally, such as at the token limit or by a content filter. */
   readonly finishReason?: FinishReason;
+  /** The web pages and documents that a model response cites. */
+  readonly sources?: readonly LanguageModelV4Source[];
+  /** What the provider ignored or changed in the request for this response. */
+  readonly warnings?: readonly SharedV4Warning[];
   /** Set on the text that a model had streamed when its run was cancelled. */
   readonly stopped?: true;
   /** Set on a model response if the agent changed what it leaves out of prompts. The latest value applies. */
@@ -96,10 +106,10 @@ export function userMessage(text: string): AgentMessage {
   return { role: "user", content: [{ type: "text", text }] };
 }
 
-/** Validates the parts of a multimodal tool result. Throws `InvalidArgument`. */
-export function checkResultParts(parts: unknown, path: string): void {
+/** Validates and normalizes the parts of a multimodal tool result. Throws `InvalidArgument`. */
+export function readResultParts(parts: unknown, path: string): unknown[] {
   if (!Array.isArray(parts)) throw invalid(path, "must be a list of text and file parts");
-  for (const [index, part] of parts.entries()) readPart(part, { ...partFieldsByRole.user, custom: [] }, path, index);
+  return parts.map((part, index) => readPart(part, { ...partFieldsByRole.user, custom: [] }, path, index));
 }
 
 function readMessage(value: unknown, path: string): AgentMessage {
@@ -137,6 +147,11 @@ function readPart(
   index: number,
 ): Fields {
   const type = isObject(part) ? part.type : undefined;
+  if (type === "image" && kinds.file) {
+    const { image, mediaType = "image/*", ...rest } = part as Fields;
+    const data = readFileData(image, pathOf(message, index, "image"));
+    return readPart({ ...rest, type: "file", mediaType, data }, kinds, message, index);
+  }
   if (!isObject(part) || typeof type !== "string" || !Object.hasOwn(kinds, type)) {
     throw invalid(pathOf(message, index, "type"), `must be one of ${Object.keys(kinds).join(", ")}`);
   }
@@ -165,19 +180,8 @@ function pathOf(message: string, index: number, field: string): string {
 }
 
 function withData(part: Fields, path: string): Fields {
-  const data = readData(part.data, path);
+  const data = readFileData(part.data, path);
   return data === part.data ? part : { ...part, data };
-}
-
-/** Validates file data, and restores URLs that JSON turned into strings, because providers expect `URL` objects. */
-function readData(data: unknown, path: string): Fields {
-  if (!isObject(data) || typeof data.type !== "string") {
-    throw invalid(path, 'must be an object such as { type: "data", data } or { type: "url", url }');
-  }
-  if (data.type !== "url" || data.url instanceof URL) return data;
-  const url = typeof data.url === "string" ? URL.parse(data.url) : null;
-  if (!url) throw invalid(`${path}.url`, "must be a URL");
-  return { ...data, url };
 }
 
 function isObject(value: unknown): value is Fields {

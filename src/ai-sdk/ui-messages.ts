@@ -7,6 +7,7 @@ import {
   approvalOf,
   type MessagePart,
   toInterruptPart,
+  toSourceParts,
   toToolOutcome,
   toUIFile,
   type Visibility,
@@ -57,6 +58,7 @@ function toAnswerParts(replies: readonly AgentMessage[], visibility: Visibility)
       if (part.type !== "tool-result") parts.push(...toUIPart(part));
       else Object.assign(findOpenCall(parts, part.toolCallId, part.toolName) ?? {}, toToolOutcome(part, visibility));
     }
+    parts.push(...toSourceParts(message.sources));
   }
   return parts;
 }

@@ -35,6 +35,19 @@ export function visibleParts({ content }: AgentMessage, { sendReasoning = true }
   );
 }
 
+/** Applications may keep their own data under `sources`, which stays on the server, as does provider metadata. */
+export function toSourceParts(sources: AgentMessage["sources"]): { readonly type: string }[] {
+  const cited: NonNullable<typeof sources> = Array.isArray(sources) ? sources : [];
+  return cited
+    .filter((source) => source?.type === "source")
+    .map((source) => {
+      const { id: sourceId, title } = source;
+      return source.sourceType === "url"
+        ? { type: "source-url", sourceId, title, url: source.url }
+        : { type: "source-document", sourceId, title, mediaType: source.mediaType, filename: source.filename };
+    });
+}
+
 export function toToolOutcome(
   { toolCallId, output }: { readonly toolCallId: string; readonly output: LanguageModelV4ToolResultOutput },
   { sendToolErrors = false }: Visibility,

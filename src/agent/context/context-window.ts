@@ -4,11 +4,23 @@ import { AgentmaticError } from "../../errors.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { type AgentMessage, type PromptEdits, userMessage } from "../messages.ts";
 import { buildPrompt } from "../model/build-prompt.ts";
-import { isContextLengthError, isPromptRejection, toLogFields } from "../model/retry/classify-model-errors.ts";
+import {
+  isContextLengthError,
+  isPromptRejection,
+  mayBeFileError,
+  toLogFields,
+} from "../model/retry/classify-model-errors.ts";
 import type { ContextWindowSettings } from "./context-window-options.ts";
 import { limitToolOutput } from "./limit-tool-output.ts";
 import { hasFiles } from "./message-files.ts";
-import { addIds, applyOmissions, findPromptEdits, findUnanswered, proposeOmissions } from "./omit-rejected-content.ts";
+import {
+  addIds,
+  applyOmissions,
+  findEarlierFileUrls,
+  findPromptEdits,
+  findUnanswered,
+  proposeOmissions,
+} from "./omit-rejected-content.ts";
 import { type GenerateText, summarizeMessages, summaryMessages } from "./summarize-messages.ts";
 import { charsPerToken, countMessagesToSkip, skipMessages } from "./trim-messages.ts";
 
@@ -35,6 +47,8 @@ export class ContextWindow {
   /** How many leading messages this turn leaves out. */
   #skipCount: number;
   #maxToolOutputChars: number;
+  /** The omissions that apply to this step only. */
+  #temporaryEdits: PromptEdits = {};
   #untriedOmissions: PromptEdits[] | undefined;
 
   constructor(
@@ -69,10 +83,8 @@ export class ContextWindow {
       try {
         return await request(buildPrompt(system, [...this.#visibleMessages(), ...extra]));
       } catch (thrown) {
-        if (signal.aborted || repairs >= maxRepairs || !isPromptRejection(thrown)) throw thrown;
+        if (signal.aborted || repairs >= maxRepairs || !(await this.#repair(thrown))) throw thrown;
         const tooLong = isContextLengthError(thrown);
-        const isRepaired = tooLong ? this.#omitOversizedTurn() || (await this.#halve()) : this.#tryNextOmission();
-        if (!isRepaired) throw thrown;
         ports.logger?.log("warn", "The model rejected the prompt; retrying with less history", { runId, tooLong });
       }
     }
@@ -89,11 +101,29 @@ export class ContextWindow {
   }
 
   #edit(message: AgentMessage): AgentMessage {
-    return limitToolOutput(applyOmissions(message, this.#edits), this.#maxToolOutputChars);
+    return limitToolOutput(
+      applyOmissions(applyOmissions(message, this.#edits), this.#temporaryEdits),
+      this.#maxToolOutputChars,
+    );
   }
 
   #countTokens(messages: readonly AgentMessage[] = this.#visibleMessages()): number {
     return messages.reduce((sum, message) => sum + this.#settings.countTokens(message), 0);
+  }
+
+  async #repair(thrown: unknown): Promise<boolean> {
+    if (!isPromptRejection(thrown)) return mayBeFileError(thrown) && this.#omitFileUrls();
+    return isContextLengthError(thrown) ? this.#omitOversizedTurn() || (await this.#halve()) : this.#tryNextOmission();
+  }
+
+  /** The error may also be an outage, so a file that the model has already read is sent again in the next step. */
+  #omitFileUrls(): boolean {
+    const visible = this.#visibleMessages();
+    const suspects = findEarlierFileUrls(visible).filter(({ id }) => id !== undefined);
+    const unread = findUnanswered(visible).filter((message) => suspects.includes(message));
+    if (unread.length > 0) this.#edits = { ...this.#edits, withoutFiles: addIds(this.#edits.withoutFiles, unread) };
+    else this.#temporaryEdits = { withoutFiles: addIds([], suspects) };
+    return suspects.length > 0;
   }
 
   #tryNextOmission(): boolean {

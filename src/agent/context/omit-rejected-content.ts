@@ -1,8 +1,10 @@
 /** Leaves rejected content out of prompts, so that one bad message cannot fail every later turn. */
-import type { AgentMessage, PromptEdits } from "../messages.ts";
-import { hasFiles, omittedFileNote, replaceFiles } from "./message-files.ts";
+import type { LanguageModelV4ToolResultOutput } from "@ai-sdk/provider";
+import { type AgentMessage, getToolCalls, type PromptEdits } from "../messages.ts";
+import { hasFiles, listFiles, omittedFileNote, replaceFiles } from "./message-files.ts";
 
 const omittedNote = "[Content omitted because the model provider rejected it]";
+const omittedResultNote = "[The tool ran, but the model provider rejected its result. Do not repeat the call.]";
 
 /** Returns the edits in force for a model. A cut and its summary lapse once a message before the cut is removed. */
 export function findPromptEdits(messages: readonly AgentMessage[], modelId: string): PromptEdits {
@@ -22,10 +24,31 @@ export function applyOmissions(message: AgentMessage, { withoutFiles, withoutCon
   return withoutFiles?.includes(id) ? replaceFiles(message, omittedFileNote) : message;
 }
 
+/** Tool calls and their outcomes stay, because a model that does not know of a call makes it again. */
 function omitContent(message: AgentMessage): AgentMessage {
-  if (message.role !== "tool") return { role: message.role, content: [{ type: "text", text: omittedNote }] };
-  const output = { type: "text", value: omittedNote } as const;
-  return { role: "tool", content: message.content.map((part) => ({ ...part, output })) };
+  const note = { type: "text", text: omittedNote } as const;
+  if (message.role === "user") return { role: "user", content: [note] };
+  if (message.role === "assistant")
+    return { role: "assistant", content: [note, ...getToolCalls(message).map((call) => ({ ...call, input: {} }))] };
+  const content = message.content.map((part) =>
+    part.type === "tool-result" ? { ...part, output: omitOutput(part.output) } : part,
+  );
+  return { role: "tool", content };
+}
+
+function omitOutput({ type }: LanguageModelV4ToolResultOutput): LanguageModelV4ToolResultOutput {
+  if (type === "execution-denied") return { type };
+  if (type.startsWith("error")) return { type: "error-text", value: `The tool call failed. ${omittedNote}` };
+  return { type: "text", value: omittedResultNote };
+}
+
+/** Returns the messages of earlier turns that have a file which the provider must fetch. */
+export function findEarlierFileUrls(messages: readonly AgentMessage[]): readonly AgentMessage[] {
+  return messages
+    .slice(0, lastUserIndex(messages))
+    .filter((message) =>
+      listFiles(message).some(({ data }) => data.type === "url" && !String(data.url).startsWith("data:")),
+    );
 }
 
 /** Returns the messages before the latest user message that the model never answered, such as those of a failed turn. */
@@ -48,6 +71,10 @@ export function proposeOmissions(messages: readonly AgentMessage[], edits: Promp
   });
   const proposals = [
     omit(unanswered, []),
+    omit(
+      [],
+      unanswered.filter(({ role }) => role === "user"),
+    ),
     omit([], unanswered),
     // A file that was once accepted can expire, or the agent's model can change.
     omit(earlier, []),

@@ -1,5 +1,5 @@
 /** Chooses the part of a conversation that fits a token budget. */
-import type { AgentMessage } from "../messages.ts";
+import { type AgentMessage, getToolCalls } from "../messages.ts";
 import { listFiles, omittedFileNote, replaceFiles } from "./message-files.ts";
 
 export const charsPerToken = 4;
@@ -33,10 +33,14 @@ export function countMessagesToSkip(
   return 0;
 }
 
-/** Skips leading messages. A cut inside a turn keeps the user message that started the turn. */
+/** Skips leading messages. A cut inside a turn keeps the user message that started the turn, and names the calls. */
 export function skipMessages(messages: readonly AgentMessage[], count: number): readonly AgentMessage[] {
   if (count === 0) return messages;
   const rest = messages.slice(count);
   const question = messages.findLast(({ role }, index) => role === "user" && index <= count);
-  return question && question !== rest[0] ? [question, ...rest] : rest;
+  if (question?.role !== "user" || question === rest[0]) return rest;
+  const calls = messages.slice(messages.indexOf(question), count).flatMap(getToolCalls);
+  const counts = [...Map.groupBy(calls, ({ toolName }) => toolName)].map(([name, { length }]) => `${name} (${length})`);
+  const note = { type: "text", text: `\n[Tool calls already made, omitted for length: ${counts.join(", ")}]` } as const;
+  return [calls.length > 0 ? { ...question, content: [...question.content, note] } : question, ...rest];
 }

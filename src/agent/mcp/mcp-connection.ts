@@ -23,7 +23,8 @@ export class McpConnection<Client extends Closable> {
   }
 
   /**
-   * Sends a request. If the session is gone, the server cannot have executed it, so it is sent again in a new session.
+   * Sends a request. If the session or its token has expired, the server cannot have executed it, so it is sent again
+   * in a new session.
    *
    * @throws `Unavailable` if the session is gone and cannot be replaced.
    */
@@ -32,7 +33,7 @@ export class McpConnection<Client extends Closable> {
     try {
       return await this.#track(send(client));
     } catch (thrown) {
-      if (!isStaleSession(thrown)) throw thrown;
+      if (!isStaleSession(thrown) && !(this.#connect && isUnauthorized(thrown))) throw thrown;
       if (!this.#connect)
         throw sessionLostError("pass mcpTools() a function that connects, so it can reconnect", thrown);
       if (client === this.#client) this.#reconnecting ??= this.#reconnect(this.#connect);
@@ -87,12 +88,22 @@ function sessionLostError(explanation: string, cause: unknown): AgentmaticError 
 function isStaleSession(thrown: unknown): boolean {
   const message = String(readProperty(thrown, "message"));
   if (message === "Not connected") return true;
+  const status = httpStatusOf(thrown);
+  return status === 404 || (status === 400 && /session|not initialized/i.test(message));
+}
+
+/** A client with an auth provider throws its own error class, which does not always set `name`. */
+function isUnauthorized(thrown: unknown): boolean {
+  return httpStatusOf(thrown) === 401 || (thrown instanceof Error && thrown.constructor.name === "UnauthorizedError");
+}
+
+function httpStatusOf(thrown: unknown): number | undefined {
+  const message = String(readProperty(thrown, "message"));
   // A JSON-RPC error can have any code, but it shows that the server executed the request.
-  if (!/^(Streamable HTTP error: )?Error POSTing/.test(message)) return false;
-  const status = Number(
+  if (!/^(Streamable HTTP error: )?(Error POSTing|Server returned 401)/.test(message)) return undefined;
+  return Number(
     readProperty(readProperty(thrown, "data"), "status") ??
       readProperty(thrown, "code") ??
       /HTTP (\d+)/.exec(message)?.[1],
   );
-  return status === 404 || (status === 400 && /session|not initialized/i.test(message));
 }

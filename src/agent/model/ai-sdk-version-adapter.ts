@@ -96,10 +96,12 @@ function resultToV3(part: ResultPart): object {
   const { type: _type, data, mediaType, ...rest } = part;
   const kind = mediaType.startsWith("image") ? "image" : "file";
   if (data.type === "url") return { ...rest, type: `${kind}-url`, url: data.url.href };
-  if (data.type === "data" && typeof data.data === "string") {
-    return { ...rest, type: `${kind}-data`, data: data.data, mediaType };
-  }
-  throw unsupported(`a file in a tool's result given as ${data.type === "data" ? "bytes" : data.type}`);
+  if (data.type !== "data") throw unsupported(`a file in a tool's result given as ${data.type}`);
+  const base64 =
+    typeof data.data === "string"
+      ? data.data
+      : btoa(Array.from(data.data, (byte) => String.fromCharCode(byte)).join(""));
+  return { ...rest, type: `${kind}-data`, data: base64, mediaType };
 }
 
 function dataToV3(data: SharedV4FileData): string | Uint8Array | URL {

@@ -18,7 +18,7 @@ import { type CallSettings, callSettingNames, readCallSettings } from "./call-se
 import type { TurnOptions } from "./model-turn.ts";
 import { selectTools } from "./offer-tools.ts";
 import type { PrepareStep, SystemPrompt } from "./prepare-step.ts";
-import { type AlternativeModel, readFallbacks } from "./retry/fallback-models.ts";
+import { type AlternativeModel, readFallbacks, toStepTimeout } from "./retry/fallback-models.ts";
 import { checkRateLimit, type RateLimitPolicy } from "./retry/provider-rate-limit.ts";
 
 export interface ModelSettings extends CallSettings {
@@ -50,7 +50,7 @@ export interface ModelSettings extends CallSettings {
   circuitBreaker?: BreakerPolicy;
   /** Retries the whole model step, including its fallbacks. It changes the default of `maxRetries` to 0. */
   retryPolicy?: RetryPolicy | readonly RetryPolicy[];
-  /** The timeout of one model step, including its retries and fallbacks, in milliseconds or as a policy. */
+  /** The timeout of one model step, in milliseconds or as a policy. Each fallback adds the same time again. */
   timeout?: number | TimeoutPolicy;
 }
 
@@ -112,6 +112,7 @@ export function readModelSettings(settings: ModelSettings, tools: readonly Tool[
   const callSettings = readCallSettings(settings, "");
   // Report unknown tool names now rather than in the first run.
   selectTools(tools, callSettings);
+  const fallbackTimeout = timeout === undefined ? undefined : readTimeout("timeout", timeout);
   const turn = {
     model: checkModel(llm, "llm"),
     region: llmRegion,
@@ -120,6 +121,7 @@ export function readModelSettings(settings: ModelSettings, tools: readonly Tool[
     contextWindow: readContextWindow(settings.contextWindow),
     hasRetryPolicy: settings.retryPolicy !== undefined,
     alwaysStream: typeof timeout === "object" && timeout?.idleTimeout !== undefined,
+    fallbackTimeout,
     tools,
     system,
     budget,
@@ -129,7 +131,8 @@ export function readModelSettings(settings: ModelSettings, tools: readonly Tool[
     prepareStep,
     download,
   };
-  return { turn, policies: nodePolicies(settings, "") };
+  const stepTimeout = fallbackTimeout && toStepTimeout(fallbackTimeout, turn.fallbacks.length + 1);
+  return { turn, policies: nodePolicies({ ...settings, timeout: stepTimeout }, "") };
 }
 
 /** Picks the graph's compile options out of an agent's options. */

@@ -1,4 +1,5 @@
 /** Runs one model turn: builds the prompt, checks the budget, and calls the model until it has a usable message. */
+
 import { AgentmaticError } from "../../errors.ts";
 import { isOverwrite, Overwrite } from "../../graph/command.ts";
 import type { Budget, NodeContext } from "../../graph/nodes/node-context.ts";
@@ -8,9 +9,10 @@ import { type AgentMessage, getToolCalls, textOf, userMessage } from "../message
 import type { Tool } from "../tools/tool.ts";
 import type { Usage } from "../usage/token-usage.ts";
 import { TurnUsage } from "../usage/turn-usage.ts";
+import type { ModelRequest } from "./adapt-request.ts";
 import { offerTools, selectTools } from "./offer-tools.ts";
 import { type Conversation, resolveStep, type StepOptions } from "./prepare-step.ts";
-import type { ModelRequest, ModelRequestOptions, ModelResponse } from "./request-model.ts";
+import type { ModelRequestOptions, ModelResponse } from "./request-model.ts";
 import { AssistantMessageStream } from "./response/assistant-message-stream.ts";
 import type { StructuredOutput } from "./response/structured-output.ts";
 import type { AssistantMessage } from "./response/to-assistant-message.ts";
@@ -85,7 +87,9 @@ export async function runModelTurn(
     },
   );
   const callModel: CallModel = (extra, stream) =>
-    window.send(extra, (prompt) => send(target, { prompt, ...offered }, stream));
+    window.send(extra, (prompt) =>
+      send(target, { prompt, ...offered, isCorrection: extra.some(({ role }) => role === "user") }, stream),
+    );
 
   const { message, ...output } = await requestValidMessage(callModel, final, context);
   return { messages: window.annotate(markInactiveTools(message, options.tools, tools)), usage: usage.total, ...output };
@@ -126,7 +130,7 @@ async function requestWholeMessage(
   let partial: AssistantMessage | undefined;
   for (let pauses = 0; pauses <= maxPauses; pauses++) {
     const { message, result }: ModelResponse = await callModel(partial ? [...extra, partial] : extra, stream);
-    partial = partial ? { ...message, content: [...partial.content, ...message.content] } : message;
+    partial = partial ? joinMessages(partial, message) : message;
     if (result.finishReason.raw !== "pause_turn" || getToolCalls(message).length > 0) return partial;
   }
   stream.retract();
@@ -134,6 +138,11 @@ async function requestWholeMessage(
     "StepLimit",
     `The model provider paused one turn more than ${maxPauses} times. Limit the use of provider tools, or split the task.`,
   );
+}
+
+function joinMessages(first: AssistantMessage, second: AssistantMessage): AssistantMessage {
+  const sources = [...(first.sources ?? []), ...(second.sources ?? [])];
+  return { ...second, content: [...first.content, ...second.content], ...(sources.length > 0 && { sources }) };
 }
 
 /** Asks the model to fix its output. The schema is repeated because not every provider shows it to the model. */

@@ -1,4 +1,5 @@
 /** Makes one model request from a node, with streaming, retries, rate limiting, tracing and usage accounting. */
+
 import type {
   LanguageModelV4CallOptions,
   LanguageModelV4GenerateResult,
@@ -6,6 +7,7 @@ import type {
 } from "@ai-sdk/provider";
 import { AgentmaticError } from "../../errors.ts";
 import type { CallSpan, NodeContext } from "../../graph/nodes/node-context.ts";
+import { type TimeoutPolicy, withTimeout } from "../../policy/timeout.ts";
 import { unwrapBlockedRequest } from "../../residency/outbound/check-request.ts";
 import { findClientEndpoint, findClientRegion } from "../../residency/outbound/client-endpoint.ts";
 import { describeHostDeclaration } from "../../residency/outbound/outbound-settings.ts";
@@ -16,10 +18,12 @@ import { hasFiles } from "../context/message-files.ts";
 import { type Download, resolveFiles } from "../context/resolve-files.ts";
 import { acquirePermit, type SharedModelLimit } from "../shared-rate-limit.ts";
 import { type Price, type Usage, usageOfCall } from "../usage/token-usage.ts";
+import { adaptRejectedPrompt, adaptRequest, type ModelRequest } from "./adapt-request.ts";
 import { callModel, type LanguageModel, normalizeResponse, openStream } from "./ai-sdk-version-adapter.ts";
 import type { CallSettings } from "./call-settings.ts";
 import { assembleResponse } from "./response/assemble-response.ts";
 import type { AssistantMessageStream } from "./response/assistant-message-stream.ts";
+import { reportWarnings } from "./response/report-warnings.ts";
 import { type AssistantMessage, dropIncompleteCalls, toAssistantMessage } from "./response/to-assistant-message.ts";
 import { RequestRetries, type RequestRetryOptions } from "./retry/request-retries.ts";
 
@@ -31,6 +35,8 @@ export interface ModelRequestOptions extends RequestRetryOptions {
   readonly settings?: CallSettings;
   readonly download?: Download | undefined;
   readonly sharedLimit?: SharedModelLimit | undefined;
+  /** The timeout of one request while a fallback remains. */
+  readonly fallbackTimeout?: TimeoutPolicy | undefined;
   /** Streams even without subscribers, so that each chunk resets the idle timeout. */
   readonly alwaysStream?: boolean;
   /** Hides the response from stream subscribers. Used for internal requests such as query rewriting. */
@@ -45,8 +51,7 @@ export interface ModelResponse {
   readonly result: LanguageModelV4GenerateResult;
 }
 
-/** The part of a request that is the same for every model. */
-export type ModelRequest = Pick<LanguageModelV4CallOptions, "prompt" | "tools" | "toolChoice" | "responseFormat">;
+type Activity = Pick<NodeContext, "signal" | "heartbeat">;
 
 /**
  * Calls the model and returns its response as a message with the stream's ID. The last attempt's error propagates.
@@ -59,14 +64,19 @@ export async function requestModel(
   request: ModelRequest,
   stream: AssistantMessageStream,
   context: NodeContext,
+  timeout?: TimeoutPolicy,
 ): Promise<ModelResponse> {
   const { model, region, price, sharedLimit, alwaysStream, quiet } = target;
   if (context.residency) checkRegion(model, region, context);
   const { maxRetries, toolChoice: _toolChoice, activeTools: _activeTools, ...settings } = target.settings ?? {};
-  const prompt = request.prompt.some(hasFiles) ? await resolveFiles(request.prompt, target, context) : request.prompt;
-  const options = { ...settings, ...request, prompt, abortSignal: context.signal };
+  const adapted = adaptRequest(model, request);
+  let prompt = adapted.prompt.some(hasFiles) ? await resolveFiles(adapted.prompt, target, context) : adapted.prompt;
   const streams = !quiet && (alwaysStream || context.streamsMessages);
-  const send = () => (streams ? streamResponse(model, options, stream, context) : generateResponse(model, options));
+  const call = (activity: Activity) => {
+    const options = { ...settings, ...adapted, prompt, abortSignal: activity.signal };
+    return streams ? streamResponse(model, options, stream, activity) : generateResponse(model, options);
+  };
+  const send = () => (timeout ? callWithTimeout(timeout, model, context, call) : call(context));
   const retries = new RequestRetries(target, maxRetries, context);
   for (;;) {
     try {
@@ -84,12 +94,32 @@ export async function requestModel(
       const content = dropIncompleteCalls(result);
       const message = toAssistantMessage({ ...result, content }, stream.id);
       stream.accept(content);
+      if (message.warnings) reportWarnings(model, message.warnings, context);
       return { message, usage, result };
     } catch (thrown) {
       stream.retract();
-      await retries.waitOrThrow(unwrapBlockedRequest(thrown));
+      const rewritten = !context.signal.aborted && adaptRejectedPrompt(prompt, thrown);
+      if (rewritten) prompt = rewritten;
+      else await retries.waitOrThrow(unwrapBlockedRequest(thrown));
     }
   }
+}
+
+function callWithTimeout<Result>(
+  timeout: TimeoutPolicy,
+  { modelId }: LanguageModel,
+  { ports, signal, heartbeat }: NodeContext,
+  call: (activity: Activity) => Promise<Result>,
+): Promise<Result> {
+  return withTimeout(timeout, { ports, signal, name: modelId }, (scope) =>
+    call({
+      signal: scope.signal,
+      heartbeat: () => {
+        scope.heartbeat();
+        heartbeat();
+      },
+    }),
+  );
 }
 
 function checkRegion(model: LanguageModel, declared: string | undefined, context: NodeContext): void {
@@ -149,12 +179,13 @@ async function streamResponse(
   model: LanguageModel,
   options: LanguageModelV4CallOptions,
   stream: AssistantMessageStream,
-  { signal, heartbeat }: NodeContext,
+  { signal, heartbeat }: Activity,
 ): Promise<LanguageModelV4GenerateResult> {
   stream.startAttempt(model);
   const parts = await openStream(model, options);
   if (!parts) {
     const result = await generateResponse(model, options);
+    signal.throwIfAborted();
     stream.writeContent(result.content);
     return result;
   }

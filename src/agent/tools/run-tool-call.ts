@@ -10,6 +10,7 @@ import type { Usage } from "../usage/token-usage.ts";
 import { requestApproval } from "./approval.ts";
 import { effectiveApproval, needsStaff } from "./enforce-caller-approvals.ts";
 import { executeWithPolicies, isRunLevelError } from "./execute-with-policies.ts";
+import { findConversionFailure, recordConversionFailure } from "./output/conversion-failure.ts";
 import { ResultConversionError, toEditedToolOutput, toToolOutput } from "./output/to-tool-output.ts";
 import { type Tool, unknownToolError } from "./tool.ts";
 import { ToolCallContext } from "./tool-call-context.ts";
@@ -57,9 +58,14 @@ export async function runToolCall(
   const tracker = new UsageTracker(context, call, budget);
   let output: LanguageModelV4ToolResultOutput;
   try {
-    output = await resolveToolOutput(tools, call, context as TaskContext, tracker);
+    output =
+      findConversionFailure(context as TaskContext) ??
+      (await resolveToolOutput(tools, call, context as TaskContext, tracker));
   } catch (thrown) {
-    if (thrown instanceof ResultConversionError) throw thrown.cause;
+    if (thrown instanceof ResultConversionError) {
+      await recordConversionFailure(context as TaskContext);
+      throw thrown.cause;
+    }
     if (context.signal.aborted || isRunLevelError(thrown)) throw thrown;
     output = { type: "error-text", value: truncate(AgentmaticError.from(thrown).message) };
   }

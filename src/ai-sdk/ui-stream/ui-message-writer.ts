@@ -9,6 +9,7 @@ import {
   type MessagePart,
   type ToolOutcome,
   toInterruptPart,
+  toSourceParts,
   toToolOutcome,
   toUIFile,
   toWaitPart,
@@ -92,7 +93,7 @@ export class UIMessageWriter {
     return this.#step;
   }
 
-  #writeMessage({ role, content, finishReason, stopped }: AgentMessage, isShown: boolean): void {
+  #writeMessage({ role, content, finishReason, stopped, sources }: AgentMessage, isShown: boolean): void {
     if (role === "tool") for (const [index, part] of content.entries()) this.#writePart(part, index);
     if (role !== "assistant") return;
     const step = this.#openStep();
@@ -101,6 +102,7 @@ export class UIMessageWriter {
     for (const [index, part] of content.entries()) {
       if (index >= step.partCount || part.type === "tool-call") this.#writePart(part, index);
     }
+    for (const source of toSourceParts(sources)) this.#write(source);
     this.#closeNestedCalls();
     if (stopped) this.#write({ type: "message-metadata", messageMetadata: { stopped } });
     this.#write({ type: "finish-step" });

@@ -66,6 +66,7 @@ class ResponseAssembler {
   readonly #content: LanguageModelV4Content[] = [];
   /** Text blocks by type and stream ID, because a model may interleave several. */
   readonly #texts: Map<string, { readonly part: Text; readonly deltas: string[] }> = new Map();
+  #warnings: LanguageModelV4GenerateResult["warnings"] = [];
   #chars = 0;
   #parts = 0;
   #response: LanguageModelV4GenerateResult["response"];
@@ -103,6 +104,9 @@ class ResponseAssembler {
         this.#response = { ...this.#response, ...(id && { id }), ...(modelId && { modelId }) };
         return;
       }
+      case "stream-start":
+        this.#warnings = part.warnings ?? [];
+        return;
       case "finish":
         this.#end = part;
         return;
@@ -119,7 +123,7 @@ class ResponseAssembler {
       });
     for (const { part, deltas } of this.#texts.values()) part.text = deltas.join("");
     const { usage, finishReason } = this.#end;
-    const result = { content: this.#content.filter(hasContent), usage, finishReason, warnings: [] };
+    const result = { content: this.#content.filter(hasContent), usage, finishReason, warnings: this.#warnings };
     checkResponse(result);
     return this.#response ? { ...result, response: this.#response } : result;
   }

@@ -25,7 +25,15 @@ export function toAssistantMessage(result: LanguageModelV4GenerateResult, id: st
     const part = hasContent(item) ? toMessagePart(item) : undefined;
     if (part) content.push(withOptions(part, item));
   }
-  const message = { role: "assistant", content, id } as const;
+  const sources = result.content.filter((part) => part.type === "source");
+  const { warnings } = result;
+  const message: AssistantMessage = {
+    role: "assistant",
+    content,
+    id,
+    ...(sources.length > 0 && { sources }),
+    ...(warnings?.length > 0 && { warnings }),
+  };
   return finishReason === "stop" || finishReason === "tool-calls" ? message : { ...message, finishReason };
 }
 
@@ -78,7 +86,7 @@ export function hasContent(part: LanguageModelV4Content): boolean {
   return part.text !== "" || part.providerMetadata !== undefined;
 }
 
-/** Converts one content part. Sources are dropped because prompts cannot contain them. */
+/** Converts one content part. Sources are stored beside the content, because prompts cannot contain them. */
 function toMessagePart(content: LanguageModelV4Content): Part | undefined {
   switch (content.type) {
     case "text":

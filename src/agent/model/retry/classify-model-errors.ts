@@ -1,4 +1,5 @@
 /** Classifies failed model requests. Errors are matched by shape, because each provider has its own copy of the SDK. */
+import { AgentmaticError } from "../../../errors.ts";
 import { codeOf, isTransientError } from "../../../policy/error-classification.ts";
 import { readProperty } from "../../../util/read-property.ts";
 
@@ -67,6 +68,20 @@ export function isPromptRejection(thrown: unknown): boolean {
   return conversionErrorNames.has(readProperty(thrown, "name")) && !isRetryableModelError(thrown);
 }
 
+/** Servers report a file URL that they cannot fetch in many ways, so only failures with a known cause are excluded. */
+export function mayBeFileError(thrown: unknown): boolean {
+  const status = readProperty(thrown, "statusCode");
+  if (status === 401 || status === 429 || mentions(thrown, accountErrorPattern)) return false;
+  return !AgentmaticError.is(
+    thrown,
+    "BudgetExceeded",
+    "ResidencyViolation",
+    "ResourceExhausted",
+    "FailedPrecondition",
+    "InvalidArgument",
+  );
+}
+
 /** Identifies a failure in a log. The message is left out, because providers quote prompts and API keys in it. */
 export function toLogFields(thrown: unknown): Record<string, unknown> {
   const status = readProperty(thrown, "statusCode");
@@ -81,6 +96,6 @@ export function inferStreamErrorStatus(error: unknown): number | undefined {
   return mentions(error, /too many \w+, please wait/i) ? 429 : undefined;
 }
 
-function mentions(thrown: unknown, pattern: RegExp): boolean {
+export function mentions(thrown: unknown, pattern: RegExp): boolean {
   return ["message", "responseBody"].some((field) => pattern.test(String(readProperty(thrown, field))));
 }

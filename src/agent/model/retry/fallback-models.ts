@@ -1,14 +1,17 @@
 /** Sends a request to an agent's other models when its first one fails, within the run's residency rule. */
+
 import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
 import type { NodeContext } from "../../../graph/nodes/node-context.ts";
+import type { TimeoutPolicy } from "../../../policy/timeout.ts";
 import { findClientRegion } from "../../../residency/outbound/client-endpoint.ts";
 import { allowsRegion } from "../../../residency/rule.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import { checkRegionName } from "../../tools/tool.ts";
 import { checkPrice, type Price } from "../../usage/token-usage.ts";
+import type { ModelRequest } from "../adapt-request.ts";
 import { checkModel, type LanguageModel } from "../ai-sdk-version-adapter.ts";
 import { mergeCallSettings, type ProviderSettings, providerSettingNames, readCallSettings } from "../call-settings.ts";
-import { type ModelRequest, type ModelRequestOptions, type ModelResponse, requestModel } from "../request-model.ts";
+import { type ModelRequestOptions, type ModelResponse, requestModel } from "../request-model.ts";
 import type { AssistantMessageStream } from "../response/assistant-message-stream.ts";
 import { isPromptRejection, toLogFields } from "./classify-model-errors.ts";
 
@@ -30,6 +33,9 @@ export const alternativeModelNames: OptionNames<AlternativeModel> = {
 
 /** While another model is available, a rate limit is not worth a long wait. */
 const maxWaitBeforeFallbackMs = 5_000;
+/** Node's `fetch` gives up on a silent server after the same time, so no request that could succeed there is cut short. */
+const defaultFallbackTimeout: TimeoutPolicy = { idleTimeout: 300_000 };
+const maxTimeoutMs = 86_400_000;
 
 /**
  * Tries each model that the run may use, in order and with its own retries. If all fail, it throws the last error, or
@@ -51,12 +57,9 @@ export async function requestWithFallbacks(
   const errors: unknown[] = [];
   for (const options of allowed) {
     try {
-      return await requestModel(
-        options === allowed.at(-1) ? options : withShortWait(options),
-        request,
-        stream,
-        context,
-      );
+      if (options === allowed.at(-1)) return await requestModel(options, request, stream, context);
+      const timeout = options.fallbackTimeout ?? defaultFallbackTimeout;
+      return await requestModel(withShortWait(options), request, stream, context, timeout);
     } catch (thrown) {
       if (context.signal.aborted) throw thrown;
       const fields = { runId, model: options.model.modelId, ...toLogFields(thrown) };
@@ -65,6 +68,17 @@ export async function requestWithFallbacks(
     }
   }
   throw errors.find(isPromptRejection) ?? errors.at(-1);
+}
+
+/** Returns the timeout of a step in which each of its models may use up `timeout`. */
+export function toStepTimeout(timeout: TimeoutPolicy, modelCount: number): TimeoutPolicy {
+  const { runTimeout, idleTimeout } = timeout;
+  const scale = (limitMs: number) => Math.min(limitMs * modelCount, maxTimeoutMs);
+  return {
+    ...timeout,
+    ...(runTimeout !== undefined && { runTimeout: scale(runTimeout) }),
+    ...(idleTimeout !== undefined && { idleTimeout: scale(idleTimeout) }),
+  };
 }
 
 function withShortWait(options: ModelRequestOptions): ModelRequestOptions {

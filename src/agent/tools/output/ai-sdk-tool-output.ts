@@ -51,9 +51,6 @@ function fromSdkPart(part: SdkPart): object {
       if (typeof reference === "string") throw invalid("fileId", "must name its provider, as in { openai: id }");
       return { mediaType, ...rest, type: "file", data: { type: "reference", reference } };
     }
-    case "file":
-      if (part.data.type !== "data" || typeof part.data.data === "string") return part;
-      return { ...part, data: { type: "data", data: new Uint8Array(part.data.data) } };
     default:
       return part;
   }

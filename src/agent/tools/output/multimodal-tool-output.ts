@@ -1,5 +1,6 @@
 import type { LanguageModelV4ToolResultOutput } from "@ai-sdk/provider";
-import { checkResultParts } from "../../messages.ts";
+import type { FilePart, ImagePart } from "@ai-sdk/provider-utils";
+import { readResultParts } from "../../messages.ts";
 
 type Content = Extract<LanguageModelV4ToolResultOutput, { type: "content" }>;
 
@@ -9,15 +10,14 @@ type Content = Extract<LanguageModelV4ToolResultOutput, { type: "content" }>;
  * @throws `InvalidArgument` if a part is malformed.
  * @example
  * ```ts
- * return new ToolOutput([{ type: "file", mediaType: "image/png", data: { type: "data", data: base64 } }]);
+ * return new ToolOutput([{ type: "file", mediaType: "image/png", data: bytes }]);
  * ```
  */
 export class ToolOutput {
   readonly parts: Content["value"];
 
-  constructor(parts: Content["value"]) {
-    checkResultParts(parts, "ToolOutput");
-    this.parts = parts;
+  constructor(parts: readonly (Content["value"][number] | FilePart | ImagePart)[]) {
+    this.parts = readResultParts(parts, "ToolOutput") as Content["value"];
   }
 
   /** Returns a copy that starts with a text part. */

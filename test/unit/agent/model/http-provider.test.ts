@@ -249,7 +249,10 @@ test("sends the output schema to the provider and validation errors back to the 
   expect(output?.degrees.toFixed(1)).toBe("4.0");
   expect(messages.map(({ role }) => role)).toEqual(["user", "assistant", "tool", "assistant"]);
   expect(usage.calls).toBe(3);
-  expect(server.requests[0]!.body.response_format).toMatchObject({
+  // A compatible server may be unable to call tools under a response format.
+  expect(server.requests[0]!.body.response_format).toBeUndefined();
+  expect(JSON.stringify(server.requests[0]!.body.messages[0])).toContain("degrees");
+  expect(server.requests[2]!.body.response_format).toMatchObject({
     type: "json_schema",
     json_schema: { schema: { type: "object", required: ["city", "degrees"], additionalProperties: false } },
   });
