@@ -1,6 +1,7 @@
 /** The main entry point of `agentmatic`: durable agent graphs that run in one process or on a cluster. */
 
 export { Agent, AgentBuilder, type AgentInput, type AgentResult } from "./agent/agent.ts";
+export type { ConnectAgentOptions } from "./agent/connect-agent.ts";
 export type { ContextWindowOptions, SummarizeOptions } from "./agent/context/context-window-options.ts";
 export type { Download } from "./agent/context/resolve-files.ts";
 export { type McpClient, type McpTool, type McpToolsOptions, mcpTools } from "./agent/mcp/mcp-tools.ts";
@@ -22,13 +23,14 @@ export {
 export type { Reranker, RetrievedDocument, RetrieveOptions, Retriever } from "./agent/retrieval/retriever-interface.ts";
 export type { TextUpdate } from "./agent/stream-text.ts";
 export type { OutputMode } from "./agent/supervisor/sub-agent-report.ts";
-export type { SupervisedAgent, SupervisedGraph } from "./agent/supervisor/sub-agents.ts";
+export type { AgentToolOptions, SupervisedAgent, SupervisedGraph } from "./agent/supervisor/sub-agents.ts";
 export { createSupervisor, type SupervisorChannels, type SupervisorOptions } from "./agent/supervisor/supervisor.ts";
 export type { AiSdkTool } from "./agent/tools/ai-sdk-tool.ts";
-export type { ApprovalAnswer, ApprovalRequest } from "./agent/tools/approval.ts";
+export type { ApprovalAnswer, ApprovalRequest, PendingApproval } from "./agent/tools/approval.ts";
 export { ToolOutput } from "./agent/tools/output/multimodal-tool-output.ts";
 export type { ToolSet } from "./agent/tools/read-tool-set.ts";
 export {
+  type AgentToolContext,
   type Approval,
   type Tool,
   type ToolContext,

@@ -2,20 +2,24 @@
 
 import type { ModelMessage } from "@ai-sdk/provider-utils";
 import type { ClusterBinding, CompiledGraph } from "../api/compiled-graph.ts";
-import type { InvokeConfig } from "../api/invoke-config.ts";
+import type { InvokeConfig, ThreadConfig } from "../api/invoke-config.ts";
 import type { Result } from "../api/invoke-result.ts";
 import type { StateGraphCompileOptions } from "../api/state-graph.ts";
+import type { StateSnapshot } from "../api/state-snapshot.ts";
 import type { StreamChunk, StreamData, StreamModes, TypedStreamConfig } from "../api/stream-chunk-types.ts";
 import { checkNames, invalid } from "../errors.ts";
 import type { Command } from "../graph/command.ts";
 import type { CleanupHandler } from "../graph/execution-plan.ts";
+import type { ContextWith, Settings } from "../graph/nodes/function-types.ts";
 import type { Budget } from "../graph/nodes/node-context.ts";
 import type { JsonSchema, StandardSchema } from "../graph/standard-schema.ts";
 import type { RemoveMessage } from "../graph/state/messages-channel.ts";
 import { type BreakerPolicy, checkBreaker } from "../policy/circuit-breaker.ts";
 import type { RetryPolicy } from "../policy/retry.ts";
 import type { TimeoutPolicy } from "../policy/timeout.ts";
+import type { Ports } from "../ports.ts";
 import { parseRuleNames } from "../residency/rule.ts";
+import { type ConnectAgentOptions, connectAgent } from "./connect-agent.ts";
 import { type ContextWindowOptions, readContextWindow } from "./context/context-window-options.ts";
 import type { Download } from "./context/resolve-files.ts";
 import {
@@ -30,7 +34,7 @@ import {
 import { checkModel, type LanguageModel } from "./model/ai-sdk-version-adapter.ts";
 import { type CallSettings, callSettingNames, readCallSettings } from "./model/call-settings.ts";
 import { agentOptionHints, checkFunction, checkSystem, nodePolicies } from "./model/model-settings.ts";
-import type { PrepareStep, SystemPrompt } from "./model/prepare-step.ts";
+import type { Conversation, PrepareStep, StepInfo, SystemPrompt } from "./model/prepare-step.ts";
 import { createStructuredOutput } from "./model/response/structured-output.ts";
 import { type AlternativeModel, readFallbacks } from "./model/retry/fallback-models.ts";
 import { checkRateLimit, type RateLimitPolicy } from "./model/retry/provider-rate-limit.ts";
@@ -40,11 +44,14 @@ import {
   agentNodes,
   createReactAgent,
   type ReactAgentOptions,
+  readContextSchema,
 } from "./react-agent.ts";
 import { checkSharedLimit, type SharedModelLimit } from "./shared-rate-limit.ts";
 import { type TextUpdate, toTextUpdates } from "./stream-text.ts";
+import { type AgentToolOptions, createAgentTool } from "./supervisor/sub-agents.ts";
+import { findApprovals, type PendingApproval } from "./tools/approval.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
-import { checkRegionName } from "./tools/tool.ts";
+import { checkRegionName, type Tool } from "./tools/tool.ts";
 import { checkBudgetOption } from "./usage/budget.ts";
 import { checkPrice, type Price } from "./usage/token-usage.ts";
 
@@ -65,6 +72,8 @@ export type AgentResult<Output = undefined> = Result<AgentChannels<Output>> & {
   readonly text: string;
   /** Why the latest response ended. "length" and "content-filter" mean that `text` is incomplete. */
   readonly finishReason?: FinishReason;
+  /** The tool calls that await approval. Absent if there are none. */
+  readonly approvals?: readonly PendingApproval[];
   /** What the model has cited since the latest user message. Absent if it cited nothing. */
   readonly sources?: AgentMessage["sources"];
 };
@@ -78,7 +87,7 @@ export type AgentResult<Output = undefined> = Result<AgentChannels<Output>> & {
  * const { text } = await agent.invoke("Is it raining in Oslo?", { threadId: "chat-1" });
  * ```
  */
-export class Agent<Output = undefined> {
+export class Agent<Output = undefined, Context = Settings> {
   /** The underlying graph. Serve it from a worker, or use it to read a thread's state and history. */
   readonly graph: CompiledGraph<AgentChannels<Output>>;
 
@@ -96,6 +105,23 @@ export class Agent<Output = undefined> {
     return new AgentBuilder(name);
   }
 
+  /**
+   * Returns an agent that workers already serve, without its model, keys or tools.
+   *
+   * @throws `NotFound` if no worker has registered the agent in the store.
+   * @example
+   * ```ts
+   * import type { support } from "./agents.ts";
+   * const agent = await Agent.connect<typeof support>("support", { cluster });
+   * ```
+   */
+  static async connect<Deployed extends Pick<Agent, "name" | "asTool"> = Agent>(
+    name: string,
+    options: ConnectAgentOptions,
+  ): Promise<Deployed> {
+    return new Agent(await connectAgent(name, options)) as unknown as Deployed;
+  }
+
   get name(): string {
     return this.graph.name;
   }
@@ -107,12 +133,14 @@ export class Agent<Output = undefined> {
    * @throws `ThreadBusy` if the thread has an active run, or `AlreadyExists` if the run ID was used with another input.
    * @throws The run's error, such as `BudgetExceeded`, `CircuitOpen` or `StepLimit`.
    */
-  async invoke(input: AgentInput, config: InvokeConfig = {}): Promise<AgentResult<Output>> {
+  async invoke(input: AgentInput, config: InvokeConfig & { context?: Context } = {}): Promise<AgentResult<Output>> {
     const result = await this.graph.invoke(readInput(input), config);
     const last = result.messages?.at(-1);
     const turn = result.messages?.slice(result.messages.findLastIndex(({ role }) => role === "user") + 1) ?? [];
     const sources = turn.flatMap((message) => message.sources ?? []);
+    const approvals = findApprovals(result.__interrupt__ ?? []);
     return {
+      ...(approvals.length > 0 && { approvals }),
       ...(sources.length > 0 && { sources }),
       ...result,
       text: textOf(last),
@@ -123,7 +151,7 @@ export class Agent<Output = undefined> {
   /** Runs the agent and yields its events. See {@link CompiledGraph.stream}. */
   stream<const Mode extends StreamModes = "updates", const Subgraphs extends boolean = false>(
     input: AgentInput,
-    config: TypedStreamConfig<Mode, Subgraphs> = {},
+    config: TypedStreamConfig<Mode, Subgraphs> & { context?: Context } = {},
   ): AsyncGenerator<StreamChunk<StreamData<AgentChannels<Output>>, Mode, Subgraphs>, void> {
     return this.graph.stream(readInput(input), config);
   }
@@ -138,15 +166,34 @@ export class Agent<Output = undefined> {
    * for await (const { text } of agent.streamText("What do I owe?")) element.textContent = text;
    * ```
    */
-  streamText(input: AgentInput, config: InvokeConfig = {}): AsyncGenerator<TextUpdate, void> {
+  streamText(input: AgentInput, config: InvokeConfig & { context?: Context } = {}): AsyncGenerator<TextUpdate, void> {
     return toTextUpdates(this.stream(input, { ...config, streamMode: ["messages", "updates"], subgraphs: false }));
+  }
+
+  /** Returns a thread's state and open approvals, or `undefined` for an unknown thread. See {@link CompiledGraph.getState}. */
+  async getState(
+    config: ThreadConfig,
+    options?: { subgraphs?: boolean },
+  ): Promise<(StateSnapshot<AgentChannels<Output>> & { readonly approvals: readonly PendingApproval[] }) | undefined> {
+    const state = await this.graph.getState(config, options);
+    return state && { ...state, approvals: findApprovals(state.interrupts) };
+  }
+
+  /** Sends a signal to a thread, for a tool's `waitForSignal`. See {@link CompiledGraph.signal}. */
+  signal(...args: Parameters<CompiledGraph["signal"]>): ReturnType<CompiledGraph["signal"]> {
+    return this.graph.signal(...args);
+  }
+
+  /** Returns a tool with which another agent hands this one a `task`. It runs as a subgraph of the caller's run. */
+  asTool(options: AgentToolOptions = {}): Tool {
+    return createAgentTool(this.graph, requireObject(options, "asTool"));
   }
 }
 
 /**
  * Configures an {@link Agent}. Each setter replaces the previous value and throws `InvalidArgument` for an invalid one.
  */
-export class AgentBuilder<Output = undefined> {
+export class AgentBuilder<Output = undefined, Context = Settings, ContextInput = Context> {
   readonly #options: Partial<ReactAgentOptions<Output>> & { readonly name: string };
   #callSettings: CallSettings = {};
 
@@ -189,9 +236,9 @@ export class AgentBuilder<Output = undefined> {
   }
 
   /** Sets a hook that can override the model, prompt, tools or call settings before each model call. */
-  prepareStep(hook: PrepareStep): this {
+  prepareStep(hook: (step: StepInfo, context: ContextWith<Context>) => ReturnType<PrepareStep>): this {
     checkFunction(hook, "prepareStep");
-    this.#options.prepareStep = hook;
+    this.#options.prepareStep = hook as PrepareStep;
     return this;
   }
 
@@ -216,10 +263,23 @@ export class AgentBuilder<Output = undefined> {
   }
 
   /** Sets the system prompt: a string, or a function that builds one from the state and the node context. */
-  system(system: SystemPrompt): this {
+  system(system: string | ((state: Conversation, context: ContextWith<Context>) => string | Promise<string>)): this {
     if (system === undefined) throw invalid("system", "must be a string, or a function that returns one");
     checkSystem(system);
-    this.#options.system = system;
+    this.#options.system = system as SystemPrompt;
+    return this;
+  }
+
+  /** Validates each call's `context`, and gives it a type in `invoke` and in later `system` and `prepareStep` calls. */
+  context<Input, Value>(schema: StandardSchema<Input, Value>): AgentBuilder<Output, Value, Input> {
+    readContextSchema(schema ?? null);
+    this.#options.context = schema;
+    return this as unknown as AgentBuilder<Output, Value, Input>;
+  }
+
+  /** Replaces the clock, timers, IDs, randomness and logger. Defaults to `systemPorts`. */
+  ports(ports: Ports): this {
+    this.#options.ports = requireObject(ports, "ports");
     return this;
   }
 
@@ -337,9 +397,12 @@ export class AgentBuilder<Output = undefined> {
    * Requires the final answer to be JSON that matches `schema`, and returns it as `output`. Pass `jsonSchema` if the
    * schema library cannot generate JSON Schema.
    */
-  output<Value>(schema: StandardSchema<unknown, Value>, jsonSchema?: JsonSchema): AgentBuilder<Value> {
+  output<Value>(
+    schema: StandardSchema<unknown, Value>,
+    jsonSchema?: JsonSchema,
+  ): AgentBuilder<Value, Context, ContextInput> {
     createStructuredOutput(schema, jsonSchema);
-    const next = this as unknown as AgentBuilder<Value>;
+    const next = this as unknown as AgentBuilder<Value, Context, ContextInput>;
     next.#options.output = schema;
     if (jsonSchema) next.#options.outputJsonSchema = jsonSchema;
     return next;
@@ -360,7 +423,7 @@ export class AgentBuilder<Output = undefined> {
    *
    * @throws `InvalidArgument` if no model is set.
    */
-  build(): Agent<Output> {
+  build(): Agent<Output, ContextInput> {
     const { llm, cluster, checkpointer } = this.#options;
     if (!llm) throw invalid("llm", "is required; call .llm(model) before .build()");
     if (cluster && !checkpointer && !cluster.defaultSaver)

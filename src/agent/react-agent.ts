@@ -4,10 +4,11 @@ import { CompiledGraph } from "../api/compiled-graph.ts";
 import { StateGraph, type StateGraphCompileOptions } from "../api/state-graph.ts";
 import { checkNames, invalid, type OptionNames } from "../errors.ts";
 import { Send } from "../graph/command.ts";
-import { END, START } from "../graph/execution-plan.ts";
-import type { JsonSchema, StandardSchema } from "../graph/standard-schema.ts";
+import { END, type Plan, START } from "../graph/execution-plan.ts";
+import { isStandardSchema, type JsonSchema, type StandardSchema } from "../graph/standard-schema.ts";
 import type { Channel, StateOf } from "../graph/state/channels.ts";
 import { ephemeral } from "../graph/state/specialized-channels.ts";
+import { hash } from "../util/string-hash.ts";
 import { type AgentMessage, createConversationChannel, type MessagesUpdate } from "./messages.ts";
 import {
   agentOptionHints,
@@ -37,6 +38,8 @@ export interface ReactAgentOptions<Output = undefined> extends StateGraphCompile
   output?: StandardSchema<unknown, Output>;
   /** The output schema as JSON Schema draft-07. Required if the schema library cannot generate it. */
   outputJsonSchema?: JsonSchema;
+  /** Validates the `context` of each call. */
+  context?: StandardSchema;
 }
 
 /** An agent's state: the conversation, the latest run's usage, and its structured output. */
@@ -57,6 +60,7 @@ const names: OptionNames<ReactAgentOptions> = {
   ...agentOptionNames,
   tools: true,
   output: true,
+  context: true,
   outputJsonSchema: true,
 };
 
@@ -91,10 +95,29 @@ export function createReactAgent<Output = undefined>(
     .addConditionalEdges("agent", ({ messages, usage }) => routeToolCalls(messages.at(-1), usage), ["tools", END])
     .addEdge("tools", "agent")
     .plan(compile);
-  return new CompiledGraph(attachToolManifest(plan, tools), compile);
+  const agent = hashModelSettings(options);
+  return new CompiledGraph(
+    { ...attachToolManifest(plan, tools), ...readContextSchema(options.context), agent },
+    compile,
+  );
 }
 
-function createChannels<Output>(final: boolean): AgentChannels<Output> {
+/** The source of a function differs between bundlers, so all prompt functions count as equal. */
+function hashModelSettings(settings: ModelSettings): NonNullable<Plan["agent"]> {
+  const { llm, system, temperature, maxOutputTokens, reasoning } = settings;
+  return {
+    llm: hash(JSON.stringify([llm.provider, llm.modelId, temperature, maxOutputTokens, reasoning])),
+    system: hash(typeof system === "string" ? system : typeof system),
+  };
+}
+
+export function readContextSchema(schema: unknown): Pick<Plan, "contextSchema"> {
+  if (schema === undefined) return {};
+  if (!isStandardSchema(schema)) throw invalid("context", "must be a Standard Schema, such as z.object({ … })");
+  return { contextSchema: schema };
+}
+
+export function createChannels<Output>(final: boolean): AgentChannels<Output> {
   const channels: Omit<AgentChannels<Output>, "output"> = {
     messages: createConversationChannel(),
     usage: usageChannel,

@@ -81,6 +81,7 @@ import {
 } from "./stream-chunks.ts";
 import { buildStateUpdate, checkInput, encodeInput } from "./validate-input.ts";
 import type { WaitingRunResumer } from "./waiting-run-resumer.ts";
+import { warnAboutIgnoredSettings } from "./warn-about-ignored-settings.ts";
 
 /** Connects a graph to a cluster. `ClusterConfig` implements it. */
 export interface ClusterBinding extends Readonly<Pick<CompiledGraphOptions, "region" | "zones">> {
@@ -641,7 +642,9 @@ export class CompiledGraph<
     if (this.#cluster) {
       const saver = checkpointer ?? (await this.#requireSaver());
       const graph = graphRefOf(plan);
+      const isFirst = !this.#runner;
       this.#runner ??= this.#cluster.runner({ saver, graph });
+      if (isFirst && plan.agent) void warnAboutIgnoredSettings(plan, saver, this.#ports.logger);
       return this.#runner;
     }
     // Cache the import, because each pass through the module loader costs more than a short run.

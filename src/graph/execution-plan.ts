@@ -140,6 +140,8 @@ export interface Plan {
   readonly version: string;
   /** Absent if the graph contains no agent. */
   readonly tools?: ToolManifest;
+  /** Set on a tool-calling agent. `llm` and `system` are hashes, which a backend compares with its workers'. */
+  readonly agent?: { readonly llm: string; readonly system: string };
   readonly channels: ReadonlyMap<string, Channel<unknown, unknown>>;
   /** The ephemeral channels, which may reset after a superstep that does not write them. */
   readonly resting: readonly string[];

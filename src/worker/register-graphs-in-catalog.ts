@@ -66,6 +66,14 @@ function catalogEntryOf(root: Plan, pinned: boolean): CatalogEntry {
     migrates: graphs.filter(({ plan }) => plan.migrate).map(({ path }) => path),
     pinned,
     ...(root.tools && JSON.stringify(root.tools).length <= maxManifestChars ? { tools: root.tools } : {}),
+    ...(root.agent && {
+      agent: {
+        ...root.agent,
+        maxSteps: root.maxSteps,
+        hasOutput: root.channels.has("output"),
+        hasContext: root.contextSchema !== undefined,
+      },
+    }),
     ...(root.cleanup ? { cleanup: true } : {}),
     ...(root.residency ? { residency: root.residency } : {}),
   };

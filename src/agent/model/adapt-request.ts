@@ -50,10 +50,10 @@ export function adaptRejectedPrompt(prompt: Prompt, thrown: unknown): Prompt | u
 
 /**
  * Servers such as vLLM enforce a response format from the first token, so the model cannot call a tool and guesses
- * instead. That raises no error, so it is assumed of every Chat Completions server except OpenAI's own.
+ * instead. That raises no error, so it is assumed of every OpenAI-compatible server except OpenAI's own.
  */
 function formatMayBlockTools(model: LanguageModel): boolean {
-  if (!/\.chat$|^ollama/.test(model.provider) || /^(azure|google)\./.test(model.provider)) return false;
+  if (!/\.(chat|responses)$|^ollama/.test(model.provider) || /^(azure|google)\./.test(model.provider)) return false;
   return !URL.parse(String(findClientEndpoint(model)))?.hostname.endsWith(".openai.com");
 }
 

@@ -1,9 +1,16 @@
 /** Validates a supervisor's sub-agents and creates the hand-off tools that delegate to them. */
-import { invalid } from "../../errors.ts";
+import { checkNames, invalid } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { Nestable } from "../../graph/nodes/node-context.ts";
 import { checkCount, isObject } from "../../run/request/field-validators.ts";
-import { checkToolName, type Tool } from "../tools/tool.ts";
+import {
+  type Approval,
+  checkToolName,
+  policyNames,
+  readPolicies,
+  type Tool,
+  type ToolPolicies,
+} from "../tools/tool.ts";
 import { buildReport, type OutputMode } from "./sub-agent-report.ts";
 
 /** A compiled graph with a channel `messages`: an agent, another supervisor, or a graph of your own. */
@@ -115,6 +122,36 @@ function createHandOffTool(
     execute: async (task: string, { invoke }) => {
       const output = await invoke(graph, { messages: [{ role: "user", content: task }] });
       return buildReport(output, task, mode);
+    },
+  };
+}
+
+/** Options for `Agent.asTool`. */
+export interface AgentToolOptions extends ToolPolicies {
+  /** Explains to the calling model what the agent does. */
+  readonly description?: string;
+  /** Defaults to the agent's name. */
+  readonly name?: string;
+  readonly approval?: Approval<{ readonly task: string }>;
+}
+
+/** Like a hand-off tool, but with policies, and with the agent's structured output as its result if there is one. */
+export function createAgentTool(graph: SupervisedGraph, options: AgentToolOptions): Tool {
+  checkNames("asTool.", options, { ...policyNames, name: true, description: true });
+  const { name = graph.name.replaceAll(/[^\w-]/g, "_"), description = `Hands a task to the agent "${graph.name}".` } =
+    options;
+  checkToolName(name, "asTool.name");
+  if (typeof description !== "string" || description === "")
+    throw invalid("asTool.description", "must be a non-empty string");
+  return {
+    ...readPolicies(options, (option) => `asTool.${option}`),
+    name,
+    description,
+    jsonSchema: taskSchema,
+    read: (input) => ({ task: readTask(input) }),
+    execute: async ({ task }: { task: string }, { invoke }) => {
+      const state = await invoke(graph, { messages: [{ role: "user", content: task }] });
+      return isObject(state) && state.output !== undefined ? state.output : buildReport(state, task, "last_message");
     },
   };
 }

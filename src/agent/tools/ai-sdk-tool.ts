@@ -1,9 +1,11 @@
 /** Adapts tools that are defined with the AI SDK or one of its provider packages. */
+
 import type { JSONSchema7 } from "@ai-sdk/provider";
 import type { FlexibleSchema, Tool as SdkTool, ToolExecutionOptions } from "@ai-sdk/provider-utils";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { isStandardSchema, parseWithSchema } from "../../graph/standard-schema.ts";
+import { toIdempotencyUuid } from "../../run/idempotency-uuid.ts";
 import { convertSchemaWithSdk, loadSdkUtilities } from "../load-ai-sdk-utilities.ts";
 import { buildPrompt } from "../model/build-prompt.ts";
 import { fromSdkOutput } from "./output/ai-sdk-tool-output.ts";
@@ -110,10 +112,11 @@ async function readFinalOutput(result: unknown, { heartbeat, signal }: ToolConte
 async function toExecutionOptions(
   { contextSchema }: SdkTool,
   { toolCallId, signal, idempotencyKey, messages = [], context }: ToolContext,
-): Promise<ToolExecutionOptions<unknown> & Pick<ToolContext, "idempotencyKey">> {
+): Promise<ToolExecutionOptions<unknown> & Pick<ToolContext, "idempotencyKey" | "idempotencyUuid">> {
   return {
     toolCallId,
     idempotencyKey,
+    idempotencyUuid: toIdempotencyUuid(idempotencyKey),
     abortSignal: signal,
     // The SDK passes the prompt of the step, without the response that contains the call.
     messages: buildPrompt(undefined, messages.slice(0, -1)) as ToolExecutionOptions<unknown>["messages"],

@@ -3,6 +3,7 @@
 import type { TaskContext } from "../../engine/tasks/task-context.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { isThenable, type StandardResult, type StandardSchema } from "../../graph/standard-schema.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 
 /** The interrupt value with which a run requests approval of a tool call. */
 export interface ApprovalRequest {
@@ -13,6 +14,21 @@ export interface ApprovalRequest {
   readonly toolCallId: string;
   /** Present if only staff may answer. */
   readonly approver?: "staff";
+}
+
+/** An open approval request. Resume with `{ [id]: answer }` to answer one of several. */
+export interface PendingApproval extends ApprovalRequest {
+  readonly id: string;
+}
+
+export function findApprovals(
+  interrupts: readonly { readonly id: string; readonly value?: unknown }[],
+): PendingApproval[] {
+  return interrupts.flatMap(({ id, value }) =>
+    isObject(value) && value.type === "approval" && typeof value.toolCallId === "string"
+      ? [{ ...(value as unknown as ApprovalRequest), id }]
+      : [],
+  );
 }
 
 /**

@@ -2,6 +2,7 @@
 
 import type { TaskContext } from "../../engine/tasks/task-context.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
+import { toIdempotencyUuid } from "../../run/idempotency-uuid.ts";
 import type { AgentMessage } from "../messages.ts";
 import type { UsageTracker } from "../usage/nested-usage-tracker.ts";
 import type { ToolRunContext } from "./tool.ts";
@@ -42,6 +43,9 @@ export class ToolCallContext implements ToolRunContext {
   }
   get idempotencyKey(): string {
     return `${this.#node.idempotencyKey}/${this.#call.toolCallId}`;
+  }
+  get idempotencyUuid(): string {
+    return toIdempotencyUuid(this.idempotencyKey);
   }
   get signal(): AbortSignal {
     return this.#node.signal;

@@ -24,6 +24,7 @@ export interface ToolContext
     | "threadId"
     | "correlationId"
     | "user"
+    | "idempotencyUuid"
     | "interrupt"
     | "stream"
     | "heartbeat"
@@ -51,6 +52,13 @@ export interface ToolContext
 
 /** The context that an agent passes to a tool's `execute` and `approval` functions. */
 export interface ToolRunContext extends ToolContext, Pick<NodeContext, "sleep" | "waitForSignal" | "store"> {}
+
+/** What `tool()` passes to `execute`. Annotate the parameter with it to give the run's `context` a type. */
+export type AgentToolContext<Context = ToolContext["context"]> = ToolRunContext & {
+  readonly context: Context;
+  /** `idempotencyKey` as a UUID, which fits any header and hides the thread ID. */
+  readonly idempotencyUuid: string;
+};
 
 /** Whether a call needs human approval. A function's decision is stored and reused if the call runs again. */
 export type Approval<Input = unknown, Context = ToolContext> =
@@ -80,7 +88,7 @@ export interface ToolPolicies {
 }
 
 /** Options for `tool`. */
-export interface ToolOptions<Input> extends ToolPolicies {
+export interface ToolOptions<Input, Context = ToolRunContext> extends ToolPolicies {
   /** The name that the model sees: up to 64 letters, digits, `_` and `-`. */
   readonly name: string;
   /** Explains to the model what the tool does and when to call it. */
@@ -93,12 +101,12 @@ export interface ToolOptions<Input> extends ToolPolicies {
    * Interrupts the run with `{ type: "approval", tool, input, toolCallId }` before the call. Resume with true, false or
    * `{ approved, reason?, input? }`. Other calls from the same response still run. Default false.
    */
-  readonly approval?: Approval<Input, ToolRunContext>;
+  readonly approval?: Approval<Input, Context>;
   /**
    * Runs the tool. A string result goes to the model as text, and any other result as JSON. Thrown errors also go to
    * the model, which may try again. After `context.interrupt()`, resuming runs the function again from the start.
    */
-  readonly execute: (input: Input, context: ToolRunContext) => unknown;
+  readonly execute: (input: Input, context: Context) => unknown;
 }
 
 export type ToolDefinition = LanguageModelV4FunctionTool | LanguageModelV4ProviderTool;
@@ -161,7 +169,9 @@ const namePattern = /^[A-Za-z0-9_-]{1,64}$/;
  * });
  * ```
  */
-export function tool<Input>(options: ToolOptions<Input>): Tool {
+export function tool<Input, Context = ToolContext["context"]>(
+  options: ToolOptions<Input, AgentToolContext<Context>>,
+): Tool {
   const { name, description, input, execute } = options;
   checkToolName(name, "name");
   const field = (option: string) => `tool "${name}": ${option}`;

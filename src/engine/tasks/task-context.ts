@@ -8,6 +8,7 @@ import type { RacingContext } from "../../graph/nodes/race-waits.ts";
 import type { TimeoutScope } from "../../policy/timeout.ts";
 import { checkOutboundCall } from "../../residency/check-outbound-call.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
+import { toIdempotencyUuid } from "../../run/idempotency-uuid.ts";
 import type { ChainLimits } from "../../run/request/chain-limits.ts";
 import type { TraceContext } from "../../run/run-record.ts";
 import { noSpan, noSpans } from "../../telemetry/tracing/tracing-interface.ts";
@@ -87,6 +88,9 @@ export class TaskContext implements NodeContext {
     // Callers choose thread and run IDs, so thread "a" with run "b/c" must not collide with thread "a/b" and run "c".
     const thread = this.threadId.replace(/[%/]/g, encodeURIComponent);
     return `${thread}/${this.#attempt.firstTaskId}`;
+  }
+  get idempotencyUuid(): string {
+    return toIdempotencyUuid(this.idempotencyKey);
   }
   get signal(): AbortSignal {
     return this.#attempt.signal;

@@ -118,6 +118,8 @@ export interface NodeContext {
   readonly epoch: number;
   /** Pass this key to external services to deduplicate side effects. A task in flight during a crash runs again. */
   readonly idempotencyKey: string;
+  /** `idempotencyKey` as a UUID, which fits any header and hides the thread ID. Only hand-written mocks lack it. */
+  readonly idempotencyUuid?: string;
   /**
    * Aborts when the run is cancelled, handed off or fails, or the task times out. Pass it to any request that you make.
    */

@@ -57,6 +57,14 @@ export interface CatalogEntry {
   readonly residency?: ResidencyRule;
   /** The plan's `ToolManifest`, which only workers read. Absent if it is too large to record. */
   readonly tools?: object;
+  /** What a backend needs to call an agent without its code. `llm` and `system` are hashes. */
+  readonly agent?: {
+    readonly llm: string;
+    readonly system: string;
+    readonly maxSteps: number;
+    readonly hasOutput: boolean;
+    readonly hasContext: boolean;
+  };
 }
 
 /** Oldest version first. */

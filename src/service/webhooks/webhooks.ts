@@ -295,9 +295,9 @@ function asReplaced({ run, output }: RunResult): RunResult {
   return { run: { ...run, status: "cancelled", error }, output, interrupts: [] };
 }
 
-/** Percent-encodes a run ID that a header would reject or trim. */
+/** Percent-encodes a run ID that a header would reject or trim, or whose bytes receivers decode differently. */
 function toWebhookId(runId: string): string {
-  return /[\u0100-\uffff]|^ | $/.test(runId) ? encodeURIComponent(runId) : runId;
+  return /[\u0080-\uffff]|^ | $/.test(runId) ? encodeURIComponent(runId) : runId;
 }
 
 function hostOf(url: string): string {

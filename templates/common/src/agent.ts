@@ -9,8 +9,8 @@ const refund = tool({
   description: "Refunds an order",
   input: z.object({ order: z.string() }),
   approval: true,
-  async execute({ order }, { idempotencyKey, signal }) {
-    console.log(`Refunding order ${order} in process ${pid} with key ${idempotencyKey}`);
+  async execute({ order }, { idempotencyUuid, signal }) {
+    console.log(`Refunding order ${order} in process ${pid} with key ${idempotencyUuid}`);
     // Call your payment API here, and pass it the key: a call that a crash interrupts is repeated with the same one.
     await setTimeout(Number(env.REFUND_DELAY_MS ?? 0), undefined, { signal });
     return `Order ${order} is refunded.`;

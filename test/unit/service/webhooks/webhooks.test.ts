@@ -262,8 +262,8 @@ test("a host name is resolved once and keeps its Host header", async () => {
   await webhooks.close();
 });
 
-test("percent-encodes a run ID that a header cannot hold", async () => {
-  const [runId, clock] = ["注文-1", new VirtualClock()];
+test.each(["注文-1", "müller"])("percent-encodes the run ID %s", async (runId) => {
+  const clock = new VirtualClock();
   const webhooks = createWebhooks(new MemorySaver(), { run: { ...run("succeeded"), runId } }, clock);
   await webhooks.add(runId, url);
   webhooks.onRunEnded(runId, url);
