@@ -3,7 +3,7 @@
 import { Hono } from "hono";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { systemPorts, type Timers } from "../ports.ts";
-import { dataApiOf } from "../run/api/intercept-data-api-calls.ts";
+import { dataApiOf } from "../run/api/data-api-of.ts";
 import { findRoute, maxBodyBytes } from "../run/api/operations.ts";
 import type { ContextOf } from "../run/api/runs-api.ts";
 import { type PolledRuns, startPollers } from "../run/api/runs-api.ts";

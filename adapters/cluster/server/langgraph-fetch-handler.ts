@@ -34,7 +34,7 @@ import { checkOutboundCall } from "../../../src/residency/check-outbound-call.ts
 import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import { expandRule, intersectAllRules } from "../../../src/residency/rule.ts";
 import { Zones } from "../../../src/residency/zones.ts";
-import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
+import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { ContextOf } from "../../../src/run/api/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
 import type { Owner } from "../../../src/run/owner.ts";

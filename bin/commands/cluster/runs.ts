@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type Command, Option } from "commander";
 import type { RunsClient } from "../../../adapters/cluster/runs-client.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
+import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { SignalOptions } from "../../../src/run/request/signal-request.ts";
 import { type RunStatus, runStatuses } from "../../../src/run/run-record.ts";
 import { integerOption } from "../../settings/option-parsers.ts";

@@ -1,7 +1,7 @@
 /** `agentmatic runs search` and `agentmatic threads search`. */
 import { type Command, Option } from "commander";
 import { invalid } from "../../../src/errors.ts";
-import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
+import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { RunView } from "../../../src/run/api/runs-api.ts";
 import {
   type SearchRequest,

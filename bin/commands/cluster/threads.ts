@@ -1,6 +1,6 @@
 /** `agentmatic threads …`: manages threads and shows their state and history. */
 import type { Command } from "commander";
-import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
+import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { ThreadState } from "../../../src/run/api/runs-api.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
 import { formatTable, previewJson } from "../output.ts";

@@ -3,7 +3,7 @@
 import type { ConnectRouter, ServiceImpl } from "@connectrpc/connect";
 import { AgentmaticError } from "../../errors.ts";
 import { type Clock, systemPorts, type Timers } from "../../ports.ts";
-import { dataApiOf } from "../../run/api/intercept-data-api-calls.ts";
+import { dataApiOf } from "../../run/api/data-api-of.ts";
 import { moveRun } from "../../run/api/move-run-to-version.ts";
 import type { ContextOf, JoinFrame, JoinOptions, NewRunOptions, RunsApi } from "../../run/api/runs-api.ts";
 import { rejectIdentityKeys } from "../../run/request/reject-identity-keys.ts";

@@ -6,7 +6,7 @@ import { embeddingTexts, maxEmbeddingsPerItem } from "../../../src/long-term-sto
 import { encodeVector } from "../../../src/long-term-store/item-vectors.ts";
 import { LongTermStore } from "../../../src/long-term-store/long-term-store.ts";
 import { longTermStore } from "../../../src/long-term-store/store-for-saver.ts";
-import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
+import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import { chatGraph } from "../langgraph/sample-graphs.ts";
 import { serveHosted } from "../langgraph/serve-hosted.ts";
 import { expectSemanticSearch, index } from "./expect-semantic-search.ts";

@@ -10,7 +10,7 @@ import { storeForRun } from "../../../src/long-term-store/store-for-run.ts";
 import { AgentmaticError, Annotation, LongTermStore, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { filterRunsByRegion } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
-import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
+import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { RunsApi, SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { errorWith, nodeFailedWith } from "../../support/error-matchers.ts";
 

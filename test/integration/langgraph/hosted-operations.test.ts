@@ -5,7 +5,7 @@ import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.
 import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
 import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { createRunsApp } from "../../../src/http/create-runs-app.ts";
-import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
+import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { RunResult, RunsApi, RunView, ThreadState } from "../../../src/run/api/runs-api.ts";
 import { compressed, encrypted, KeyRing, RunExpiry, ThreadExpiry } from "../../../src/savers/mod.ts";
 import { portsAt } from "../../support/data-api.ts";

@@ -9,7 +9,7 @@ import { serveWorker } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { scopeRunsToTenant } from "../../../src/auth/tenant-isolation.ts";
 import { Annotation, START, StateGraph, systemPorts } from "../../../src/mod.ts";
-import { dataApiOf } from "../../../src/run/api/intercept-data-api-calls.ts";
+import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { erase, ThreadExpiry } from "../../../src/savers/mod.ts";
 import { collect } from "../../support/collect.ts";

@@ -1278,7 +1278,7 @@ export type SignalRequest = Message<"agentmatic.v1.SignalRequest"> & {
   idempotencyKey?: string | undefined;
 
   /**
-   * Only the residency rule is used.
+   * Only the residency rule and the sender (caller, user and tenant) are used.
    *
    * @generated from field: agentmatic.v1.RunContext context = 5;
    */
