@@ -1,4 +1,5 @@
 /** Inspects a project and decides what its image contains. */
+
 import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { basename, dirname, join, posix, resolve } from "node:path";
 import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
@@ -34,6 +35,7 @@ import {
   packageManagers,
   readLockfile,
 } from "./package-managers.ts";
+import { readPrivacySettings } from "./privacy-settings.ts";
 
 export interface ImageOptions {
   /** The directory that the command runs in. */
@@ -77,6 +79,8 @@ export interface ImagePlan {
   readonly installInputs: readonly string[] | undefined;
   /** Files in `root` that only the installation may read. */
   readonly buildSecrets: readonly string[];
+  /** Variables that the image sets by default, as `NAME=value`. */
+  readonly privacySettings: readonly string[];
   readonly warnings: readonly string[];
   toImagePath(path: string): string;
 }
@@ -143,6 +147,7 @@ export function planImage(options: ImageOptions): ImagePlan {
     })),
     installInputs: mayReadAnyFile ? undefined : findInstallInputs(selection, packageManager, internalPaths),
     buildSecrets: registryConfigFiles.filter((name) => existsSync(join(root, name)) && !isSelected(selection, name)),
+    privacySettings: readPrivacySettings(options.folder, secretFiles),
     warnings: findWarnings(dependency, config, lockfile !== undefined),
     toImagePath: (path) => posix.join("/app", relativePosix(top, path)),
   };
@@ -198,7 +203,7 @@ function checkNotFromRegistry(spec: string, local: readonly LocalPackage[], memb
 }
 
 function findSecretFiles({ folder, secretFiles = [] }: ImageOptions, config: ProjectConfig | undefined): string[] {
-  const names = [".env", ...secretFiles, ...(typeof config?.env === "string" ? [config.env] : [])];
+  const names = [".env", ...(typeof config?.env === "string" ? [config.env] : []), ...secretFiles];
   const paths = names.map((name) => resolve(folder, name)).filter((path) => existsSync(path));
   return paths.flatMap((path) => [path, realpathSync(path)]);
 }

@@ -153,6 +153,7 @@ function startSteps(plan: ImagePlan): string[] {
     ...(runtime === "node" ? [] : launchers(plan, moduleFolders)),
     ...(plan.workingFolder === plan.root ? [] : [`WORKDIR ${quote(toImagePath(plan.workingFolder))}`]),
     `ENV NODE_ENV=production${path} AGENTMATIC_GRAPHS="${checkPath(toImagePath(plan.module))}"`,
+    ...plan.privacySettings.map((setting) => `ENV ${setting}`),
     "USER 1000:1000",
     "RUN agentmatic-worker --version",
     "EXPOSE 9090 9091",

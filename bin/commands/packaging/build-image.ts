@@ -63,9 +63,12 @@ function reportCredentials(plan: ImagePlan): void {
 }
 
 /** A container that lacks these settings could silently run without encryption or a residency rule. */
-function reportMissingSettings({ selection, workingFolder }: ImagePlan): void {
+function reportMissingSettings({ selection, workingFolder, privacySettings }: ImagePlan): void {
   if (selection.files.includes(relativePosix(selection.folder, join(workingFolder, ".env")))) return;
-  const names = Object.keys(readDotEnv()).filter((name) => /^AGENTMATIC_(?!SQLITE_PATH)/.test(name));
+  const isInImage = (name: string) => privacySettings.some((setting) => setting.startsWith(`${name}=`));
+  const names = Object.keys(readDotEnv()).filter(
+    (name) => /^AGENTMATIC_(?!SQLITE_PATH)/.test(name) && !isInImage(name),
+  );
   if (names.length > 0) warn(`.env is not in the image, so set these in your containers: ${names.join(", ")}`);
 }
 
