@@ -5,7 +5,13 @@ import type { ScheduleView } from "../run/api/runs-api.ts";
 import { zoneOf } from "../run/ids.ts";
 import type { ResidencyRule, RunSpec } from "../run/run-record.ts";
 import type { DocumentStore } from "../run/store/document-store-interface.ts";
-import { defaultEntry, type GraphCatalog, indexOfVersion, readCatalog } from "../run/store/graph-version-catalog.ts";
+import {
+  defaultEntry,
+  eachCatalogEntry,
+  type GraphCatalog,
+  indexOfVersion,
+  readCatalog,
+} from "../run/store/graph-version-catalog.ts";
 import type { GraphRef } from "../run/worker-protocol-types.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
 import { normalizeRegion } from "../util/region-names.ts";
@@ -17,7 +23,7 @@ import { ThreadRuleStore } from "./thread-rule-store.ts";
 import type { Zones } from "./zones.ts";
 
 export interface ResidencyEnforcerOptions {
-  readonly store: { readonly zones?: ReadonlyMap<string, DocumentStore> } & AuditWriterStore;
+  readonly store: { readonly zones?: ReadonlyMap<string, DocumentStore> } & AuditWriterStore & DocumentStore;
   readonly ports: Pick<Ports, "clock" | "ids" | "logger" | "timers">;
   readonly metrics: Metrics;
   readonly zones: Zones;
@@ -79,7 +85,8 @@ export class ResidencyEnforcer {
 
   /**
    * Guards input that has no known rule. Its graph may turn out to have one, so it is not sent to a store in another zone
-   * until a worker, the catalog or this process knows the graph.
+   * until a worker, the catalog or this process knows the graph. Where no graph has a rule, only input that would leave the
+   * EU is held back, so that deployments without residency can submit before their workers start.
    *
    * @throws `Unavailable`, since the graph's first worker may be starting.
    */
@@ -89,6 +96,7 @@ export class ResidencyEnforcer {
     const [from, to] = [region, storeRegion].map((name) => zones.zoneOf(name) ?? normalizeRegion(name));
     if (!from || !to || from === to || this.hasGraph(graph) || isGraphServed?.(graph)) return;
     if ((await this.#readCatalog(id, graph)).length > 0) return;
+    if (from !== "eu" && !(await this.#hasGraphWithRule(id))) return;
     const text = `graph: the residency rule of "${graph}" is not known yet, so its input cannot be sent from ${region} to the store in ${storeRegion}. Start one of its workers or register the graph, then retry.`;
     throw new AgentmaticError("Unavailable", text, { retryAfterMs: 1_000, details: { reason: "graph-rule-unknown" } });
   }
@@ -247,6 +255,13 @@ export class ResidencyEnforcer {
     const requested = version === undefined ? undefined : catalog[indexOfVersion(catalog, version)];
     const recorded = (requested ?? defaultEntry(catalog))?.residency;
     return intersectRules(this.read(recorded), this.read(this.#localGraphs.get(graph)));
+  }
+
+  async #hasGraphWithRule(id: string): Promise<boolean> {
+    const { store } = this.#options;
+    for await (const { residency } of eachCatalogEntry(store.zones?.get(zoneOf(id)) ?? store))
+      if (residency) return true;
+    return [...this.#localGraphs.values()].some(Boolean);
   }
 
   #readCatalog(id: string, graph: string): Promise<GraphCatalog> {

@@ -142,8 +142,6 @@ test("fails a run accepted outside the region once a worker reports the graph's 
     await saver.deleteDocument(key, version);
   }
   const outside = serve("us-east-1", ["later"]);
-  // This application's own copy of the graph has no rule.
-  outside.coordinator.serve({ name: "bound", version: "1" });
   const { runId } = await outside.submit({ graph: "bound", version: "1", threadId: "t", input: { text: "a secret" } });
   workers.later = workers.b!;
   const result = await outside.wait(runId);
@@ -230,4 +228,32 @@ test.each(["connected", "stopped"])("applies a rule that a rollout adds while th
   await expect.poll(countHealthy).toBe(state === "connected" ? 2 : 0);
   await expect(outside.submit({ graph: "free", version: "1" })).rejects.toMatchObject(violation);
   expect(await saver.listRuns({ limit: 1 })).toEqual([]);
+});
+
+test.each([
+  ["us-east-1", "eu-west-1", "accepted"],
+  ["rack-1", "rack-2", "accepted"],
+  ["eu-west-1", "us-east-1", "Unavailable"],
+])("without any rule or worker, work from %s for a store in %s is %s", async (region, storeRegion, outcome) => {
+  await using stack = new AsyncDisposableStack();
+  const saver = Object.assign(new MemorySaver({ region: storeRegion }), { shared: true });
+  const refuse = () => {
+    throw new Error("connection refused");
+  };
+  const dialer: Dialer = {
+    dial: () => ({ describe: async () => refuse(), link: refuse, execute: refuse, close: async () => {} }),
+  };
+  const runs = new RunsService(
+    stack.use(new CoordinatorCore({ saver, dialer, workers: ["later"], region, ports: systemPorts })),
+  );
+  stack.defer(() => runs.close());
+  const run = { graph: "new", version: "1" };
+  const calls = await Promise.allSettled([
+    runs.submit(run),
+    runs.putSchedule({ scheduleId: "s", cron: "0 0 1 1 *", run }),
+  ]);
+  expect(calls.map((call) => (call.status === "fulfilled" ? "accepted" : call.reason.code))).toEqual([
+    outcome,
+    outcome,
+  ]);
 });
