@@ -170,7 +170,7 @@ function createAuthenticator(
     ports.logger.log("warn", 'All users share the store routes, because Auth has no "store" handler', { actions });
   const boundary = new RegionBoundary(saver, enforcer);
   for (const { plan } of options.graphs) enforcer?.declareGraph?.(plan);
-  const withUserRule = createUserRuleReader(enforcer?.zones, ports.logger);
+  const withUserRule = createUserRuleReader(enforcer?.zones, enforcer?.region ?? "", ports.logger);
   const defaultRule = enforcer?.withDefaultRule?.(undefined);
   const restrict = (principal: Principal) => boundary.restrictRuns(coordinator.runs, principal, ports.ids);
   const index = saver && "listDocuments" in saver ? new RecordIndex(saver as Saver) : undefined;

@@ -22,6 +22,8 @@ import { redactedRuns, redactFrame, redactResult, redactRun } from "./redacted-r
 
 /** The `ResidencyEnforcer` methods that servers use. */
 export interface RuleLookup {
+  /** This process's region. */
+  readonly region?: string;
   readonly zones?: Zones;
   ruleOf(runId: string): Promise<ResidencyRule | undefined>;
   threadRule(threadId: string): Promise<ResidencyRule | undefined>;
