@@ -8,8 +8,9 @@ const nestedQueueKey = "nested-runs";
 
 /** Returns the owner of a run that a node starts: what the call states, completed from the node's own run. */
 export function inheritOwner(parent: Owner, stated: Owned, threadId = ""): Owner {
-  const { caller, tenant } = stated;
-  const callerIsTenant = caller !== undefined && threadId.replace(/^[a-z0-9-]+::/, "").startsWith(`${caller}/`);
+  const { caller, user, tenant } = stated;
+  const ownsThread = caller !== undefined && threadId.replace(/^[a-z0-9-]+::/, "").startsWith(`${caller}/`);
+  const callerIsTenant = ownsThread || (user !== undefined && user !== caller);
   const statedTenant = tenant ?? (callerIsTenant || !parent.tenant ? caller : undefined);
   const isOtherOwner = statedTenant !== undefined && statedTenant !== (parent.tenant || parent.caller);
   return isOtherOwner ? ownerOf(stated) : { ...parent, ...ownerOf(stated) };
