@@ -1,5 +1,9 @@
 /** The application's view of the long-term store, in a node or over the runs API. */
+
 import { AgentmaticError, checkNames, invalid } from "../errors.ts";
+import { ambientRun } from "../residency/ambient-run.ts";
+import { withDeclaredRegion } from "../residency/langchain/langchain-scope.ts";
+import { allowsRegion } from "../residency/rule.ts";
 import type {
   ItemScope,
   ItemsApi,
@@ -133,7 +137,10 @@ export class LongTermStore {
       throw new AgentmaticError("Unsupported", message);
     }
     checkRegion?.(index.region);
-    const vectors = await index.embed(texts, purpose);
+    const embed = () => index.embed(texts, purpose);
+    // A store that the application opened itself knows no rule, but a run may still be its caller.
+    const rule = ambientRun()?.residency;
+    const vectors = await (rule && allowsRegion(rule, index.region ?? "") ? withDeclaredRegion(embed) : embed());
     if (!texts.every((_, at) => vectors[at]?.length))
       throw invalid("index.embed", "must return one vector for each text");
     return texts.map((_, at) => Array.from(vectors[at]!));

@@ -6,6 +6,7 @@ import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
 import { asyncContext, GraphInterrupt, isGraphInterrupt, type NodeContext } from "../../graph/nodes/node-context.ts";
 import { parseWithSchema, type StandardSchema } from "../../graph/standard-schema.ts";
 import { toReadableError } from "../../policy/describe-thrown-value.ts";
+import { checkLangChainCalls } from "../../residency/langchain/check-langchain-calls.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { InvalidResumeValue } from "../interrupts/resume-validation.ts";
 import { previewUpdates } from "../state/apply-superstep.ts";
@@ -95,7 +96,8 @@ export async function callUserCode(
   const { context } = attempt;
   const scope = asyncContext();
   try {
-    return await (scope ? scope.run(context, () => run(input, context)) : run(input, context));
+    const call = () => (scope ? scope.run(context, () => run(input, context)) : run(input, context));
+    return await (context.residency ? checkLangChainCalls(call) : call());
   } catch (thrown) {
     return await handleThrown(plan, node, thrown, attempt);
   }

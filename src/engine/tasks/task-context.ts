@@ -7,6 +7,7 @@ import { type Budget, type Nestable, type NodeContext, originalContext } from ".
 import type { RacingContext } from "../../graph/nodes/race-waits.ts";
 import type { TimeoutScope } from "../../policy/timeout.ts";
 import { checkOutboundCall } from "../../residency/check-outbound-call.ts";
+import { markRegionDeclared } from "../../residency/langchain/langchain-scope.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
 import { toIdempotencyUuid } from "../../run/idempotency-uuid.ts";
 import type { ChainLimits } from "../../run/request/chain-limits.ts";
@@ -154,7 +155,10 @@ export class TaskContext implements NodeContext {
   }
   get checkRegion(): NodeContext["checkRegion"] {
     const { residency, metrics } = this.#options.scope;
-    return (region, what) => checkOutboundCall(residency, what, region, metrics);
+    return (region, what) => {
+      checkOutboundCall(residency, what, region, metrics);
+      if (residency) markRegionDeclared();
+    };
   }
   get limit(): NodeContext["limit"] {
     return (policy) =>

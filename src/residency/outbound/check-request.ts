@@ -30,14 +30,14 @@ export function isGuarded(): boolean {
   return ambientRun()?.residency !== undefined && outboundSettings().guard !== "off";
 }
 
+/** Decides on a request that needs checking: see `isGuarded`. */
 export function checkRequest(url: URL): RequestDecision {
   const run = ambientRun();
   // `data:`, `blob:` and `file:` URLs have no host.
   if (!run?.residency || url.host === "") return {};
   const { hosts, guard } = outboundSettings();
-  if (guard === "off") return {};
   const region = hosts.regionOf(url) ?? "";
-  const event = allowsRegion(run.residency, region) ? "contacted" : guard === "enforce" ? "blocked" : "reported";
+  const event = allowsRegion(run.residency, region) ? "contacted" : guard === "report" ? "reported" : "blocked";
   const recorded = recordOutboundEvent(run, { event, region, reason: url.host });
   if (event !== "blocked") return { recorded };
   run.metrics.add(metricNames.residencyRefusals, 1, { gate: "call" });

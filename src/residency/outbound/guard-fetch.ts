@@ -1,4 +1,7 @@
 /** Checks the requests of `fetch`. It follows redirects itself, because the runtime would send them unchecked. */
+
+import { ambientRun } from "../ambient-run.ts";
+import { langChainScope } from "../langchain/langchain-scope.ts";
 import { checkAndRecordRequest, isGuarded } from "./check-request.ts";
 
 type FetchInput = string | URL | Request;
@@ -9,12 +12,23 @@ const redirectStatuses = [301, 302, 303, 307, 308];
 const bodyHeaders = ["content-encoding", "content-language", "content-location", "content-type", "content-length"];
 const originHeaders = ["authorization", "proxy-authorization", "cookie", "host"];
 
+/** The embedding endpoints of OpenAI and its imitators, Cohere, Ollama and Gemini. */
+const embeddingPath = /\/embed(dings)?$|:(embedContent|batchEmbedContents)$/;
+
 export function guardFetch(send: typeof fetch): typeof fetch {
   // A proxy keeps the properties that runtimes and frameworks put on `fetch`.
   return new Proxy(send, {
     apply: (_, receiver, args: [FetchInput, RequestInit?]) =>
-      isGuarded() ? fetchChecked(send, ...args) : Reflect.apply(send, receiver, args),
+      isGuarded() || isUndeclaredEmbedding(...args) ? fetchChecked(send, ...args) : Reflect.apply(send, receiver, args),
   });
+}
+
+/** A call to an embedding model is a model call, which is checked even while the guard is off. */
+function isUndeclaredEmbedding(input: FetchInput, init?: RequestInit): boolean {
+  if (!ambientRun()?.residency || langChainScope()?.isDeclared !== false) return false;
+  const request = input instanceof Request ? input : undefined;
+  const path = URL.parse(request?.url ?? String(input))?.pathname ?? "";
+  return (init?.method ?? request?.method)?.toUpperCase() === "POST" && embeddingPath.test(path);
 }
 
 async function fetchChecked(send: typeof fetch, input: FetchInput, init?: RequestInit): Promise<Response> {

@@ -1,0 +1,66 @@
+/** Checks a LangChain chat model or LLM against a run's residency rule, from the arguments of its start callback. */
+import { readEnvironmentVariable } from "../../util/optional-runtime-apis.ts";
+import { readProperty } from "../../util/read-property.ts";
+import { ambientRun } from "../ambient-run.ts";
+import { checkAndRecordRequest, recordOutboundEvent } from "../outbound/check-request.ts";
+import { findClientEndpoint } from "../outbound/client-endpoint.ts";
+import { describeHostDeclaration, outboundSettings } from "../outbound/outbound-settings.ts";
+
+/** The key in a model's `metadata` that declares its region. */
+export const regionKey = "agentmatic_region";
+
+/** The `ls_provider` of models whose requests the outbound guard sees. Bedrock's HTTP/2, for example, would escape it. */
+const fetchProviders: readonly unknown[] = ["openai", "azure", "anthropic", "mistral", "ollama"];
+
+/** Where these models send requests if their options name no URL: to that of the first variable that is set, or a default. */
+const defaultEndpoints: Readonly<Record<string, { readonly variables: readonly string[]; readonly url: string }>> = {
+  ChatOpenAI: { variables: ["OPENAI_API_BASE", "OPENAI_BASE_URL"], url: "https://api.openai.com" },
+  ChatAnthropic: { variables: ["ANTHROPIC_API_URL", "ANTHROPIC_BASE_URL"], url: "https://api.anthropic.com" },
+  ChatMistralAI: { variables: [], url: "https://api.mistral.ai" },
+};
+
+export type ModelStart = [
+  model: { readonly id: readonly string[] },
+  prompts: unknown,
+  callId: string,
+  parentId?: string,
+  params?: unknown,
+  tags?: unknown,
+  metadata?: Record<string, unknown>,
+];
+
+/** @param isDeclaredByNode Whether a model of unknown region may be called, because its node has checked one for it. */
+export async function checkLangChainModel(
+  [model, , , , , , metadata = {}]: ModelStart,
+  checkRegion: (region: string, what: string) => void,
+  isDeclaredByNode = false,
+): Promise<void> {
+  const { hosts, guard } = outboundSettings();
+  const className = String(model.id.at(-1));
+  const declared = metadata[regionKey];
+  // A default may be wrong, so it counts only while the guard checks the real request.
+  const assumed = guard === "enforce" && !declared ? findDefaultEndpoint(className) : undefined;
+  const url = findClientEndpoint(readProperty(model, "kwargs")) ?? assumed;
+  if (!url && !declared && guard === "enforce" && fetchProviders.includes(metadata.ls_provider)) return;
+  // The guard would block the request anyway, but LangChain retries what the provider's client reports as a network error.
+  if (url && guard === "enforce" && hosts.regionOf(url) === undefined) await checkAndRecordRequest(url);
+  // Metadata can be inherited from the whole graph, so the model's own host is the more specific declaration.
+  const region = (url && hosts.regionOf(url)) ?? (typeof declared === "string" ? declared : "");
+  if (!region && isDeclaredByNode) return;
+  const alternative = url ? `, or ${describeHostDeclaration(url)}` : "";
+  const hint = region
+    ? ""
+    : ` (declare its region with new ${className}({ metadata: { ${regionKey}: "REGION" } })${alternative})`;
+  try {
+    checkRegion(region, `model "${metadata.ls_model_name ?? className}"${hint}`);
+  } catch (thrown) {
+    const run = ambientRun();
+    if (run) await recordOutboundEvent(run, { event: "blocked", region, reason: url?.host ?? className });
+    throw thrown;
+  }
+}
+
+function findDefaultEndpoint(className: string): URL | undefined {
+  const { variables = [], url = "" } = defaultEndpoints[className] ?? {};
+  return URL.parse(variables.map(readEnvironmentVariable).find(Boolean) ?? url) ?? undefined;
+}
