@@ -11,6 +11,7 @@ import { neverMs, upgradeSchedule } from "../run/store/schedule-documents.ts";
 import { decodeThreadRecord, pendingTtlOf } from "../run/store/thread-record.ts";
 import { decodeTimer } from "../run/store/timer-documents.ts";
 import { type Webhook, webhookIndexFields } from "../run/store/webhook-documents.ts";
+import { decodeApprover, ownersOfApprover } from "../waits/chain/approver-documents.ts";
 import { decodeInbox, filterInbox } from "../waits/signal-inbox.ts";
 import type { CollectionPolicy, DocumentFacts } from "./collection-policy.ts";
 
@@ -44,6 +45,16 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     expiry: "with-owner",
     export: { type: "webhook", read: readValue },
     describe: () => ({}),
+  },
+  approver: {
+    owner: "run",
+    deletion: "before-thread",
+    expiry: "with-owner",
+    export: { type: "approval", read: (document) => decodeApprover(document).answer },
+    describe: (document) => {
+      const record = decodeApprover(document);
+      return { threadId: record.threadId, owners: ownersOfApprover(record), usedAtMs: record.answer.atMs };
+    },
   },
   // An audit record proves where a run's data was, so it outlives the data.
   evidence: {
@@ -106,6 +117,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
   limit: { owner: "cluster" },
   peers: { owner: "cluster" },
   queue: { owner: "cluster" },
+  unscheduled: { owner: "cluster" },
 };
 
 function describeSchedule(document: StoredDocument): DocumentFacts {

@@ -5,6 +5,7 @@
  * The store's atomic deletion of the runs and checkpoints is the commit point. A marker written beforehand lets any process
  * finish the rest after a crash.
  */
+
 import { findCompanionThread } from "../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { threadBusy } from "../checkpoint/store-errors.ts";
@@ -33,6 +34,7 @@ import {
   removeDocument,
 } from "./declared-documents.ts";
 import { listRunIds } from "./list-run-ids.ts";
+import { expireUnscheduledMarkers, isRecentTick, markUnscheduled, mayBeFiring } from "./unscheduled-threads.ts";
 
 /** Options for `deleteThread`. */
 export interface DeleteThreadOptions {
@@ -42,6 +44,8 @@ export interface DeleteThreadOptions {
 export interface ThreadDeletionOptions extends DeleteThreadOptions {
   /** Deletes the LangGraph.js thread of the same name even if this thread holds a native graph's state. */
   readonly includesCompanion?: boolean;
+  /** Deletes only the runs and the state, because the thread's ID may have been given new metadata or schedules. */
+  readonly keepsThreadDocuments?: boolean;
   /** Ends the unfinished runs of the thread or its companion, which would otherwise cause `ThreadBusy`. */
   readonly stopRuns?: ((threadId: string) => Promise<void>) | undefined;
 }
@@ -89,14 +93,24 @@ export class ThreadDeletion {
     const threadIds = companion === undefined ? [threadId] : [threadId, companion];
     for (const id of threadIds) await this.#whenIdle(id, () => assertIdle(saver, id));
 
-    const marker = await this.#writeMarker(companion);
-    await deleteThreadDocuments(saver, threadId, "before-thread");
+    const marker = this.#options.keepsThreadDocuments ? undefined : await this.#writeMarker(companion);
+    if (marker) await this.#unschedule(runIds);
     for (let start = 0; start < runIds.length; start += concurrentRuns)
       await Promise.all(runIds.slice(start, start + concurrentRuns).map((runId) => deleteRunDocuments(saver, runId)));
     await this.#attributeAuditRecords();
     for (const id of threadIds) await this.#whenIdle(id, () => saver.deleteThread(id));
+    if (!marker) return;
     await deleteThreadDocuments(saver, threadId, "after-thread");
     await deleteIfUnchanged(saver, marker);
+  }
+
+  /** Deletes whatever could start a run, and tells the coordinators that may be starting one. */
+  async #unschedule(runIds: readonly string[]): Promise<void> {
+    const deleted = await deleteThreadDocuments(this.#saver, this.#threadId, "before-thread");
+    const nowMs = this.#ports.clock.wallMs();
+    const isDue = deleted.some((document) => mayBeFiring(factsOf(document).dueMs, nowMs));
+    if (isDue || runIds.some((runId) => isRecentTick(runId, nowMs)))
+      await markUnscheduled(this.#saver, this.#threadId, this.#ports);
   }
 
   /** Without a checkpoint of its own, the thread was imported, or its first hosted run failed, or it is partly deleted. */
@@ -143,8 +157,9 @@ export class ThreadDeletion {
 }
 
 /** Finishes the deletions that a crash cut short after their commit point. Whatever was written since is kept. */
-export function finishThreadDeletions(saver: Saver, nowMs: number): Promise<void> {
-  return sweepDocuments(saver, markerPrefix, async (marker) => {
+export async function finishThreadDeletions(saver: Saver, nowMs: number): Promise<void> {
+  await expireUnscheduledMarkers(saver, nowMs);
+  await sweepDocuments(saver, markerPrefix, async (marker) => {
     const threadId = documentName(marker.key);
     const { atMs, companionHead } = readVersionedDocument(marker, markerFormat);
     if (await hasRunsOrState(saver, threadId)) {
@@ -201,16 +216,28 @@ export async function findThreadDocuments(
   return (await Promise.all(found)).flat();
 }
 
-function deleteThreadDocuments(saver: Saver, threadId: string, phase: OwnedPolicy["deletion"]): Promise<void> {
+function deleteThreadDocuments(
+  saver: Saver,
+  threadId: string,
+  phase: OwnedPolicy["deletion"],
+): Promise<StoredDocument[]> {
   return removeAll(saver, () => findThreadDocuments(saver, threadId, ({ deletion }) => deletion === phase));
 }
 
 /** Looks again after a conflict, because the changed document may now belong to another thread. */
-function removeAll(saver: Saver, find: () => Promise<readonly (StoredDocument | undefined)[]>): Promise<void> {
-  return retryOnConflict(async () => {
-    for (const document of await find())
-      if (document && !(await removeDocument(saver, document))) throw documentConflict(document.key);
+async function removeAll(
+  saver: Saver,
+  find: () => Promise<readonly (StoredDocument | undefined)[]>,
+): Promise<StoredDocument[]> {
+  const found: StoredDocument[] = [];
+  await retryOnConflict(async () => {
+    for (const document of await find()) {
+      if (!document) continue;
+      found.push(document);
+      if (!(await removeDocument(saver, document))) throw documentConflict(document.key);
+    }
   });
+  return found;
 }
 
 async function assertIdle(saver: Saver, threadId: string): Promise<void> {

@@ -73,8 +73,8 @@ export interface ChainLink {
   /** The ID of the chain's latest run when this one was admitted. */
   readonly after: string;
   readonly link: LinkKind;
-  /** The chain's latest answer. */
-  readonly answer?: RunAnswer;
+  /** The chain's latest answer. With `runId`, the names are in that run's approver document. */
+  readonly answer?: RunAnswer & { readonly runId?: string };
   /** The IDs of the interrupts that this run answers. */
   readonly questions?: readonly string[];
   /** The ticket of the run that held the thread when this answer was admitted. */

@@ -16,6 +16,7 @@ import { readCursor } from "../feed/cursor.ts";
 import type { FeedEvent } from "../feed/feed-reader.ts";
 import { FeedRegistry } from "../feed/feed-registry.ts";
 import { feedDelivery } from "../feed/run-feed.ts";
+import { undoTickAfterDeletion } from "../records/undo-tick-after-deletion.ts";
 import { redactSchedules } from "../residency/cross-zone/redact-schedules.ts";
 import { redactRun } from "../residency/cross-zone/redacted-runs-api.ts";
 import type {
@@ -66,6 +67,7 @@ import { type BoundRequest, whenBusyNames } from "../run/runner-interface.ts";
 import { forkThreadRecord } from "../run/store/thread-record.ts";
 import type { Webhook } from "../run/store/webhook-documents.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
+import { readAnswer } from "../waits/chain/approver-documents.ts";
 import { readLatestRun } from "../waits/chain/read-chain.ts";
 import { BackgroundCleanup } from "./background-cleanup.ts";
 import { type CallerRule, createCallerApi } from "./bind-caller-residency-rule.ts";
@@ -150,6 +152,7 @@ export class RunsService implements RunsApi {
       runs: this,
       ports,
       zones: async () => [...(documents.zones?.keys() ?? new Set(["", (await documents.identity()).zone]))],
+      aroundTick: (schedule, tick) => undoTickAfterDeletion(documents, schedule, tick, ports),
       beforePut: (view) => enforcer.checkSchedule(view),
     });
     const route = (webhook: Webhook) => this.#chainWebhooks.route(webhook);
@@ -457,7 +460,14 @@ export class RunsService implements RunsApi {
     const record = encoded && isComplete ? withOutcome(before, end) : await this.#record(before.spec.runId);
     const { runId, threadId } = record.spec;
     const whole = isComplete ? end : await loadRunResult(this.#saver, runId, threadId, record.state);
-    return runResult(record, whole, encoded, output);
+    const result = runResult(record, whole, encoded, output);
+    return record.spec.chain?.answer ? { ...result, run: await this.#viewWithAnswer(record) } : result;
+  }
+
+  async #viewWithAnswer(record: RunRecord): Promise<RunView> {
+    // The run must stay readable when its approver's document is not.
+    const answer = await readAnswer(this.#saver, record.spec).catch(() => undefined);
+    return { ...runView(record), ...(answer && { answer }) };
   }
 
   async #view(record: RunRecord): Promise<RunView> {
@@ -465,7 +475,7 @@ export class RunsService implements RunsApi {
     // The explanation is optional: the run must stay readable when its checkpoint or the workers are not.
     const waiting =
       record.state.status === "queued" && (await this.#coordinator.explainWait(record).catch(() => undefined));
-    const view = { ...runView(record), ...(waiting ? { waiting } : {}) };
+    const view = { ...(await this.#viewWithAnswer(record)), ...(waiting ? { waiting } : {}) };
     return (await this.#coordinator.enforcer.mayReadRun(record.spec)) ? view : redactRun(view, { runId });
   }
 
@@ -571,7 +581,7 @@ export class RunsService implements RunsApi {
     }
     const webhook = record.spec.webhook ?? request.webhook;
     if (webhook !== undefined) this.#webhooks?.watch(record.spec.runId, webhook, handle.end);
-    return isHeldRun(record) ? await this.get(record.spec.runId) : runView(record);
+    return isHeldRun(record) ? await this.get(record.spec.runId) : await this.#viewWithAnswer(record);
   }
 
   /** Waits for a state update or fork, which executes as a short run. */

@@ -37,6 +37,8 @@ export interface SchedulesOptions {
   readonly ports: Ports;
   /** The zones that schedule IDs may have. Without it, a tenant's listing reads all schedules. */
   readonly zones?: () => Promise<readonly string[]>;
+  /** Wraps the submission of each due run. */
+  readonly aroundTick?: (schedule: StoredDocument, tick: () => Promise<void>) => Promise<void>;
   /** May throw to reject a valid schedule before it is stored. */
   readonly beforePut?: (schedule: ScheduleView) => Promise<void>;
 }
@@ -55,7 +57,7 @@ export class Schedules {
   #recordsRejections = false;
 
   constructor(options: SchedulesOptions) {
-    const { documents, ports } = options;
+    const { documents, ports, aroundTick = (_, tick) => tick() } = options;
     this.#options = options;
     this.#collection = new DocumentCollection<ScheduleView>(documents, ports, "schedule", {
       isValid: ({ scheduleId, nextMs, run }) =>
@@ -70,7 +72,10 @@ export class Schedules {
       intervalMs: pollIntervalMs,
       subject: "schedules",
       repair: new IndexRepair(schedulePrefix, ports),
-      handle: (document) => this.#tick({ document, value: upgradeSchedule(this.#collection.decode(document).value) }),
+      handle: (document) =>
+        aroundTick(document, () =>
+          this.#tick({ document, value: upgradeSchedule(this.#collection.decode(document).value) }),
+        ),
     });
   }
 

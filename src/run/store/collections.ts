@@ -5,6 +5,7 @@
 import type { DocumentPut, DocumentStore } from "./document-store-interface.ts";
 
 export type CollectionName =
+  | "approver"
   | "cache"
   | "deletion"
   | "chatload"
@@ -25,6 +26,7 @@ export type CollectionName =
   | "signal"
   | "thread"
   | "timer"
+  | "unscheduled"
   | "webhook";
 
 export type DocumentKey = `${CollectionName}/${string}`;

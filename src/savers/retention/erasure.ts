@@ -2,6 +2,7 @@
  * Erases all data of one tenant or person: threads with their runs and history, and their documents in every collection. It
  * is safe to repeat after a crash, because each thread gets a marker that names the subject until all of that is gone.
  */
+
 import { eraseCaches } from "../../checkpoint/erasable-caches.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
@@ -22,8 +23,10 @@ import {
 } from "../../records/delete-thread.ts";
 import { listUndecryptableDocuments } from "../../records/list-undecryptable-documents.ts";
 import { SubjectRecords } from "../../records/subject-records.ts";
+import { markUnscheduled, mayBeFiring } from "../../records/unscheduled-threads.ts";
 import type { DataSubject } from "../../run/data-subject.ts";
 import { end } from "../../run/lifecycle/state-transitions.ts";
+import { scheduledRunId } from "../../run/request/normalize-scheduled-run.ts";
 import type { RunStatus } from "../../run/run-record.ts";
 import { type DocumentKey, documentName, writeDocument } from "../../run/store/collections.ts";
 import { deleteObsoleteEntries } from "../../run/store/document-index.ts";
@@ -35,6 +38,7 @@ import {
 } from "../../run/store/document-scans-and-updates.ts";
 import { documentConflict } from "../../run/store/document-store-interface.ts";
 import { stateThreadOf, threadOf } from "../../run/store/langgraph-thread-ids.ts";
+import { schedulePrefix } from "../../run/store/schedule-documents.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import { assertDecryptable } from "../encryption/assert-decryptable.ts";
 
@@ -189,6 +193,9 @@ class Erasure {
           clock.wallMs(),
         );
       else if (!(await removeDocument(this.#saver, document))) throw documentConflict(key);
+      const { dueMs } = factsOf(document);
+      if (collection.prefix === schedulePrefix && mayBeFiring(dueMs, clock.wallMs()))
+        await markUnscheduled(this.#saver, scheduledRunId(documentName(key), dueMs), this.#ports);
     });
   }
 

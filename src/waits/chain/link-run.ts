@@ -1,4 +1,5 @@
 /** Links a run into the chain that it continues. Every entry point admits runs through this, so all inherit alike. */
+
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
@@ -14,6 +15,7 @@ import { decodeTimer, sortableTime, timerPrefix } from "../../run/store/timer-do
 import { readHeldWebhook } from "../../run/store/webhook-documents.ts";
 import { buildWakeRequest, wakeInputOf } from "../wake-run-request.ts";
 import { cancelledError, closesQuestions, findQuestions } from "./answer-binding.ts";
+import { recordApprover } from "./approver-documents.ts";
 import { isHosted } from "./inherit-context.ts";
 import { decodeSettings, inheritOptions } from "./inherit-options.ts";
 import { readCurrentRun } from "./read-chain.ts";
@@ -55,7 +57,9 @@ export function continuesWork(spec: RunSpec): boolean {
 export async function linkRun(saver: Saver, spec: RunSpec, request: LinkRequest, ports: Ports): Promise<RunSpec> {
   const wake = wakeInputOf(spec);
   if (!wake && (spec.chain || !continuesWork(spec))) return spec;
-  const continuation = wake ? await continueWait(saver, spec, wake.after) : await continueThread(saver, spec, request);
+  const continuation = wake
+    ? await continueWait(saver, spec, wake.after)
+    : await continueThread(saver, spec, request, ports);
   if (!continuation) return spec;
   const { runId, createdAtMs, residency, trace } = spec;
   const linked = buildRunSpec({ ...request, ...continuation, runId }, ports);
@@ -72,7 +76,12 @@ async function continueWait(saver: Saver, spec: RunSpec, waitingRunId: string): 
   return isCancelled ? { ...options, input: buildWakeRequest(waiting, true).input } : options;
 }
 
-async function continueThread(saver: Saver, spec: RunSpec, request: LinkRequest): Promise<Continuation | undefined> {
+async function continueThread(
+  saver: Saver,
+  spec: RunSpec,
+  request: LinkRequest,
+  ports: Ports,
+): Promise<Continuation | undefined> {
   const { threadId, fromCheckpointId } = spec;
   const resume = readResume(spec);
   const previous = await readCurrentRun(saver, threadId);
@@ -95,14 +104,14 @@ async function continueThread(saver: Saver, spec: RunSpec, request: LinkRequest)
   const link = busyTicket || previous.state.status === "interrupted" ? "answer" : "continue";
   const options = await inherit(saver, previous.spec, link, request);
   if (!resume.answer && !(isAtBreakpoint && previous.state.status === "interrupted")) return options;
-  const [{ caller, user }, { subject }] = [spec, request];
-  const approver = { ...(subject && { subject }), ...(caller && { caller }), ...(user && { user }) };
+  const { subject } = request;
+  const answer = await recordApprover(saver, { ...spec, ...(subject && { subject }) }, previous.spec, ports.ids);
   const questions = resume.answer && findQuestions(head, resume.answer.values ?? resume.answer.value);
   // As in LangGraph, a caller may deliberately queue an answer behind the input that is going to ask for it.
   const isAhead =
     request.whenBusy === "enqueue" && !previous.spec.chain && previous.spec.kind === "input" && questions?.length === 0;
   const binding = questions && { questions, ...(busyTicket && !isAhead && { busyTicket }) };
-  return { ...options, chain: { ...options.chain, answer: { ...approver, atMs: spec.createdAtMs }, ...binding } };
+  return { ...options, chain: { ...options.chain, answer, ...binding } };
 }
 
 /** An answer at an earlier checkpoint starts a chain of its own, with the options of the run that paused there. */

@@ -6,7 +6,7 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { chatHandler } from "../../../src/ai-sdk/mod.ts";
-import { Annotation, createReactAgent, type Saver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import { Annotation, Command, createReactAgent, type Saver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { copyThread } from "../../../src/transfer/mod.ts";
 import { until } from "../../support/wait.ts";
@@ -28,8 +28,10 @@ const notes = new StateGraph({
   text: Annotation<string>(),
   remember: Annotation<string>(),
   sleeps: Annotation<boolean>(),
+  asks: Annotation<boolean>(),
 })
-  .addNode("work", async ({ remember, sleeps }, ctx) => {
+  .addNode("work", async ({ remember, sleeps, asks }, ctx) => {
+    if (asks) await ctx.interrupt("Go on?");
     if (remember) await ctx.store.put(["notes"], ctx.threadId, { remember });
     if (sleeps) await ctx.sleep(86_400_000);
     return {};
@@ -160,6 +162,8 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
       { text: unique("invoke"), remember: unique("memory-private") },
       { threadId: `${tag}-local`, tenant, user, memoryScope: "user" },
     );
+    await local.invoke({ asks: true }, { threadId: `${tag}-asked`, tenant, user });
+    await local.invoke(new Command({ resume: true }), { threadId: `${tag}-asked`, tenant, user: unique("approver") });
     await local.updateState({ threadId: `${tag}-local` }, { text: unique("update") });
     await local.signal(`${tag}-local-unstarted`, "early", unique("local-signal"), { tenant, user });
     await copyThread(saver, `${tag}-local`, { threadId: `${tag}-copy` });
