@@ -6,6 +6,7 @@ import type { Embeddings, LangChainIndex } from "../../src/long-term-store/langc
 import { describeLoadError } from "../loader/describe-load-error.ts";
 import type { ModuleExports } from "../loader/import-module.ts";
 import { configError, type ExportRef, type IndexConfig, type ProjectConfig } from "./project-config.ts";
+import { registerSdkLogger } from "./sdk-logger.ts";
 
 /** Returns the exports of a file or a package. An executable looks them up among its embedded modules. */
 export type ModuleLoader = (module: string) => ModuleExports | Promise<ModuleExports>;
@@ -24,6 +25,7 @@ export async function hostGraphs(
   config: Pick<ProjectConfig, "graphs" | "index" | "storeTtl">,
   load: ModuleLoader,
 ): Promise<ExportedGraph[]> {
+  registerSdkLogger();
   const index = config.index && (await loadIndex(config.index, load));
   const graphs: ExportedGraph[] = [];
   for (const [name, ref] of Object.entries(config.graphs)) {

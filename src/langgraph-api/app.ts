@@ -26,6 +26,7 @@ export interface LangGraphAppOptions
   > {
   readonly customApp: CustomApp | undefined;
   readonly configurableHeaders: ConfigurableHeaders | undefined;
+  readonly version: string;
   readonly disable: readonly RouteGroup[];
   /** Throws unless the request has valid credentials with the needed permissions. */
   authenticate(request: Request, needed: readonly Action[]): Promise<CallerScope>;
@@ -56,6 +57,7 @@ export function createLangGraphApp({
   disable,
   authenticate,
   customApp,
+  version,
   configurableHeaders,
   ...server
 }: LangGraphAppOptions): Hono<ApiEnv> {
@@ -68,7 +70,7 @@ export function createLangGraphApp({
   app.get("/ok", (c) => c.json({ ok: true }));
   if (!disable.includes("meta")) {
     const flags = { assistants: !disable.includes("assistants"), crons: !disable.includes("runs"), langsmith: false };
-    app.get("/info", (c) => c.json({ context: "js", flags }));
+    app.get("/info", (c) => c.json({ version, context: "js", flags }));
   }
   app.use(async (c, next) => {
     c.set("call", {

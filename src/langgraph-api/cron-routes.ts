@@ -34,7 +34,7 @@ export function cronRoutes(): Hono<ApiEnv> {
   );
   app.post("/runs/crons/search", async (c) => {
     const fields = await readFields(c.req.raw);
-    return await sortedPageResponse(searchCrons(c.var.call, fields), fields);
+    return await sortedPageResponse(() => searchCrons(c.var.call, fields), "cron_id", fields);
   });
   app.post("/runs/crons/count", async (c) =>
     Response.json(await countMatches(searchCrons(c.var.call, await readFields(c.req.raw)))),

@@ -46,6 +46,7 @@ import { readProperty } from "../../../src/util/read-property.ts";
 import { identifyPrincipal, RegionBoundary } from "../../host/auth/caller-authorization.ts";
 import { endCallsOnRevocation } from "../../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../../host/logging/log-call-error.ts";
+import { packageVersion } from "../../host/package-info.ts";
 import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
 import { createUserRuleReader } from "./user-residency-rule.ts";
 
@@ -143,6 +144,7 @@ export function langGraphFetch(
     threadTtl,
     assistants: options.assistants ?? {},
     configurableHeaders: options.configurableHeaders,
+    version: packageVersion,
     customApp: options.app,
     keepStoppedText,
     authenticate: createAuthenticator(coordinator, options),

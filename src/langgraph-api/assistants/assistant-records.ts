@@ -1,12 +1,14 @@
 /** An assistant is a graph with a versioned configuration. Each graph has a default one, which is stored only if edited. */
+
 import { sha1 } from "@noble/hashes/legacy.js";
 import { bytesToHex, concatBytes, hexToBytes, utf8ToBytes } from "@noble/hashes/utils.js";
+import { AgentmaticError } from "../../errors.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import { toTimestamp } from "../iso-timestamp.ts";
 import { ignoreWithheld } from "../record-store.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
-import { notFound } from "../request/api-errors.ts";
+import { ignoreNotFound, notFound } from "../request/api-errors.ts";
 import { type AuthFilter, matchesFilter } from "../request/metadata-filters.ts";
 
 export interface Assistant {
@@ -98,7 +100,10 @@ export async function authorizeAssistant(
 export async function findRunnableAssistant(call: ApiCall, idOrName: string): Promise<Assistant> {
   const assistant = (await findAssistant(call, idOrName))?.current;
   if (assistant && assistant.assistant_id === defaultAssistantId(assistant.graph_id)) return assistant;
-  return (await authorizeAssistant(call, idOrName)).current;
+  const record = await authorizeAssistant(call, idOrName).catch(ignoreNotFound);
+  if (record) return record.current;
+  const text = `No assistant found for "${idOrName}". Use an assistant's ID or a graph's name.`;
+  throw new AgentmaticError("NotFound", text, { details: { resource: "Assistant" } });
 }
 
 export function requireGraph({ graphs }: ApiCall, graphId: string): ServedGraph {

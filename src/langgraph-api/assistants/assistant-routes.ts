@@ -35,7 +35,7 @@ export function assistantRoutes(): Hono<ApiEnv> {
   });
   app.post("/search", async (c) => {
     const fields = await readFields(c.req.raw);
-    return await sortedPageResponse(searchAssistants(c.var.call, fields), fields);
+    return await sortedPageResponse(() => searchAssistants(c.var.call, fields), "assistant_id", fields);
   });
   app.post("/count", async (c) =>
     Response.json(await countMatches(searchAssistants(c.var.call, await readFields(c.req.raw)))),

@@ -1,10 +1,11 @@
 /** LangGraph's `limit`, `offset`, `sort_by` and `select`, on top of cursors. */
-import { AgentmaticError } from "../../errors.ts";
+import { AgentmaticError, invalid } from "../../errors.ts";
 import type { RequestFields } from "./request-fields.ts";
 
 /** The most records that one request reads to sort, count or filter them. */
 const maxScanned = 10_000;
-const maxSortedChars = 32_000_000;
+const maxHeldChars = 32_000_000;
+const maxRankChars = 256;
 
 export interface Page {
   readonly limit: number;
@@ -53,35 +54,58 @@ export function pageResponse(page: readonly object[], found: number, fields: Req
   );
 }
 
-/** Sorts and pages large records. It holds them as text, which takes a twentieth of the memory in the worst case. */
-export async function sortedPageResponse(matches: AsyncIterable<object>, fields: RequestFields): Promise<Response> {
+/**
+ * Sorts and pages large records. It holds them as text, which takes a twentieth of the memory in the worst case. If they do
+ * not fit, it keeps only their order and searches again for the page.
+ */
+export async function sortedPageResponse(
+  search: () => AsyncIterable<object>,
+  idKey: string,
+  fields: RequestFields,
+): Promise<Response> {
   const { limit, offset } = readPage(fields);
   const sortKey = fields.string("sort_by") ?? "created_at";
   const direction = fields.oneOf("sort_order", ["asc", "desc"]) === "asc" ? 1 : -1;
-  const best: { readonly rank: string | number; readonly json: string }[] = [];
-  let [found, chars] = [0, 0];
-  for await (const match of matches) {
-    if (++found > maxScanned) throw tooManyRecords();
-    const value: unknown = Reflect.get(match, sortKey);
-    const rank = typeof value === "string" || typeof value === "number" ? value : "";
-    const json = serializeSelected(match, fields);
-    best.splice(best.findLastIndex((kept) => direction * compare(kept.rank, rank) <= 0) + 1, 0, { rank, json });
-    chars += json.length - (best.length > offset + limit ? best.pop()!.json.length : 0);
-    if (chars > maxSortedChars) {
-      const text = `The records up to this page exceed ${maxSortedChars} characters. Lower the limit, select fewer fields or add a filter.`;
-      throw new AgentmaticError("FailedPrecondition", text);
-    }
+  const ranked: { readonly rank: string | number; readonly id: unknown }[] = [];
+  const texts = new Map<unknown, string>();
+  let chars = 0;
+  const hold = (match: object) => {
+    if (chars > maxHeldChars) return;
+    const text = serializeSelected(match, fields);
+    texts.set(Reflect.get(match, idKey), text);
+    chars += text.length;
+  };
+  for await (const match of search()) {
+    ranked.push({ rank: toRank(Reflect.get(match, sortKey)), id: Reflect.get(match, idKey) });
+    hold(match);
+  }
+  const ids = ranked
+    .sort((a, b) => direction * compare(a.rank, b.rank))
+    .slice(offset, offset + limit)
+    .map(({ id }) => id);
+  if (ids.some((id) => !texts.has(id))) {
+    texts.clear();
+    chars = 0;
+    for await (const match of search()) if (ids.includes(Reflect.get(match, idKey))) hold(match);
+    if (chars > maxHeldChars)
+      throw invalid("limit", `the page exceeds ${maxHeldChars} characters; lower it, or select fewer fields`);
   }
   return jsonPage(
-    best.slice(offset).map(({ json }) => json),
-    found,
+    ids.flatMap((id) => texts.get(id) ?? []),
+    ranked.length,
     fields,
   );
 }
 
+function toRank(value: unknown): string | number {
+  // A slice would keep the whole string in memory.
+  if (typeof value === "string") return [...value.slice(0, maxRankChars)].join("");
+  return typeof value === "number" ? value : "";
+}
+
 export async function countMatches(matches: AsyncIterable<unknown>): Promise<number> {
   let found = 0;
-  for await (const _match of matches) if (++found > maxScanned) throw tooManyRecords();
+  for await (const _match of matches) found++;
   return found;
 }
 

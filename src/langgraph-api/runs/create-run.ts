@@ -22,7 +22,7 @@ import { findThread, tryCreateThread } from "../threads/thread-access.ts";
 import { restartTtl } from "../threads/thread-ttl.ts";
 import { cancelRun, rollBackRuns } from "./cancel-runs.ts";
 import { newDelayedRunId } from "./delayed-run-ids.ts";
-import { type FoundRun, listDelayedRuns, listRunRecords, toDelayedRun, waitUntilAdmitted } from "./find-runs.ts";
+import { type FoundRun, listPendingDelayedRuns, listRunRecords, toDelayedRun, waitUntilAdmitted } from "./find-runs.ts";
 import { clientRunId, followWaits } from "./follow-run.ts";
 import { detailsKey, detailsOf } from "./run-views.ts";
 import { isEndUser, toSubmitRequest } from "./to-submit-request.ts";
@@ -197,9 +197,7 @@ async function findDisplacedDelayedRuns(
   isDelayed: boolean,
 ): Promise<FoundRun[]> {
   if (whenBusy === "enqueue" || whenBusy === "hold") return [];
-  const pending = (await listDelayedRuns(call, { threadId })).filter(
-    (run) => run.threadId === threadId && run.status === "queued" && detailsOf(run).assistantId,
-  );
+  const pending = await listPendingDelayedRuns(call, threadId);
   if (whenBusy === "reject" && (pending.length > 0 || (isDelayed && status === "busy")))
     throw new AgentmaticError(
       "ThreadBusy",

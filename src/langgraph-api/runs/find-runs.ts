@@ -13,7 +13,7 @@ import { toPublicId, toStoredId } from "../request/zone-prefixed-ids.ts";
 import { authorizeThread } from "../threads/thread-access.ts";
 import { addDueTime } from "./delayed-run-ids.ts";
 import { clientRunId, withLatestStatus } from "./follow-run.ts";
-import { isGraphRun, type RunSummary } from "./run-views.ts";
+import { detailsOf, isGraphRun, type RunSummary } from "./run-views.ts";
 
 export interface FoundRun extends RunSummary {
   /** Set while the run is delayed. */
@@ -97,6 +97,12 @@ export async function* listRunRecords(
 export async function listDelayedRuns({ runs }: ApiCall, hints: ScheduleHints): Promise<FoundRun[]> {
   const schedules = await runs.schedules(undefined, { ...hints, omitInput: true });
   return schedules.filter(({ atMs, run }) => atMs !== undefined && run.threadId).map(toDelayedRun);
+}
+
+/** Lists the delayed runs that this API has accepted for a thread, and that have yet to start. */
+export async function listPendingDelayedRuns(call: ApiCall, threadId: string): Promise<FoundRun[]> {
+  const delayed = await listDelayedRuns(call, { threadId });
+  return delayed.filter((run) => run.threadId === threadId && run.status === "queued" && detailsOf(run).assistantId);
 }
 
 export function toDelayedRun(schedule: ScheduleView): FoundRun {

@@ -1,18 +1,21 @@
 import { Hono } from "hono";
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { fromErrorValue, invalid } from "../../errors.ts";
+import { AgentmaticError, fromErrorValue, invalid } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import type { CheckpointRef, UpdateStateRequest } from "../../run/api/runs-api.ts";
 import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
-import type { Json } from "../../run/request/json-types.ts";
+import type { Json, JsonObject } from "../../run/request/json-types.ts";
+import { findRunnableAssistant } from "../assistants/assistant-records.ts";
 import { fromClientValues } from "../graphs/message-conversion.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
+import { ignoreDenied, ignoreNotFound } from "../request/api-errors.ts";
 import { withAuthUser } from "../request/authorizer.ts";
 import { hasEntries } from "../request/metadata-filters.ts";
 import { readPage, scanPages } from "../request/paging.ts";
-import { type RequestFields, readFields, readQuery } from "../request/request-fields.ts";
+import { RequestFields, readFields, readQuery } from "../request/request-fields.ts";
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
-import { stateUpdateMetadata } from "../runs/run-views.ts";
+import { listPendingDelayedRuns } from "../runs/find-runs.ts";
+import { detailsKey, stateUpdateMetadata } from "../runs/run-views.ts";
 import { readGoto } from "../runs/to-submit-request.ts";
 import { readWireState, type StateQuery, toCheckpoint, toWireState, type WireState } from "./state-views.ts";
 import { waitForStoppedText } from "./stopped-answers.ts";
@@ -36,6 +39,8 @@ export function stateRoutes(): Hono<ApiEnv> {
   });
   app.post("/state", async (c) => {
     const thread = await authorizeThread(c.var.call, c.req.param("id"), "update");
+    if ((await listPendingDelayedRuns(c.var.call, thread.threadId)).length > 0)
+      throw new AgentmaticError("ThreadBusy", "The thread has a delayed run. Wait for it, or cancel it.");
     return Response.json(await updateState(c.var.call, thread, await readFields(c.req.raw)));
   });
   app.on(["GET", "POST"], "/history", async (c) => {
@@ -52,7 +57,10 @@ export async function updateState(call: ApiCall, thread: ThreadView, fields: Req
   const { checkpointId, ns } = readCheckpoint(fields);
   if (ns && !graph.plan.hosted)
     throw invalid("checkpoint.checkpoint_ns", "must be empty unless the graph is a LangGraph.js graph");
-  const options = omitUndefined({ checkpointNs: ns, configurable: withAuthUser(call.auth) });
+  const options = omitUndefined({
+    checkpointNs: ns,
+    configurable: withAuthUser(call.auth, await readAssistantConfigurable(call, thread)),
+  });
   const command = fields.nested("command");
   const request = omitUndefined({
     threadId: thread.threadId,
@@ -70,6 +78,17 @@ export async function updateState(call: ApiCall, thread: ThreadView, fields: Req
   const written = ns ? await call.runs.getState({ threadId: thread.threadId, ns }) : updated;
   const checkpoint = toCheckpoint(toPublicId(call, thread.threadId), written.checkpointId, ns);
   return { checkpoint, configurable: checkpoint };
+}
+
+/** A graph factory needs it to build the graph that the thread's runs used. */
+async function readAssistantConfigurable(
+  call: ApiCall,
+  { metadata: { assistant_id } }: ThreadView,
+): Promise<JsonObject> {
+  if (typeof assistant_id !== "string") return {};
+  const assistant = await findRunnableAssistant(call, assistant_id).catch(ignoreDenied);
+  const configurable = new RequestFields(assistant?.config ?? {}, "config").object("configurable") ?? {};
+  return Object.fromEntries(Object.entries(configurable).filter(([key]) => !/^(thread_id$|checkpoint_)/.test(key)));
 }
 
 async function updateAndGoto(
@@ -102,9 +121,18 @@ async function readHistory(call: ApiCall, thread: ThreadView, fields: RequestFie
     return [page, page.at(-1)?.checkpointId];
   });
   const history: WireState[] = [];
+  const filter = fields.object("metadata") ?? {};
+  const runMetadata = new Map<string, JsonObject>();
   for await (const state of states) {
+    const { runId } = state;
+    // Only a filter justifies a read for each run.
+    if (Object.keys(filter).length > 0 && runId && !runMetadata.has(runId)) {
+      const { [detailsKey]: _details, ...own } = (await call.runs.get(runId).catch(ignoreNotFound))?.metadata ?? {};
+      runMetadata.set(runId, own);
+    }
     const wire = await toWireState(call, thread, state);
-    if (hasEntries(wire.metadata, fields.object("metadata")) && history.push(wire) === limit) break;
+    const metadata = { ...runMetadata.get(runId), ...wire.metadata };
+    if (hasEntries(metadata, filter) && history.push({ ...wire, metadata }) === limit) break;
   }
   return history;
 }

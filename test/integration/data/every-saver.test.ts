@@ -162,7 +162,7 @@ describe.each([
     const store = new LongTermStore(data);
     const search = async (...request: Parameters<typeof store.search>) =>
       (await store.search(...request)).map(({ key }) => key);
-    const large = { text: "x".repeat(999_000) };
+    const large = { text: "x".repeat(3_200_000) };
     await store.put(["users", "ada"], "a", { rank: 1 });
     await store.put(["users", "bob"], "b", { rank: 2 }, { ttlMs: 500 });
     await store.put(["users/ada"], "eu::c", large);

@@ -101,6 +101,7 @@ describe("a delayed run", () => {
   it("is subject to the multitask strategies of later runs", async () => {
     const id = await newThread();
     await runs.create(id, "hosted", later);
+    await expect(threads.updateState(id, { values: {} })).rejects.toMatchObject({ status: 409 });
     await expect(runs.create(id, "hosted", { ...later, multitaskStrategy: "reject" })).rejects.toMatchObject({
       status: 409,
     });
@@ -115,6 +116,23 @@ describe("a delayed run", () => {
     const { run_id } = await runs.create(id, "approval", { command: { resume: "yes" }, afterSeconds: 0.01 });
     expect(await runs.join(id, run_id)).toEqual({ log: ["a", "draft", "answer: yes"] });
   });
+});
+
+it("asks again once the answering run is deleted", async () => {
+  const id = await newThread();
+  await runs.wait(id, "approval", say("a"));
+  await runs.wait(id, "approval", { command: { resume: "yes" } });
+  await runs.delete(id, (await runs.list(id))[0]!.run_id);
+  expect(await runs.wait(id, "approval")).toMatchObject({ __interrupt__: [{ value: "Send it?" }] });
+  expect(await runs.wait(id, "approval", { command: { resume: "no" } })).toEqual({ log: ["a", "draft", "answer: no"] });
+});
+
+it("filters history by the runs' metadata", async () => {
+  const id = await newThread();
+  for (const word of ["a", "b"]) await runs.wait(id, "hosted", { ...say(word), metadata: { word } });
+  expect(await threads.getHistory(id, { metadata: { word: "a" }, limit: 1 })).toMatchObject([
+    { values: { log: ["a", "done"] } },
+  ]);
 });
 
 it("waits for all values, whatever the output schema", async () => {

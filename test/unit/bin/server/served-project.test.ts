@@ -1,4 +1,5 @@
 import { join } from "node:path";
+import { getLogger } from "@langchain/langgraph-sdk/logging";
 import { afterEach, describe, expect, it, vi } from "vitest";
 import { loadEnvFiles } from "../../../../bin/loader/env-files.ts";
 import { accessPolicy } from "../../../../bin/server/access-policy.ts";
@@ -60,6 +61,12 @@ describe("langgraph.json", () => {
       configurableHeaders: { includes: ["x-*"], excludes: ["x-key"] },
       unsupported: [],
     });
+  });
+
+  it("lets a graph module use the SDK's logger", async () => {
+    const written = vi.spyOn(console, "error").mockImplementation(() => {});
+    await loadApiOptions(open({}), () => getLogger().error("Loading", { step: 1 }) && { graph });
+    expect(written.mock.calls.flat()).toEqual([expect.stringContaining("Loading { step: 1 }")]);
   });
 
   it("ranks env above ./.env and below the real environment", () => {
