@@ -1,4 +1,6 @@
 /** Routes the requests that graphs make to their own server's LangGraph API, and signs them with the calling run. */
+
+import { resolve } from "node:path";
 import process from "node:process";
 import { splitList } from "../../adapters/host/config/environment.ts";
 import { isLoopback } from "../../adapters/host/network/address.ts";
@@ -7,6 +9,7 @@ import { invalid } from "../../src/errors.ts";
 import { type AmbientRun, ambientRun, outsideRun, withAmbientRun } from "../../src/residency/ambient-run.ts";
 import { zoned, zoneOf } from "../../src/run/ids.ts";
 import { readEnvironmentVariable } from "../../src/util/optional-runtime-apis.ts";
+import { wrapMethodOnce } from "../../src/util/wrap-method-once.ts";
 
 /** The API's URLs, separated by commas. SDK clients that name any of them are sent to the first. */
 export const selfUrlVariable = "AGENTMATIC_SELF_URL";
@@ -17,6 +20,10 @@ const sdkFetchKey = Symbol.for("lg:fetch_implementation");
 const sdkUrlKey = Symbol.for("langgraph_api:url");
 /** The SDK sends the first of these as `x-api-key` without being asked. */
 const implicitKeyVariables = ["LANGGRAPH_API_KEY", "LANGSMITH_API_KEY", "LANGCHAIN_API_KEY"];
+
+interface ThreadsClient {
+  fetch(this: ThreadsClient, path: string, options?: { readonly dedupe?: boolean }): Promise<unknown>;
+}
 
 interface OwnServer {
   readonly urls: readonly URL[];
@@ -56,9 +63,13 @@ export function announceApiUrl(url: string): void {
  */
 function interceptSdk(server: OwnServer): void {
   let override: typeof fetch | undefined = Reflect.get(globalThis, sdkFetchKey);
+  let unshared: Promise<void> | undefined;
   const get = () => {
+    // An executable has no packages to look in.
+    unshared ??= stopSharingReads().catch(() => {});
     const run = ambientRun();
-    return (url: string | URL, init?: RequestInit) => {
+    return async (url: string | URL, init?: RequestInit) => {
+      await unshared;
       const send = () => sendForSdk(server, override ?? fetch, url, init);
       return run ? withAmbientRun(run, send) : outsideRun(send);
     };
@@ -67,6 +78,21 @@ function interceptSdk(server: OwnServer): void {
     override = value;
   };
   Object.defineProperty(globalThis, sdkFetchKey, { configurable: true, get, set });
+}
+
+/** The SDK merges identical reads before they are signed, which would give one user's response to another. */
+async function stopSharingReads(): Promise<void> {
+  const { resolvePackage } = await import("../loader/transpiler.ts");
+  const { Client } = await import(resolvePackage("@langchain/langgraph-sdk", resolve("package.json")));
+  const threads: ThreadsClient = Object.getPrototypeOf(new Client().threads);
+  wrapMethodOnce(
+    threads,
+    "fetch",
+    (send) =>
+      function (path, options) {
+        return send.call(this, path, options?.dedupe ? { ...options, dedupe: false } : options);
+      },
+  );
 }
 
 async function sendForSdk(

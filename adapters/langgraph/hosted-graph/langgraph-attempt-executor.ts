@@ -241,14 +241,23 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
     this.#untrackedOutput = await readUntrackedOutput(graph, values);
     if (end === "succeeded" && thread.snapshot.next.length === 0) return await finish(thread, end);
     // Report the interrupts in task order, whichever task raised its own first.
-    const order = interruptsOf(await thread.readTuple(), true).map(({ id }) => id);
+    // Early 1.x releases store no task paths, so the order of their writes is not enough.
+    const tuple = await thread.readTuple();
+    const positions = new Map(this.#tasks.map(({ id }, position) => [id, position]));
+    tuple.pendingWrites?.sort(
+      ([a], [b]) => (positions.get(a) ?? positions.size) - (positions.get(b) ?? positions.size),
+    );
+    const order = interruptsOf(tuple, true).map(({ id }) => id);
     const sorted = interrupts.toSorted((a, b) => order.indexOf(a.id) - order.indexOf(b.id));
     return await finish(thread, "interrupted", continueLedger(thread.ledger, await createLedger(sorted)));
   }
 
+  get #tasks(): PublishedDetails["tasks"] {
+    return (this.snapshot.values[langgraphDetails] as PublishedDetails | undefined)?.tasks ?? [];
+  }
+
   #graphError(thrown: unknown): AgentmaticError {
-    const tasks = (this.snapshot.values[langgraphDetails] as PublishedDetails | undefined)?.tasks ?? [];
-    const task = tasks.find(({ id }) => isObject(thrown) && id === thrown.pregelTaskId) ?? tasks[0];
+    const task = this.#tasks.find(({ id }) => isObject(thrown) && id === thrown.pregelTaskId) ?? this.#tasks[0];
     return wrapNodeError(this.#run.plan, task?.name ?? START, thrown);
   }
 

@@ -34,6 +34,8 @@ const source = `
   if (shared.threads.apiUrl !== LANGGRAPH_API_URL) throw new Error("new Client() does not point at this server.");
   export const parent = single(async (_, { configurable: { thread_id } }) => {
     await new Client({ apiUrl: "http://localhost:" + PORT }).threads.update(thread_id, { metadata: { title: "Tea" } });
+    const [one, other] = await Promise.all([shared.threads.getState(thread_id), shared.threads.getState(thread_id)]);
+    if (one === other) throw new Error("Two reads shared a response.");
     const children = [];
     for (let count = 0; count < 2; count++) children.push((await shared.runs.wait(null, "child", { input: {} })).out);
     const plain = await fetch(LANGGRAPH_API_URL + "/threads/unknown");
@@ -44,7 +46,7 @@ const keyOf = (name: string) => name.padEnd(40, "-");
 
 it.each([
   ["users", { auth: { path: "./graphs.mjs:auth" } }, ["--langgraph-listen", "127.0.0.1:0"], undefined],
-  ["tenants", {}, ["--tokens", "tokens"], "eu"],
+  ["tenants", {}, ["--tokens", "tokens", "--store", "sqlite:./runs.db?region=eu-west-1"], "eu"],
 ])(
   "acts for the calling run's owner, between %s",
   async (_, config, flags, adasRule) => {

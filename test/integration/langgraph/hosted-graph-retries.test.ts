@@ -1,6 +1,6 @@
 // A hosted run must give the same result if it fails at any store call or is drained at any superstep.
 
-import { Command, END, interrupt, START, StateGraph } from "@langchain/langgraph";
+import { Command, END, interrupt, RunControl, START, StateGraph } from "@langchain/langgraph";
 import { describe, expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { decodeBody } from "../../../src/checkpoint/checkpoint-body.ts";
@@ -194,7 +194,7 @@ it("reports the interrupts of parallel subgraphs together, wherever an attempt i
   await expectSameResultAtEveryFault(graph, 2, "drained");
 });
 
-it("keeps a resume value if the attempt is drained before using it", async () => {
+it.runIf(RunControl)("keeps a resume value if the attempt is drained before using it", async () => {
   const compiled = linearGraph({ ask: interruptNode("pay?") });
   const stream = compiled.stream.bind(compiled);
   let attempts = 0;

@@ -9,7 +9,12 @@ import { requirePackages } from "../../support/tools.ts";
 
 const scopeIn = (modules: string) => pathToFileURL(join(modules, "@langchain")).href;
 const [current, oldest] = [scopeIn(join(root, "node_modules")), scopeIn(requirePackages("langgraph-oldest"))];
-registerHooks({ resolve: (specifier, context, next) => next(specifier.replace(current, oldest), context) });
+registerHooks({
+  resolve(specifier, context, next) {
+    const resolved = next(specifier, context);
+    return { ...resolved, url: resolved.url.replace(current, oldest) };
+  },
+});
 
 it("runs on a release without RunControl", async () => {
   expect(Object.keys(await import("@langchain/langgraph"))).not.toContain("RunControl");

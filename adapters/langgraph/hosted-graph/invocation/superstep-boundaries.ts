@@ -25,6 +25,7 @@ interface Loop {
   readonly config: { readonly configurable?: { readonly checkpoint_ns?: string; readonly checkpoint_map?: object } };
   readonly isNested: boolean;
   skipDoneTasks: boolean;
+  putWrites(...args: unknown[]): void;
   /** Checkpoints the finished superstep and prepares the next. Resolves with false if there is none. */
   tick(options: unknown): Promise<boolean>;
 }
@@ -74,10 +75,15 @@ function backportBoundaries(loop: Loop): void {
   // These releases take every subgraph for a replay, and so would run its finished tasks again.
   const { checkpoint_ns: ns = "", checkpoint_map: replayed = {} } = loop.config.configurable ?? {};
   if (loop.isNested && !(ns in replayed)) loop.skipDoneTasks = true;
+  const putWrites = loop.putWrites.bind(loop);
+  loop.putWrites = (...args) => {
+    putWrites(...args);
+    // Nothing awaits the write until the superstep ends, so a store error would be an unhandled rejection.
+    [...loop.checkpointerPromises].at(-1)?.catch(() => {});
+  };
   const tick = loop.tick.bind(loop);
   loop.tick = async (options) => {
-    const hasTasks = await tick(options);
-    await Promise.all(loop.checkpointerPromises);
+    const hasTasks = await tick(options).finally(() => Promise.all(loop.checkpointerPromises));
     // A parent would record a subgraph's drain as the failure of its node.
     if (hasTasks && !loop.isNested) stopIfDraining();
     return hasTasks;

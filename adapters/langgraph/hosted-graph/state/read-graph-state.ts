@@ -5,7 +5,7 @@ import type { OpenInterrupt } from "../../../../src/checkpoint/decode-stored-int
 import type { HostedTask } from "../../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import { END } from "../../../../src/graph/execution-plan.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
-import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
+import { type CompiledLangGraph, copyGraph } from "../definition/compiled-graph-helpers.ts";
 import { toPlainData } from "./wire-values.ts";
 
 export interface GraphState {
@@ -26,7 +26,9 @@ export async function readGraphState(
     checkpoint: copyCheckpoint(tuple.checkpoint),
   });
   const checkpointer = overrideMethods(reader, { getTuple });
-  const state = await graph.getState({
+  // LangGraph.js 1.4 rebuilds these channels from the graph's own checkpointer, whatever the config says.
+  const hasDeltas = Object.keys(graph.channels).some((name) => graph.channels[name].lc_graph_name === "DeltaChannel");
+  const state = await (hasDeltas ? copyGraph(graph, { checkpointer }) : graph).getState({
     configurable: { thread_id: tuple.config.configurable?.thread_id, __pregel_checkpointer: checkpointer },
   });
   // LangGraph's own `next` omits a task that was resumed and then interrupted again.
