@@ -30,7 +30,12 @@ import { decodeRunRequest } from "./invocation/decode-run-request.ts";
 import { decodeRunSettings, type HostedSettings } from "./invocation/decode-run-settings.ts";
 import { type InvocationResult, invokeHostedGraph } from "./invocation/invoke-hosted-graph.ts";
 import { type PreparedInvocation, prepareInvocation } from "./invocation/prepare-invocation.ts";
-import { chooseStore, type HostedStoreOptions, withServerFields } from "./invocation/server-environment.ts";
+import {
+  chooseStore,
+  defaultContext,
+  type HostedStoreOptions,
+  withServerFields,
+} from "./invocation/server-environment.ts";
 import { ModelRegionCheck } from "./model-region-check.ts";
 import { CompanionThreadSync } from "./persistence/companion-thread-sync.ts";
 import { toWrapperResult } from "./persistence/legacy-wrapper-threads.ts";
@@ -125,7 +130,11 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       .catch((thrown) => Promise.reject(this.#graphError(thrown)));
     const { graph, resetChannels } = await trackStructuredResponse(resolved);
     scopeCachesToRuns(graph);
-    const settings = { ...given, config: { store: chooseStore(graph.store, context.store, storeOptions), ...config } };
+    const defaults = given.client ? {} : await defaultContext(graph, config);
+    const settings = {
+      ...given,
+      config: { store: chooseStore(graph.store, context.store, storeOptions), ...defaults, ...config },
+    };
     return {
       graph,
       resetChannels,

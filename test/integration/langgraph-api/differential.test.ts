@@ -68,6 +68,13 @@ const scenarios: Record<string, Scenario> = {
     await statusOf(threads.delete(threadId)),
     await statusOf(threads.get(threadId)),
   ],
+  "a node's config": async ({ runs }, id) => {
+    const { log }: Wire = await runs.wait(id, "settings", { input, config: { configurable: { listFields: true } } });
+    // Workers set the durability, the reference uses `streamEvents`, and copying headers is opt-in.
+    return log.filter(
+      (name: string) => !["durability", "version", "encoding", "configurable.user-agent"].includes(name),
+    );
+  },
   "a streamed chat": async ({ runs, threads }, id) => [
     await describeStream(
       runs.stream(id, "chat", {

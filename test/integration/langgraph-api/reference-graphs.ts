@@ -48,8 +48,19 @@ export const failing: unknown = new StateGraph(Log)
   .addEdge(START, "fail")
   .compile();
 
+/** Names the fields of a node's config, two levels deep. */
+function listFields(config: object, prefix = ""): string[] {
+  const sections = ["configurable", "metadata", "executionInfo", "serverInfo"];
+  return Object.entries(config)
+    .filter(([, value]) => value !== undefined)
+    .flatMap(([name, value]) => (sections.includes(name) ? listFields(value, `${name}.`) : prefix + name))
+    .sort();
+}
+
 export const settings: unknown = new StateGraph(Log)
-  .addNode("read", async (_state, { configurable = {}, store }) => {
+  .addNode("read", async (_state, config) => {
+    const { configurable = {}, store } = config;
+    if (configurable.listFields) return { log: listFields(config) };
     const memories = (await store?.search([]))?.map(({ key }) => key) ?? [];
     return {
       log: [configurable.langgraph_auth_user_id ?? "anonymous", configurable.tone ?? "plain", ...memories],

@@ -5,6 +5,7 @@ import { readEnvironmentVariable } from "../../../../src/util/optional-runtime-a
 import { readProperty } from "../../../../src/util/read-property.ts";
 import { langGraphVersion } from "../../../host/config/langgraph-version.ts";
 import { AgentmaticStore, type AgentmaticStoreOptions } from "../../agentmatic-store.ts";
+import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
 import type { InvocationConfig } from "./decode-run-settings.ts";
 
 export interface HostedStoreOptions extends AgentmaticStoreOptions {
@@ -38,6 +39,22 @@ export function withServerFields(config: InvocationConfig, attempt: number): Inv
     // Clients attach feedback to the trace by the run's ID. A later attempt is a separate trace.
     ...(attempt === 1 && uuidPattern.test(String(runId)) && { runId }),
   };
+}
+
+/**
+ * Gives an API run an empty context if it has none, so that nodes can read `runtime.context.name`. If the graph's schema
+ * rejects that, LangGraph validates `configurable` in its place.
+ */
+export async function defaultContext(
+  graph: CompiledLangGraph,
+  config: InvocationConfig,
+): Promise<{ context?: object }> {
+  if (config.context !== undefined || config.configurable.assistant_id === undefined) return {};
+  const validated = (graph as unknown as { _validateContext(context: object): Promise<unknown> })._validateContext({});
+  return await validated.then(
+    () => ({ context: {} }),
+    () => ({}),
+  );
 }
 
 /** Returns `config.store` for a graph that was compiled with `own`. */
