@@ -58,7 +58,7 @@ export const configNames = {
 
 /** Nothing that carries the whole state is requested, so a stream's cost does not grow with the history. */
 const eventKinds: readonly EventKind[] = ["messages", "updates", "custom"];
-const delivery = { output: false, mergeTokens: true, earlyUpdates: true } as const;
+const delivery = { output: false, mergeTokens: true, earlyUpdates: true, packedTokens: true } as const;
 
 /** Every handler of a runner shares its feeds, so that a reloaded page also gets the tokens of an in-process run. */
 const feedsByRunner: WeakMap<Runner, FeedRegistry> = new WeakMap();
@@ -234,7 +234,7 @@ export class ChatThread {
   }
 
   #record(run: RunHandle): RunHandle {
-    this.#feeds.record({ runId: run.runId, threadId: this.#config.threadId }, { events: eventKinds }, run);
+    this.#feeds.record({ runId: run.runId, threadId: this.#config.threadId }, { events: eventKinds }, run, delivery);
     return run;
   }
 

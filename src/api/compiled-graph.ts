@@ -302,7 +302,8 @@ export class CompiledGraph<
     const stored = tools ? { ...checked, tools } : checked;
     const settings = encodeSettings(conversation ? { ...stored, ...conversation } : stored);
     const built = this.#buildRequest(encodeInput(this.plan, input, !this.#cluster), config, events);
-    const request = delivery ? { ...built, ...pickDelivery(delivery), earlyUpdates: delivery.earlyUpdates } : built;
+    const { earlyUpdates, packedTokens } = delivery ?? {};
+    const request = delivery ? { ...built, ...pickDelivery(delivery), earlyUpdates, packedTokens } : built;
     if (config.control && this.#cluster)
       throw new AgentmaticError(
         "Unsupported",

@@ -1,5 +1,6 @@
 /** One reader's progress through a run's feed: which events it gets, their IDs, and whether it has missed any. */
 
+import type { SubscriptionOptions } from "../run/events/delivery-options.ts";
 import { type EarlyUpdate, readEarlyUpdate, toPlainUpdate } from "../run/events/early-task-updates.ts";
 import { eventAfter, unpackTokens } from "../run/events/packed-model-tokens.ts";
 import {
@@ -33,6 +34,9 @@ const afterGap = { feed: "gap", number: 0 } as const;
 
 const maxBatchEvents = 64;
 
+/** With `packedTokens`, a reader decodes tokens itself and gets them without IDs, so it cannot resume among them. */
+export type TokenDelivery = Pick<SubscriptionOptions, "mergeTokens" | "packedTokens">;
+
 export class FeedReader {
   /** Number of the next event to read; 0 if the reader must first catch up from the store. */
   next = 0;
@@ -59,16 +63,16 @@ export class FeedReader {
   readonly #joinedAt: number;
   /** True if provisional events were dropped before the reader got them. */
   #fellBehind = false;
-  readonly #mergeTokens: boolean;
+  readonly #delivery: TokenDelivery;
 
   constructor(
     feedId: string,
     buffer: ReplayBuffer,
     kinds: readonly EventKind[],
     { position, buffered, open, early = 0n, last }: Cursor,
-    mergeTokens: boolean,
+    delivery: TokenDelivery,
   ) {
-    this.#mergeTokens = mergeTokens;
+    this.#delivery = delivery;
     this.#last = last;
     this.#early = early;
     this.#feedId = feedId;
@@ -160,19 +164,20 @@ export class FeedReader {
     return this.#cursor(afterGap);
   }
 
-  /** Takes the event that `skipUnwanted` has found. A packed event gives one for each token. */
+  /** Takes the event that `skipUnwanted` has found. A packed event normally gives one for each token. */
   takeBuffered(): FeedEvent[] {
     const number = this.next++;
     const { event: whole, position = this.position } = this.#buffer.get(number)!;
     const taken = this.#takeRetraction(whole);
-    const events = unpackTokens(eventAfter(whole, this.#last)!, this.#mergeTokens);
+    const unread = eventAfter(whole, this.#last)!;
+    const events = this.#delivery.packedTokens ? [unread] : unpackTokens(unread, this.#delivery.mergeTokens);
     for (const event of events) {
       const early = readEarlyUpdate(event);
       if (early) this.#early |= bitOf(early);
       else this.#advance(event, position);
       if (event.seq === 0 && event.kind !== "retract") this.#last = event.stamp;
       const buffered = { feed: this.#feedId, number: event === events.at(-1) ? number : number - 1 };
-      const id = event.durable === false ? "" : this.#cursor(buffered);
+      const id = event.durable === false || event.tokens ? "" : this.#cursor(buffered);
       taken.push({ event: early ? toPlainUpdate(event, early) : event, id });
     }
     return taken;

@@ -2,7 +2,7 @@
 
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import { AgentmaticError } from "../errors.ts";
-import type { DeliveryOptions } from "../run/events/delivery-options.ts";
+import type { SubscriptionOptions } from "../run/events/delivery-options.ts";
 import { type EventKind, hasProvisionalKind } from "../run/events/run-event.ts";
 import { readSettings } from "../run/request/run-settings.ts";
 import type { RunHandle, RunRequest } from "../run/runner-interface.ts";
@@ -27,7 +27,7 @@ export interface ReadOptions<Event> {
   readonly cursor: Cursor;
   /** True for an application's stream, which applies backpressure. A browser must not stall a run. */
   readonly setsPace: boolean;
-  readonly delivery?: DeliveryOptions;
+  readonly delivery?: SubscriptionOptions;
   /** Returns undefined to skip the event. */
   convert(event: FeedEvent): Event | undefined;
   /** Joins the events that are ready together. */
@@ -75,7 +75,7 @@ export class FeedRegistry {
     try {
       const waitBudgetMs = setsPace ? Number.POSITIVE_INFINITY : maxReaderWaitMs;
       for await (const batch of entry.feed.read(
-        { kinds, cursor, waitBudgetMs, mergeTokens: delivery?.mergeTokens },
+        { kinds, cursor, waitBudgetMs, mergeTokens: delivery?.mergeTokens, packedTokens: delivery?.packedTokens },
         signal,
       )) {
         if (signal?.aborted) break;
@@ -95,13 +95,14 @@ export class FeedRegistry {
     }
   }
 
-  /** Records the events of a run that was just accepted, for readers that join later. */
+  /** Records the events of a run that was just accepted, for readers that join later. Set `packedTokens` if they all do. */
   record(
     run: FeedRun,
     { events: kinds, mergeTokens }: Pick<RunRequest, "events" | "mergeTokens">,
     handle: RunHandle,
+    { packedTokens }: SubscriptionOptions = {},
   ): void {
-    this.#account(this.#create(run, kinds, { handle, delivery: { mergeTokens } }));
+    this.#account(this.#create(run, kinds, { handle, delivery: { mergeTokens, packedTokens } }));
   }
 
   close(): void {

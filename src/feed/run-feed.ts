@@ -6,14 +6,14 @@
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
-import type { DeliveryOptions, SubscriptionOptions } from "../run/events/delivery-options.ts";
+import type { SubscriptionOptions } from "../run/events/delivery-options.ts";
 import { unpackTokens } from "../run/events/packed-model-tokens.ts";
 import type { EventKind, NoticeKind, RunEvent } from "../run/events/run-event.ts";
 import type { RunSpec } from "../run/run-record.ts";
 import type { RunHandle, Runner } from "../run/runner-interface.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { type Cursor, PositionCounter, writeCursor } from "./cursor.ts";
-import { type FeedEvent, FeedReader } from "./feed-reader.ts";
+import { type FeedEvent, FeedReader, type TokenDelivery } from "./feed-reader.ts";
 import { createNotice } from "./notices.ts";
 import { rebuildEventsFromCheckpoints } from "./rebuild-events-from-checkpoints.ts";
 import { ReplayBuffer, retainedBytes } from "./replay-buffer.ts";
@@ -48,20 +48,19 @@ export interface FeedOptions {
   /** Set for a newly accepted run, so that the feed has its events from the start. */
   readonly handle?: RunHandle;
   /** Applies to the subscription that the feed makes if it has no `handle`, and is the readers' default. */
-  readonly delivery?: DeliveryOptions | undefined;
+  readonly delivery?: SubscriptionOptions | undefined;
   /** The buffer's current limit. The newest event is buffered whatever its size. */
   maxBytes(): number;
   /** Called when `bytes` may have grown. */
   onGrowth(): void;
 }
 
-export interface FeedReadOptions {
+export interface FeedReadOptions extends TokenDelivery {
   /** All or some of the feed's kinds. */
   readonly kinds: readonly EventKind[];
   readonly cursor: Cursor;
   /** How long the run waits in total before the reader misses events. With `Infinity` the reader sets the run's pace. */
   readonly waitBudgetMs: number;
-  readonly mergeTokens?: boolean | undefined;
 }
 
 type Reader = Pick<FeedReader, "next" | "waitBudgetMs">;
@@ -80,6 +79,7 @@ export class RunFeed {
   readonly #closing = new AbortController();
   readonly #reject: (error: unknown) => void;
   #ended = false;
+  #hasResult = false;
   /** How many events from before the subscription have yet to be buffered. Readers merge them with the stored ones. */
   #backlog = 0;
   /** True while no worker has accounted for the provisional events between the stored commits. */
@@ -106,6 +106,7 @@ export class RunFeed {
       .then(() => ended.promise)
       .then((end) => {
         resolve(end);
+        this.#hasResult = true;
         this.#resultBytes = (end.values?.length ?? 0) + (end.interrupts?.length ?? 0);
         options.onGrowth();
       }, reject);
@@ -148,6 +149,8 @@ export class RunFeed {
 
   /** Unsubscribes from the run. Readers get `Unavailable`, which tells them to rejoin. */
   close(): void {
+    // Creating the error and aborting would cost a short chat turn 2% of its CPU.
+    if (this.#hasResult) return;
     const text = `The event stream of run ${this.#options.run.runId} was closed. The run continues; join it again after the last event.`;
     this.#reject(new AgentmaticError("Unavailable", text));
     this.#closing.abort();
@@ -182,6 +185,7 @@ export class RunFeed {
 
   async #bufferEvents(events: AsyncIterator<RunEvent>): Promise<void> {
     const positions = new PositionCounter();
+    const { mergeTokens, packedTokens } = this.#options.delivery ?? {};
     const { signal } = this.#closing;
     signal.addEventListener("abort", () => void events.return?.(), { once: true });
     if (signal.aborted) void events.return?.();
@@ -189,7 +193,7 @@ export class RunFeed {
       for (let next = await events.next(); !next.done; next = await events.next()) {
         // A cursor can point into a packed event only if its tokens are numbered.
         const { value } = next;
-        for (const event of value.stamp ? [value] : unpackTokens(value, this.#options.delivery?.mergeTokens)) {
+        for (const event of value.stamp || packedTokens ? [value] : unpackTokens(value, mergeTokens)) {
           const mayBeFull =
             this.#buffer.bytes + retainedBytes(event) > Math.min(maxLeadBytes, this.#options.maxBytes());
           if (mayBeFull && this.#backlog <= 0) await this.#makeRoom(retainedBytes(event));
@@ -259,10 +263,10 @@ export class RunFeed {
 
   /** Yields batches of the events after `cursor`, each committed one once, until the feed ends or `signal` aborts. */
   async *read(
-    { kinds, cursor, waitBudgetMs, mergeTokens = this.#options.delivery?.mergeTokens ?? false }: FeedReadOptions,
+    { kinds, cursor, waitBudgetMs, packedTokens, mergeTokens = this.#options.delivery?.mergeTokens }: FeedReadOptions,
     signal: AbortSignal | undefined,
   ): AsyncGenerator<FeedEvent[], void> {
-    const reader = new FeedReader(this.#id, this.#buffer, kinds, cursor, mergeTokens);
+    const reader = new FeedReader(this.#id, this.#buffer, kinds, cursor, { mergeTokens, packedTokens });
     if (!Number.isFinite(waitBudgetMs)) reader.waitBudgetMs = waitBudgetMs;
     this.#placeholderReader = undefined;
     const wake = () => this.#wake();

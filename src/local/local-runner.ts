@@ -49,7 +49,7 @@ export interface LocalRunnerOptions {
 }
 
 type Location = Pick<LocalRunnerOptions, "region" | "zones">;
-type ExecutionRequest = Pick<RunRequest, "events" | "whole">;
+type ExecutionRequest = Pick<RunRequest, "events" | "whole" | "packedTokens">;
 
 interface HeldClaim {
   readonly claim: Claim;
@@ -299,6 +299,7 @@ export class LocalRunner implements Runner {
         lease,
         ports,
         wants: buffer ? (kind) => request.events.includes(kind) : alwaysFalse,
+        packsTokens: request.packedTokens === true,
         emit: buffer ? buffer.emit : noop,
         backpressure: buffer ? buffer.backpressure : noop,
         cancellation,

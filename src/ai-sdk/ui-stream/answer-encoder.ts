@@ -5,6 +5,7 @@ import { AgentMessageTracker } from "../../feed/agent-message-tracker.ts";
 import type { MessageUpdate } from "../../feed/message-tracker.ts";
 import { gapAffects } from "../../feed/notices.ts";
 import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
+import { textOfTokens, unpackTokens } from "../../run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { messagesOf } from "../messages-from-state-update.ts";
@@ -24,6 +25,8 @@ export class AnswerEncoder {
   readonly #subagents: SubagentProgressTracker;
   /** The draft of an agent that is a subgraph node. The conversation gets its messages only when that node ends. */
   #nestedDraft: { readonly ns: string; readonly id: string } | undefined;
+  /** The packed tokens of a message share one payload, which is decoded once. */
+  #payload: { readonly data: Uint8Array; readonly decoded: readonly unknown[] } | undefined;
   #steps = 0;
   #unsent = "";
 
@@ -56,7 +59,8 @@ export class AnswerEncoder {
     this.#tracker.markStored(messages.map(({ id }) => id));
   }
 
-  writeEvent(event: RunEvent): void {
+  writeEvent(received: RunEvent): void {
+    const event = received.kind === "messages" ? received : unpackTokens(received, true)[0]!;
     const { kind, ns, attempt, data } = event;
     if (kind === "messages") this.#writeToken(event);
     else if (kind === "custom") this.#writeCustom(decodeValue(data));
@@ -76,11 +80,13 @@ export class AnswerEncoder {
     this.#apply(this.#tracker.retract());
   }
 
-  #writeToken({ ns, attempt, data }: RunEvent): void {
+  #writeToken({ ns, attempt, data, tokens }: RunEvent): void {
     const { sendSubagents = false, sendReasoning = true } = this.#visibility;
     if (ns !== "" && !sendSubagents) return;
-    const [chunk, metadata] = [decodeValue(data)].flat();
-    if (!isObject(chunk) || !isObject(metadata) || (chunk.type === "reasoning-delta" && !sendReasoning)) return;
+    if (this.#payload?.data !== data) this.#payload = { data, decoded: [decodeValue(data)].flat() };
+    const [fields, metadata] = this.#payload.decoded;
+    if (!isObject(fields) || !isObject(metadata) || (fields.type === "reasoning-delta" && !sendReasoning)) return;
+    const chunk = tokens ? { ...fields, delta: textOfTokens(tokens.text) } : fields;
     const { parentToolCallId, graph } = metadata;
     if (typeof parentToolCallId === "string") this.#subagents.apply(parentToolCallId, String(graph), chunk, attempt);
     else this.#writeAnswerToken(chunk, ns, attempt);

@@ -24,6 +24,12 @@ export function packToken(token: string): string {
   return tokenStart + JSON.stringify(token).slice(1, -1);
 }
 
+/** Returns the concatenated tokens of a `PackedTokens.text`. */
+export function textOfTokens(text: string): string {
+  const escaped = text.replaceAll(tokenStart, "");
+  return escaped.includes("\\") ? JSON.parse(`"${escaped}"`) : escaped;
+}
+
 export function countTokens(text: string): number {
   let count = 0;
   for (let at = text.indexOf(tokenStart); at >= 0; at = text.indexOf(tokenStart, at + 1)) count++;
