@@ -64,6 +64,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   input: unknown;
   /** Set if the attempt runs under a timeout policy. */
   timeout: TimeoutScope | undefined;
+  /** Set if the attempt has streamed tokens that must be withdrawn when it is abandoned. */
+  retractMessages: (() => void) | undefined;
   // Interrupts, subgraphs and durable calls are identified by their order within the attempt.
   #interruptCount = 0;
   #subgraphCount = 0;
@@ -289,6 +291,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
 
   /** Cancels this attempt's subgraphs and waits for them to stop, because a retry would write to the same checkpoints. */
   async abandon(thrown?: unknown): Promise<void> {
+    this.retractMessages?.();
     this.#abandoned = true;
     this.#childScope?.stop(attemptEndedError());
     await Promise.allSettled(this.#subgraphs);

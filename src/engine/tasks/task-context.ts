@@ -8,6 +8,7 @@ import type { RacingContext } from "../../graph/nodes/race-waits.ts";
 import type { TimeoutScope } from "../../policy/timeout.ts";
 import { checkOutboundCall } from "../../residency/check-outbound-call.ts";
 import { markRegionDeclared } from "../../residency/langchain/langchain-scope.ts";
+import { isMessageChunk, type MessageChunk } from "../../run/events/message-chunk-type.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
 import { toIdempotencyUuid } from "../../run/idempotency-uuid.ts";
 import type { ChainLimits } from "../../run/request/chain-limits.ts";
@@ -35,6 +36,8 @@ export class TaskContext implements NodeContext {
   readonly #attempt: TaskAttempt;
   readonly #options: TaskAttemptOptions;
   #store: NodeContext["store"] | undefined;
+  /** The metadata of the messages that this attempt has streamed, by message ID. */
+  #drafts: Map<string, Readonly<Record<string, unknown>>> | undefined;
   #tokenPacker: TokenEventPacker | undefined;
 
   constructor(attempt: TaskAttempt) {
@@ -225,11 +228,27 @@ export class TaskContext implements NodeContext {
   #streamMessage(chunk: unknown, metadata: Readonly<Record<string, unknown>>): void {
     this.#attempt.progress();
     if (!this.#emits("messages")) return;
+    if (isMessageChunk(chunk)) {
+      // An attempt that has timed out may still be running beside its retry.
+      if (this.#attempt.isAbandoned) return;
+      this.#trackDraft(chunk, metadata);
+    }
     const { scope } = this.#options;
     if (this.ns === "" || scope.settings.keepStoppedText === "all")
       scope.streamedText?.applyChunk(chunk, this.taskId, this.retryAttempt);
     if (scope.packsTokens) this.#tokenPacker ??= new TokenEventPacker(this.#createMessageEvent.bind(this));
     scope.emit(this.#tokenPacker?.pack(chunk, metadata) ?? this.#createMessageEvent(chunk, metadata));
+  }
+
+  #trackDraft({ type, id }: MessageChunk, metadata: Readonly<Record<string, unknown>>): void {
+    this.#drafts ??= new Map();
+    this.#attempt.retractMessages ??= () => this.#retractDrafts();
+    if (type === "retract") this.#drafts.delete(id);
+    else this.#drafts.set(id, metadata);
+  }
+
+  #retractDrafts(): void {
+    for (const [id, metadata] of this.#drafts ?? []) this.#streamMessage({ type: "retract", id, delta: "" }, metadata);
   }
 
   /** Events from a stopped attempt are dropped, because the next attempt emits them again. */

@@ -10,3 +10,17 @@ export type MessageChunk =
       readonly toolName: string;
     }
   | { readonly type: "tool-input-delta"; readonly id: string; readonly toolCallId: string; readonly delta: string };
+
+const chunkTypes: readonly unknown[] = [
+  "text-delta",
+  "reasoning-delta",
+  "tool-input-start",
+  "tool-input-delta",
+  "retract",
+];
+
+/** A node may also stream values of its own, whose readers would not understand a retraction. */
+export function isMessageChunk(value: unknown): value is MessageChunk {
+  const { type, id } = (value ?? {}) as Partial<MessageChunk>;
+  return typeof id === "string" && chunkTypes.includes(type);
+}
