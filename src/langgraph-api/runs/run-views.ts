@@ -85,7 +85,10 @@ export function runPath(call: ApiCall, { threadId, runId }: RunSummary): string 
   return `/threads/${segment(threadId)}/runs/${segment(runId)}`;
 }
 
-export function failureOf({ status, error }: RunView): ReturnType<typeof toRunError> | undefined {
+export function failureOf({
+  status,
+  error,
+}: Pick<RunView, "status" | "error">): ReturnType<typeof toRunError> | undefined {
   if (wireStatuses[status] !== "error") return undefined;
   return toRunError(error ?? { code: "Internal", message: "The run failed." });
 }

@@ -1,7 +1,9 @@
 /** What clients receive when a native graph retracts, repeats or overwrites messages. */
+import { createRequire } from "node:module";
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from "vitest";
 import { ReplayBuffer } from "../../../src/feed/replay-buffer.ts";
 import { END, interrupt, MessagesAnnotation, Overwrite, START, StateGraph } from "../../../src/mod.ts";
+import { requirePackages } from "../../support/tools.ts";
 import {
   type Api,
   collect,
@@ -62,6 +64,18 @@ const parallel = new StateGraph(MessagesAnnotation)
   .addEdge(START, "fast")
   .compile({ name: "parallel" });
 
+const gated = new StateGraph(MessagesAnnotation)
+  .addNode("answer", async ({ messages }, { streamMessage }) => {
+    const id = `answer-${messages.length}`;
+    gate = Promise.withResolvers();
+    streamMessage({ type: "text-delta", id, delta: "Hello" });
+    await gate.promise;
+    streamMessage({ type: "text-delta", id, delta: " world" });
+    return { messages: [answer("Hello world", id)] };
+  })
+  .addEdge(START, "answer")
+  .compile({ name: "gated" });
+
 const tokensOf = (events: Wire[]) =>
   events.filter(({ event }) => event === "messages").map(({ data }) => data[0].content);
 const inputWithAnswer = { messages: [answer("Old"), { role: "user", content: "Hi" }] };
@@ -70,7 +84,7 @@ let cluster: TestCluster;
 let api: Api;
 
 beforeAll(async () => {
-  cluster = await startCluster([retried, repeating, overwriting, looping, parallel]);
+  cluster = await startCluster([retried, repeating, overwriting, looping, parallel, gated]);
   api = cluster.replica();
 });
 afterAll(() => cluster.close());
@@ -203,3 +217,51 @@ it("replays the end of the run that the current one was queued behind", async ()
   gate.resolve();
   expect(events.filter(isRunEnd).map(({ event_id }) => event_id)).toEqual([`synth:${first.run_id}:end`]);
 });
+
+it.each(["@langchain/react", "@langchain/langgraph-sdk"])(
+  "useStream of %s completes an answer although another run started while it was offline",
+  async (name) => {
+    const requireSdk = createRequire(createRequire(requirePackages("langgraph-clients")).resolve(name));
+    const { runs, threads } = api.client();
+    const { thread_id: threadId } = await threads.create();
+    const outage = new AbortController();
+    const restored = Promise.withResolvers<Api>();
+    const unreliable: typeof fetch = async (...request) => {
+      if (outage.signal.aborted) return await (await restored.promise).fetch(...request);
+      const response = await api.fetch(...request);
+      return new Response(response.body?.pipeThrough(new TransformStream(), { signal: outage.signal }), response);
+    };
+    const openTab = async (fetch: typeof unreliable) => {
+      const { apiUrl } = runs as Wire;
+      const client = new (requireSdk("@langchain/langgraph-sdk").Client)({
+        apiUrl,
+        apiKey: null,
+        callerOptions: { fetch },
+      });
+      const { StreamController } = requireSdk("@langchain/langgraph-sdk/stream");
+      const reconnects = { maxReconnectAttempts: 5, reconnectDelayMs: () => 0 };
+      const controller = new StreamController({ assistantId: "gated", client, threadId, fetch, ...reconnects });
+      onTestFinished(() => controller.dispose());
+      await controller.hydrationPromise;
+      const state = () => controller.rootStore.getSnapshot();
+      const texts = expect.poll(() => state().messages.map(({ text }: Wire) => text), { timeout: 20_000 });
+      return { ended: controller.submit(input), state, texts };
+    };
+    const first = await openTab(unreliable);
+    await first.texts.toEqual(["Hi", "Hello"]);
+    outage.abort(new TypeError("network error"));
+    gate.resolve();
+    await runs.join(threadId, (await runs.list(threadId))[0]!.run_id);
+    const second = await openTab(api.fetch);
+    await second.texts.toEqual(["Hi", "Hello world", "Hi", "Hello"]);
+    restored.resolve(cluster.replica());
+    await first.texts.toEqual(["Hi", "Hello world", "Hi", "Hello"]);
+    expect(second.state().isLoading).toBe(true);
+    gate.resolve();
+    for (const { ended, state, texts } of [first, second]) {
+      await ended;
+      await texts.toEqual(["Hi", "Hello world", "Hi", "Hello world"]);
+      await expect.poll(state).toMatchObject({ isLoading: false, error: undefined });
+    }
+  },
+);

@@ -78,7 +78,7 @@ export class V2EventEncoder {
     return [...events, ...this.#assignSeqs(this.#convert(event, chunk))];
   }
 
-  end({ run, interrupts }: RunResult): SequencedEvent[] {
+  end({ run, interrupts }: Pick<RunResult, "interrupts"> & { readonly run: RunSummary }): SequencedEvent[] {
     this.#seq = Math.max(this.#seq, this.#firstSeq + seqsPerRun - seqsPerSuperstep);
     const requests = interrupts.map(({ id, value }, index) => ({
       key: `input.${index}`,

@@ -13,6 +13,7 @@ import { joinRun } from "../join-run.ts";
 import { allEventKinds } from "../stream-modes.ts";
 import { AbandonedMessageRemover } from "./abandoned-message-remover.ts";
 import { type SequencedEvent, V2EventEncoder } from "./event-encoder.ts";
+import { isLifecycleWatcher, isMessageView, selectMessageEnds } from "./missed-run-events.ts";
 
 export interface Subscription {
   readonly channels: readonly string[];
@@ -43,22 +44,35 @@ export async function* streamThreadV2(
   subscription: Subscription,
   signal: AbortSignal,
 ): EventBatches {
+  const { channels, depth } = subscription;
+  const toWire = (run: FoundRun, events: readonly SequencedEvent[], timestamp: number = run.createdAtMs) =>
+    events
+      .filter((event) => matches(subscription, event))
+      .map((event) => toWireEvent(toPublicId(call, run.runId), event, timestamp));
   let ordinal = 0;
   let isReplay = true;
   for await (const runs of batches) {
     const first = isReplay && subscription.since === undefined ? firstToReplay(runs) : 0;
     const unsent: ServerSentEvent[] = [];
+    const missedEnds: ServerSentEvent[] = [];
     for (const [index, run] of runs.entries()) {
       ordinal = Math.max(ordinal + 1, detailsOf(run).ordinal ?? 0);
+      if (index < first && isLifecycleWatcher(channels))
+        missedEnds.push(...toWire(run, new V2EventEncoder(run, undefined, ordinal).end({ run, interrupts: [] })));
+      if (index === first - 1 && isMessageView(channels, depth)) {
+        for await (const events of encodeRun(call, run, { ordinal, showsMessages: false }, signal))
+          unsent.push(...toWire(run, selectMessageEnds(events)));
+      }
       if (index < first) continue;
       const isFinished = isTerminal(run.status);
       const isHistory = isReplay && isFinished && index < runs.length - 1;
-      const showsMessages = !isHistory && subscription.channels.includes("messages");
+      const showsMessages = !isHistory && channels.includes("messages");
       for await (const events of encodeRun(call, run, { ordinal, showsMessages }, signal)) {
         // Clients ignore events that are older than the state they have loaded.
         const timestamp = isHistory ? run.createdAtMs : call.ports.clock.wallMs();
-        for (const event of events)
-          if (matches(subscription, event)) unsent.push(toWireEvent(toPublicId(call, run.runId), event, timestamp));
+        unsent.push(...toWire(run, events, timestamp));
+        // Older SDKs take the first end as that of their own run, so the missed ones follow it.
+        if (events.at(-1)?.key === "end") unsent.push(...missedEnds.splice(0));
         if (unsent.length > (isFinished ? maxBatchEvents : 0)) yield unsent.splice(0);
       }
     }
