@@ -18,6 +18,9 @@ type Fetch = (input: string | URL | Request, init?: RequestInit) => Promise<Resp
 const backoff: BackoffPolicy = { initialMs: 100, maxMs: 5_000 };
 /** Three missed heartbeats mean that the replica's host is gone, which closes no connection. */
 const silenceMs = 15_000;
+/** Enough to get past a replica that is shutting down, while a user who is offline still hears of it within a second. */
+const maxRequestRetries = 3;
+const unavailableStatuses: readonly number[] = [502, 503, 504];
 
 /**
  * Creates a `fetch` for the AI SDK's `DefaultChatTransport`. When the connection to a `chatHandler` breaks during an answer,
@@ -42,10 +45,17 @@ export function reconnectingFetch({
     const cancelled = new AbortController();
     const signal = init.signal ? AbortSignal.any([init.signal, cancelled.signal]) : cancelled.signal;
     const headers = { ...Object.fromEntries(new Headers(init.headers)), [reconnectHeader]: "1" };
-    const response = await send(input, { ...init, headers, signal });
+    const retries = isRepeatable(init) ? Math.min(maxRetries, maxRequestRetries) : 0;
+    const response = await sendWithRetries(() => send(input, { ...init, headers, signal }), retries, signal);
     if (!response.headers.get("content-type")?.startsWith("text/event-stream")) return response;
     const resume = (id: string) =>
-      send(resumeUrl, { ...init, method: "GET", body: null, headers: { ...headers, "last-event-id": id }, signal });
+      sendWithTimeout(send, resumeUrl, {
+        ...init,
+        method: "GET",
+        body: null,
+        headers: { ...headers, "last-event-id": id },
+        signal,
+      });
     const events = readAnswer(response, resume, maxRetries, signal);
     const body = new ReadableStream<Uint8Array>({
       async pull(controller) {
@@ -57,6 +67,33 @@ export function reconnectingFetch({
     });
     return new Response(body, response);
   };
+}
+
+async function sendWithRetries(send: () => Promise<Response>, retries: number, signal: AbortSignal): Promise<Response> {
+  for (let failures = 0; failures < retries; failures++) {
+    try {
+      const response = await send();
+      if (!unavailableStatuses.includes(response.status)) return response;
+      await response.body?.cancel();
+    } catch (thrown) {
+      if (signal.aborted) throw thrown;
+    }
+    await sleep(systemPorts.timers, backoffDelayMs(backoff, failures, systemPorts.random), signal);
+  }
+  return await send();
+}
+
+async function sendWithTimeout(
+  send: Fetch,
+  url: string,
+  init: RequestInit & { signal: AbortSignal },
+): Promise<Response> {
+  const timedOut = new AbortController();
+  const signal = AbortSignal.any([init.signal, timedOut.signal]);
+  const response = await orTimeout(send(url, { ...init, signal }), systemPorts.timers, silenceMs);
+  if (response) return response;
+  timedOut.abort();
+  throw new TypeError("The network request to resume the answer timed out.");
 }
 
 async function* readAnswer(
@@ -114,6 +151,13 @@ async function* readEvents(body: NonNullable<Response["body"]>): AsyncGenerator<
   } finally {
     reader.cancel().catch(() => undefined);
   }
+}
+
+/** The handler recognizes a repeated message by its ID. A repeated edit or regeneration would run the agent twice. */
+function isRepeatable({ body }: RequestInit): boolean {
+  if (typeof body !== "string") return true;
+  const { trigger, messageId, resume } = JSON.parse(body);
+  return trigger === "submit-message" && messageId === undefined && resume === undefined;
 }
 
 /** Returns undefined for a request that the transport did not make. The URL may be relative. */
