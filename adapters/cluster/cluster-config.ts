@@ -15,7 +15,6 @@ import { withServiceErrors } from "../../src/service/bind-caller-residency-rule.
 import { auditKeyFrom } from "../host/config/audit-key.ts";
 import { environment } from "../host/config/environment.ts";
 import { zonesFrom } from "../host/config/residency-zones.ts";
-import { defaultDrainMs } from "../host/config/worker-options.ts";
 import { dnsDiscovery } from "../host/network/dns-discovery.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
 import { type ClusterOptions, checkClusterOptions, type FromDnsOptions, resolvePorts } from "./cluster-options.ts";
@@ -173,12 +172,12 @@ export class ClusterConfig implements ClusterBinding {
 
   /**
    * Closes every coordinator and connection created from this config. Accepted runs stay in the store and continue. It first
-   * waits up to `drainMs` (default: 25 s) for the chat responses whose clients do not reconnect by themselves.
+   * waits up to `drainMs` (default: 0) for the chat responses whose clients do not reconnect by themselves.
    */
-  async close({ drainMs = defaultDrainMs }: { readonly drainMs?: number } = {}): Promise<void> {
+  async close({ drainMs = 0 }: { readonly drainMs?: number } = {}): Promise<void> {
     checkCount("drainMs", drainMs, 0, Number.MAX_SAFE_INTEGER);
     if (!releaseReused(this)) return;
-    await this.#responses.wait(drainMs);
+    if (drainMs > 0) await this.#responses.wait(drainMs);
     await this.#recovery.close();
     await this.#peers?.close();
     this.#peers = undefined;

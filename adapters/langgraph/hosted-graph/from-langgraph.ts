@@ -281,7 +281,10 @@ export class LangGraphGraph {
       if (!langgraph) continue;
       const [path, mode, wire] = langgraph;
       const data = await fromWire(wire);
-      if (isObject(data) && INTERRUPT in data) interrupts.push([path, mode, data]);
+      const isInterrupt = isObject(data) && INTERRUPT in data;
+      // The whole state replaces the earlier ones that were missed.
+      if (stream.modes?.join() === "values" && path.length === 0 && !isInterrupt) hasGap = false;
+      if (isInterrupt) interrupts.push([path, mode, data]);
       else yield* [...interrupts.splice(0), [path, mode, data] as const];
     }
     yield* interrupts;

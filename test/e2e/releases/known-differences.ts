@@ -40,6 +40,11 @@ export const knownDifferences: Record<Release, Record<string, readonly string[]>
       "integration/langgraph-api/request-guards: a page on another origin cancels runs and copies threads",
       "integration/langgraph-api/runs-and-replicas: runs gives a delayed run an ID at once",
     ],
+    "expects tokens to be lost that the worker now replays": [
+      "integration/langgraph-api/message-streams: replays only the answer of an earlier run of chat from the store",
+      "unit/service/events/event-gaps: tokens lost by",
+      "unit/service/join: a client that switches coordinators during a superstep gets a retraction",
+    ],
     "expects a limitation that has been lifted": [
       "e2e/serve/serve-command: serves a LangGraph project to separate users",
       "integration/langgraph-api/runs-and-replicas: replicas resumes a v1 stream with the next token, or elsewhere",

@@ -204,13 +204,25 @@ it.each([false, true])("a chat continues while its replica shuts down (reconnect
   const sent = chat.sendMessage({ text: "Hi" });
   await speaker.say(1, "You ");
   await eventually(() => chat.transcript[1]).toBe("You ");
-  const closed = replicas.shift()!.cluster.close();
+  const closed = replicas.shift()!.cluster.close({ drainMs: 25_000 });
   if (reconnects) await closed;
   await speaker.say(1, "owe.");
   await eventually(() => chat.transcript[1]).toBe("You owe.");
   speaker.calls[0]!.close();
   await Promise.all([sent, closed]);
   expect([chat.status, ...chat.transcript]).toEqual(["ready", "Hi", "You owe."]);
+});
+
+it("close() does not wait for a chat by default, and the page keeps its text", async () => {
+  const { speaker, replicas } = await setUp("native");
+  const chat = await TestChat.load((request) => replicas[0]!.handle(request));
+  const sent = chat.sendMessage({ text: "Hi" });
+  await speaker.say(1, "You ");
+  await eventually(() => chat.transcript[1]).toBe("You ");
+  const closed = replicas[0]!.cluster.close();
+  await expect.poll(() => chat.status, { timeout: 15_000 }).toBe("error");
+  await Promise.all([sent, closed]);
+  expect(chat.lastMessage?.parts.at(-1)).toMatchObject({ text: "You " });
 });
 
 it("a hosted stream with several modes fails if its chunks are no longer available", async () => {
@@ -235,4 +247,25 @@ it("a hosted stream with several modes fails if its chunks are no longer availab
   expect(await read()).toEqual(live);
   kill();
   await expect(read()).rejects.toMatchObject({ code: "DataLoss", details: { reason: "gap" } });
+});
+
+it("a hosted stream of values outlives a gap that a later state covers", async () => {
+  const { stream } = CompiledGraph.prototype;
+  const spy = vi.spyOn(CompiledGraph.prototype, "stream").mockImplementation(async function* (
+    this: Wire,
+    ...args: Wire
+  ) {
+    yield ["gap", { attempt: 1 }];
+    yield* stream.apply(this, args);
+  } as Wire);
+  onTestFinished(() => spy.mockRestore());
+  const graph = new StateGraph(MessagesAnnotation)
+    .addNode("answer", () => ({ messages: ["Hi"] }))
+    .addEdge(START, "answer")
+    .compile();
+  const hosted = fromLangGraph(graph, { name: graphName, checkpointer: new MemorySaver() });
+  const read = async (streamMode: Wire) =>
+    await collect(await hosted.stream({ messages: [] }, { configurable: { thread_id: threadId }, streamMode }));
+  expect((await read("values")).at(-1)).toMatchObject({ messages: [{ content: "Hi" }] });
+  await expect(read("updates")).rejects.toMatchObject({ code: "DataLoss" });
 });

@@ -8,7 +8,7 @@ import { withUnaryHeartbeats } from "../../../src/rpc/unary-heartbeats.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 
 describe.each([false, true])("a slow Wait (binary: %s)", (useBinaryFormat) => {
-  async function waitFor(durationMs: number) {
+  async function waitFor(durationMs: number, headers: Record<string, string> = { via: "1.1 proxy" }) {
     const { clock, timers } = virtualPorts();
     const [called, result] = [
       Promise.withResolvers<void>(),
@@ -35,7 +35,7 @@ describe.each([false, true])("a slow Wait (binary: %s)", (useBinaryFormat) => {
       readMaxBytes: 1e6,
       writeMaxBytes: 1e6,
     });
-    const response = createClient(RunService, transport).wait({ runId: "r" });
+    const response = createClient(RunService, transport).wait({ runId: "r" }, { headers });
     await called.promise;
     await clock.advance(durationMs);
     return { result, response, writesMs };
@@ -48,6 +48,19 @@ describe.each([false, true])("a slow Wait (binary: %s)", (useBinaryFormat) => {
       expect(writesMs).toEqual([45_000, 60_000, 75_000]);
       result.resolve({ result: { outputJson } });
       expect((await response).result?.outputJson).toBe(outputJson);
+    },
+  );
+
+  it("sends padding to a direct caller that asks for it", async () => {
+    expect((await waitFor(50_000, { "agentmatic-heartbeats": "true" })).writesMs).toEqual([45_000]);
+  });
+
+  it.each<Record<string, string>>([{}, { via: "1.1 proxy", "agentmatic-heartbeats": "false" }])(
+    "keeps a late error's code with %o",
+    async (headers) => {
+      const { result, response } = await waitFor(80_000, headers);
+      result.reject(new ConnectError("gone", Code.NotFound));
+      await expect(response).rejects.toMatchObject({ code: Code.NotFound });
     },
   );
 

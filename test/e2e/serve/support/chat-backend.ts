@@ -14,4 +14,4 @@ const fetch = chatHandler(new CompiledGraph(counter.plan, { checkpointer, cluste
   origins: ["*"],
 });
 serve({ fetch, hostname: "127.0.0.1", port: 0 }, ({ port }) => console.log(`http://127.0.0.1:${port}/`));
-process.on("SIGTERM", () => cluster.close().then(() => process.exit(0)));
+process.on("SIGTERM", () => cluster.close({ drainMs: 25_000 }).then(() => process.exit(0)));
