@@ -14,7 +14,7 @@ import {
   type RemoveMessage,
   registerMessagesReducer,
 } from "../graph/state/messages-channel.ts";
-import { readFileData } from "./context/read-file-data.ts";
+import { convertBuffers, readFileData } from "./context/read-file-data.ts";
 
 /**
  * A `user`, `assistant` or `tool` message. The system prompt is an agent setting and is not stored in the thread. A
@@ -193,7 +193,7 @@ function isObject(value: unknown): value is Fields {
  */
 export function createConversationChannel(): Channel<readonly AgentMessage[], MessagesUpdate> {
   const channel = Annotation<readonly AgentMessage[], MessagesUpdate>({ reducer: addMessages, default: () => [] });
-  return { ...channel, keepsFinished: true };
+  return { ...channel, keepsFinished: true, toStorable: convertBuffers };
 }
 
 /** Returns the message's tool calls, except those that the provider executes itself. */

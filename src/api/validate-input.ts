@@ -15,7 +15,7 @@ export function encodeInput(plan: Plan, input: unknown, isInProcess = true): Enc
   if (input === null) return encodeRunInput(plan, "resume", { kind: "none" } satisfies ResumeValues, isInProcess);
   if (isCommand(input)) return encodeRunInput(plan, "resume", buildResumeRequest(plan, input), isInProcess);
   checkInput(plan, input);
-  return encodeRunInput(plan, "input", plan.functional ? input : toPlainUpdates(input), isInProcess);
+  return encodeRunInput(plan, "input", plan.functional ? input : toPlainUpdates(plan, input), isInProcess);
 }
 
 /** Throws `InvalidArgument` unless every key of the input is an input channel of the graph. */
@@ -43,7 +43,7 @@ function buildResumeRequest(plan: Plan, command: Command): ResumeInput | ResumeV
     }
   }
   const targets = encodeTargets(plan, "input.goto", goto);
-  return { answers, ...(update === undefined ? {} : { update: toPlainUpdates(update) }), goto: targets };
+  return { answers, ...(update === undefined ? {} : { update: toPlainUpdates(plan, update) }), goto: targets };
 }
 
 /** Validates a Command's targets and converts them to their stored form. */
@@ -67,7 +67,7 @@ export function buildStateUpdate(
   const update = plan.functional && raw !== null ? entrypointWrites(raw, asNode) : raw;
   if (update !== null && update !== undefined && !isPlainObject(update))
     throw invalid("values", "must be an object of channels");
-  const stored = toPlainUpdates(update);
+  const stored = toPlainUpdates(plan, update);
   // As in a Command returned by a node, END schedules nothing.
   const targets = isCommand(values) ? values.goto.filter((target) => target !== END) : [];
   const goto = encodeTargets(plan, "values.goto", ns === "" ? targets : []);
@@ -91,7 +91,11 @@ function entrypointWrites(value: unknown, asNode: string | undefined): Readonly<
 }
 
 /** Converts `Overwrite` instances and similar updates to plain, storable objects. */
-function toPlainUpdates(update: unknown): unknown {
-  if (!isPlainObject(update) || Object.values(update).every((value) => plainUpdate(value) === value)) return update;
-  return Object.fromEntries(Object.entries(update).map(([name, value]) => [name, plainUpdate(value)]));
+function toPlainUpdates(plan: Plan, update: unknown): unknown {
+  if (!isPlainObject(update)) return update;
+  const entries = Object.entries(update).map(([name, value]) => {
+    const plain = plainUpdate(value);
+    return [name, plan.channels.get(name)?.toStorable?.(plain) ?? plain] as const;
+  });
+  return entries.every(([name, value]) => value === update[name]) ? update : Object.fromEntries(entries);
 }

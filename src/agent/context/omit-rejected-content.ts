@@ -28,8 +28,11 @@ export function applyOmissions(message: AgentMessage, { withoutFiles, withoutCon
 function omitContent(message: AgentMessage): AgentMessage {
   const note = { type: "text", text: omittedNote } as const;
   if (message.role === "user") return { role: "user", content: [note] };
-  if (message.role === "assistant")
-    return { role: "assistant", content: [note, ...getToolCalls(message).map((call) => ({ ...call, input: {} }))] };
+  if (message.role === "assistant") {
+    const calls = getToolCalls(message).map((call) => ({ ...call, input: {} }));
+    // Older Mistral models reject a message that has both text and calls.
+    return { role: "assistant", content: calls.length > 0 ? calls : [note] };
+  }
   const content = message.content.map((part) =>
     part.type === "tool-result" ? { ...part, output: omitOutput(part.output) } : part,
   );

@@ -1,6 +1,6 @@
 /** Converts every form of file data that the AI SDK accepts to the one that is stored and sent to providers. */
 import { invalid } from "../../errors.ts";
-import { isObject } from "../../run/request/field-validators.ts";
+import { isObject, isPlainObject } from "../../run/request/field-validators.ts";
 
 /** Returns `data` itself if it needs no conversion. Throws `InvalidArgument`. */
 export function readFileData(data: unknown, path: string): object {
@@ -20,12 +20,31 @@ export function readFileData(data: unknown, path: string): object {
 
 function readTaggedData(tagged: Readonly<Record<string, unknown>>, path: string): object {
   const { type, data } = tagged;
-  // Subclasses such as Node's Buffer cannot be stored.
-  if (data instanceof ArrayBuffer || (data instanceof Uint8Array && data.constructor !== Uint8Array))
-    return { ...tagged, data: new Uint8Array(data) };
+  if (isBuffer(data)) return { ...tagged, data: new Uint8Array(data) };
   if (type !== "url" || tagged.url instanceof URL) return tagged;
   // JSON turns URLs into strings, but providers expect `URL` objects.
   const url = typeof tagged.url === "string" ? URL.parse(tagged.url) : null;
   if (!url) throw invalid(`${path}.url`, "must be a URL");
   return { ...tagged, url };
+}
+
+/** The deepest file data is in a tool result: `[n].content[n].output.value[n].data.data`. */
+const maxFileDepth = 8;
+
+/** Replaces the buffers in messages and nothing else, so that a repeated run ID still has the same input. */
+export function convertBuffers(value: unknown, depth = 0): unknown {
+  if (isBuffer(value)) return new Uint8Array(value);
+  if (depth >= maxFileDepth || !(Array.isArray(value) || isPlainObject(value))) return value;
+  let result: object = value;
+  for (const [key, item] of Object.entries(value)) {
+    const converted = convertBuffers(item, depth + 1);
+    if (converted !== item)
+      result = Array.isArray(result) ? result.with(Number(key), converted) : { ...result, [key]: converted };
+  }
+  return result;
+}
+
+/** Only a plain `Uint8Array` can be stored, and not a subclass such as Node's `Buffer`. */
+function isBuffer(value: unknown): value is ArrayBuffer | Uint8Array {
+  return value instanceof ArrayBuffer || (value instanceof Uint8Array && value.constructor !== Uint8Array);
 }

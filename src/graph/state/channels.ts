@@ -32,6 +32,8 @@ export interface Channel<Value, Update = Value> {
   readonly valueSchema?: StandardSchema;
   /** Keeps the writes of finished tasks when new input discards an incomplete superstep. Used for agent messages. */
   readonly keepsFinished?: true;
+  /** Converts a caller's value before it is stored with a run. Used for files in agent messages. */
+  readonly toStorable?: (update: unknown) => unknown;
 }
 
 export interface ReducedOptions<Value, Update> {

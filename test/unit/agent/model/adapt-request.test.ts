@@ -85,6 +85,15 @@ test.each([Buffer.from([7]), Uint8Array.of(7), Uint8Array.of(7).buffer])("stores
   expect(messages).toMatchObject([{ content: [file] }, {}, { content: [{ output: { value: [file] } }] }, {}]);
 });
 
+test("an agent's graph accepts a Buffer", async () => {
+  const { graph } = builder()
+    .llm(scriptedModel(["ok"]))
+    .build();
+  const file = { type: "file", mediaType: "image/png", data: { type: "data", data: Buffer.from([7]) } } as const;
+  const { messages } = await graph.invoke({ messages: [{ role: "user", content: [file] }] }, thread);
+  expect(messages[0]?.content).toMatchObject([{ data: { data: Uint8Array.of(7) } }]);
+});
+
 test("citations reach results and chats, and warnings are logged once without their text", async () => {
   const source = { type: "source", sourceType: "url", id: "s", url: "https://news.test" } as const;
   const warnings = [{ type: "unsupported" as const, feature: "seed", details: "private" }];
