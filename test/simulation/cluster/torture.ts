@@ -553,6 +553,8 @@ export async function torture(seed: number, options: TortureOptions = {}): Promi
           if (graph !== "ask") return;
           while (!isTerminal(scenario.status(request.runId) as RunStatus)) await sim.sleep(200);
           if (scenario.status(request.runId) !== "interrupted") return;
+          // A cancelled question takes no answer.
+          if (request.cancelled) return;
           const expectedLog = [`${request.runId}:other`, `${request.runId}:answer`];
           await scenario.submit({
             ...request,
