@@ -331,7 +331,7 @@ export class Fleet {
   #versionProblem(link: WorkerLink): AgentmaticError | undefined {
     for (const { name, version } of link.view?.info.graphs ?? []) {
       const local = this.#graphs.get(name);
-      if (!local || local.version === version) continue;
+      if (!local || servesVersion(version, local.version)) continue;
       const text = `graph ${name}: the application has version ${local.version}, worker ${link.address} has ${version}`;
       return new AgentmaticError("FailedPrecondition", text, {
         details: { graph: name, ours: local.version, theirs: version },
