@@ -2,7 +2,7 @@
  * Decides whether a process may store objects as deltas, which releases before 0.3 cannot read. They are on by default
  * only in a store that those releases have never used, so that an upgrade can be rolled back.
  */
-import { invalid } from "../../errors.ts";
+import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ids } from "../../ports.ts";
 import { writeDocument } from "../../run/store/collections.ts";
 import { readDocumentVersion, retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
@@ -20,7 +20,7 @@ export function objectDeltasFromEnvironment(): boolean | undefined {
   return text === "true";
 }
 
-/** Marks a store that has no runs yet, and returns whether the store has that mark. */
+/** Marks a store that has no runs yet, and returns whether the store has that mark. Throws `Unavailable`. */
 export function enableObjectDeltasIfNew(store: Saver, ids: Ids): Promise<boolean> {
   return retryOnConflict(async () => {
     const expected = (await readDocumentVersion(store, markerKey)) ?? null;
@@ -31,5 +31,9 @@ export function enableObjectDeltasIfNew(store: Saver, ids: Ids): Promise<boolean
       await writeDocument(store, { key: markerKey, version: ids.next(), expected, value });
     }
     return true;
+  }).catch((thrown: unknown) => {
+    // A worker must start even if the store rejects the write, for example because its disk is full.
+    if (AgentmaticError.is(thrown, "Unavailable")) throw thrown;
+    return false;
   });
 }
