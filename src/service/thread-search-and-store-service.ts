@@ -295,8 +295,10 @@ export class DataService implements DataApi {
   }
 
   async #viewThread({ id, status: indexed, createdAtMs, lastRunId }: ThreadHit): Promise<ThreadView> {
-    const record = await loadThreadRecord(this.#saver, id);
-    const lastRun = lastRunId === undefined ? undefined : await this.#loadRun(lastRunId);
+    const [record, lastRun] = await Promise.all([
+      loadThreadRecord(this.#saver, id),
+      lastRunId === undefined ? undefined : this.#loadRun(lastRunId),
+    ]);
     const last = lastRun?.spec;
     const mayBeRejected =
       indexed === "error" &&
