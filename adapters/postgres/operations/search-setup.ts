@@ -1,7 +1,7 @@
 /** Adds the search columns and indexes to a store that other processes may be using. */
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { RetryingClient } from "../connection/retrying-client.ts";
-import { documentSearchSchema, runIndexes } from "../sql/search.ts";
+import { documentSearchSchema, searchIndexes } from "../sql/search.ts";
 
 const limitMs = 60 * 60 * 1000;
 /** Up to this table size, indexes are built without CONCURRENTLY, which blocks admissions for under a second. */
@@ -15,7 +15,7 @@ export async function setupSearch(client: RetryingClient, name: string, isBehind
   const listIndexes = `SELECT c.relname FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid
     WHERE i.indisvalid AND i.indrelid IN ('${schema}.specs'::regclass, '${schema}.documents'::regclass)`;
   const missingIndexes = (valid: readonly unknown[]) =>
-    Object.entries(runIndexes(schema)).filter(([index]) => !valid.includes(index));
+    Object.entries(searchIndexes(schema)).filter(([index]) => !valid.includes(index));
   const lock = (purpose: string) => `hashtextextended('agentmatic ${purpose} ${name}', 0)`;
   const transact = (statements: string) =>
     client.run(

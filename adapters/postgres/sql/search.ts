@@ -33,7 +33,7 @@ export function storedTerms(index: NonNullable<DocumentPut["index"]>): readonly 
 }
 
 /** The definitions of the indexes that may have to be built on a large table, by name. */
-export function runIndexes(schema: string): Readonly<Record<string, string>> {
+export function searchIndexes(schema: string): Readonly<Record<string, string>> {
   return {
     specs_created: `${schema}.specs (${createdAt})`,
     specs_graph: `${schema}.specs (${graph}, ${groupedCreatedAt})`,

@@ -37,14 +37,6 @@ export async function take<T>(items: AsyncIterable<T>, count: number = Number.PO
   return taken;
 }
 
-/** Sorts by a text field, by default newest first, and returns the requested page. */
-export function sortAndSlice<T extends object>(items: readonly T[], fields: RequestFields): T[] {
-  const { limit, offset } = readPage(fields);
-  const key = (fields.string("sort_by") ?? "created_at") as keyof T;
-  const direction = fields.oneOf("sort_order", ["asc", "desc"]) === "asc" ? 1 : -1;
-  return items.toSorted((a, b) => direction * compare(a[key], b[key])).slice(offset, offset + limit);
-}
-
 /** `found` is the number of matches known, which tells the client whether there is another page. */
 export function pageResponse(page: readonly object[], found: number, fields: RequestFields): Response {
   return jsonPage(
