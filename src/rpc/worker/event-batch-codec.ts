@@ -6,7 +6,7 @@
 import { create } from "@bufbuild/protobuf";
 import { invalid } from "../../errors.ts";
 import { continuesTokens, countTokens } from "../../run/events/packed-model-tokens.ts";
-import type { RunEvent } from "../../run/events/run-event.ts";
+import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import { eventFromWire, eventToWire } from "../conversion/common-proto-messages.ts";
 import { type EventBatch, EventBatchSchema } from "../gen/agentmatic/v1/worker_pb.ts";
 import { StateDeltaCodec } from "./state-delta-codec.ts";
@@ -28,7 +28,9 @@ export class EventBatchCodec {
         batch.continuedRunIds.push(runId);
         batch.continuedTokens.push(tokens.text);
       } else {
-        batch.events.push(eventToWire(carriesState(event) ? { ...event, data: this.encodeState(event.data) } : event));
+        batch.events.push(
+          eventToWire(carriesState(event) ? { ...event, data: this.encodeState(event.data, event.kind) } : event),
+        );
         runsWithFullEvent.add(runId);
       }
       if (tokens) this.#lastPacked.set(runId, event);
@@ -56,8 +58,9 @@ export class EventBatchCodec {
     return events;
   }
 
-  encodeState(state: Uint8Array): Uint8Array {
-    return this.usesStateDeltas ? this.#states.encode(state) : state;
+  encodeState(state: Uint8Array, kind: EventKind = "values"): Uint8Array {
+    // A hosted graph's own chunks may order the keys of a message differently from its commits.
+    return this.usesStateDeltas ? this.#states.encode(state, kind === "custom" ? 1 : 0) : state;
   }
 
   decodeState(encoded: Uint8Array): Uint8Array {
@@ -70,6 +73,7 @@ export class EventBatchCodec {
   }
 }
 
-function carriesState({ kind }: RunEvent): boolean {
-  return kind === "values" || kind === "checkpoints";
+/** A task's input is the state too, and hosted graphs report their tasks in `custom` events. */
+function carriesState({ kind, tokens }: RunEvent): boolean {
+  return !tokens && kind !== "messages" && kind !== "updates";
 }

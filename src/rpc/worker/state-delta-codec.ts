@@ -22,12 +22,13 @@ export class StateDeltaCodec {
   readonly #bases: Map<number, Uint8Array> = new Map();
   #bytes = 0;
 
-  encode(state: Uint8Array): Uint8Array {
+  /** Payloads are compared only within one `group`. */
+  encode(state: Uint8Array, group = 0): Uint8Array {
     if (state.length < minStateBytes || state.length > maxRememberedBytes / 2) return state;
     const start = findConversation(state);
     const body = state.subarray(start);
     // A conversation keeps its beginning. A collision only makes the delta larger.
-    const key = body.subarray(0, sampleBytes).reduce((hash, byte) => (Math.imul(hash, 31) + byte) | 0, 0) >>> 0;
+    const key = body.subarray(0, sampleBytes).reduce((hash, byte) => (Math.imul(hash, 31) + byte) | 0, group) >>> 0;
     const delta = createByteDelta(this.#bases.get(key) ?? noBase, body);
     this.#remember(key, body);
     const encoded = new Uint8Array(headerBytes + start + delta.length);
