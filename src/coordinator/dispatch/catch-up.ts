@@ -28,6 +28,7 @@ export interface CatchUpOptions {
 /** Read attempts before subscribers get an error about the missing events. */
 const maxAttempts = 6;
 const retryBackoff: BackoffPolicy = { initialMs: 50, maxMs: 800 };
+const maxReconnectWaitMs = 1_000;
 
 /** `hasEnded` means that the run's record is terminal and no live events will follow. Never rejects. */
 export async function catchUp(tracked: TrackedRun, hasEnded: boolean, options: CatchUpOptions): Promise<void> {
@@ -37,8 +38,25 @@ export async function catchUp(tracked: TrackedRun, hasEnded: boolean, options: C
   await events.catchUp(async () => {
     // The worker is asked last, so that no commit can overtake the tokens that precede it.
     const stored = await readStore(tracked, hasEnded, options);
-    return { ...stored, ...(await readWorker(tracked, hasEnded, options)) };
+    const found = await readWorker(tracked, hasEnded, options);
+    const asksAgain = !found.worker?.replayed && (await waitForReconnection(tracked, options));
+    return { ...stored, ...(asksAgain ? await readWorker(tracked, hasEnded, options) : found) };
   });
+}
+
+/** A worker whose connection has just broken still has its tokens. Returns whether there was a reconnection to wait for. */
+export async function waitForReconnection(
+  { events, record }: TrackedRun,
+  { fleet, sleeper }: CatchUpOptions,
+): Promise<boolean> {
+  const { owner } = record.state;
+  if (owner === null || !hasProvisionalKind(events.kinds)) return false;
+  let waitedMs = 0;
+  while (fleet.isReconnectingTo(owner) && waitedMs < maxReconnectWaitMs && !sleeper.closed) {
+    await sleeper.sleep(retryBackoff.initialMs);
+    waitedMs += retryBackoff.initialMs;
+  }
+  return waitedMs > 0;
 }
 
 async function readWorker(

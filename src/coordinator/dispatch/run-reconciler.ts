@@ -19,7 +19,7 @@ import type { BacklogStats } from "../queue/backlog-stats.ts";
 import type { RecoverySweeper } from "../recovery/recovery-sweeper.ts";
 import type { ThroughputHistory } from "../throughput-history.ts";
 import type { WorkerLink } from "../workers/worker-link.ts";
-import { catchUp } from "./catch-up.ts";
+import { catchUp, waitForReconnection } from "./catch-up.ts";
 import { needsCleanup } from "./needs-cleanup.ts";
 import { Placer, type PlacerOptions, type UnplacedRunHandler } from "./placer.ts";
 import { placementBackoffMs, storeBackoff } from "./retry-delays.ts";
@@ -70,7 +70,12 @@ export class RunReconciler implements UnplacedRunHandler {
     }
   }
 
-  async #decide(tracked: TrackedRun, reason: HandoffReason, lostWorkerId: string | undefined): Promise<void> {
+  async #decide(
+    tracked: TrackedRun,
+    reason: HandoffReason,
+    lostWorkerId: string | undefined,
+    mayWait: boolean = reason === "recovered",
+  ): Promise<void> {
     const { saver, coordinatorId, fleet, ports, sweepers } = this.#options;
     const readStartMs = ports.clock.monotonicMs();
     const record = await saver.getRun(tracked.runId);
@@ -119,6 +124,10 @@ export class RunReconciler implements UnplacedRunHandler {
     }
     if (state.owner !== null && state.owner !== lostWorkerId && fleet.isBlocked(state.owner))
       return this.#waitForOwner(tracked);
+    if (mayWait && tracked.events.hasLateSubscribers && fleet.isReconnectingTo(state.owner ?? "")) {
+      await waitForReconnection(tracked, this.#options);
+      return await this.#decide(tracked, reason, lostWorkerId, false);
+    }
     // Unless this coordinator saw the worker fail, the worker may be alive but not connected here. Only the lease can
     // show that.
     const sawWorkerFail = isOwner && reason !== "recovered";

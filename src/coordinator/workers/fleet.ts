@@ -156,6 +156,14 @@ export class Fleet {
     return [...this.#links.values()].every(({ view }) => view && hasCapability(view.info, capability));
   }
 
+  /** A link that has not completed a handshake may lead to any worker. */
+  isReconnectingTo(workerId: string): boolean {
+    if (this.healthyLink(workerId)) return false;
+    return [...this.#links.values()].some(
+      (link) => link.isBetweenConnections && (link.view?.info.workerId ?? workerId) === workerId,
+    );
+  }
+
   /** Returns a healthy link to the worker, other than `except`. */
   healthyLink(workerId: string, except?: WorkerLink): WorkerLink | undefined {
     for (const link of this.#links.values()) {

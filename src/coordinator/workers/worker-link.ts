@@ -95,6 +95,7 @@ export class WorkerLink {
   #reserved = 0;
   #grantedPermits = 0;
   readonly #resolveFirstAttempt: () => void;
+  #connectionAttempts = 0;
   #timedOut = false;
   #reportedDown = false;
   #loopDelayMs = 0;
@@ -145,6 +146,11 @@ export class WorkerLink {
   /** True while the worker is alive and a graph node is blocking its event loop, even if the stream has broken. */
   get isBlocked(): boolean {
     return this.#liveness.blockedForMs !== undefined;
+  }
+
+  /** True while a broken connection is being replaced, until the worker is reported down or, if it was never reached, has failed twice. */
+  get isBetweenConnections(): boolean {
+    return !this.#connected && (this.#info ? this.#isReconnecting : this.#connectionAttempts <= 1);
   }
 
   /** Resolves once the first connection attempt has succeeded or failed. */
@@ -249,6 +255,7 @@ export class WorkerLink {
       const countedMs = reached ? Math.min(silenceMs, heartbeatTimeoutMs / 2) : silenceMs;
       this.#lastReceivedMs = startMs - (this.#isReconnecting ? countedMs : 0);
       reached = await this.#connectOnce();
+      this.#connectionAttempts++;
       const elapsedMs = ports.clock.monotonicMs() - startMs;
       this.#resolveFirstAttempt();
       if (this.#closed.signal.aborted) return;

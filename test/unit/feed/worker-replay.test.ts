@@ -46,14 +46,10 @@ function labelOf({ kind, node, data }: JoinedEvent): string {
 }
 
 test.each(["none", "links"] as const)("every coordinator continues exactly (fault: %s)", async (fault) => {
-  let gaps = 0;
   for (let seed = 1; seed <= 25; seed++) {
     const labels = (await readHopping(seed, fault)).map(labelOf);
-    if (labels.includes("gap")) gaps++;
-    else expect(labels, `seed ${seed}`).toEqual(expected);
+    expect(labels, `seed ${seed}`).toEqual(expected);
   }
-  // A coordinator that is first joined at the very moment of its reconnection cannot ask the worker.
-  expect(gaps).toBeLessThanOrEqual(fault === "none" ? 0 : 4);
 });
 
 test("a lost worker's tokens are retracted, and no token is missing or repeated without a notice", async () => {
