@@ -152,7 +152,9 @@ export class FeedReader {
     const event = this.#buffer.get(this.next)?.event;
     const isGap = event?.kind === "gap" && !event.stamp;
     if (isGap && hasEnded) this.next++;
-    this.#missed ||= isGap || lacksReplay;
+    // A numbered gap stands in for the last missing event, so it can also cover the step that the reader has begun.
+    const cutsOpenStep = event?.kind === "gap" && this.#provisional.open && gapAffects(event, this.#kinds);
+    this.#missed ||= isGap || cutsOpenStep || lacksReplay;
   }
 
   /** Returns the ID of the gap event that is due, if any. Consecutive gaps are reported as one. */
