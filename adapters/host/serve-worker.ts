@@ -40,6 +40,7 @@ import { createUsageReader } from "./liveness/resource-usage.ts";
 import { StoreHealthMonitor } from "./liveness/store-health-monitor.ts";
 import { logCallError } from "./logging/log-call-error.ts";
 import { type Address, parseAddress } from "./network/address.ts";
+import { enableSelfCalls } from "./network/self-calls.ts";
 import { packageVersion } from "./package-info.ts";
 import type { ProcessSlot } from "./processes/child-supervisor.ts";
 import { startOperationsServer } from "./server/operations-server.ts";
@@ -87,6 +88,7 @@ export async function serveWorker(
 ): Promise<WorkerServer> {
   install();
   disableStartupRecovery();
+  enableSelfCalls({ isLocalWorker: false });
   auditKeyFrom(runtime.env);
   if (rawOptions.tls) checkTls(rawOptions.tls, "server");
   const options = {

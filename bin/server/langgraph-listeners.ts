@@ -1,8 +1,9 @@
 import { createServer, type Server } from "node:net";
 import process from "node:process";
-import { environment } from "../../adapters/host/config/environment.ts";
+import { environment, splitList } from "../../adapters/host/config/environment.ts";
 import { type Address, formatAddress, parseAddress } from "../../adapters/host/network/address.ts";
 import { bind } from "../../adapters/host/network/bind.ts";
+import { announceApiUrl, selfKeyVariable, selfUrlVariable } from "../../adapters/host/network/self-calls.ts";
 import { createSecret } from "../../adapters/host/processes/parent-authentication.ts";
 import type { Fetch } from "../../adapters/host/server/request-listener.ts";
 import { type Listener, type ListenOptions, listen } from "../../adapters/host/server/rpc-server.ts";
@@ -10,7 +11,6 @@ import { checkSelfCallKey, verifyCallingRun } from "../../src/auth/calling-run.t
 import { unauthenticatedError } from "../../src/auth/principal.ts";
 import { copyRequest } from "../../src/http/copy-request.ts";
 import { toErrorResponse } from "../../src/http/error-response.ts";
-import { announceApiUrl, selfKeyVariable, selfUrlVariable } from "../worker-cli/self-calls.ts";
 import { langGraphPath } from "./served-project.ts";
 
 export interface LangGraphListenersOptions
@@ -54,7 +54,12 @@ export class LangGraphListeners {
     }
     const loopback = { address: { host: "127.0.0.1", port: 0 }, logger: port.logger, callerShare: 1 };
     this.#private = await listenAtRoot(loopback, (request) => this.#forwardIfSigned(request).catch(toErrorResponse));
-    const urls = [`http://${formatAddress(this.#private.address)}`, this.#urlOf(this.#mainAddress) + langGraphPath];
+    const aliases = splitList(environment()[selfUrlVariable] ?? "");
+    const urls = [
+      `http://${formatAddress(this.#private.address)}`,
+      ...aliases,
+      this.#urlOf(this.#mainAddress) + langGraphPath,
+    ];
     if (this.rootUrl) urls.push(this.rootUrl);
     Object.assign(process.env, { [selfUrlVariable]: urls.join(), [selfKeyVariable]: this.selfCallKey });
     announceApiUrl(urls.at(-1)!);

@@ -9,6 +9,7 @@ import { handleUncaughtErrors } from "../../adapters/host/liveness/uncaught-erro
 import { staggerLimit, watchMemoryUsage } from "../../adapters/host/liveness/watch-memory-usage.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { formatAddress } from "../../adapters/host/network/address.ts";
+import { enableSelfCalls } from "../../adapters/host/network/self-calls.ts";
 import { packageVersion } from "../../adapters/host/package-info.ts";
 import { reportToParent, takeProcessSlot } from "../../adapters/host/processes/child-supervisor.ts";
 import { ProcessPool } from "../../adapters/host/processes/process-pool.ts";
@@ -38,7 +39,7 @@ import { migrateStore } from "./migrate-store.ts";
 import { takeParentAccess } from "./parent-token.ts";
 import { peerOptionsFrom } from "./peer-options.ts";
 import { type EmbeddedGraphs, resolveGraphsAndStore } from "./resolve-graphs-and-store.ts";
-import { enableSelfCalls } from "./self-calls.ts";
+import { stopSharingSdkReads } from "./stop-sharing-sdk-reads.ts";
 
 /** One worker, or several behind one port. */
 type RunningServer = Pick<WorkerServer, "address" | "metricsAddress" | "close">;
@@ -109,11 +110,13 @@ async function main(embeddedGraphs: EmbeddedGraphs | undefined): Promise<void> {
   const hasParent = slot !== undefined || parentAccess !== undefined;
   const onStopRequest = hasParent ? stopWithParent : listenToSignals();
   if (given.migrate) return await migrate(given);
-  enableSelfCalls({ isLocalWorker: parentAccess !== undefined });
+  const hasSelfCalls = enableSelfCalls({ isLocalWorker: parentAccess !== undefined });
   const flags = slot ? given : { ...given, listen: await chooseAddress(given) };
   if (!slot) checkSecure(flags, runtime.env);
   if (flags.processes !== undefined && !slot) return await serveProcesses(flags, flags.processes, onStopRequest);
   const options = await buildWorkerOptions(flags, embeddedGraphs, hasParent, parentAccess);
+  // An executable has no packages to look in.
+  if (hasSelfCalls && !embeddedGraphs) await stopSharingSdkReads(flags.graphs ?? runtime.env.AGENTMATIC_GRAPHS);
   const server = await serveWorker(runtime, options, slot);
   handleUncaughtErrors({
     logger: runtime.ports.logger,

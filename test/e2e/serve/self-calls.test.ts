@@ -8,6 +8,7 @@ import { createProject } from "../../support/project.ts";
 import { startServer } from "./support/processes.ts";
 
 const source = `
+  import { createRequire } from "node:module";
   import { Annotation, InMemoryStore, StateGraph } from "@langchain/langgraph";
   import { Client } from "@langchain/langgraph-sdk";
   import { Auth } from "@langchain/langgraph-sdk/auth";
@@ -33,9 +34,15 @@ const source = `
   const { PORT, LANGGRAPH_API_URL } = process.env;
   if (shared.threads.apiUrl !== LANGGRAPH_API_URL) throw new Error("new Client() does not point at this server.");
   export const parent = single(async (_, { configurable: { thread_id } }) => {
-    await new Client({ apiUrl: "http://localhost:" + PORT }).threads.update(thread_id, { metadata: { title: "Tea" } });
     const [one, other] = await Promise.all([shared.threads.getState(thread_id), shared.threads.getState(thread_id)]);
     if (one === other) throw new Error("Two reads shared a response.");
+    await new Client({ apiUrl: "http://localhost:" + PORT }).threads.update(thread_id, { metadata: { title: "Tea" } });
+    const otherCopy = createRequire(import.meta.url)("@langchain/langgraph-sdk/client");
+    for (const read of ["getState", "getHistory"]) {
+      const refusal = await new otherCopy.Client().threads[read](thread_id).catch((error) => error);
+      if (!refusal.message?.includes("isUnshared")) throw new Error("A read that may be shared acted as the user.");
+      await new otherCopy.Client({ onRequest: (_, init) => ({ ...init, isUnshared: true }) }).threads[read](thread_id);
+    }
     const children = [];
     for (let count = 0; count < 2; count++) children.push((await shared.runs.wait(null, "child", { input: {} })).out);
     const plain = await fetch(LANGGRAPH_API_URL + "/threads/unknown");

@@ -1,15 +1,13 @@
 /** Routes the requests that graphs make to their own server's LangGraph API, and signs them with the calling run. */
 
-import { resolve } from "node:path";
 import process from "node:process";
-import { splitList } from "../../adapters/host/config/environment.ts";
-import { isLoopback } from "../../adapters/host/network/address.ts";
-import { type CallingRun, callingRunHeader, checkSelfCallKey, signCallingRun } from "../../src/auth/calling-run.ts";
-import { invalid } from "../../src/errors.ts";
-import { type AmbientRun, ambientRun, outsideRun, withAmbientRun } from "../../src/residency/ambient-run.ts";
-import { zoned, zoneOf } from "../../src/run/ids.ts";
-import { readEnvironmentVariable } from "../../src/util/optional-runtime-apis.ts";
-import { wrapMethodOnce } from "../../src/util/wrap-method-once.ts";
+import { type CallingRun, callingRunHeader, checkSelfCallKey, signCallingRun } from "../../../src/auth/calling-run.ts";
+import { invalid } from "../../../src/errors.ts";
+import { type AmbientRun, ambientRun, outsideRun, withAmbientRun } from "../../../src/residency/ambient-run.ts";
+import { zoned, zoneOf } from "../../../src/run/ids.ts";
+import { readEnvironmentVariable } from "../../../src/util/optional-runtime-apis.ts";
+import { splitList } from "../config/environment.ts";
+import { isLoopback } from "./address.ts";
 
 /** The API's URLs, separated by commas. SDK clients that name any of them are sent to the first. */
 export const selfUrlVariable = "AGENTMATIC_SELF_URL";
@@ -21,9 +19,10 @@ const sdkUrlKey = Symbol.for("langgraph_api:url");
 /** The SDK sends the first of these as `x-api-key` without being asked. */
 const implicitKeyVariables = ["LANGGRAPH_API_KEY", "LANGSMITH_API_KEY", "LANGCHAIN_API_KEY"];
 
-interface ThreadsClient {
-  fetch(this: ThreadsClient, path: string, options?: { readonly dedupe?: boolean }): Promise<unknown>;
-}
+const sharedReadAdvice =
+  "This read was not sent as the run's user, because this copy of the SDK may share its response with other users. Create the client with onRequest: (_, init) => ({ ...init, isUnshared: true }), which turns sharing off.";
+
+let isEnabled = false;
 
 interface OwnServer {
   readonly urls: readonly URL[];
@@ -32,10 +31,11 @@ interface OwnServer {
   readonly parentPid: number | undefined;
 }
 
-/** Call this before loading graphs. It does nothing without `AGENTMATIC_SELF_URL`, and throws `InvalidArgument` for bad settings. */
-export function enableSelfCalls({ isLocalWorker }: { isLocalWorker: boolean }): void {
+/** Call this before loading graphs. It returns false without `AGENTMATIC_SELF_URL`, and throws `InvalidArgument` for bad settings. */
+export function enableSelfCalls({ isLocalWorker }: { isLocalWorker: boolean }): boolean {
+  if (isEnabled) return true;
   const given = splitList(readEnvironmentVariable(selfUrlVariable) ?? "");
-  if (given.length === 0) return;
+  if (given.length === 0) return false;
   if (!given.every((url) => /^https?:$/.test(URL.parse(url)?.protocol ?? "")))
     throw invalid(
       selfUrlVariable,
@@ -49,6 +49,8 @@ export function enableSelfCalls({ isLocalWorker }: { isLocalWorker: boolean }): 
   announceApiUrl(given.at(-1)!.replace(/\/$/, ""));
   interceptSdk(server);
   interceptFetch(server);
+  isEnabled = true;
+  return true;
 }
 
 /** Tells this process's graphs and SDK clients where the API is, as LangGraph's server does. */
@@ -63,13 +65,9 @@ export function announceApiUrl(url: string): void {
  */
 function interceptSdk(server: OwnServer): void {
   let override: typeof fetch | undefined = Reflect.get(globalThis, sdkFetchKey);
-  let unshared: Promise<void> | undefined;
   const get = () => {
-    // An executable has no packages to look in.
-    unshared ??= stopSharingReads().catch(() => {});
     const run = ambientRun();
-    return async (url: string | URL, init?: RequestInit) => {
-      await unshared;
+    return (url: string | URL, init?: RequestInit) => {
       const send = () => sendForSdk(server, override ?? fetch, url, init);
       return run ? withAmbientRun(run, send) : outsideRun(send);
     };
@@ -78,21 +76,6 @@ function interceptSdk(server: OwnServer): void {
     override = value;
   };
   Object.defineProperty(globalThis, sdkFetchKey, { configurable: true, get, set });
-}
-
-/** The SDK merges identical reads before they are signed, which would give one user's response to another. */
-async function stopSharingReads(): Promise<void> {
-  const { resolvePackage } = await import("../loader/transpiler.ts");
-  const { Client } = await import(resolvePackage("@langchain/langgraph-sdk", resolve("package.json")));
-  const threads: ThreadsClient = Object.getPrototypeOf(new Client().threads);
-  wrapMethodOnce(
-    threads,
-    "fetch",
-    (send) =>
-      function (path, options) {
-        return send.call(this, path, options?.dedupe ? { ...options, dedupe: false } : options);
-      },
-  );
 }
 
 async function sendForSdk(
@@ -104,15 +87,29 @@ async function sendForSdk(
   const route = findRoute(server.urls, url, { allowsRoot: true });
   if (route === undefined) return await send(url, init);
   const headers = new Headers(init?.headers);
-  const caller = await describeRun(ambientRun(), !hasOwnCredentials(headers));
+  const needsRunCredential = !hasOwnCredentials(headers);
+  const isShared = needsRunCredential && mayBeShared(route, init);
+  const caller = await describeRun(ambientRun(), needsRunCredential && !isShared);
   headers.set(callingRunHeader, signCallingRun(server.key, caller, Date.now()));
   const target = server.urls[0]!.href.replace(/\/$/, "") + toPublicRoute(route, caller);
-  const request = () => send(target, { ...init, headers, redirect: "manual" });
+  const request = async () => {
+    const response = await send(target, { ...init, headers, redirect: "manual" });
+    if (!isShared || (response.status !== 401 && response.status !== 403)) return response;
+    return new Response(`${await response.text()} ${sharedReadAdvice}`, { status: response.status });
+  };
   if (server.parentPid === undefined) return await request();
   // The parent is in this worker's region, so the outbound guard has nothing to check.
   return await outsideRun(request).catch((thrown: unknown) =>
     // An orphaned worker is draining. If the node never ends, its run is handed off instead of failing.
     process.ppid === server.parentPid ? Promise.reject(thrown) : new Promise<never>(() => {}),
+  );
+}
+
+/** The SDK merges simultaneous, identical `getState` and `getHistory` calls before they are signed, whoever makes them. */
+function mayBeShared(route: string, init: RequestInit & { readonly isUnshared?: boolean } = {}): boolean {
+  return (
+    !init.isUnshared &&
+    /^(GET \/threads\/[^?]+\/state|POST \/threads\/[^?]+\/history)(\?|$)/.test(`${init.method ?? "GET"} ${route}`)
   );
 }
 
