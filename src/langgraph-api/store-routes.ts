@@ -100,7 +100,14 @@ async function authorizeStore(
       "The item's value does not match the authorization handler's filter.",
     );
   const items = withMiddleware(data, { request: (call) => ({ ...call.request, context, accepts }) });
-  return new LongTermStore(items, { zone: zone || undefined, user, index: storeIndex, refreshTtl, checkRegion });
+  // The index may be a class instance, so it is not spread.
+  const index = storeIndex && {
+    embed: storeIndex.embed.bind(storeIndex),
+    fields: storeIndex.fields,
+    region: storeIndex.region,
+    separateFields: storeIndex.separateFields ?? true,
+  };
+  return new LongTermStore(items, { zone: zone || undefined, user, index, refreshTtl, checkRegion });
 }
 
 /** A catch-all filter is written for threads. It must not let a user add items to the namespace of another. */

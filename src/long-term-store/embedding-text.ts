@@ -4,15 +4,15 @@ import type { Json, JsonObject } from "../run/request/json-types.ts";
 export const maxEmbeddingsPerItem = 32;
 
 /**
- * Returns the texts to embed, one for each selected field. A path is `$` for the whole value, or steps such as
+ * Returns the texts to embed: the selected fields, joined or separate. A path is `$` for the whole value, or steps such as
  * `author.name`, `sections[*].text`, `revisions[-1]` and `{title,author.name}`. Missing fields are skipped. If there are
- * too many, neighbors share a text.
+ * too many separate ones, neighbors share a text.
  */
-export function embeddingTexts(value: JsonObject, paths: readonly string[]): string[] {
-  const fields = paths.flatMap((path) => select(value, parsePath(path)));
-  const texts = [...new Set(fields.map((field) => (typeof field === "string" ? field : JSON.stringify(field))))].filter(
-    Boolean,
-  );
+export function embeddingTexts(value: JsonObject, paths: readonly string[], separateFields = false): string[] {
+  const fields = paths
+    .flatMap((path) => select(value, parsePath(path)))
+    .map((field) => (typeof field === "string" ? field : JSON.stringify(field)));
+  const texts = (separateFields ? [...new Set(fields)] : [fields.join("\n")]).filter(Boolean);
   const length = Math.min(texts.length, maxEmbeddingsPerItem);
   const startOf = (group: number) => Math.floor((group * texts.length) / length);
   return Array.from({ length }, (_, group) => texts.slice(startOf(group), startOf(group + 1)).join("\n"));

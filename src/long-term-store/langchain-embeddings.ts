@@ -11,9 +11,15 @@ export interface LangChainIndex extends Omit<EmbeddingIndex, "embed"> {
   readonly embeddings: Embeddings;
 }
 
-export function toEmbeddingIndex({ embeddings, fields, region }: LangChainIndex): EmbeddingIndex {
+export function toEmbeddingIndex({
+  embeddings,
+  fields,
+  separateFields = true,
+  region,
+}: LangChainIndex): EmbeddingIndex {
   return {
     fields,
+    separateFields,
     // "" is outside every rule. LangChain's classes, which have a `caller`, may use transports that the guard cannot see.
     region: region ?? findClientRegion(embeddings) ?? ("caller" in embeddings ? "" : undefined),
     embed: (texts, purpose) =>

@@ -18,8 +18,13 @@ import { embeddingTexts } from "./embedding-text.ts";
 export interface EmbeddingIndex {
   /** Returns one vector for each text. Some models embed queries and documents differently. */
   embed(texts: string[], purpose: "document" | "query"): Promise<readonly (readonly number[])[]>;
-  /** The fields to embed separately, such as `title`, `sections[*].text` or `{title,summary}`. Default: the whole value. */
+  /** The fields to embed, such as `title`, `sections[*].text` or `{title,summary}`. Default: the whole value. */
   readonly fields?: readonly string[] | undefined;
+  /**
+   * Gives each field its own vector, the most similar of which ranks the item. Default: false, which embeds the joined
+   * fields, and true in LangGraph stores and the LangGraph API.
+   */
+  readonly separateFields?: boolean | undefined;
   /** Where the embedding model runs. A run with a residency rule calls it only if the rule allows this region. */
   readonly region?: string | undefined;
 }
@@ -104,7 +109,7 @@ export class LongTermStore {
     const { index } = this.#options;
     const json = value as JsonObject;
     const fields = options.index ?? index?.fields ?? ["$"];
-    const texts = index && fields ? embeddingTexts(json, fields) : [];
+    const texts = index && fields ? embeddingTexts(json, fields, index.separateFields) : [];
     const [embedding, ...extraEmbeddings] = texts.length > 0 ? await this.#embed(texts, "document") : [];
     const vectors = { embedding, ...(extraEmbeddings.length > 0 && { extraEmbeddings }) };
     await this.#items.putItem({ ...this.#scope, namespace, key, value: json, ttlMs: options.ttlMs, ...vectors });

@@ -13,13 +13,19 @@ import { expectSemanticSearch, index } from "./expect-semantic-search.ts";
 
 test("ranks items on a store without a vector index", () => expectSemanticSearch(new MemorySaver()));
 
+test("a native store embeds the joined fields by default", async () => {
+  const store = longTermStore(new MemorySaver(), { index });
+  await store.put(["n"], "k", { notes: [{ text: "rain" }, { text: "tea" }, { text: "tea" }] });
+  expect((await store.search(["n"], { query: "tea" }))[0]?.score).toBeCloseTo(2 / Math.sqrt(5));
+});
+
 test("keeps the stored format of a vector", () => {
   expect(encodeVector([1, -2])).toBe("AACAPwAAAMA=");
 });
 
 test("sends every field's vector to a remote coordinator, which validates them", async () => {
   const items = dataApiOf((await serveHosted(chatGraph())).runs);
-  const store = new LongTermStore(items, { index });
+  const store = new LongTermStore(items, { index: { ...index, separateFields: true } });
   await store.put(["n"], "both", { notes: [{ text: "rain" }, { text: "tea" }] });
   expect(await store.search(["n"], { query: "tea" })).toMatchObject([{ score: 1 }]);
   const uneven = { namespace: ["n"], key: "k", value: {}, embedding: [1], extraEmbeddings: [[1, 2]] };
@@ -35,6 +41,6 @@ test("without an index, only LangGraph's store ignores the query", async () => {
 
 test("embeds every value of a long list", () => {
   const list = Array.from({ length: 100 }, (_, at) => `text ${at}`);
-  const texts = embeddingTexts({ list }, ["list[*]"]);
+  const texts = embeddingTexts({ list }, ["list[*]"], true);
   expect([texts.length, texts.join("\n")]).toEqual([maxEmbeddingsPerItem, list.join("\n")]);
 });
