@@ -73,6 +73,20 @@ describe("options", () => {
     await vi.waitFor(() => expect(handleChainStart).toHaveBeenCalled());
   });
 
+  it("shows the same items through a replaced store and its replacement", async () => {
+    install();
+    const own = new InMemoryStore();
+    const seen: unknown[] = [];
+    const compiled = oneNode(async (_, { store }) => {
+      await own.put(["n"], "k", { drink: "tea" });
+      seen.push((await store!.get(["n"], "k"))?.value);
+      return {};
+    }).compile({ store: own });
+    const options = { name: "graph", checkpointer: new Store(), store: { replacesInMemory: true } };
+    await fromLangGraph(compiled, options).invoke({}, thread);
+    expect([seen, await own.get(["n"], "k")]).toEqual([[{ drink: "tea" }], null]);
+  });
+
   it("reports the options that cannot reach a worker", async () => {
     const cluster = { runner: () => ({ start: () => Promise.reject(new Error("submitted")) }) };
     const graph = fromLangGraph(orderGraph(), { checkpointer: new Store(), cluster });

@@ -1,6 +1,7 @@
 /** Gives a hosted graph what LangGraph's own server adds to its config, and chooses its store. */
 import type { BaseStore, InMemoryStore } from "@langchain/langgraph-checkpoint";
 import type { LongTermStore } from "../../../../src/long-term-store/long-term-store.ts";
+import { type AmbientRun, ambientRun } from "../../../../src/residency/ambient-run.ts";
 import { readEnvironmentVariable } from "../../../../src/util/optional-runtime-apis.ts";
 import { readProperty } from "../../../../src/util/read-property.ts";
 import { langGraphVersion } from "../../../host/config/langgraph-version.ts";
@@ -17,8 +18,8 @@ export interface HostedStoreOptions extends AgentmaticStoreOptions {
 }
 
 const uuidPattern = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
-/** Remembers which stores were empty at their first run, so that later runs do not switch between two stores. */
-const emptyStores: WeakMap<BaseStore, boolean> = new WeakMap();
+/** What replaces a store in each run, or undefined if it had items at its first run. Later runs must not switch stores. */
+const replacements: WeakMap<BaseStore, WeakMap<AmbientRun, BaseStore> | undefined> = new WeakMap();
 
 /** Changes only the runs of the LangGraph API, which have an assistant. */
 export function withServerFields(config: InvocationConfig, attempt: number): InvocationConfig {
@@ -67,7 +68,24 @@ export function chooseStore(
   // The graph's own `AgentmaticStore` knows neither the run's tenant nor its residency rule.
   if (own instanceof AgentmaticStore) return new AgentmaticStore(runStore, own.options);
   if (!options.replacesInMemory || !/^(In)?MemoryStore$/.test(own.constructor.name)) return own;
-  if (!emptyStores.has(own)) emptyStores.set(own, readProperty(readProperty(own, "data"), "size") === 0);
+  if (!replacements.has(own))
+    replacements.set(own, readProperty(readProperty(own, "data"), "size") === 0 ? redirectInRuns(own) : undefined);
+  const byRun = replacements.get(own);
+  if (!byRun) return own;
   const index = options.index ?? (own as InMemoryStore).indexConfig;
-  return emptyStores.get(own) ? new AgentmaticStore(runStore, { ...options, index }) : own;
+  const store = new AgentmaticStore(runStore, { ...options, index });
+  const run = ambientRun();
+  if (run) byRun.set(run, store);
+  return store;
+}
+
+/** Nodes that use the store's variable must see the same items as those that use `config.store`. */
+function redirectInRuns(own: BaseStore): WeakMap<AmbientRun, BaseStore> {
+  const byRun = new WeakMap<AmbientRun, BaseStore>();
+  const batch = own.batch.bind(own);
+  own.batch = (operations) => {
+    const run = ambientRun();
+    return (run && byRun.get(run)?.batch(operations)) ?? batch(operations);
+  };
+  return byRun;
 }
