@@ -1,15 +1,23 @@
 import { ownersOf } from "../checkpoint/callers-for-erasure.ts";
+import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
+import { releaseAbandonedClaim } from "../checkpoint/langgraph/abandoned-thread-claims.ts";
 import { findCompanionThread } from "../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { AuditRecordStore } from "../residency/audit/audit-record-store.ts";
 import { baseRunId } from "../run/chain-links.ts";
+import { zoned, zoneOf } from "../run/ids.ts";
+import { invokeGraph } from "../run/lifecycle/claim-only-runs.ts";
+import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import { isTerminal, type RunRecord } from "../run/run-record.ts";
 import { noHead } from "../run/store/thread-claim-types.ts";
 import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
 import { deleteRunDocuments } from "./delete-thread.ts";
 import { claimIdsOf, hasDeltaChannel, loadDeletableClaims } from "./hosted-graph-history.ts";
+
+/** Commits a copy of a checkpoint, provided that `ifCheckpointId` is still the current one. */
+type Restore = (checkpointId: string, ifCheckpointId: string | undefined) => Promise<unknown>;
 
 const checkpointsPerPage = 20;
 
@@ -40,12 +48,13 @@ export class ThreadHistory {
    * Deletes a run with its wake runs, retries and checkpoints. If it was the last to execute, `restore` must first commit
    * a copy of the checkpoint before it. The run's own record goes last, so the call can be repeated after a crash.
    */
-  async deleteRun(runId: string, restore: (checkpointId: string) => Promise<unknown>): Promise<void> {
+  async deleteRun(runId: string, restore: Restore): Promise<void> {
     const saver = this.#saver;
     const runs = await loadThreadRuns(saver, this.#threadId);
     if (runs.some(({ state }) => !isTerminal(state.status))) throw busy("has an unfinished run");
     const own = runs.filter(({ spec }) => spec.runId === runId || baseRunId(spec.runId) === runId);
     const isLatest = own.includes(runs.find(hasStarted)!);
+    if (isLatest) checkUndoable(own.at(-1)!);
     if (!isLatest && own.some(hasStarted)) await this.#checkUnused(own, runs);
     for (const { spec } of own) {
       if (spec.residency) await new AuditRecordStore(saver, this.#ports).attribute(spec);
@@ -67,25 +76,58 @@ export class ThreadHistory {
     );
   }
 
-  async #undo(own: readonly RunRecord[], restore: (checkpointId: string) => Promise<unknown>): Promise<void> {
+  async #undo(own: readonly RunRecord[], restore: Restore): Promise<void> {
     const saver = this.#saver;
     const companion = await findCompanionThread(saver, this.#threadId);
     const claims = companion ? await loadThreadRuns(saver, companion) : [];
     const writers = own.flatMap(({ spec }) => [spec.runId, ...claimIdsOf(spec, claims)]);
     const previous = await findCheckpointOfOthers(saver, companion ?? this.#threadId, writers);
-    const runs = await loadThreadRuns(saver, this.#threadId);
-    const isNewer = (run: RunRecord) =>
-      run.ticket > own[0]!.ticket && (hasStarted(run) || !isTerminal(run.state.status));
-    if (runs.some(isNewer)) throw busy("has started another run");
-    if (previous !== undefined) await restore(previous);
+    const head = await saver.head(this.#threadId);
+    await this.#checkLatest(own[0]!);
+    if (previous !== undefined) await restore(previous, head?.checkpointId ?? undefined);
     else if (own.at(-1)!.state.base) {
       const text =
         "The state before this run has been deleted, so the run cannot be undone. Delete the thread instead.";
       throw new AgentmaticError("FailedPrecondition", text);
-    }
-    // The thread's metadata, residency rule and schedules are documents, which stay.
-    else for (const id of [companion, this.#threadId]) if (id) await saver.deleteThread(id);
+    } else await this.#clear(own[0]!, companion);
   }
+
+  async #checkLatest({ ticket }: RunRecord, placeholderId?: string): Promise<void> {
+    const isNewer = (run: RunRecord) =>
+      run.ticket > ticket && run.spec.runId !== placeholderId && (hasStarted(run) || !isTerminal(run.state.status));
+    if ((await loadThreadRuns(this.#saver, this.#threadId)).some(isNewer)) throw busy("has started another run");
+  }
+
+  /**
+   * Empties the thread while a placeholder run keeps others from starting. The thread's metadata, residency rule and
+   * schedules are documents, which stay.
+   */
+  async #clear(latest: RunRecord, companion: string | undefined): Promise<void> {
+    const [saver, threadId] = [this.#saver, this.#threadId];
+    const runId = zoned(zoneOf(threadId), this.#ports.ids.next());
+    const fields = { runId, threadId, graph: invokeGraph, input: encodeValue(null), maxSteps: 1, maxAttempts: 1 };
+    const spec = buildRunSpec({ ...fields, kind: "update" }, this.#ports);
+    const { record } = await saver.admit({ spec, coordinator: null, whenBusy: "reject" });
+    try {
+      await this.#checkLatest(latest, runId);
+      if (companion) await saver.deleteThread(companion);
+      await saver.deleteThread(threadId, runId);
+    } catch (thrown) {
+      await releaseAbandonedClaim(saver, record);
+      // The record stays if a run is queued behind it. Lists of runs leave it out.
+      await saver.deleteRun(runId).catch(() => undefined);
+      throw thrown;
+    }
+  }
+}
+
+/** A restored checkpoint has lost its interrupts, and the results of tasks and subgraph steps that finished before them. */
+function checkUndoable({ spec, state }: RunRecord): void {
+  if (!state.base || (spec.kind !== "resume" && decodeValue(spec.input) !== null)) return;
+  throw new AgentmaticError(
+    "FailedPrecondition",
+    "This run continued an earlier one, so undoing it could repeat finished steps. It has stopped, and its state is kept. To go back anyway, start a run from an earlier checkpoint.",
+  );
 }
 
 /** Returns the ID of the newest checkpoint that none of these runs wrote. */

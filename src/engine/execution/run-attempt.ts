@@ -24,6 +24,7 @@ import { type Metrics, noMetrics } from "../../telemetry/metrics/metrics-interfa
 import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-id-attributes.ts";
 import { noSpan, noSpans, type Span, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
+import { readProperty } from "../../util/read-property.ts";
 import { findStaleAnswer } from "../../waits/chain/answer-binding.ts";
 import { submittedGraph, wakeInputOf } from "../../waits/wake-run-request.ts";
 import { StreamedText } from "../conversation/streamed-text.ts";
@@ -201,6 +202,7 @@ class RunAttempt {
       if (this.#span.recording) await this.#linkInterruptedRun();
       const { plan, claim } = this.#options;
       if (claim.record.spec.chain?.questions) await this.#checkAnswer();
+      if (claim.record.spec.kind === "update") this.#checkUpdateCondition();
       const submitted = submittedGraph(claim.record.spec);
       if (toolsDiffer(plan, submitted, this.#settings.tools)) await this.#loadCallerTools(submitted);
       const result = await this.#runtime.run();
@@ -240,6 +242,14 @@ class RunAttempt {
     const { saver, claim, ports } = this.#options;
     const error = await asInfrastructureCall(retryStoreCall(ports, () => findStaleAnswer(saver, claim)));
     if (error) throw error;
+  }
+
+  /** An update that undoes a run names the checkpoint that it replaces, so that it cannot undo a later run too. */
+  #checkUpdateCondition(): void {
+    const { record, head } = this.#options.claim;
+    const expected = readProperty(decodeValue(record.spec.input), "ifCheckpointId");
+    if (expected === undefined || expected === head.checkpointId || head.runId === record.spec.runId) return;
+    throw new AgentmaticError("ThreadBusy", "Another run has changed the thread, so nothing was undone.");
   }
 
   async #loadCallerTools(submitted: GraphRef): Promise<void> {

@@ -58,11 +58,12 @@ async function deleteStoppedRun(call: ApiCall, { threadId, runId, schedule, grap
   const as_node = call.graphs.get(graph.name)?.plan.hosted && "__copy__";
   await call
     .historyOf(threadId)
-    .deleteRun(runId, async (checkpoint_id) =>
+    .deleteRun(runId, async (checkpoint_id, ifCheckpointId) =>
       updateState(
         call,
         await call.data.getThread({ threadId }),
         new RequestFields({ checkpoint_id, ...(as_node && { as_node }) }),
+        ifCheckpointId,
       ),
     );
 }

@@ -1,6 +1,6 @@
 import { Hono } from "hono";
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { AgentmaticError, fromErrorValue, invalid } from "../../errors.ts";
+import { fromErrorValue, invalid } from "../../errors.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import type { CheckpointRef, UpdateStateRequest } from "../../run/api/runs-api.ts";
 import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
@@ -14,7 +14,6 @@ import { hasEntries } from "../request/metadata-filters.ts";
 import { readPage, scanPages } from "../request/paging.ts";
 import { RequestFields, readFields, readQuery } from "../request/request-fields.ts";
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
-import { listPendingDelayedRuns } from "../runs/find-runs.ts";
 import { detailsKey, stateUpdateMetadata } from "../runs/run-views.ts";
 import { readGoto } from "../runs/to-submit-request.ts";
 import { readWireState, type StateQuery, toCheckpoint, toWireState, type WireState } from "./state-views.ts";
@@ -39,8 +38,6 @@ export function stateRoutes(): Hono<ApiEnv> {
   });
   app.post("/state", async (c) => {
     const thread = await authorizeThread(c.var.call, c.req.param("id"), "update");
-    if ((await listPendingDelayedRuns(c.var.call, thread.threadId)).length > 0)
-      throw new AgentmaticError("ThreadBusy", "The thread has a delayed run. Wait for it, or cancel it.");
     return Response.json(await updateState(c.var.call, thread, await readFields(c.req.raw)));
   });
   app.on(["GET", "POST"], "/history", async (c) => {
@@ -51,7 +48,13 @@ export function stateRoutes(): Hono<ApiEnv> {
   return app;
 }
 
-export async function updateState(call: ApiCall, thread: ThreadView, fields: RequestFields): Promise<object> {
+/** With `ifCheckpointId`, throws `ThreadBusy` unless that is still the current checkpoint. */
+export async function updateState(
+  call: ApiCall,
+  thread: ThreadView,
+  fields: RequestFields,
+  ifCheckpointId?: string,
+): Promise<object> {
   const graph = graphOfThread(call, thread);
   if (!graph) throw invalid("thread_id", "the thread has no graph. Start a run on it, or set metadata.graph_id.");
   const { checkpointId, ns } = readCheckpoint(fields);
@@ -73,7 +76,9 @@ export async function updateState(call: ApiCall, thread: ThreadView, fields: Req
     settings: graph.plan.hosted && { context: { __langgraph__: options } },
   });
   const goto = readGoto(graph, command);
-  const updated = await (goto ? updateAndGoto(call, request, goto) : call.runs.updateState(request));
+  const updated = await (goto || ifCheckpointId
+    ? submitUpdate(call, request, { goto, ifCheckpointId })
+    : call.runs.updateState(request));
   call.notifier.notify(thread.threadId);
   const written = ns ? await call.runs.getState({ threadId: thread.threadId, ns }) : updated;
   const checkpoint = toCheckpoint(toPublicId(call, thread.threadId), written.checkpointId, ns);
@@ -91,12 +96,12 @@ async function readAssistantConfigurable(
   return Object.fromEntries(Object.entries(configurable).filter(([key]) => !/^(thread_id$|checkpoint_)/.test(key)));
 }
 
-async function updateAndGoto(
+async function submitUpdate(
   { runs }: ApiCall,
   { values, asNode, ...request }: UpdateStateRequest & { readonly graph: string },
-  goto: readonly Json[],
+  extras: { readonly goto: readonly Json[] | undefined; readonly ifCheckpointId: string | undefined },
 ): Promise<CheckpointRef> {
-  const input = encodeValue(omitUndefined({ kind: "update", values, asNode, goto }), "command");
+  const input = encodeValue(omitUndefined({ kind: "update", values, asNode, ...extras }), "command");
   const { runId, threadId } = await runs.submit({ ...request, whenBusy: "reject", encoded: { kind: "update", input } });
   const { run } = await runs.wait(runId, { output: false });
   if (run.error) throw fromErrorValue(run.error);

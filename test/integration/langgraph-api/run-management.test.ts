@@ -3,10 +3,10 @@ import { Annotation, START, StateGraph } from "@langchain/langgraph";
 import { Auth } from "@langchain/langgraph-sdk/auth";
 import { Hono } from "hono";
 import { HTTPException } from "hono/http-exception";
-import { afterAll, describe, expect, it } from "vitest";
+import { afterAll, describe, expect, it, vi } from "vitest";
 import { resolvePorts } from "../../../adapters/cluster/cluster-options.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { Annotation as NativeAnnotation, StateGraph as NativeGraph } from "../../../src/mod.ts";
+import { MemorySaver, Annotation as NativeAnnotation, StateGraph as NativeGraph } from "../../../src/mod.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { collect, post, startCluster, userInput, type Wire } from "./test-cluster.ts";
 
@@ -55,6 +55,21 @@ describe.each(["hosted", "native"])("a %s graph", (graph) => {
     expect(await runs.wait(id, graph, say("b"))).toEqual({ log: [...(before ?? []), "b", "done"] });
   });
 
+  it.each([1, 2])("keeps a run that slips in while run %i is being undone", async (count) => {
+    const id = await newThread();
+    for (let done = 0; done < count; done++) await runs.wait(id, graph, say("a"));
+    const expected = [...(await logOf(id)), "b", "done"];
+    const [latest] = await runs.list(id);
+    const other = cluster.replica({ access }).client();
+    using _admit = vi.spyOn(MemorySaver.prototype, "admit").mockImplementationOnce(async (admission) => {
+      await other.runs.wait(id, graph, say("b"));
+      return await cluster.saver.admit(admission);
+    });
+    await expect(runs.delete(id, latest!.run_id)).rejects.toMatchObject({ status: 409 });
+    expect(await logOf(id)).toEqual(expected);
+    expect(await runs.wait(id, graph, say("c"))).toEqual({ log: [...expected, "c", "done"] });
+  });
+
   it("does not roll back under a queued run", async () => {
     const id = await newThread();
     const { run_id } = await runs.create(id, graph, say("hang"));
@@ -101,13 +116,19 @@ describe("a delayed run", () => {
   it("is subject to the multitask strategies of later runs", async () => {
     const id = await newThread();
     await runs.create(id, "hosted", later);
-    await expect(threads.updateState(id, { values: {} })).rejects.toMatchObject({ status: 409 });
     await expect(runs.create(id, "hosted", { ...later, multitaskStrategy: "reject" })).rejects.toMatchObject({
       status: 409,
     });
     await runs.create(id, "hosted", { ...later, multitaskStrategy: "rollback" });
     await runs.wait(id, "hosted", { ...say("b"), multitaskStrategy: "interrupt" });
     expect((await statuses(id)).sort()).toEqual(["interrupted", "success"]);
+  });
+
+  it("does not block state updates", async () => {
+    const id = await newThread();
+    await runs.create(id, "hosted", later);
+    await threads.updateState(id, { values: { log: ["edit"] }, asNode: "work" });
+    expect(await logOf(id)).toEqual(["edit"]);
   });
 
   it("can answer an interrupt", async () => {
@@ -118,13 +139,12 @@ describe("a delayed run", () => {
   });
 });
 
-it("asks again once the answering run is deleted", async () => {
+it("refuses to undo an answer", async () => {
   const id = await newThread();
   await runs.wait(id, "approval", say("a"));
   await runs.wait(id, "approval", { command: { resume: "yes" } });
-  await runs.delete(id, (await runs.list(id))[0]!.run_id);
-  expect(await runs.wait(id, "approval")).toMatchObject({ __interrupt__: [{ value: "Send it?" }] });
-  expect(await runs.wait(id, "approval", { command: { resume: "no" } })).toEqual({ log: ["a", "draft", "answer: no"] });
+  await expect(runs.delete(id, (await runs.list(id))[0]!.run_id)).rejects.toMatchObject({ status: 422 });
+  expect(await logOf(id)).toEqual(["a", "draft", "answer: yes"]);
 });
 
 it("filters history by the runs' metadata", async () => {
