@@ -20,6 +20,8 @@ if (role === "worker") {
 } else {
   const cluster = new ClusterConfig({ topology: "coordinator-worker", workers: rest, queue: { max: 1_000_000 } });
   const coordinator = cluster.coordinator(new PostgresSaver({ url }));
+  // A coordinator that has not connected adopts no runs.
+  await coordinator.connect();
   await serveRuns({ listen, coordinator, limits: { callerShare: 1 } });
 }
 console.log("ready");
