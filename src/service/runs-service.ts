@@ -19,10 +19,12 @@ import { feedDelivery } from "../feed/run-feed.ts";
 import { undoTickAfterDeletion } from "../records/undo-tick-after-deletion.ts";
 import { redactSchedules } from "../residency/cross-zone/redact-schedules.ts";
 import { redactRun } from "../residency/cross-zone/redacted-runs-api.ts";
+import { toGetOptions } from "../run/api/get-options.ts";
 import type {
   CheckpointRef,
   FleetStatus,
   ForkRequest,
+  GetOptions,
   HistoryRequest,
   JoinFrame,
   JoinOptions,
@@ -45,7 +47,6 @@ import type {
   UpdateStateRequest,
   WaitOptions,
 } from "../run/api/runs-api.ts";
-import { type GetOptions, toGetOptions } from "../run/api/runs-api.ts";
 import type { DataApi } from "../run/api/thread-search-and-store-api.ts";
 import { canRetry, endedAsHeld, isHeldRun, linkKindOf, retryRunId } from "../run/chain-links.ts";
 import {

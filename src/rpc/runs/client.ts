@@ -2,8 +2,8 @@
 import { createClient, type Transport } from "@connectrpc/connect";
 import { AgentmaticError } from "../../errors.ts";
 import { withCheckedOptionNames } from "../../run/api/check-option-names.ts";
+import { toGetOptions } from "../../run/api/get-options.ts";
 import type { RunResult, RunsApi } from "../../run/api/runs-api.ts";
-import { toGetOptions } from "../../run/api/runs-api.ts";
 import { canRetry } from "../../run/chain-links.ts";
 import { kindsToWire } from "../conversion/common-proto-messages.ts";
 import { statusToWire } from "../conversion/enums.ts";

@@ -112,10 +112,6 @@ export interface GetOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-export function toGetOptions(options: GetOptions | AbortSignal | undefined): GetOptions {
-  return options && "aborted" in options ? { signal: options } : (options ?? {});
-}
-
 export interface WaitOptions extends Pick<DeliveryOptions, "output"> {
   /**
    * Stays with the work through sleeps and signal waits, and through the answers and retries that were already given. The
