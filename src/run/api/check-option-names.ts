@@ -1,4 +1,4 @@
-/** Keeps the runs API from ignoring an option, above all one that `invoke` or LangGraph spells differently. */
+/** Keeps the runs API from silently ignoring an option, above all one that `invoke` or LangGraph spells differently. */
 import { invalid } from "../../errors.ts";
 import { emitWarning } from "../../util/optional-runtime-apis.ts";
 import { checkCount, isObject } from "../request/field-validators.ts";
@@ -60,6 +60,7 @@ const hints: ReadonlyMap<string, string> = new Map([
   }),
 ]);
 
+const misplacedResidency = "is not an option; use context.residency";
 const maxWarnedFields = 100;
 const maxWarnedNameChars = 64;
 const warnedFields: Set<string> = new Set();
@@ -75,8 +76,8 @@ export function withCheckedOptionNames(runs: RunsApi): Required<RunsApi> {
 }
 
 /**
- * Returns the call with `timeout` and `signal` in their usual places. Throws `InvalidArgument` for a misplaced or misspelled
- * option. Fields that resemble no option are allowed, as in earlier releases.
+ * Returns the call with `timeout` and `signal` in their usual places. Warns once about a misplaced or misspelled option,
+ * and throws `InvalidArgument` for a misplaced residency rule. Fields that resemble no option are allowed.
  */
 export function checkOptionNames(call: Call): Call {
   const { signal, ...request } = call.request;
@@ -98,26 +99,29 @@ function checkRequest(prefix: string, request: CallRequest, names: readonly stri
   for (const name of unknownNames(request, names)) {
     const hint =
       names.find((known) => resembles(name, known)) ?? [...hints].find(([other]) => resembles(name, other))?.[1];
-    if (hint) throw invalid(prefix + name, `is not an option of this call; use ${hint}`);
+    const value: unknown = Reflect.get(request, name);
+    if (hint === "context" && isObject(value) && value.residency !== undefined)
+      throw invalid(prefix + name, misplacedResidency);
+    if (hint) reportUnknownKey(prefix, name, `an option of this call; use ${hint}`);
   }
-  const contextAdvice = `${contextFieldNames.join(", ")}; put values for nodes in settings.context`;
+  const contextAdvice = `one of ${contextFieldNames.join(", ")}; put values for nodes in settings.context`;
   for (const name of unknownNames(request.context, contextFieldNames))
-    reportUnknownKey(`${prefix}context`, name, contextAdvice);
+    reportUnknownKey(`${prefix}context.`, name, contextAdvice);
   for (const name of unknownNames(request.settings, [...runSettingNames, "contextOverrides"]))
-    reportUnknownKey(`${prefix}settings`, name, runSettingNames.join(", "));
+    reportUnknownKey(`${prefix}settings.`, name, `one of ${runSettingNames.join(", ")}`);
   const { timeout, ...others } = request;
-  if (timeout === undefined) return request;
+  if (timeout === undefined || !names.includes("timeout")) return request;
   checkCount(`${prefix}timeout`, timeout, 1, Number.MAX_SAFE_INTEGER);
   return { ...others, deadlineMs: Math.min(timeout, request.deadlineMs ?? timeout) };
 }
 
 /** Earlier releases accepted these keys, so only one that would leave a run without its residency rule is an error. */
-function reportUnknownKey(parent: string, name: string, advice: string): void {
-  const field = `${parent}.${name.slice(0, maxWarnedNameChars)}`;
-  if (resembles(name, "residency")) throw invalid(field, "is not an option; use context.residency");
+function reportUnknownKey(prefix: string, name: string, advice: string): void {
+  const field = prefix + name.slice(0, maxWarnedNameChars);
+  if (resembles(name, "residency")) throw invalid(field, misplacedResidency);
   if (warnedFields.has(field) || warnedFields.size >= maxWarnedFields) return;
   warnedFields.add(field);
-  emitWarning(`The runs API ignores ${JSON.stringify(field)}, which is not one of ${advice}.`);
+  emitWarning(`The runs API ignores ${JSON.stringify(field)}, which is not ${advice}.`);
 }
 
 function unknownNames(options: unknown, names: readonly string[]): string[] {

@@ -193,11 +193,20 @@ test("input that interrupts a sleep cancels that work", async () => {
   expect((await deliveredHooks()).at(-1)).toBe("r cancelled");
 });
 
-test("misplaced and misspelled options are rejected", async () => {
+test("misplaced and misspelled options warn once and have no effect", async () => {
+  using warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+  const names = ["budget", "recursionLimit", "thread_id", "maxStep", "timeoutMs", "prioirty"];
+  const options = Object.fromEntries(names.map((name) => [name, 1]));
+  const { runs, settle, answer } = await start(["work", "ask"], options);
+  await settle(runs.wait("r", { timeout: 0 } as never));
+  expect((await settle(answer("yes", options))).run.status).toBe("succeeded");
+  expect(warn.mock.calls.map(([text]) => String(text).split('"')[1])).toEqual([...names, "timeout"]);
+});
+
+test("a misplaced residency rule is rejected", async () => {
   const { runs } = await start(["work"]);
-  for (const name of ["budget", "residency", "recursionLimit", "thread_id", "maxStep", "timeoutMs", "prioirty"])
-    await expect(runs.submit({ graph: "script", [name]: 1 })).rejects.toThrow(invalidField(name));
-  await expect(runs.resume({ threadId: "r", resume: true } as never)).rejects.toThrow(invalidField("resume"));
+  for (const [name, value] of Object.entries({ residency: "eu", residancy: "eu", contxt: { residency: "eu" } }))
+    await expect(runs.submit({ graph: "script", [name]: value })).rejects.toThrow(invalidField(name));
   const run = { graph: "script", settings: { residency: "eu" } as never };
   await expect(runs.putSchedule({ scheduleId: "s", atMs: 1, run })).rejects.toThrow(
     invalidField("run.settings.residency"),
