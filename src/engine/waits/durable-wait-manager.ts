@@ -24,6 +24,7 @@ import {
   awaitsSignal,
   type EndedWait,
   earliestDueMs,
+  earliestWakeMs,
   pendingWaits,
   raisedWaits,
   selectEndedWaits,
@@ -90,9 +91,14 @@ export class DurableWaitManager {
 
   /** Throws `FailedPrecondition` for an answer that was submitted after its deadline, even if no timer has fired yet. */
   checkDeadlines(head: StoredCheckpoint, answers: readonly TaskWrites[]): void {
-    for (const { id, wait } of selectEndedWaits(pendingWaits(head), [], this.#spec.createdAtMs)) {
+    const waits = pendingWaits(head);
+    for (const raised of waits) {
+      const { id, wait } = raised;
       if (wait.kind !== "deadline" || !resumeValuesIn(answers).some((answer) => answer.id === id)) continue;
-      const text = `Cannot resume interrupt ${id}: it timed out at ${new Date(wait.untilMs!).toISOString()}. The thread continues without this answer.`;
+      // The first sleep in a race is the deadline of its questions.
+      const untilMs = earliestWakeMs(wait.race ? waits.filter((other) => other.wait.race === wait.race) : [raised]);
+      if (untilMs > this.#spec.createdAtMs) continue;
+      const text = `Cannot resume interrupt ${id}: it timed out at ${new Date(untilMs).toISOString()}. The thread continues without this answer.`;
       throw new AgentmaticError("FailedPrecondition", text, { details: { field: `resume.${id}` } });
     }
   }
