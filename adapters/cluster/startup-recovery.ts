@@ -7,8 +7,7 @@ import { AgentmaticError } from "../../src/errors.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
 import { isInfrastructureError } from "../../src/run/errors/transient-store-errors.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../src/util/backoff.ts";
-import { isBuildPhase } from "../host/config/build-phase.ts";
-import { environment } from "../host/config/environment.ts";
+import { isBuilding } from "../host/config/build-phase.ts";
 import { startupRecoveryDisabled } from "../host/config/startup-recovery-switch.ts";
 import { resolvePorts } from "./cluster-options.ts";
 import { type ClusterSettings, Coordinator } from "./coordinator.ts";
@@ -107,9 +106,4 @@ export class StartupRecovery {
     };
     return new Coordinator({ config, saver });
   }
-}
-
-/** Most frameworks do not announce a build, but package managers name the script that they run. */
-function isBuilding(): boolean {
-  return isBuildPhase() || /^(pre|post)?build(:|$)/.test(environment().npm_lifecycle_event ?? "");
 }

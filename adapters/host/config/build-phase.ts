@@ -1,8 +1,13 @@
-import { environment } from "./environment.ts";
+import { readEnvironmentVariable } from "../../../src/util/optional-runtime-apis.ts";
 
 /** Whether a web framework is importing the application only to build it. No background work may start then. */
 export function isBuildPhase(): boolean {
-  return environment().NEXT_PHASE === "phase-production-build";
+  return readEnvironmentVariable("NEXT_PHASE") === "phase-production-build";
+}
+
+/** Most frameworks do not announce a build, but package managers name the script that they run. */
+export function isBuilding(): boolean {
+  return isBuildPhase() || /^(pre|post)?build(:|$)/.test(readEnvironmentVariable("npm_lifecycle_event") ?? "");
 }
 
 /**
