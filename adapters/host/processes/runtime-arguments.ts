@@ -3,7 +3,7 @@
  * cannot be enumerated, and it gives a child without flags every permission. So the flags come from the command line.
  */
 import { spawnSync } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import process from "node:process";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { hasAllPermissions, isPermitted } from "../deno-permissions.ts";
@@ -52,10 +52,12 @@ function selectInheritedFlags(args: readonly string[]): string[] {
 function readDenoArguments(): string[] | undefined {
   const args = process.platform === "linux" ? readFromProc() : readFromPs();
   // `deno x` and `deno task` can grant permissions without a flag.
-  return args?.some((arg) => permissionFlag.test(arg)) ? args : undefined;
+  return args?.some((arg) => arg !== "-q" && permissionFlag.test(arg)) ? args : undefined;
 }
 
 function readFromProc(): string[] | undefined {
+  // A chroot or a sandbox may have no /proc.
+  if (hasAllPermissions() && !existsSync("/proc/self/cmdline")) return undefined;
   const text = hasAllPermissions()
     ? readFileSync("/proc/self/cmdline", "utf8")
     : outputOf(process.execPath, ["eval", "--no-config", "--no-npm", printParentCommandLine]);
