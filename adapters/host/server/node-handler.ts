@@ -82,5 +82,8 @@ function serialize(body: unknown, headers: Headers): BodyInit | null {
   if (body === undefined) return null;
   if (body instanceof Uint8Array || typeof body === "string") return Buffer.from(body);
   const isForm = headers.get("content-type")?.toLowerCase().startsWith("application/x-www-form-urlencoded");
-  return isForm ? new URLSearchParams(body as Record<string, string>) : JSON.stringify(body);
+  if (!isForm) return JSON.stringify(body);
+  // Parsers collect the values of a repeated field in an array.
+  const fields = Object.entries(body ?? {}).flatMap(([name, value]) => [value].flat().map((item) => [name, item]));
+  return new URLSearchParams(fields);
 }
