@@ -53,7 +53,6 @@ services:
   server:
     <<: *service
     entrypoint: [agentmatic, serve]
-    # Behind a published port or a proxy, all connections come from one address.
     command: ["--listen=0.0.0.0:9095", "--metrics=0.0.0.0:9091", "--dns=worker:9090"]
     environment:
       <<: *environment
