@@ -28,13 +28,18 @@ const isServer = () => ["serve", "dev"].includes(program.args[0] ?? "");
 handleClosedPipes(() => {
   if (!isServer()) process.exit(process.exitCode ?? 141);
 });
-try {
-  await program.parseAsync();
-} catch (thrown) {
-  process.exitCode = exitCodeOf(thrown);
+// Bundlers merge shared modules into this one, and a chunk that imports them would deadlock on a top-level await.
+void main();
+
+async function main(): Promise<void> {
+  try {
+    await program.parseAsync();
+  } catch (thrown) {
+    process.exitCode = exitCodeOf(thrown);
+  }
+  // Servers import the user's code, whose timers and connections would keep the process alive.
+  if (isServer()) process.stderr.write("", () => process.exit());
 }
-// Servers import the user's code, whose timers and connections would keep the process alive.
-if (isServer()) process.stderr.write("", () => process.exit());
 
 function exitCodeOf(thrown: unknown): number {
   // Commander has already printed its message. It also throws after --help and --version.

@@ -15,8 +15,6 @@ const entries = [
   "bin/agentmatic-import.ts",
   "adapters/host/liveness/liveness-thread.ts",
   "src/mod.ts",
-  // Otherwise this is inlined into the CLI, and the chunk that imports it deadlocks on the CLI's top-level await.
-  "src/savers/retention/erasure.ts",
   "test/fixtures/graphs.ts",
   "test/e2e/cluster/graphs.ts",
   "test/e2e/cluster/langgraph-graphs.ts",
