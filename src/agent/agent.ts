@@ -1,6 +1,5 @@
 /** The high-level `Agent` class and its builder, which wrap `createReactAgent`. */
 
-import type { ModelMessage } from "@ai-sdk/provider-utils";
 import type { ClusterBinding, CompiledGraph } from "../api/compiled-graph.ts";
 import type { InvokeConfig, ThreadConfig } from "../api/invoke-config.ts";
 import type { Result } from "../api/invoke-result.ts";
@@ -38,6 +37,7 @@ import type { Conversation, PrepareStep, StepInfo, SystemPrompt } from "./model/
 import { createStructuredOutput } from "./model/response/structured-output.ts";
 import { type AlternativeModel, readFallbacks } from "./model/retry/fallback-models.ts";
 import { checkRateLimit, type RateLimitPolicy } from "./model/retry/provider-rate-limit.ts";
+import type { ModelMessage } from "./model-message-types.ts";
 import {
   type AgentChannels,
   type AgentState,

@@ -1,6 +1,6 @@
 import type { LanguageModelV4ToolResultOutput } from "@ai-sdk/provider";
-import type { FilePart, ImagePart } from "@ai-sdk/provider-utils";
 import { readResultParts } from "../../messages.ts";
+import type { FilePart, ImagePart } from "../../model-message-types.ts";
 
 type Content = Extract<LanguageModelV4ToolResultOutput, { type: "content" }>;
 
