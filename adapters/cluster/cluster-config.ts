@@ -145,6 +145,11 @@ export class ClusterConfig implements ClusterBinding {
     return this.#recovery.handOver(saver);
   }
 
+  /** @internal */
+  onServed(coordinator: Coordinator): void {
+    this.#recovery.scheduleServed(coordinator);
+  }
+
   #client(): PeerApplicationClient {
     const { topology, peers = [], consensus, transport = "grpc", tls, token } = this.options;
     if (topology !== "p2p" || typeof transport !== "string")

@@ -48,7 +48,7 @@ export interface ClusterOptions {
   /** Time without renewal after which a coordinator's runs or a lease are taken over. Default: 6,000. */
   readonly takeoverMs?: number;
   /**
-   * Whether compiling a graph starts waking due runs and adopting stranded ones, without keeping the process alive.
+   * Whether compiling a graph or serving an API starts recovering due and stranded runs, without keeping the process alive.
    * Otherwise the first run starts that. Default: true, except in a process that is a worker or an `agentmatic` command.
    */
   readonly recoverOnStart?: boolean;

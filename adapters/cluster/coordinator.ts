@@ -32,6 +32,8 @@ export interface ClusterSettings {
   readonly gateways: GatewayRouter | undefined;
   /** Returns true if the coordinator should also recover due schedules and webhooks. */
   onConnected?(saver: Saver): boolean;
+  /** Called whenever an API is served over the coordinator. */
+  onServed?(coordinator: Coordinator): void;
 }
 
 /** Accepts runs and dispatches them to workers over the network. */
@@ -109,9 +111,11 @@ export class Coordinator extends CoordinatorCore {
     return await super.start(request, signal);
   }
 
-  /** Starts polling for due timers, schedules and webhooks. Serving the runs API does this automatically. */
+  /** Starts recovery, and polling for due timers, schedules and webhooks. Serving the runs API does this automatically. */
   startBackgroundJobs(): void {
-    if (!isBuildPhase()) this.#service().startBackgroundJobs();
+    if (isBuildPhase()) return;
+    this.#service().startBackgroundJobs();
+    this.#config.onServed?.(this);
   }
 
   /** @deprecated Use `startBackgroundJobs`. */

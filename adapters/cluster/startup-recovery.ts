@@ -21,6 +21,7 @@ export class StartupRecovery {
   readonly #ports: Ports;
   /** Null for a store whose recovery has passed to the application's coordinator. */
   readonly #coordinators: Map<Saver, Coordinator | null> = new Map();
+  readonly #served: Map<Saver, Coordinator> = new Map();
   readonly #scheduled: Set<Saver | undefined> = new Set();
   readonly #closing: AbortController = new AbortController();
   readonly #openDefaultSaver: () => Promise<Saver>;
@@ -46,6 +47,14 @@ export class StartupRecovery {
     }
     this.#scheduled.add(saver);
     void this.#connectWithRetries(saver);
+  }
+
+  /** Like `schedule`, but connects a coordinator that serves an API, whose pollers keep the process alive anyway. */
+  scheduleServed(coordinator: Coordinator): void {
+    const { saver } = coordinator;
+    if (this.#coordinators.has(saver)) return;
+    this.#served.set(saver, coordinator);
+    this.schedule(saver);
   }
 
   /** Leaves a store to the application's coordinator. Returns true, once, if that has to continue the recovery. */
@@ -82,6 +91,8 @@ export class StartupRecovery {
 
   async #connect(saver: Saver): Promise<void> {
     this.#closing.signal.throwIfAborted();
+    const served = this.#served.get(saver);
+    if (served) return await served.connect();
     if (!this.#coordinators.has(saver)) this.#coordinators.set(saver, this.#createCoordinator(saver));
     await this.#coordinators.get(saver)?.connect();
   }
