@@ -73,3 +73,19 @@ test.each([
   await child.line(/listening on/, { timeoutMs: 90_000 });
   expect(new Set(child.output.match(/write: .*/g))).toEqual(new Set(["write: granted denied prompt"]));
 });
+
+test("a graph runs without permission to read the environment", async () => {
+  const folder = createProject({
+    "main.ts": `import { entrypoint, MemorySaver } from ${JSON.stringify(join(root, "src/mod.ts"))};
+      const graph = entrypoint({ name: "double", checkpointer: new MemorySaver() }, async (n, ctx) => {
+        await ctx.store.put(["numbers"], "last", { n });
+        await ctx.sleep(1);
+        return 2 * n;
+      });
+      console.log("result", await graph.invoke(21, { threadId: "t" }));`,
+  });
+  const flags = ["--no-prompt", `--config=${join(root, "deno.json")}`];
+  await using child = await start(deno.command([]).cmd, ["run", ...flags, join(folder, "main.ts")]);
+  await until(() => child.exitStatus, { what: "the exit", timeoutMs: 60_000 });
+  expect(child.output).toMatch(/result .*42/);
+});
