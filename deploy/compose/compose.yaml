@@ -10,6 +10,11 @@ x-environment: &environment
   AGENTMATIC_STORE: postgres://agents:${POSTGRES_PASSWORD:?set it in .env}@store:5432/agents${AGENTMATIC_REGION:+?agentmatic_region=}${AGENTMATIC_REGION:-}
   AGENTMATIC_REGION: ${AGENTMATIC_REGION:-}
   AGENTMATIC_TOKENS: /tokens
+  # Set this in .env if nodes call the LangGraph API. They then act as their run's user, under its residency rule.
+  AGENTMATIC_SELF_KEY: ${AGENTMATIC_SELF_KEY:-}
+  AGENTMATIC_SELF_URL: ${AGENTMATIC_SELF_URL:-${AGENTMATIC_SELF_KEY:+http://server:9095/langgraph}}
+  # Overrides env_file, so that graphs and their tools cannot read the operator's token.
+  API_TOKEN: ""
 
 x-service: &service
   image: ${AGENTS_IMAGE:-agents:1}

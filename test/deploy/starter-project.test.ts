@@ -88,6 +88,7 @@ describe.each(["node", "bun", "deno"] as const)("the image of a new %s project",
   it("runs as the services of compose.production.yaml", async () => {
     const host = await ContainerHost.open(image, 3);
     const service = readCompose(cwd, "compose.production.yaml", host);
+    expect(JSON.stringify(service("worker"))).not.toContain(apiToken);
     const [serverAddress = "", ...workerAddresses] = host.addresses;
     await host.complete(serverAddress, service("migrate"));
     const workers = await Promise.all(workerAddresses.map((at) => startWorker(host, at, "worker", service("worker"))));

@@ -26,6 +26,9 @@ server:
   replicas: 2
   maxConnections: 4000 # per replica; each open stream over HTTP/1.1 takes one
   clusterDomain: cluster.local
+  # An existing Secret whose "key" (32 characters or more) lets nodes call the LangGraph API as their run's user.
+  selfCallSecret: ""
+  selfCallUrl: "" # where they call it; defaults to http://agentmatic-server:9095/langgraph
   command: [agentmatic, serve]
   extraArgs: [] # for example ["--origins=https://app.example"]
   resources:

@@ -224,3 +224,16 @@ it("renders the same objects from the values of a chart without a server, as --r
   ])
     expect(parseYaml(runTool("helm", ["template", "agents", copy, "--set", values]))).toEqual(template(values));
 });
+
+it("gives workers and servers the settings for self-calls", () => {
+  const values = ["server.enabled=true", "server.selfCallSecret=self"];
+  const manifests = template(...values);
+  for (const name of ["agentmatic-worker", "agentmatic-server"]) {
+    const { env } = podOf(manifests, "Deployment", name).containers[0]!;
+    expect(env.filter((variable) => variable.name.startsWith("AGENTMATIC_SELF_"))).toEqual([
+      { name: "AGENTMATIC_SELF_KEY", valueFrom: { secretKeyRef: { name: "self", key: "key" } } },
+      { name: "AGENTMATIC_SELF_URL", value: "http://agentmatic-server:9095/langgraph" },
+    ]);
+  }
+  expect(() => template(...values, "tlsSecret=tls")).toThrow("needs server.selfCallUrl");
+});

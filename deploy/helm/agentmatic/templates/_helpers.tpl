@@ -81,6 +81,12 @@ topologySpreadConstraints:
 {{- if .Values.tokensSecret }}
 - { name: AGENTMATIC_TOKENS, value: /access/tokens }
 {{- end }}
+{{- with (.Values.server).selfCallSecret }}
+- name: AGENTMATIC_SELF_KEY
+  valueFrom: { secretKeyRef: { name: {{ quote . }}, key: key } }
+- name: AGENTMATIC_SELF_URL
+  value: {{ $.Values.server.selfCallUrl | default "http://agentmatic-server:9095/langgraph" | quote }}
+{{- end }}
 {{- end }}
 
 {{- /* Mounts the chart's own volumes. */}}

@@ -47,3 +47,11 @@
 {{- fail (printf "%s.enabled needs server.enabled, because it publishes the server" $name) }}
 {{- end }}
 {{- end }}
+{{- with .Values.server }}
+{{- if and .selfCallUrl (not .selfCallSecret) }}
+{{- fail "server.selfCallUrl needs server.selfCallSecret, which signs the calls" }}
+{{- end }}
+{{- if and .selfCallSecret (not .selfCallUrl) (or $.Values.tlsSecret (not .enabled)) }}
+{{- fail "server.selfCallSecret needs server.selfCallUrl if tlsSecret is set or the server is not enabled" }}
+{{- end }}
+{{- end }}
