@@ -249,6 +249,7 @@ export class NativeRuntime implements GraphRuntime {
     }
     const writes = [...mergePendingWrites(remapped, buildResumeWrites(waiting, answers, runId))];
     this.#waits.checkDeadlines(waiting, writes);
+    await this.#waits.checkEarlierSignals(waiting, writes);
     const { snapshot } = this.#loop;
     const command = hasCommand
       ? await prepareCommandWrites(plan, stored, snapshot, toCommandFields(update, goto), runId)

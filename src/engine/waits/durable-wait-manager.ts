@@ -103,6 +103,26 @@ export class DurableWaitManager {
     }
   }
 
+  /** Throws `FailedPrecondition` for an answer to a race that an earlier signal wins, even if that has woken nothing yet. */
+  async checkEarlierSignals(head: StoredCheckpoint, answers: readonly TaskWrites[]): Promise<void> {
+    const waits = pendingWaits(head);
+    const questions = waits.filter(
+      ({ id, wait }) =>
+        wait.race && wait.kind === "deadline" && resumeValuesIn(answers).some((answer) => answer.id === id),
+    );
+    if (questions.length === 0 || !awaitsSignal(waits)) return;
+    const { createdAtMs } = this.#spec;
+    // A crash can leave a delivered signal in the inbox.
+    await this.#removeDeliveredSignals(head.writes);
+    const earlier = (await this.#callStore(() => this.#inbox.list())).filter(({ sentAtMs }) => sentAtMs < createdAtMs);
+    for (const { wait, signal } of selectEndedWaits(waits, earlier, createdAtMs)) {
+      const lost = questions.find((question) => question.wait.race === wait.race);
+      if (!signal || !lost) continue;
+      const text = `Cannot resume interrupt ${lost.id}: the signal "${signal.name}" was sent first. Answer again only if the question stays open.`;
+      throw new AgentmaticError("FailedPrecondition", text, { details: { field: `resume.${lost.id}` } });
+    }
+  }
+
   /**
    * Ends the waits that have a signal or have run out of time, and returns the writes that it stored for them. That fenced
    * write decides each race. Signals leave the inbox only after it, and before any node can see them.

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { Command, entrypoint, MemorySaver, raceWaits } from "../../../src/mod.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
+import { sendSignal } from "../../../src/waits/send-signal.ts";
 
 test.each([
   { delayMs: 500, outcome: "accepted", winner: "approved" },
@@ -14,6 +15,27 @@ test.each([
   await graph.invoke({}, thread);
   await graph.stopTimers();
   await ports.advance(delayMs);
+  const answering = graph.invoke(new Command({ resume: true }), thread).then(() => "accepted");
+  expect(await ports.settle(answering.catch(({ code }) => code))).toBe(outcome);
+  await graph.startTimers();
+  await ports.advance(5_000);
+  expect((await graph.getState({ threadId: "t" }))?.values).toMatchObject({ name: winner });
+});
+
+test.each([
+  { name: "withdrawn", outcome: "FailedPrecondition", winner: "withdrawn" },
+  { name: "unrelated", outcome: "accepted", winner: "approved" },
+])("an answer after the undelivered signal $name ends a race as $winner", async ({ name, outcome, winner }) => {
+  const ports = virtualPorts();
+  const checkpointer = new MemorySaver();
+  const thread = { threadId: "t", onWait: "return" } as const;
+  const graph = entrypoint({ name: "offer", checkpointer, ports }, (_: unknown, ctx) =>
+    raceWaits(ctx, { approved: { interrupt: "Approve?" }, withdrawn: { signal: "withdrawn" } }),
+  );
+  await graph.invoke({}, thread);
+  await graph.stopTimers();
+  await sendSignal(checkpointer, { threadId: "t", name, payload: null, options: {} }, ports);
+  await ports.advance(10);
   const answering = graph.invoke(new Command({ resume: true }), thread).then(() => "accepted");
   expect(await ports.settle(answering.catch(({ code }) => code))).toBe(outcome);
   await graph.startTimers();
