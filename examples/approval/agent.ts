@@ -26,8 +26,8 @@ export function makeAgent({ modelUrl, saver, journal, process, hangingCity }: Ag
     name: "search_flights",
     description: "The cheapest fare to a city",
     input: z.object({ city: z.string() }),
-    execute: async ({ city }, { idempotencyKey, signal }) => {
-      const entry = { process, tool: "search_flights", about: city, key: idempotencyKey };
+    execute: async ({ city }, { idempotencyUuid, signal }) => {
+      const entry = { process, tool: "search_flights", about: city, key: idempotencyUuid };
       journal.add({ ...entry, event: "started" });
       if (city === hangingCity) await aborted(signal);
       journal.add({ ...entry, event: "finished" });
@@ -40,8 +40,8 @@ export function makeAgent({ modelUrl, saver, journal, process, hangingCity }: Ag
       ...options,
       input: z.object({ city: z.string(), fare: z.number().max(500) }),
       approval: true,
-      execute: ({ city, fare }, { idempotencyKey }) => {
-        const entry = { process, tool: options.name, about: city, key: idempotencyKey };
+      execute: ({ city, fare }, { idempotencyUuid }) => {
+        const entry = { process, tool: options.name, about: city, key: idempotencyUuid };
         journal.add({ ...entry, event: "started" });
         // A real tool would pass the idempotency key to the booking service, which books once per key.
         journal.add({ ...entry, event: "finished" });

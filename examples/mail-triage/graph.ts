@@ -70,7 +70,7 @@ export const mailTriage: StateGraph<TriageChannels> = new StateGraph(channels)
   )
   .addNode(
     "ticket",
-    node((state, { idempotencyKey }) => ({ ticket: ticket(state, idempotencyKey) })),
+    node((state, { idempotencyUuid }) => ({ ticket: ticket(state, idempotencyUuid) })),
   )
   .addEdge(START, "parse")
   .addEdge("parse", "features")

@@ -12,13 +12,15 @@ it("survives a kill, and escalates an unanswered approval across restarts", asyn
   const last = output.trimEnd().split("\n").at(-1)!;
   expect(last, output).toMatch(/^RESULT \{/);
   const { calls, modelCalls, asked, answer } = JSON.parse(last.slice("RESULT ".length)) as Report["result"];
+  const uuid = expect.stringMatching(/^[\da-f-]{36}$/);
+  expect(new Set(calls.flatMap(({ keys }) => keys)).size).toBe(3);
   expect(calls).toEqual([
     // Its result was stored, so it is not repeated.
-    { call: "search_flights(Oslo)", started: [1], finished: [1], keys: [expect.stringContaining("call-1")] },
+    { call: "search_flights(Oslo)", started: [1], finished: [1], keys: [uuid] },
     // The kill interrupted this call, so it is retried with the same key.
-    { call: "search_flights(Bergen)", started: [1, 2], finished: [2], keys: [expect.stringContaining("call-2")] },
+    { call: "search_flights(Bergen)", started: [1, 2], finished: [2], keys: [uuid] },
     // This call runs only after approval.
-    { call: "escalate_booking(Bergen)", started: [4], finished: [4], keys: [expect.stringContaining("call-4")] },
+    { call: "escalate_booking(Bergen)", started: [4], finished: [4], keys: [uuid] },
   ]);
   expect(asked).toEqual([
     { type: "approval", tool: "book_flight", input: { city: "Bergen", fare: 95 }, toolCallId: "call-3" },
