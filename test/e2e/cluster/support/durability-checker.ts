@@ -276,7 +276,7 @@ async function readCheckpoints(saver: Saver, threadId: string): Promise<StoredCh
 
 function trailOf({ checkpoint }: StoredCheckpoint): StoredTrail {
   const { checkpointId, parentId, step, seq, epoch, pieces, values } = checkpoint;
-  const trail = values.trail ? (decodeChannel(values.trail, pieces.trail ?? []) as ExecutionMark[]) : [];
+  const trail = values.trail ? (decodeChannel(values.trail, pieces.trail ?? [], "trail") as ExecutionMark[]) : [];
   return { checkpointId, parentId, step, seq, epoch, trail };
 }
 
