@@ -40,7 +40,7 @@ test.each([
 test.each([
   ["KMS.ThrottlingException", 400, "Unavailable"],
   ["RequestLimitExceeded", 403, "Unavailable"],
-  ["XMinioAdminBucketQuotaExceeded", 400, "ResourceExhausted"],
+  ["XMinioAdminBucketQuotaExceeded", 400, "Unavailable"],
 ])("S3 error %s (%i) is %s", (name, httpStatusCode, code) => {
   expect(toSaverError({ name, $metadata: { httpStatusCode } }, "PUT").code).toBe(code);
 });
