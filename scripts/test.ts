@@ -43,9 +43,11 @@ process.exitCode = counts.failed > 0 ? 1 : 0;
 
 function selectStages(): Stage[] {
   const build = { name: "build", work: buildIfNeeded };
-  if (mode === "deploy") return [build, { name: "console", work: buildConsole }];
+  // The build embeds the console. If a test built that later, dist would be replaced while others use it.
+  const fullBuild = [{ name: "console", work: buildConsole }, build];
+  if (mode === "deploy") return fullBuild;
   // In a filtered run, each test installs the tools it needs on first use.
-  if (vitestArgs.length > 0) return [build];
+  if (vitestArgs.length > 0) return mode === "quick" ? [build] : fullBuild;
   if (mode === "quick") return [...sourceChecks, build];
   return mode === "long" ? [...sourceChecks, ...packageChecks] : [...packageChecks];
 }
