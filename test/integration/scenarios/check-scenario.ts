@@ -2,6 +2,7 @@
 import { expect, onTestFailed } from "vitest";
 import { isRejectedAnswer, submittedRunId } from "../../../src/run/chain-links.ts";
 import { isTerminal } from "../../../src/run/run-record.ts";
+import { readAnswer } from "../../../src/waits/chain/approver-documents.ts";
 import { until } from "../../support/wait.ts";
 import { actingFor, context, Deployment, owner, region, staff, tenant } from "./deployment.ts";
 import { type Client, type Shown, toShown } from "./drivers/driver.ts";
@@ -99,7 +100,10 @@ async function checkRecords(deployment: Deployment, status: string, approver: st
       "eu",
     ]);
   const { spec, state } = runs.at(-1)!;
-  const latest = (await deployment.replica?.runs.get(runId, { follow: true })) ?? { ...state, ...spec.chain };
+  const latest = (await deployment.replica?.runs.get(runId, { follow: true })) ?? {
+    ...state,
+    answer: await readAnswer(deployment.saver, spec),
+  };
   expect([latest.status, latest.answer?.user]).toEqual([
     status,
     countOf(deployment, "approval") ? approver : undefined,

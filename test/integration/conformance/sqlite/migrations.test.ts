@@ -209,7 +209,8 @@ test("a new file omits the insert triggers that block format 1 processes", async
   await (await openSaver()).setup();
   const db = new DatabaseSync(path);
   expect(db.prepare("SELECT name FROM sqlite_schema WHERE type = 'trigger' AND sql LIKE '%INSERT ON%'").all()).toEqual(
-    [],
+    // This one only marks the search terms that 0.2 writes.
+    [{ name: "agentmatic_thread_terms_outdated" }],
   );
   db.close();
 });
