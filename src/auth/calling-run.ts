@@ -18,7 +18,7 @@ export interface CallingRun {
 /** It has no `x-` prefix, because LangGraph projects copy such headers into a run's config. */
 export const callingRunHeader = "agentmatic-calling-run";
 
-/** Each request is signed anew, so this only has to cover clock skew. */
+/** Each request is signed separately, so this only has to cover clock skew. */
 const validForMs = 5 * 60_000;
 const minKeyChars = 32;
 /** A port accepts 16 KiB of headers. */

@@ -48,7 +48,7 @@ export function distinctOwners(owners: readonly Owned[]): Owner[] {
 
 type Fields = Readonly<Record<string, unknown>>;
 
-/** A client may submit bytes that do not decode. They name nobody, and must not stop an erasure. */
+/** A client may submit bytes that do not decode. They name no user, and must not stop an erasure. */
 function decodeFields(bytes: Uint8Array): Fields {
   try {
     const value = decodeValue(bytes);

@@ -105,7 +105,7 @@ async function sendForSdk(
   );
 }
 
-/** The SDK merges simultaneous, identical `getState` and `getHistory` calls before they are signed, whoever makes them. */
+/** The SDK merges simultaneous, identical `getState` and `getHistory` calls before they are signed, even across users. */
 function mayBeShared(route: string, init: RequestInit & { readonly isUnshared?: boolean } = {}): boolean {
   return (
     !init.isUnshared &&

@@ -69,7 +69,7 @@ export type Approval<Input = unknown, Context = ToolContext> =
 export interface ToolPolicies {
   /**
    * With `staff`, end users of a chat or the LangGraph API cannot answer the tool's approval requests, and `approval`
-   * defaults to true. Default: `user`, which lets whoever may use the thread answer.
+   * defaults to true. Default: `user`, which lets any user of the thread answer.
    */
   readonly approver?: "user" | "staff";
   /** How long a request for approval stays open, in milliseconds. The call is then denied. Default: no limit. */

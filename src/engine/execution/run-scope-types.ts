@@ -66,7 +66,7 @@ export interface RunScope extends Owned {
   readonly objectDeltas?: boolean | undefined;
   /** Whether `emit` accepts packed tokens. */
   readonly packsTokens?: boolean | undefined;
-  /** Marks a commit's place among the emitted events, even if nobody wants its own events. */
+  /** Marks a commit's place among the emitted events, even if no subscriber wants its own events. */
   readonly onCommit?: ((seq: number) => void) | undefined;
   readonly config: Readonly<Record<string, unknown>>;
   readonly settings: RunSettings;
