@@ -10,8 +10,9 @@ import type { SignalOptions } from "../../../src/run/request/signal-request.ts";
 import { type RunStatus, runStatuses } from "../../../src/run/run-record.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
 import { formatTable, type Output } from "../output.ts";
+import { type ContextFlags, parseContextFlags } from "./context-flags.ts";
 import { formatFrame, formatRun, formatRunRow } from "./format-run.ts";
-import { parseJson, parseJsonObject, parseMetadata } from "./json-arguments.ts";
+import { parseJson, parseMetadata } from "./json-arguments.ts";
 import { addMoveAndCancel } from "./move-and-cancel-runs.ts";
 import { addRunSearch } from "./search.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
@@ -39,15 +40,14 @@ export function addRuns(program: Command): void {
     .addOption(new Option("--follow", "like --wait, and also through sleeps and signal waits").implies({ wait: true }))
     .action(async (graph: string, options: SubmitOptions, command: Command) => {
       await withRunsClient(command, async (client, output) => {
-        const { input, thread, run, context, user, webhook } = options;
+        const { input, thread, run, webhook } = options;
         const view = await client.submit({
           graph,
           input: parseJson("--input", input),
           ...(thread === undefined ? {} : { threadId: thread }),
           ...(run === undefined ? {} : { runId: run }),
           ...(options.metadata === undefined ? {} : { metadata: parseMetadata(options.metadata) }),
-          ...(context === undefined ? {} : { settings: { context: parseJsonObject("--context", context) } }),
-          ...(user === undefined ? {} : { context: { user } }),
+          ...parseContextFlags(options),
           ...(webhook === undefined ? {} : { webhook }),
           ...(options.wait && { events }),
         });
@@ -107,7 +107,7 @@ export function addRuns(program: Command): void {
 
   runs
     .command("retry <run>")
-    .description("continue a failed, cancelled or dead run as a new run")
+    .description("continue a failed, cancelled or dead run as a new run with the same context")
     .option("--follow", "try once more if an earlier retry has failed too")
     .action(async (runId: string, { follow }: WatchOptions, command: Command) => {
       await withRunsClient(command, async (client, output) => {
@@ -138,18 +138,25 @@ export function addRuns(program: Command): void {
   runs
     .command("resume <thread> [answer]")
     .description("resume a thread, optionally with a JSON value for its pending interrupt")
+    .option("--context <json>", "replace the context of the paused or failed run (default: keep it)")
     .option("--user <name>", "the person who answers")
     .option("--wait", "stream events until the run ends")
     .addOption(new Option("--follow", "like --wait, and also through sleeps and signal waits").implies({ wait: true }))
-    .action(async (threadId: string, answer: string | undefined, options: ResumeOptions, command: Command) => {
-      await withRunsClient(command, async (client, output) => {
-        const given = answer === undefined ? {} : { answer: parseJson("answer", answer) };
-        const approver = options.user === undefined ? {} : { context: { user: options.user } };
-        const run = await client.resume({ threadId, ...given, ...approver, ...(options.wait && { events }) });
-        if (options.wait) await watch(client, output, run.runId, options);
-        else output.print(run, () => run.runId);
-      });
-    });
+    .action(
+      async (threadId: string, answer: string | undefined, options: WatchOptions & ContextFlags, command: Command) => {
+        await withRunsClient(command, async (client, output) => {
+          const given = answer === undefined ? {} : { answer: parseJson("answer", answer) };
+          const run = await client.resume({
+            threadId,
+            ...given,
+            ...parseContextFlags(options),
+            ...(options.wait && { events }),
+          });
+          if (options.wait) await watch(client, output, run.runId, options);
+          else output.print(run, () => run.runId);
+        });
+      },
+    );
 }
 
 interface WatchOptions {
@@ -157,17 +164,11 @@ interface WatchOptions {
   readonly follow?: boolean;
 }
 
-interface ResumeOptions extends WatchOptions {
-  readonly user?: string;
-}
-
-interface SubmitOptions extends WatchOptions {
+interface SubmitOptions extends WatchOptions, ContextFlags {
   readonly input: string;
   readonly thread?: string;
   readonly run?: string;
   readonly metadata?: string;
-  readonly context?: string;
-  readonly user?: string;
   readonly webhook?: string;
 }
 

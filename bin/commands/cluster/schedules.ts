@@ -3,10 +3,11 @@ import type { Command } from "commander";
 import { invalid } from "../../../src/errors.ts";
 import type { ScheduleView } from "../../../src/run/api/runs-api.ts";
 import { formatTable } from "../output.ts";
+import { type ContextFlags, parseContextFlags } from "./context-flags.ts";
 import { parseJson } from "./json-arguments.ts";
 import { withRunsClient } from "./server-connection.ts";
 
-interface PutOptions {
+interface PutOptions extends ContextFlags {
   readonly cron?: string;
   readonly at?: string;
   readonly zone?: string;
@@ -37,12 +38,19 @@ export function addSchedules(program: Command): void {
     .option("--at <time>", "run once at this time, such as 2027-01-31T07:00:00Z")
     .option("--input <json>", "the graph's input: JSON, @FILE, or @- for stdin", "{}")
     .option("--thread <id>", "thread for all runs (default: a new thread for each)")
+    .option("--context <json>", "values that nodes read as ctx.context")
+    .option("--user <name>", "the person that the runs act for")
     .action(async (scheduleId: string, graph: string, options: PutOptions, command: Command) => {
       const { cron, at, zone, thread, input } = options;
       const atMs = at === undefined ? undefined : Date.parse(at);
       if (Number.isNaN(atMs))
         throw invalid("--at", `${at} is not a valid time; use a format such as 2027-01-31T07:00:00Z`);
-      const run = { graph, input: parseJson("--input", input), ...(thread === undefined ? {} : { threadId: thread }) };
+      const run = {
+        graph,
+        input: parseJson("--input", input),
+        ...(thread === undefined ? {} : { threadId: thread }),
+        ...parseContextFlags(options),
+      };
       await withRunsClient(command, async (client, output) => {
         const schedule = await client.putSchedule({
           scheduleId,
