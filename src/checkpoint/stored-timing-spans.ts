@@ -13,7 +13,11 @@ export type StoredSpan = readonly [
   outcome?: TimelineSpan["outcome"],
   inputTokens?: number,
   outputTokens?: number,
+  details?: StoredSpanDetails,
 ];
+
+/** `ns` defaults to the commit's. It can differ, because the next commit of any subgraph stores all spans that have ended. */
+export type StoredSpanDetails = Pick<TimelineSpan, "ns" | "graph">;
 
 export interface StoredTimeline {
   readonly attempt?: TimelineAttempt;

@@ -175,6 +175,8 @@ export interface Plan {
   readonly versionSalt?: string;
   /** Set if another engine executes the graph. See `HostedPlan`. */
   readonly hosted?: true;
+  /** @internal Lists a hosted graph's subgraphs for drawing. `path` names the enclosing nodes, each followed by `|`. */
+  readonly hostedSubgraphs?: () => readonly { readonly plan: Plan; readonly path: string }[];
   /** The custom zones of the graph's options or its cluster. */
   readonly zones?: Readonly<Record<string, readonly string[]>>;
   /** The allowed zones and regions as configured, before zones are expanded. */

@@ -146,6 +146,13 @@ export interface RunOutcome {
   /** The root checkpoint that holds the result, or null if the run never committed one. */
   readonly checkpointId: string | null;
   readonly error?: ErrorValue;
+  /** When a run with an error ended. Other runs end with their last step. Absent in records of releases before 0.3. */
+  readonly atMs?: number;
+}
+
+/** Adds the time to an outcome with an error. */
+export function withEndTime<T extends { readonly outcome: RunOutcome | null }>(end: T, atMs: number): T {
+  return end.outcome?.error ? { ...end, outcome: { atMs, ...end.outcome } } : end;
 }
 
 /** The stored coordinator ID of a released run, which any coordinator may adopt without waiting for a timeout. */

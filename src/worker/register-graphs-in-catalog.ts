@@ -58,10 +58,15 @@ function newerThan(plan: Plan): (version: string) => boolean {
 
 function catalogEntryOf(root: Plan, pinned: boolean): CatalogEntry {
   const graphs = [...withSubgraphs(root, "")];
+  const subgraphs = (root.hostedSubgraphs?.() ?? graphs.slice(1)).map(({ plan, path }) => ({
+    path: path.slice(0, -1),
+    edges: outlineOf(plan).edges,
+  }));
   return {
     name: root.name,
     version: graphRefOf(root).version,
     outline: outlineOf(root),
+    ...(subgraphs.length > 0 && { subgraphs }),
     parts: graphs.flatMap(({ plan, path }) => [...partsOf(plan, path)]),
     migrates: graphs.filter(({ plan }) => plan.migrate).map(({ path }) => path),
     pinned,

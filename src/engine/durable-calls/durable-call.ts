@@ -191,6 +191,7 @@ class DurableCall {
       {
         scope,
         plan: location.plan,
+        ns: location.ns,
         node: name,
         input: () => this.#args,
         parent,

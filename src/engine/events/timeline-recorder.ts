@@ -3,6 +3,7 @@ import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import {
   type StoredSpan,
+  type StoredSpanDetails,
   type StoredTimeline,
   type TimelineTail,
   timelineTailTaskId,
@@ -14,6 +15,12 @@ import { genAi } from "../../telemetry/tracing/gen-ai-attributes.ts";
 import type { Attributes } from "../../telemetry/tracing/tracing-interface.ts";
 
 export type EndSpan = (outcome: TimelineSpan["outcome"], inputTokens?: number, outputTokens?: number) => void;
+
+/** The graph in which a span runs. */
+export interface SpanLocation {
+  readonly ns: string;
+  readonly plan: { readonly name: string };
+}
 
 const maxSpansPerCommit = 500;
 const maxNameLength = 100;
@@ -30,18 +37,19 @@ export class TimelineRecorder {
   }
 
   /** Starts a span, which is recorded only if the returned function is called. */
-  start(kind: TimelineSpanKind, name: string): EndSpan {
+  start(kind: TimelineSpanKind, name: string, location?: SpanLocation): EndSpan {
+    const subgraph = location?.ns ? { ns: location.ns, graph: location.plan.name } : undefined;
     const startMs = this.#clock.wallMs();
     return (outcome, inputTokens = 0, outputTokens = 0) => {
       if (this.#spans.length >= maxSpansPerCommit) return;
       const durationMs = Math.max(0, this.#clock.wallMs() - startMs);
-      this.#spans.push({ kind, name, startMs, durationMs, outcome, inputTokens, outputTokens });
+      this.#spans.push({ kind, name, startMs, durationMs, outcome, inputTokens, outputTokens, ...subgraph });
     };
   }
 
   /** Records a model or tool call, and passes everything on to its tracing span. */
-  observeCall(kind: "model" | "tool", attributes: Attributes, traced: CallSpan): CallSpan {
-    const end = this.start(kind, String(attributes[genAi.tool] ?? attributes[genAi.requestModel] ?? kind));
+  observeCall(kind: "model" | "tool", attributes: Attributes, traced: CallSpan, location: SpanLocation): CallSpan {
+    const end = this.start(kind, String(attributes[genAi.tool] ?? attributes[genAi.requestModel] ?? kind), location);
     let outcome: TimelineSpan["outcome"] = "ok";
     let results: Attributes = {};
     return {
@@ -62,10 +70,10 @@ export class TimelineRecorder {
     };
   }
 
-  /** Returns and forgets what has been recorded, for a commit made at `atMs`. */
-  drain(atMs: number): StoredTimeline | undefined {
+  /** Returns and forgets what has been recorded, for a commit made at `atMs` in the namespace `ns`. */
+  drain(atMs: number, ns = ""): StoredTimeline | undefined {
     const attempt = this.#attempt;
-    const spans = this.#spans.map((span) => toStoredSpan(span, atMs));
+    const spans = this.#spans.map((span) => toStoredSpan(span, atMs, ns));
     this.#attempt = undefined;
     this.#spans = [];
     if (attempt) return { attempt, spans };
@@ -84,8 +92,13 @@ export class TimelineRecorder {
   }
 }
 
-function toStoredSpan(span: TimelineSpan, atMs: number): StoredSpan {
-  const { kind, name, startMs, durationMs, outcome, inputTokens, outputTokens } = span;
+function toStoredSpan(span: TimelineSpan, atMs: number, commitNs: string): StoredSpan {
+  const { kind, name, startMs, durationMs, outcome, inputTokens, outputTokens, ns = "", graph } = span;
   const timing = [kind, name.slice(0, maxNameLength), atMs - startMs, durationMs] as const;
+  const details: StoredSpanDetails = {
+    ...(ns !== commitNs && { ns }),
+    ...(graph && { graph: graph.slice(0, maxNameLength) }),
+  };
+  if (Object.keys(details).length > 0) return [...timing, outcome, inputTokens, outputTokens, details];
   return outcome === "ok" && kind !== "model" ? timing : [...timing, outcome, inputTokens, outputTokens];
 }

@@ -263,7 +263,7 @@ export class Superstep implements DurableCalls {
     const emitsEvents = scope.wants("tasks") && isStreamed(scope, location);
     if (emitsEvents)
       this.#emitTaskEvent(task, { input: visibleInput(location, getTaskInput(snapshot, task)), interrupts: [] });
-    const endTiming = scope.timeline?.start("node", task.node.name);
+    const endTiming = scope.timeline?.start("node", task.node.name, location);
     let outcome: NodeOutcome;
     try {
       outcome = await span.around(() => this.#runNode(task, span.trace ?? trace));

@@ -140,7 +140,7 @@ export class CheckpointBuilder {
       caller: caller?.id,
       call: caller?.stored,
       atMs,
-      timeline: fields.timeline?.drain(atMs),
+      timeline: fields.timeline?.drain(atMs, fields.ns),
       updates,
     });
     const { ns, parentId, runId } = fields;

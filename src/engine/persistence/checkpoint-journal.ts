@@ -8,6 +8,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import type { TraceContext } from "../../run/run-record.ts";
+import { withEndTime } from "../../run/run-record.ts";
 import { type Attributes, noSpan, type Span, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { asInfrastructureCall, InfrastructureError } from "../execution/infrastructure-error.ts";
@@ -179,7 +180,7 @@ export class StoreJournal implements Journal {
     const fence = this.#fence;
     const seq = this.#seq + 1;
     const { checkpoint, writes: given, finish } = build(seq);
-    const { timeline, claim } = this.options;
+    const { timeline, claim, ports } = this.options;
     const stopsEarly = finish !== undefined && finish.status !== "succeeded";
     const writes = given && timeline && stopsEarly ? timeline.appendTail(given, claim.record.ticket) : given;
     const commitId = `${fence.nonce}.${++this.#commitCount}`;
@@ -191,7 +192,7 @@ export class StoreJournal implements Journal {
       seq,
       ...(checkpoint ? { checkpoint } : {}),
       ...(writes ? { writes } : {}),
-      ...(finish ? { finish } : {}),
+      ...(finish ? { finish: withEndTime(finish, ports.clock.wallMs()) } : {}),
     };
   }
 

@@ -49,7 +49,7 @@ export async function applyPolicies<T>(target: PolicyTarget<T>, policies: TaskPo
     const deadline = deadlineMs === undefined ? {} : { deadlineMs };
     let endTry: EndSpan | undefined;
     const runTry = (attempt: number) => {
-      endTry = scope.timeline?.start("try", target.node);
+      endTry = scope.timeline?.start("try", target.node, target);
       return runWithLimit(attempt);
     };
     const onRetry = () => {

@@ -33,6 +33,7 @@ import { wrapNodeError } from "./wrap-node-errors.ts";
 export interface PolicyTarget<T> {
   readonly scope: RunScope;
   readonly plan: Plan;
+  readonly ns: string;
   readonly node: string;
   readonly input: () => unknown;
   /** Whether the input is the graph's state, keyed by channel. */

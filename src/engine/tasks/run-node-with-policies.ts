@@ -45,6 +45,7 @@ export async function runNodeWithPolicies(task: Task, options: NodeRunOptions): 
   const target = {
     scope,
     plan,
+    ns: options.writeLocation.ns,
     node: node.name,
     input: () => getTaskInput(snapshot, task),
     usedResumeValue: () => lastAttempt !== undefined && lastAttempt.resumedCount > 0,

@@ -286,7 +286,7 @@ class PartContext extends TaskContext {
 /** Implements `ctx.callSpan`, which traces a tool or model call inside a node. */
 function createCallSpanStarter(
   scope: RunScope,
-  { plan }: TaskLocation,
+  { plan, ns }: TaskLocation,
   node: string,
   trace: TraceContext | undefined,
 ): NodeContext["callSpan"] {
@@ -297,5 +297,5 @@ function createCallSpanStarter(
   };
   const { timeline } = scope;
   if (!timeline) return startTracing;
-  return (kind, attributes) => timeline.observeCall(kind, attributes, startTracing(kind, attributes));
+  return (kind, attributes) => timeline.observeCall(kind, attributes, startTracing(kind, attributes), { plan, ns });
 }

@@ -14,6 +14,7 @@ import {
   type RunSpec,
   type RunState,
   type RunStatus,
+  withEndTime,
 } from "../../run/run-record.ts";
 import type { Admitted } from "../../run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
@@ -156,12 +157,20 @@ export class AuditWriter {
   /** Calls `updateRun`, first writing the end entry if the new status is terminal. */
   async update(record: RunRecord, next: RunState): Promise<RunRecord> {
     await this.#beforeEnd(record, next);
-    return await this.#options.store.updateRun(record.spec.runId, next);
+    return await this.#options.store.updateRun(
+      record.spec.runId,
+      withEndTime(next, this.#options.ports.clock.wallMs()),
+    );
   }
 
   /** Changes the run record by compare-and-set, first writing the end entry if the new status is terminal. */
   change(runId: string, decide: (record: RunRecord) => RunState | undefined): Promise<RunRecord> {
-    return updateRunRecord(this.#options.store, runId, decide, (record, next) => this.#beforeEnd(record, next));
+    const { store, ports } = this.#options;
+    const decideWithTime = (record: RunRecord) => {
+      const next = decide(record);
+      return next && withEndTime(next, ports.clock.wallMs());
+    };
+    return updateRunRecord(store, runId, decideWithTime, (record, next) => this.#beforeEnd(record, next));
   }
 
   /** Waits for all pending audit writes. */

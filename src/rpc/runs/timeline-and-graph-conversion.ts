@@ -10,9 +10,16 @@ export function asMessageInit<T extends Timeline | GraphDescription>(value: T): 
   return value as DeepMutable<T>;
 }
 
-export function timelineFromWire({ steps, cursor, progress, residency }: wire.GetTimelineResponse): Timeline {
+export function timelineFromWire({
+  steps,
+  cursor,
+  progress,
+  residency,
+  endedAtMs,
+}: wire.GetTimelineResponse): Timeline {
   return {
     cursor,
+    endedAtMs,
     progress: progress as Timeline["progress"],
     residency: residency && { ...fieldsOf(residency), entries: residency.entries.map(fieldsOf) },
     steps: steps.map((step) => ({
@@ -23,8 +30,9 @@ export function timelineFromWire({ steps, cursor, progress, residency }: wire.Ge
   };
 }
 
-export function graphDescriptionFromWire(graph: wire.GraphDescription): GraphDescription {
-  return { ...fieldsOf(graph), edges: graph.edges.map(fieldsOf) };
+export function graphDescriptionFromWire({ subgraphs, ...graph }: wire.GraphDescription): GraphDescription {
+  const nested = subgraphs.map(({ path, edges }) => ({ path, edges: edges.map(fieldsOf) }));
+  return { ...fieldsOf(graph), edges: graph.edges.map(fieldsOf), ...(nested.length > 0 && { subgraphs: nested }) };
 }
 
 function fieldsOf<T extends Message>({ $typeName: _name, $unknown: _unknown, ...fields }: T): Omit<T, keyof Message> {

@@ -22,6 +22,10 @@ export interface TimelineSpan {
   readonly outcome: "ok" | "failed" | "interrupted";
   readonly inputTokens: number;
   readonly outputTokens: number;
+  /** The namespace of the subgraph or sub-agent call that it ran in. Absent in the root graph. */
+  readonly ns?: string | undefined;
+  /** The name of that subgraph or sub-agent. */
+  readonly graph?: string | undefined;
 }
 
 /** The start of a run attempt on a worker. */
@@ -76,6 +80,8 @@ export interface Timeline {
   readonly cursor: number;
   /** `more`: the page is full. `live`: the run may add steps. `ended`: this is the last page. */
   readonly progress: "more" | "live" | "ended";
+  /** When a failed, cancelled or dead run ended, which can be long after its last step. */
+  readonly endedAtMs?: number | undefined;
   /** Present if the run has a residency rule. */
   readonly residency?: ResidencyReport | undefined;
 }
@@ -95,6 +101,8 @@ export interface GraphDescription {
   readonly edges: readonly { readonly source: string; readonly target: string; readonly conditional: boolean }[];
   /** The channels that an input may set. */
   readonly inputs: readonly string[];
+  /** The declared subgraphs at every depth. `path` names the enclosing nodes, separated by `|`. */
+  readonly subgraphs?: readonly { readonly path: string; readonly edges: GraphDescription["edges"] }[];
 }
 
 export interface InspectionApi {

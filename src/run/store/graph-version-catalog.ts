@@ -39,6 +39,8 @@ export interface CatalogEntry {
   readonly name?: string;
   /** Absent if the graph is too large to record. */
   readonly outline?: GraphOutline;
+  /** The edges of its subgraphs. Absent if it has none, or if they are too large to record. */
+  readonly subgraphs?: readonly { readonly path: string; readonly edges: GraphOutline["edges"] }[];
   readonly version: string;
   /** Absent if the graph is too large to record. */
   readonly parts?: readonly GraphPart[];
@@ -191,9 +193,13 @@ export async function rewriteCatalog(store: DocumentStore, ids: Ids, graphName: 
 }
 
 function trimToFit(entry: CatalogEntry): CatalogEntry {
-  const { outline: _outline, ...withoutOutline } = entry;
+  const { subgraphs: _subgraphs, ...withoutSubgraphs } = entry;
+  const { outline: _outline, ...withoutOutline } = withoutSubgraphs;
   const { parts: _parts, ...withoutParts } = withoutOutline;
-  return [entry, withoutOutline].find((candidate) => encode([candidate]).length <= maxEntryBytes) ?? withoutParts;
+  return (
+    [entry, withoutSubgraphs, withoutOutline].find((candidate) => encode([candidate]).length <= maxEntryBytes) ??
+    withoutParts
+  );
 }
 
 /** Hashed, because a graph's name may contain characters that a key may not. */

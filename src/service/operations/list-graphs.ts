@@ -1,6 +1,6 @@
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { GraphDescription } from "../../run/api/timeline-and-graph-api.ts";
-import { type CatalogEntry, eachCatalogEntry } from "../../run/store/graph-version-catalog.ts";
+import { type CatalogEntry, eachCatalogEntry, type GraphOutline } from "../../run/store/graph-version-catalog.ts";
 
 /** Lists the graph versions in the catalog, by name and then in deployment order. */
 export async function listGraphs(saver: Saver): Promise<GraphDescription[]> {
@@ -15,7 +15,7 @@ export async function listGraphs(saver: Saver): Promise<GraphDescription[]> {
 
 function describe(
   name: string,
-  { version, current, pending, retired, parts = [], outline }: CatalogEntry,
+  { version, current, pending, retired, parts = [], outline, subgraphs }: CatalogEntry,
 ): GraphDescription {
   return {
     name,
@@ -24,7 +24,12 @@ function describe(
     ...(pending && { pending }),
     ...(retired && { retired }),
     nodes: parts.filter(({ kind, path }) => kind === "node" && path === "").map((part) => part.name),
-    edges: (outline?.edges ?? []).map(([source, target, conditional]) => ({ source, target, conditional })),
+    edges: describeEdges(outline?.edges ?? []),
     inputs: outline?.inputs ?? [],
+    ...(subgraphs && { subgraphs: subgraphs.map(({ path, edges }) => ({ path, edges: describeEdges(edges) })) }),
   };
+}
+
+function describeEdges(edges: GraphOutline["edges"]): GraphDescription["edges"] {
+  return edges.map(([source, target, conditional]) => ({ source, target, conditional }));
 }

@@ -2,11 +2,16 @@
 import { decodeBody, sendTargets } from "../../checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { NewCheckpoint, Saver, StoredCommit } from "../../checkpoint/saver.ts";
-import { type StoredTimeline, type TimelineTail, timelineTailTaskId } from "../../checkpoint/stored-timing-spans.ts";
+import {
+  type StoredSpan,
+  type StoredTimeline,
+  type TimelineTail,
+  timelineTailTaskId,
+} from "../../checkpoint/stored-timing-spans.ts";
 import { verifyAuditRecord } from "../../residency/audit/audit-record.ts";
 import { loadAuditRecord } from "../../residency/audit/audit-record-store.ts";
 import { installedAuditKey } from "../../residency/audit/signing-key.ts";
-import type { ResidencyReport, Timeline, TimelineStep } from "../../run/api/timeline-and-graph-api.ts";
+import type { ResidencyReport, Timeline, TimelineSpan, TimelineStep } from "../../run/api/timeline-and-graph-api.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 
 /** A page ends once it has read this much. An entry is a commit or a span. */
@@ -23,7 +28,8 @@ export async function readTimeline(saver: Saver, record: RunRecord, after: numbe
   const { steps, cursor, isFull } = await readSteps(saver, record, after || (await findStartSeq(saver, record)));
   if (isFull || !isTerminal(record.state.status))
     return { steps, cursor, residency, progress: isFull ? "more" : "live" };
-  return { steps: [...steps, ...(await readTail(saver, record))], cursor, residency, progress: "ended" };
+  const endedAtMs = record.state.outcome?.atMs;
+  return { steps: [...steps, ...(await readTail(saver, record))], cursor, residency, progress: "ended", endedAtMs };
 }
 
 /** Returns a commit number that precedes all of the run's commits. */
@@ -75,7 +81,7 @@ function toStep(checkpoint: NewCheckpoint): TimelineStep {
     step,
     nodes: [...new Set(updates?.map(([node]) => node))],
     next: [...new Set([...next, ...sendTargets(sends)])],
-    ...expandTiming(timeline ?? { spans: [] }, atMs),
+    ...expandTiming(timeline ?? { spans: [] }, atMs, ns),
   };
 }
 
@@ -93,19 +99,24 @@ async function readTail(saver: Saver, { spec, state, ticket }: RunRecord): Promi
 function expandTiming(
   { attempt, spans }: StoredTimeline,
   atMs: number,
+  ns = "",
 ): Pick<TimelineStep, "atMs" | "attempt" | "spans"> {
+  return { atMs, attempt, spans: spans.map((span) => expandSpan(span, atMs, ns)) };
+}
+
+function expandSpan(span: StoredSpan, atMs: number, commitNs: string): TimelineSpan {
+  const [kind, name, agoMs, durationMs, outcome = "ok", inputTokens = 0, outputTokens = 0, stored = {}] = span;
+  const { ns = commitNs, ...details } = stored;
   return {
-    atMs,
-    attempt,
-    spans: spans.map(([kind, name, agoMs, durationMs, outcome = "ok", inputTokens = 0, outputTokens = 0]) => ({
-      kind,
-      name,
-      startMs: atMs - agoMs,
-      durationMs,
-      outcome,
-      inputTokens,
-      outputTokens,
-    })),
+    kind,
+    name,
+    startMs: atMs - agoMs,
+    durationMs,
+    outcome,
+    inputTokens,
+    outputTokens,
+    ...(ns && { ns }),
+    ...details,
   };
 }
 

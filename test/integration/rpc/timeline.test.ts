@@ -40,6 +40,23 @@ const hosted = new langgraph.StateGraph(langgraph.MessagesAnnotation)
   }))
   .addEdge(langgraph.START, "reply");
 
+const team = new StateGraph({ left: Annotation<number>() })
+  .addNode("count", countdown)
+  .addNode("ask", async () => void (await agent.invoke("hello")))
+  .addNode("idle", () => ({}))
+  .addEdge(START, "count")
+  .addEdge(START, "ask")
+  .addEdge(START, "idle")
+  .compile({ name: "team" });
+const wrapper = new langgraph.StateGraph(langgraph.MessagesAnnotation)
+  .addNode("inner", hosted.compile({ name: "writer" }))
+  .addEdge(langgraph.START, "inner");
+const stuckStarted = Promise.withResolvers<void>();
+const stuck = new StateGraph({ left: Annotation<number>() })
+  .addNode("hang", () => new Promise<never>(() => stuckStarted.resolve()))
+  .addEdge(START, "hang")
+  .compile({ name: "stuck" });
+
 const stack = new AsyncDisposableStack();
 let runs: RunsApi;
 let listen: string;
@@ -53,7 +70,14 @@ beforeAll(async () => {
     name: "dublin",
     region: "eu-west-1",
     store: `sqlite://${folder}/runs.db?region=eu-west-1`,
-    graphs: [countdown, agent, fromLangGraph(hosted.compile(), { name: "hosted" })],
+    graphs: [
+      countdown,
+      agent,
+      fromLangGraph(hosted.compile(), { name: "hosted" }),
+      team,
+      stuck,
+      fromLangGraph(wrapper.compile(), { name: "wrapper" }),
+    ],
     drainMs: 0,
     peer: { peers: [listen], dataDir: join(folder, "raft"), console: true },
   });
@@ -99,6 +123,40 @@ it("records the calls of agents and hosted LangGraph.js graphs", async () => {
   expect(timeline.steps.at(-1)?.nodes).toEqual(["reply"]);
 });
 
+it.each(["sync", "exit"] as const)(
+  "names the subgraph of each parallel span with durability %s",
+  async (durability) => {
+    const spans = spansOf(await timelineOf({ graph: "team", input: { left: 2 }, settings: { durability } }));
+    const namesIn = (graph?: string, node?: string) =>
+      spans
+        .filter((span) => span.graph === graph && span.ns?.split(":")[0] === node)
+        .map(({ name }) => name)
+        .sort();
+    expect(namesIn()).toEqual(["ask", "count", "idle"]);
+    expect(namesIn("countdown", "count")).toEqual(["tick", "tick"]);
+    expect(namesIn("agent", "ask")).toEqual(["agent", "agent", "ping", "scripted", "scripted", "tools"]);
+  },
+);
+
+it("records the nodes and calls of a hosted graph's subgraph", async () => {
+  const inWriter = { graph: "writer", ns: expect.stringMatching(/^inner:[^|]+$/) };
+  expect(spansOf(await timelineOf({ graph: "wrapper", input: { messages: [] } }))).toMatchObject([
+    { kind: "model", ...inWriter },
+    { kind: "node", name: "reply", ...inWriter },
+  ]);
+});
+
+it("records when a queued or running run was cancelled", async () => {
+  for (const runId of ["running", "queued"]) await runs.submit({ graph: "stuck", threadId: "stuck", runId });
+  await stuckStarted.promise;
+  for (const runId of ["queued", "running"]) {
+    const beforeMs = Date.now();
+    await runs.cancel(runId);
+    await runs.wait(runId);
+    expect((await dataApiOf(runs).getTimeline({ runId })).endedAtMs).toBeGreaterThanOrEqual(beforeMs);
+  }
+});
+
 it("returns the residency record, and withholds the timeline from other regions", async () => {
   const context = { residency: { regions: ["eu-west-1"] } };
   const { residency } = await timelineOf({ graph: "countdown", runId: "eu", input: { left: 1 }, context });
@@ -131,6 +189,9 @@ it("describes native and hosted graphs", async () => {
     { name: "agent", inputs: expect.arrayContaining(["messages"]) },
     { name: "countdown", current: true, nodes: ["tick"], edges, inputs: ["left"] },
     { name: "hosted", nodes: ["reply"], inputs: ["messages"] },
+    { name: "stuck" },
+    { name: "team", subgraphs: [{ path: "count", edges }] },
+    { name: "wrapper", subgraphs: [{ path: "inner", edges: [{ source: START, target: "reply" }, { target: END }] }] },
   ]);
 });
 

@@ -34,6 +34,11 @@ export function toExecutionPlan(graph: CompiledLangGraph | undefined, name: stri
     name,
     version,
     hosted: true,
+    hostedSubgraphs: () =>
+      readSubgraphs(graph).map(([path, subgraph]) => ({
+        path: `${path}|`,
+        plan: toExecutionPlan(subgraph, path, version),
+      })),
     channels: new Map((graph ? stateChannels(graph) : []).map((channel) => [channel, { kind: "any" }])),
     resting: [],
     nodes: new Map(nodes.map((node) => [node, describeNode(node)])),
@@ -51,6 +56,15 @@ function readEdges(graph: CompiledLangGraph | undefined): readonly Edge[] {
     return graph?.getGraph().edges ?? [];
   } catch {
     // Only drawings need the edges, so a graph that LangGraph cannot draw must still run.
+    return [];
+  }
+}
+
+function readSubgraphs(graph: CompiledLangGraph | undefined): readonly [path: string, graph: CompiledLangGraph][] {
+  try {
+    return [...(graph?.getSubgraphs(undefined, true) ?? [])];
+  } catch {
+    // A remote subgraph cannot list its own subgraphs synchronously.
     return [];
   }
 }

@@ -8,7 +8,7 @@ export class InlineCallbackHandler extends BaseCallbackHandler {
   readonly name: string;
 
   constructor(name: string, methods: CallbackHandlerMethods) {
-    super({ _awaitHandler: true, ignoreChain: true });
+    super({ _awaitHandler: true, ignoreChain: !methods.handleChainStart });
     this.name = name;
     Object.assign(this, methods);
   }
