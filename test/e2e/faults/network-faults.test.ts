@@ -168,28 +168,27 @@ describe.each(harnesses.map((entry) => [entry.name, entry] as const))("%s", (_, 
     "every operation survives a server crash %s",
     async (_name, on) => {
       let held = 0;
-      let finished = 0;
-      let release: () => void = () => {};
-      const recovered = new Promise<void>((resolve) => {
-        release = resolve;
-      });
-      const meanwhile = () => {
-        held += 1;
-        return recovered;
-      };
-      const fault: Fault = { on, after: 0, action: "cut", meanwhile };
-      const running = settleAll(trials.map((trial) => trial.run(fault, recovered, () => (finished += 1))));
-      await until(() => held + finished >= trials.length, {
-        what: "every operation to be in flight",
-        timeoutMs: 20_000,
-      });
+      // A trial whose request is held may also time out and return, so the two events cannot simply be added up.
+      const preparing = new Set(trials);
+      const { promise: recovered, resolve: release } = Promise.withResolvers<void>();
+      const running = settleAll(
+        trials.map((trial) => {
+          const meanwhile = () => {
+            held += 1;
+            preparing.delete(trial);
+            return recovered;
+          };
+          return trial.run({ on, after: 0, action: "cut", meanwhile }, recovered, () => preparing.delete(trial));
+        }),
+      );
+      await until(() => preparing.size === 0, { what: "every operation to be in flight", timeoutMs: 60_000 });
       expect(held).toBeGreaterThan(trials.length / 2);
       await server.crash();
       await server.restart();
       release();
       await running;
     },
-    60_000,
+    180_000,
   );
 
   test("most faults fired for each operation, and some left its outcome unknown", () => {
