@@ -18,6 +18,9 @@ export interface CallingRun {
 /** It has no `x-` prefix, because LangGraph projects copy such headers into a run's config. */
 export const callingRunHeader = "agentmatic-calling-run";
 
+/** The regions of the calling run's rule, separated by commas. It needs no signature, because it only restricts. */
+export const callingRuleHeader = "agentmatic-calling-rule";
+
 /** Each request is signed separately, so this only has to cover clock skew. */
 const validForMs = 5 * 60_000;
 const minKeyChars = 32;
@@ -50,6 +53,10 @@ export function verifyCallingRun(key: string | undefined, headers: Headers, nowM
   const text =
     "The calling run's signature is invalid or expired. Check that the worker and the server have the same self-call key and time.";
   throw new AgentmaticError("Unauthenticated", text);
+}
+
+export function readCallingRule(headers: Headers): readonly string[] | undefined {
+  return headers.get(callingRuleHeader)?.split(/\s*,\s*/);
 }
 
 function sign(key: string, text: string): string {

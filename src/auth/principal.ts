@@ -21,6 +21,8 @@ export interface Principal {
   readonly onlyPermission?: Permission | undefined;
   /** The zones or regions to which the principal's runs are restricted. */
   readonly residency?: readonly string[] | undefined;
+  /** The rule of the run whose code sent the request. It narrows the rule for writes, and grants no reads. */
+  readonly callingRule?: readonly string[] | undefined;
   /** The region that the principal reads from, as returned by `RegionBoundary.resolveRegion`. */
   readonly resolvedRegion?: string | undefined;
   /** Checks the request's credentials again. Absent if the server has no authentication. */
@@ -47,9 +49,10 @@ export function restrictionsKey({
   user,
   onlyPermission,
   residency,
+  callingRule,
   resolvedRegion,
 }: Principal): string {
-  return JSON.stringify([subject, tenant, user, onlyPermission, residency, resolvedRegion]);
+  return JSON.stringify([subject, tenant, user, onlyPermission, residency, callingRule, resolvedRegion]);
 }
 
 /** Applies a principal's residency rule, tenant and permissions. Throws `Unsupported` for a rule that `runs` cannot enforce. */

@@ -225,7 +225,8 @@ function createAuthenticator(
       findCheckpointBeforeUpdate: createCheckpointFinder(saver, tenant),
       historyOf: (threadId) => openHistory(coordinator, tenant, threadId),
       checkRegion(modelRegion) {
-        for (const regions of zone ? [...rules, [zone]] : rules)
+        const all = [...rules, principal.callingRule, zone ? [zone] : undefined];
+        for (const regions of all.filter((names) => names !== undefined))
           checkOutboundCall(enforcer?.read({ regions }) ?? { regions }, "The embedding model", modelRegion, noMetrics);
       },
     };

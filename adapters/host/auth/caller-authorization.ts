@@ -1,5 +1,6 @@
 /** Authenticates callers and restricts the runs they see by tenant, permissions and region. */
 
+import { readCallingRule } from "../../../src/auth/calling-run.ts";
 import type { Access, Action } from "../../../src/auth/grant.ts";
 import { authenticate, type Principal, restrictToPrincipal } from "../../../src/auth/principal.ts";
 import type { Saver, StoreIdentity } from "../../../src/checkpoint/saver.ts";
@@ -11,7 +12,7 @@ import {
   storeAccessSuffix,
   unknownRegion,
 } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
-import { allowsReader, allowsRegion } from "../../../src/residency/rule.ts";
+import { allowsReader, allowsRegion, intersectAllRules } from "../../../src/residency/rule.ts";
 import type { RuledRuns, RunsApi } from "../../../src/run/api/runs-api.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
 import type { ResidencyRule } from "../../../src/run/run-record.ts";
@@ -36,7 +37,8 @@ export async function identifyPrincipal(
   needed: readonly Action[],
 ): Promise<Principal> {
   const granted = access && (await authenticate(access, headers, needed));
-  return { ...granted, resolvedRegion: await resolveRegion?.(headers.get(regionHeader), granted?.residency) };
+  const resolvedRegion = await resolveRegion?.(headers.get(regionHeader), granted?.residency);
+  return { ...granted, resolvedRegion, callingRule: readCallingRule(headers) };
 }
 
 /** Restricts the run data visible to applications that declare a region other than the store's. */
@@ -95,7 +97,14 @@ export class RegionBoundary {
 
   /** Returns the runs API restricted to what this caller may see and do. */
   restrictRuns(runs: RunsApi | RuledRuns, principal: Principal, ids: Ids): RunsApi {
-    return restrictToPrincipal(this.#filterByRegion(runs, principal.resolvedRegion), principal, ids);
+    const residency = this.#ruleForWrites(principal);
+    return restrictToPrincipal(this.#filterByRegion(runs, principal.resolvedRegion), { ...principal, residency }, ids);
+  }
+
+  #ruleForWrites({ residency, callingRule }: Principal): Principal["residency"] {
+    if (!residency || !callingRule) return residency ?? callingRule;
+    const rules = [residency, callingRule].map((regions) => this.#rules?.read({ regions }) ?? { regions });
+    return intersectAllRules(rules)!.regions;
   }
 
   #filterByRegion(runs: RunsApi | RuledRuns, resolvedRegion: string | undefined): RunsApi | RuledRuns {

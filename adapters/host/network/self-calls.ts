@@ -1,7 +1,17 @@
-/** Routes the requests that graphs make to their own server's LangGraph API, and signs them with the calling run. */
+/**
+ * Routes the requests that graphs make to their own server's LangGraph API, and signs them with the calling run. Requests
+ * that cannot be signed still carry the run's residency rule.
+ */
 
+import { Agent, type ClientRequest } from "node:http";
 import process from "node:process";
-import { type CallingRun, callingRunHeader, checkSelfCallKey, signCallingRun } from "../../../src/auth/calling-run.ts";
+import {
+  type CallingRun,
+  callingRuleHeader,
+  callingRunHeader,
+  checkSelfCallKey,
+  signCallingRun,
+} from "../../../src/auth/calling-run.ts";
 import { invalid } from "../../../src/errors.ts";
 import { type AmbientRun, ambientRun, outsideRun, withAmbientRun } from "../../../src/residency/ambient-run.ts";
 import { zoned, zoneOf } from "../../../src/run/ids.ts";
@@ -18,11 +28,15 @@ const sdkFetchKey = Symbol.for("lg:fetch_implementation");
 const sdkUrlKey = Symbol.for("langgraph_api:url");
 /** The SDK sends the first of these as `x-api-key` without being asked. */
 const implicitKeyVariables = ["LANGGRAPH_API_KEY", "LANGSMITH_API_KEY", "LANGCHAIN_API_KEY"];
+/** Headers of the SDK and of tracing libraries. Any other may be what the project's `authenticate` reads. */
+const anonymousHeaders =
+  /^(accept|baggage|content-type|langsmith-trace|last-event-id|traceparent|tracestate|user-agent|x-auth-scheme|x-request-id)$/;
 
 const sharedReadAdvice =
   "This read was not sent as the run's user, because this copy of the SDK may share its response with other users. Create the client with onRequest: (_, init) => ({ ...init, isUnshared: true }), which turns sharing off.";
 
 let isEnabled = false;
+let isSigning = false;
 
 interface OwnServer {
   readonly urls: readonly URL[];
@@ -33,9 +47,21 @@ interface OwnServer {
 
 /** Call this before loading graphs. It returns false without `AGENTMATIC_SELF_URL`, and throws `InvalidArgument` for bad settings. */
 export function enableSelfCalls({ isLocalWorker }: { isLocalWorker: boolean }): boolean {
-  if (isEnabled) return true;
+  if (isEnabled) return isSigning;
+  const server = readOwnServer(isLocalWorker);
+  const announced = URL.parse(readEnvironmentVariable("LANGGRAPH_API_URL") ?? "");
+  const urls = [...(server?.urls ?? []), ...(announced ? [announced] : [])];
+  interceptSdk(server);
+  if (server) signFetch(server);
+  if (urls.length > 0) sendRuleTo(urls);
+  isEnabled = true;
+  isSigning = server !== undefined;
+  return isSigning;
+}
+
+function readOwnServer(isLocalWorker: boolean): OwnServer | undefined {
   const given = splitList(readEnvironmentVariable(selfUrlVariable) ?? "");
-  if (given.length === 0) return false;
+  if (given.length === 0) return undefined;
   if (!given.every((url) => /^https?:$/.test(URL.parse(url)?.protocol ?? "")))
     throw invalid(
       selfUrlVariable,
@@ -45,12 +71,8 @@ export function enableSelfCalls({ isLocalWorker }: { isLocalWorker: boolean }): 
   checkSelfCallKey(selfKeyVariable, key);
   // The subprocesses of tools must not inherit the key.
   if (isLocalWorker) for (const name of [selfUrlVariable, selfKeyVariable]) delete process.env[name];
-  const server = { urls: given.map((url) => new URL(url)), key, parentPid: isLocalWorker ? process.ppid : undefined };
   announceApiUrl(given.at(-1)!.replace(/\/$/, ""));
-  interceptSdk(server);
-  interceptFetch(server);
-  isEnabled = true;
-  return true;
+  return { urls: given.map((url) => new URL(url)), key, parentPid: isLocalWorker ? process.ppid : undefined };
 }
 
 /** Tells this process's graphs and SDK clients where the API is, as LangGraph's server does. */
@@ -63,7 +85,7 @@ export function announceApiUrl(url: string): void {
  * A client's queue starts a request in the async context of whichever request finished last, which may be another user's.
  * The SDK reads this property before it queues, so the getter sees the right run.
  */
-function interceptSdk(server: OwnServer): void {
+function interceptSdk(server: OwnServer | undefined): void {
   let override: typeof fetch | undefined = Reflect.get(globalThis, sdkFetchKey);
   const get = () => {
     const run = ambientRun();
@@ -79,13 +101,14 @@ function interceptSdk(server: OwnServer): void {
 }
 
 async function sendForSdk(
-  server: OwnServer,
+  server: OwnServer | undefined,
   send: typeof fetch,
   url: string | URL,
   init?: RequestInit,
 ): Promise<Response> {
-  const route = findRoute(server.urls, url, { allowsRoot: true });
-  if (route === undefined) return await send(url, init);
+  const route = server && findRoute(server.urls, url, { allowsRoot: true });
+  // An unknown URL may still be this server, under its public name.
+  if (!server || route === undefined) return await send(url, withRuleHeader(url, init));
   const headers = new Headers(init?.headers);
   const needsRunCredential = !hasOwnCredentials(headers);
   const isShared = needsRunCredential && mayBeShared(route, init);
@@ -114,7 +137,7 @@ function mayBeShared(route: string, init: RequestInit & { readonly isUnshared?: 
 }
 
 /** A model may choose the URL of a plain `fetch`, so that gets the run's restrictions but not its rights. */
-function interceptFetch(server: OwnServer): void {
+function signFetch(server: OwnServer): void {
   // The first URL of a local worker is a private port, which admits every signed request.
   const urls = server.parentPid === undefined ? server.urls : server.urls.slice(1);
   globalThis.fetch = new Proxy(globalThis.fetch, {
@@ -133,6 +156,35 @@ function interceptFetch(server: OwnServer): void {
   });
 }
 
+/** Covers every route of these servers, including the runs API, and clients such as axios that use `node:http`. */
+function sendRuleTo(urls: readonly URL[]): void {
+  const isOwn = (url: URL | null) => url !== null && urls.some((own) => isSameServer(own, url));
+  globalThis.fetch = new Proxy(globalThis.fetch, {
+    apply(send, receiver, [input, init]: Parameters<typeof fetch>) {
+      const url = URL.parse(input instanceof Request ? input.url : String(input));
+      return Reflect.apply(send, receiver, [input, isOwn(url) ? withRuleHeader(input, init) : init]);
+    },
+  });
+  const agent = Agent.prototype as unknown as { addRequest?(request: ClientRequest): void };
+  agent.addRequest &&= new Proxy(agent.addRequest, {
+    apply(addRequest, receiver, args: [ClientRequest]) {
+      const [request] = args;
+      const rule = ambientRun()?.residency;
+      if (rule && isOwn(URL.parse(`${request.protocol}//${request.getHeader("host")}`)))
+        request.setHeader(callingRuleHeader, rule.regions.join());
+      return Reflect.apply(addRequest, receiver, args);
+    },
+  });
+}
+
+function withRuleHeader(input: Parameters<typeof fetch>[0], init: RequestInit | undefined): RequestInit | undefined {
+  const rule = ambientRun()?.residency;
+  if (!rule) return init;
+  const headers = new Headers(init?.headers ?? (input instanceof Request ? input.headers : undefined));
+  headers.set(callingRuleHeader, rule.regions.join());
+  return { ...init, headers };
+}
+
 /** Returns the path and query below the API's URL. With `allowsRoot`, `http://localhost:PORT` also counts as that URL. */
 function findRoute(
   urls: readonly URL[],
@@ -141,14 +193,16 @@ function findRoute(
 ): string | undefined {
   const url = URL.parse(String(given));
   if (!url) return undefined;
-  for (const own of urls) {
-    const isLocal = isLocalUrl(own) && isLocalUrl(url) && own.port === url.port;
-    if (!isLocal && own.origin !== url.origin) continue;
+  for (const own of urls.filter((own) => isSameServer(own, url))) {
     const basePath = own.pathname.replace(/\/$/, "");
     if (url.pathname.startsWith(`${basePath}/`)) return url.pathname.slice(basePath.length) + url.search;
-    if (isLocal && allowsRoot) return url.pathname + url.search;
+    if (isLocalUrl(own) && allowsRoot) return url.pathname + url.search;
   }
   return undefined;
+}
+
+function isSameServer(own: URL, url: URL): boolean {
+  return own.origin === url.origin || (isLocalUrl(own) && isLocalUrl(url) && own.port === url.port);
 }
 
 function isLocalUrl({ hostname }: URL): boolean {
@@ -159,7 +213,7 @@ function hasOwnCredentials(headers: Headers): boolean {
   const apiKey = headers.get("x-api-key");
   const isChosenKey =
     apiKey !== null && !implicitKeyVariables.some((name) => readEnvironmentVariable(name)?.includes(apiKey));
-  return isChosenKey || headers.has("authorization") || headers.has("cookie");
+  return isChosenKey || [...headers.keys()].some((name) => name !== "x-api-key" && !anonymousHeaders.test(name));
 }
 
 async function describeRun(run: AmbientRun | undefined, isCredential: boolean): Promise<CallingRun> {

@@ -11,6 +11,7 @@ import {
 } from "@connectrpc/connect";
 import type { Compression } from "@connectrpc/connect/protocol";
 import { universalRequestFromNodeRequest, universalResponseToNodeResponse } from "@connectrpc/connect-node";
+import { callingRuleHeader } from "../../../src/auth/calling-run.ts";
 import { requiredActions } from "../../../src/auth/permissions.ts";
 import { type Principal, restrictionsKey, unauthenticatedError } from "../../../src/auth/principal.ts";
 import { type Reauthorize, watchRevocation } from "../../../src/auth/watch-credential-revocation.ts";
@@ -133,8 +134,8 @@ function createAuthorizingListener(options: HandlerOptions): RequestListener {
   if (!access && !resolveRegion) return unrestricted;
   const callers = new Map<string, Responder>();
   const responderFor = (principal: Principal): Responder => {
-    const { subject, tenant, residency, resolvedRegion, onlyPermission } = principal;
-    const isRestricted = tenant !== undefined || residency !== undefined || resolvedRegion !== undefined;
+    const { subject, tenant, residency, callingRule, resolvedRegion, onlyPermission } = principal;
+    const isRestricted = [tenant, residency, callingRule, resolvedRegion].some((value) => value !== undefined);
     // A port that serves no runs needs no read-only or write-only view.
     if (!isRestricted && !((onlyPermission || subject) && handlersFor)) return unrestricted;
     if (!handlersFor)
@@ -162,7 +163,8 @@ function createAuthorizingListener(options: HandlerOptions): RequestListener {
     );
   };
   return (request, response) => {
-    if (!access && request.headers[regionHeader] === undefined) return unrestricted(request, response);
+    const restrictsItself = regionHeader in request.headers || callingRuleHeader in request.headers;
+    if (!access && !restrictsItself) return unrestricted(request, response);
     void authorizeAndServe(request, response).catch((thrown) =>
       unrestricted(request, response, { accessError: thrown ?? unauthenticatedError() }),
     );

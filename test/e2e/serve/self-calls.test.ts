@@ -5,16 +5,20 @@ import { Client } from "@langchain/langgraph-sdk";
 import { expect, it } from "vitest";
 import { root } from "../../support/imports.ts";
 import { createProject } from "../../support/project.ts";
+import { FaultProxy } from "../faults/fault-proxy.ts";
 import { startServer } from "./support/processes.ts";
 
 const source = `
+  import { once } from "node:events";
+  import { request } from "node:http";
+  import { json } from "node:stream/consumers";
   import { createRequire } from "node:module";
   import { Annotation, InMemoryStore, StateGraph } from "@langchain/langgraph";
   import { Client } from "@langchain/langgraph-sdk";
   import { Auth } from "@langchain/langgraph-sdk/auth";
 
   export const auth = new Auth()
-    .authenticate(({ headers }) => ({ identity: headers.get("x-api-key")?.replace(/-+$/, ""), permissions: [] }))
+    .authenticate(({ headers }) => ({ identity: headers.get("x-user") ?? headers.get("x-api-key")?.replace(/-+$/, ""), permissions: [] }))
     .on("threads", ({ user, value }) => {
       if (value.metadata) value.metadata.owner = user.identity;
       return { owner: user.identity };
@@ -47,6 +51,20 @@ const source = `
     for (let count = 0; count < 2; count++) children.push((await shared.runs.wait(null, "child", { input: {} })).out);
     const plain = await fetch(LANGGRAPH_API_URL + "/threads/unknown");
     return { out: { children, plain: plain.status, hasKey: "AGENTMATIC_SELF_KEY" in process.env } };
+  });
+
+  export const delegate = single(() => new Client({ defaultHeaders: { "x-user": "eve" } }).runs.wait(null, "child", { input: {} }));
+
+  export const unsigned = single(async ({ out: { apiKey, publicUrl } }) => {
+    const init = { method: "POST", headers: { authorization: "Bearer " + apiKey, "content-type": "application/json" } };
+    const sent = request(LANGGRAPH_API_URL + "/runs/wait", init).end(JSON.stringify({ assistant_id: "child", input: {} }));
+    const http = await json((await once(sent, "response"))[0]);
+    const sdk = await new Client({ apiUrl: publicUrl, apiKey }).runs.wait(null, "child", { input: {} });
+    const body = JSON.stringify({ graph: "child", input: {} });
+    const runsUrl = new URL("/runs", LANGGRAPH_API_URL);
+    const { runId } = await (await fetch(runsUrl, { ...init, body })).json();
+    const native = await (await fetch(runsUrl + "/" + runId + "/result", { headers: init.headers })).json();
+    return { out: [http.out, sdk.out, native.output.out] };
   });`;
 
 const keyOf = (name: string) => name.padEnd(40, "-");
@@ -57,7 +75,9 @@ it.each([
 ])(
   "acts for the calling run's owner, between %s",
   async (_, config, flags, adasRule) => {
-    const graphs = { parent: "./graphs.mjs:parent", child: "./graphs.mjs:child" };
+    const graphs = Object.fromEntries(
+      ["parent", "child", "delegate", "unsigned"].map((name) => [name, `./graphs.mjs:${name}`]),
+    );
     const cwd = createProject({
       "graphs.mjs": source,
       "langgraph.json": JSON.stringify({ graphs, ...config }),
@@ -77,6 +97,15 @@ it.each([
       expect((await client.store.getItem(["notes"], "k"))?.value).toEqual({ accessContext: "threads.create_run" });
     };
     await Promise.all([turn("ada", adasRule), turn("bob")]);
+
+    const { runs } = new Client({ apiUrl, apiKey: keyOf("ada") });
+    if (!adasRule)
+      return expect(await runs.wait(null, "delegate", { input: {} })).toMatchObject({ out: { owner: "eve" } });
+    // Bob's token has no rule, and the worker does not know that the proxy's port leads to its own server.
+    await using proxy = await FaultProxy.to(Number(new URL(apiUrl).port));
+    const out = { apiKey: keyOf("bob"), publicUrl: `http://127.0.0.1:${proxy.port}/langgraph` };
+    const ruled = { owner: "bob", rule: adasRule };
+    expect(await runs.wait(null, "unsigned", { input: { out } })).toMatchObject({ out: [ruled, ruled, ruled] });
   },
   240_000,
 );

@@ -4,6 +4,7 @@ import { ClusterConfig, connectRuns, parseTokens, serveRuns, tokenAccess } from 
 import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
+import { callingRuleHeader } from "../../../src/auth/calling-run.ts";
 import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { mentioning } from "../../support/error-matchers.ts";
@@ -207,4 +208,30 @@ it.each(["remote", "local"])("a run that a node submits to a %s runs API inherit
     ...owner,
     residency: { regions: expect.arrayContaining(["eu"]) },
   });
+});
+
+it("applies a calling run's rule on a server without authentication", async () => {
+  const region = "us-east-1";
+  const store = new MemorySaver({ store: new MemoryStore(), region });
+  const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [echo], store, region });
+  const config = new ClusterConfig({
+    topology: "coordinator-worker",
+    workers: [formatAddress(worker.address)],
+    region,
+  });
+  const server = await serveRuns({ listen: "127.0.0.1:0", coordinator: config.coordinator(store) });
+  cleanups.push(
+    () => worker.close({ drainMs: 0 }),
+    () => config.close(),
+    () => server.close(),
+  );
+  const submit = async (rule: string) => {
+    const headers = { "content-type": "application/json", [callingRuleHeader]: rule };
+    const body = JSON.stringify({ graph: "echo", input: { text: "hello" } });
+    return await (
+      await fetch(`http://${formatAddress(server.address)}/runs`, { method: "POST", headers, body })
+    ).json();
+  };
+  expect(await submit("eu")).toMatchObject({ error: { code: "ResidencyViolation" } });
+  expect(await submit("us")).toHaveProperty("runId");
 });
