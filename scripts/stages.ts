@@ -12,9 +12,15 @@ export interface Counts {
   skipped: number;
 }
 
+export interface Failure {
+  title: string;
+  text: string;
+}
+
 /** Runs the stages in order, printing a status line for each and the output of those that fail. */
-export async function runStages(stages: readonly Stage[]): Promise<Counts> {
+export async function runStages(stages: readonly Stage[]): Promise<Counts & { failures: Failure[] }> {
   const counts: Counts = { passed: 0, failed: 0, skipped: 0 };
+  const failures: Failure[] = [];
   for (const { name, work } of stages) {
     const start = performance.now();
     const { ok, output, skipped = false } = await work();
@@ -22,8 +28,9 @@ export async function runStages(stages: readonly Stage[]): Promise<Counts> {
     else printStage(ok, name, performance.now() - start);
     if (!ok || skipped) process.stdout.write(`${output.trimEnd()}\n`);
     counts[skipped ? "skipped" : ok ? "passed" : "failed"]++;
+    if (!ok && !skipped) failures.push({ title: name, text: output });
   }
-  return counts;
+  return { ...counts, failures };
 }
 
 export function printStage(ok: boolean, name: string, ms: number): void {

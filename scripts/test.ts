@@ -8,7 +8,7 @@ import { buildIfNeeded } from "./build.ts";
 import { buildConsole } from "./build-console.ts";
 import { packageChecks, sourceChecks } from "./check.ts";
 import { command, root } from "./command.ts";
-import { type Counts, printStage, runStages, type Stage } from "./stages.ts";
+import { type Counts, type Failure, printStage, runStages, type Stage } from "./stages.ts";
 
 /** The fields of vitest's JSON report that this script reads. */
 interface Report {
@@ -35,6 +35,7 @@ if (mode === "long") process.env.AGENTMATIC_TEST_LONG = "1";
 
 const counts = await runStages(selectStages());
 const tests = await runTests();
+printFailures(counts.failures);
 for (const key of ["passed", "failed", "skipped"] as const) counts[key] += tests[key];
 console.log(
   `${counts.passed} passed, ${counts.failed} failed${counts.skipped > 0 ? `, ${counts.skipped} skipped` : ""}`,
@@ -71,7 +72,7 @@ async function runTests(): Promise<Counts> {
       console.log(`No test file of the ${mode} tier ran. Try: ${other} -- ${vitestArgs.join(" ")}`);
     }
     const counts = count(report);
-    printFailures(report);
+    printFailures(listFailures(report));
     // Errors outside every test (a leaked rejection, no test file found) have no count of their own.
     if (!ok && counts.failed === 0) counts.failed = 1;
     return counts;
@@ -89,14 +90,17 @@ function readReport(file: string): Report {
   }
 }
 
-/** Repeats failures and their replay commands, because CI often keeps only the end of a long log. */
-function printFailures({ testResults }: Report): void {
-  const failures = testResults.flatMap(({ name, status, message, assertionResults }) => {
+function listFailures({ testResults }: Report): Failure[] {
+  return testResults.flatMap(({ name, status, message, assertionResults }) => {
     const file = relative(root, name);
     const failed = assertionResults.filter((test) => test.status === "failed");
     if (failed.length === 0) return status === "failed" ? [{ title: file, text: message }] : [];
     return failed.map((test) => ({ title: `${file}: ${test.fullName}`, text: test.failureMessages?.[0] ?? "" }));
   });
+}
+
+/** Repeats failures and their replay commands, because CI often keeps only the end of a long log. */
+function printFailures(failures: readonly Failure[]): void {
   for (const { title, text } of failures.slice(0, shown.tests)) {
     console.log(`FAIL ${title}`);
     const lines = text.split("\n").filter((line, at) => at < shown.lines || line.includes("AGENTMATIC_TEST_SEED"));
