@@ -72,6 +72,13 @@ export function unpack(kind: ObjectKind, packed: Uint8Array, key: string): Conte
   return { json: parse(packed.subarray(headerBytes, jsonEnd), key), blobs };
 }
 
+/** Decodes the JSON from the first bytes of an object. Returns undefined if they do not hold all of it. */
+export function unpackJson(kind: ObjectKind, start: Uint8Array, key: string): unknown {
+  if (start.length < headerBytes) return undefined;
+  const jsonEnd = headerBytes + new DataView(start.buffer, start.byteOffset).getUint32(4, true);
+  return jsonEnd > start.length ? undefined : unpack(kind, start.subarray(0, jsonEnd), key).json;
+}
+
 function parse(text: Uint8Array, key: string): unknown {
   try {
     return JSON.parse(decoder.decode(text));

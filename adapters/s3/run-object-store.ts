@@ -29,6 +29,10 @@ const maxCacheBytes = 8 * 1024 * 1024;
 /** The estimated size of a cached object without its input. */
 const overheadBytes = 1_024;
 
+/** Enough for the fields up to the thread ID, unless the IDs are very long. */
+const idHeaderBytes = 512;
+const threadIdPattern = /"spec":\{"runId":"[^"\\]*","threadId":"([^"\\]*)"/;
+
 export class RunObjectStore {
   readonly #client: BucketClient;
   readonly #keys: S3Keys;
@@ -73,6 +77,13 @@ export class RunObjectStore {
     return found;
   }
 
+  /** Returns false if the start of the object, which is all that it reads, shows a thread ID without this prefix. */
+  async mayBeOnThread(key: string, threadPrefix: string | undefined): Promise<boolean> {
+    if (!threadPrefix) return true;
+    const start = await this.#client.getStart(key, idHeaderBytes);
+    return threadIdPattern.exec(new TextDecoder().decode(start?.body))?.[1]?.startsWith(threadPrefix) ?? true;
+  }
+
   /** Returns the spec of the run with this token, or undefined if the run was deleted or its ID reused. */
   async specOf(runId: string, token: string): Promise<RunSpec | undefined> {
     const known = this.cached(runId);
@@ -86,7 +97,7 @@ export class RunObjectStore {
    */
   async write(object: RunObject, previous: Pick<LoadedRunObject, "etag"> | undefined): Promise<string | undefined> {
     const { spec, ...rest } = object;
-    const body = pack("run", { ...rest, spec: runSpecToJson(spec) }, [spec.input]);
+    const body = pack("run", { spec: runSpecToJson(spec), ...rest }, [spec.input]);
     const etag = await this.#client.putIfWithRetries(
       this.#keys.run(spec.runId),
       body,

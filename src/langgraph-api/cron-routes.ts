@@ -1,6 +1,9 @@
 /** A cron is a record with the client's payload and, while it is enabled, a schedule with the same ID. */
+
 import { Hono } from "hono";
+import { AgentmaticError } from "../errors.ts";
 import { omitUndefined } from "../http/request-body.ts";
+import type { ItemSummary } from "../long-term-store/item-summary.ts";
 import type { ScheduleRequest, ScheduleView } from "../run/api/runs-api.ts";
 import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
@@ -8,7 +11,7 @@ import { findRunnableAssistant, resolveAssistantId } from "./assistants/assistan
 import { toTimestamp } from "./iso-timestamp.ts";
 import type { ApiCall, ApiEnv } from "./request/api-call-context.ts";
 import { ignoreDenied, ignoreNotFound, notFound } from "./request/api-errors.ts";
-import { type AuthFilter, hasEntries, matchesFilter } from "./request/metadata-filters.ts";
+import { type AuthFilter, createSummaryFilter, hasEntries, matchesFilter } from "./request/metadata-filters.ts";
 import { countMatches, readPage, sortedPageResponse } from "./request/paging.ts";
 import { RequestFields, readFields } from "./request/request-fields.ts";
 import { toStoredId } from "./request/zone-prefixed-ids.ts";
@@ -86,20 +89,43 @@ async function createCron(call: ApiCall, threadId: string | undefined, fields: R
 
 async function authorizeCron(call: ApiCall, action: string, value: { readonly cron_id: string }): Promise<Cron> {
   const filter = await call.auth.authorize(`crons:${action}`, value);
-  const cron = await call.records.get<Cron>("crons", value.cron_id);
+  const cron = await call.records.get<Cron>("crons", value.cron_id, filter).catch(ignoreNotFound);
   if (cron && matchesFilter(cron.metadata, filter) && (await mayUseThread(call, cron, "update", filter))) return cron;
   throw notFound("Cron", value.cron_id);
 }
 
-/** An application that guards only threads still expects their crons to be private. */
 async function mayUseThread(call: ApiCall, cron: Cron, action: string, cronFilter: AuthFilter): Promise<boolean> {
-  const { user } = call.auth;
-  if (!user || cron.user_id === user.identity) return true;
-  if (cron.thread_id !== null) return Boolean(await authorizeThread(call, cron.thread_id, action).catch(ignoreDenied));
-  if (Object.keys(cronFilter).length > 0) return true;
-  // A stateless cron has no thread yet, so apply the user's thread filter to the cron's own metadata.
-  const filter = await call.auth.authorize(`threads:${action}`, { thread_id: cron.cron_id }).catch(ignoreDenied);
+  const filter = await threadFilterOf(call, cron, action, cronFilter);
   return filter !== undefined && matchesFilter(cron.metadata, filter);
+}
+
+async function mayReadSummarized(call: ApiCall, summary: ItemSummary, cronFilter: AuthFilter): Promise<boolean> {
+  const cron = { cron_id: summary.id!, user_id: summary.cron!.user, thread_id: summary.cron!.threadId };
+  const filter = await threadFilterOf(call, cron, "read", cronFilter).catch((thrown: unknown) => {
+    // The cron's own residency rule decides whether it is left out.
+    if (AgentmaticError.is(thrown, "ResidencyViolation")) return {};
+    throw thrown;
+  });
+  return filter !== undefined && createSummaryFilter(filter)(summary);
+}
+
+/**
+ * An application that guards only threads still expects their crons to be private. Returns a filter for the cron's
+ * metadata, or undefined to deny access.
+ */
+async function threadFilterOf(
+  call: ApiCall,
+  cron: Pick<Cron, "cron_id" | "user_id" | "thread_id">,
+  action: string,
+  cronFilter: AuthFilter,
+): Promise<AuthFilter | undefined> {
+  const { user } = call.auth;
+  if (!user || cron.user_id === user.identity) return {};
+  if (cron.thread_id !== null)
+    return await authorizeThread(call, cron.thread_id, action).then(() => ({}), ignoreDenied);
+  if (Object.keys(cronFilter).length > 0) return {};
+  // A stateless cron has no thread yet, so the user's thread filter applies to the cron itself.
+  return await call.auth.authorize(`threads:${action}`, { thread_id: cron.cron_id }).catch(ignoreDenied);
 }
 
 /** The record is written first, so that a crash cannot leave a schedule that its owner is unable to find. */
@@ -165,7 +191,8 @@ async function* searchCrons(call: ApiCall, fields: RequestFields): AsyncGenerato
   });
   const query = { ...wanted, metadata: fields.object("metadata") ?? {}, ...readPage(fields) };
   const filter = await call.auth.authorize("crons:search", query);
-  for await (const cron of call.records.search<Cron>("crons", filter)) {
+  const mayRead = (summary: ItemSummary) => mayReadSummarized(call, summary, filter);
+  for await (const cron of call.records.search<Cron>("crons", filter, mayRead)) {
     if (!hasEntries(cron.metadata, query.metadata) || !(await mayUseThread(call, cron, "read", filter))) continue;
     const scheduleId = toStoredId(call, cron.cron_id);
     const schedules = await call.runs.schedules(undefined, { scheduleId });

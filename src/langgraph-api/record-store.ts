@@ -4,18 +4,22 @@
  */
 
 import { AgentmaticError } from "../errors.ts";
-import { itemKey, namespaceKeyPrefix } from "../long-term-store/item-record.ts";
+import { namespaceKeyPrefix } from "../long-term-store/item-record.ts";
+import { type ItemSummary, metadataOf, summarizeItemDocument } from "../long-term-store/item-summary.ts";
 import type { ItemScope, ItemsApi, PutItemRequest } from "../run/api/thread-search-and-store-api.ts";
+import { rethrowAsServiceError } from "../run/errors/transient-store-errors.ts";
 import { memoryUserOf, ownerInTenant } from "../run/owner.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import { retryOnConflict } from "../run/store/document-scans-and-updates.ts";
+import type { DocumentStore } from "../run/store/document-store-interface.ts";
+import { eachSummary } from "../run/store/document-summaries.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
-import { metadataOf, type RecordIndex } from "./record-index.ts";
-import { type AuthFilter, matchesFilter } from "./request/metadata-filters.ts";
+import { type AuthFilter, createSummaryFilter, matchesFilter } from "./request/metadata-filters.ts";
 import { scanPages } from "./request/paging.ts";
 
 type Collection = "assistants" | "crons" | "streamed-messages";
+type SummaryCheck = (summary: ItemSummary) => boolean | Promise<boolean>;
 
 const pageSize = 100;
 
@@ -24,22 +28,29 @@ export class RecordStore {
   readonly #scope: ItemScope;
   readonly #owner: string;
   readonly #context: CallerContext;
-  readonly #index: RecordIndex | undefined;
+  readonly #documents: DocumentStore | undefined;
 
   /**
    * @param items Must not be restricted to a tenant.
-   * @param index Absent if the server has no direct access to the store.
+   * @param documents Absent if the server has no direct access to the store.
    */
-  constructor(items: ItemsApi, { tenant, ...scope }: ItemScope, context: CallerContext, index?: RecordIndex) {
-    this.#index = index;
+  constructor(items: ItemsApi, { tenant, ...scope }: ItemScope, context: CallerContext, documents?: DocumentStore) {
+    this.#documents = documents;
     this.#items = items;
     this.#scope = { ...scope, tenant: langgraphTenant };
     this.#owner = `tenant:${tenant ?? ""}`;
     this.#context = tenant === undefined ? context : { ...context, ...ownerInTenant(tenant, context) };
   }
 
-  async get<T>(collection: Collection, key: string): Promise<T | undefined> {
-    const item = await this.#items.getItem({ ...this.#scopeOf(collection), namespace: [collection, this.#owner], key });
+  /** May throw `NotFound` instead of loading a record that `filter` excludes. The caller must still check the result. */
+  async get<T>(collection: Collection, key: string, filter: AuthFilter = {}): Promise<T | undefined> {
+    const mayAccept = Object.keys(filter).length > 0 ? createSummaryFilter(filter) : undefined;
+    const item = await this.#items.getItem({
+      ...this.#scopeOf(collection),
+      namespace: [collection, this.#owner],
+      key,
+      mayAccept,
+    });
     return item?.value as T | undefined;
   }
 
@@ -51,11 +62,6 @@ export class RecordStore {
   ): Promise<void> {
     const item = { namespace: [collection, this.#owner], key, value: record as JsonObject, ...options };
     await this.#items.putItem({ ...this.#scopeOf(collection), ...item, context: this.#context });
-    if (collection === "streamed-messages") return;
-    // The record is stored, so a failure only leaves the read to the next search.
-    await this.#index
-      ?.refresh(itemKey(this.#scope.zone ?? "", langgraphTenant, item.namespace, key, this.#scopeOf(collection).user))
-      .catch(() => {});
   }
 
   /** Stores the result of `build`, and calls it again if another request changed the record meanwhile. */
@@ -73,22 +79,46 @@ export class RecordStore {
     return this.#items.deleteItem({ ...this.#scopeOf(collection), namespace: [collection, this.#owner], key });
   }
 
-  /** Yields the records whose metadata matches. Each may take megabytes, so callers must not collect them. */
-  async *search<T extends object>(collection: Collection, filter: AuthFilter): AsyncGenerator<T, void> {
-    const candidates = this.#index ? this.#lookUp(this.#index, collection, filter) : this.#scan(collection);
+  /**
+   * Yields the records whose metadata matches. Each may take megabytes, so callers must not collect them.
+   *
+   * @param mayRead Spares loading further records that the caller will discard.
+   */
+  async *search<T extends object>(
+    collection: Collection,
+    filter: AuthFilter,
+    mayRead: SummaryCheck = () => true,
+  ): AsyncGenerator<T, void> {
+    const mayMatch = createSummaryFilter(filter);
+    const candidates = this.#documents
+      ? this.#select(this.#documents, collection, (summary) => mayMatch(summary) && mayRead(summary))
+      : this.#scan(collection);
     for await (const record of candidates) if (matchesFilter(metadataOf(record), filter)) yield record as T;
   }
 
-  async *#lookUp(index: RecordIndex, collection: Collection, filter: AuthFilter): AsyncGenerator<object, void> {
-    const { zone = "", user } = this.#scopeOf(collection);
-    const keys = new Set<string>();
-    for (const partition of new Set([user, undefined])) {
-      const keyPrefix = namespaceKeyPrefix(zone, langgraphTenant, [collection, this.#owner], partition);
-      for await (const key of index.find(keyPrefix, filter)) keys.add(key);
-    }
-    for (const key of keys) {
-      const record = await this.get<object>(collection, key).catch(ignoreWithheld);
+  async *#select(
+    documents: DocumentStore,
+    collection: Collection,
+    selects: SummaryCheck,
+  ): AsyncGenerator<object, void> {
+    const ids = new Set<string>();
+    for await (const summary of this.#summaries(documents, collection))
+      if (await selects(summary)) ids.add(summary.id!);
+    for (const id of ids) {
+      const record = await this.get<object>(collection, id).catch(ignoreWithheld);
       if (record) yield record;
+    }
+  }
+
+  async *#summaries(documents: DocumentStore, collection: Collection): AsyncGenerator<ItemSummary, void> {
+    const { zone = "", user } = this.#scopeOf(collection);
+    try {
+      for (const partition of new Set([user, undefined])) {
+        const keyPrefix = namespaceKeyPrefix(zone, langgraphTenant, [collection, this.#owner], partition);
+        for await (const [, summary] of eachSummary(documents, keyPrefix, summarizeItemDocument)) yield summary;
+      }
+    } catch (thrown) {
+      rethrowAsServiceError(thrown);
     }
   }
 

@@ -1,14 +1,16 @@
 /** The long-term store. Authorization handlers check or rewrite `value.namespace`, or return a filter for the items. */
+
 import { Hono } from "hono";
 import { AgentmaticError, invalid } from "../errors.ts";
+import { hasNoWriterExcept } from "../long-term-store/item-summary.ts";
 import { LongTermStore } from "../long-term-store/long-term-store.ts";
 import { withMiddleware } from "../run/api/middleware.ts";
-import type { ItemOrigin, StoreItem } from "../run/api/thread-search-and-store-api.ts";
+import type { ItemOrigin, ItemScope, StoreItem } from "../run/api/thread-search-and-store-api.ts";
 import { memoryUserOf } from "../run/owner.ts";
 import { toTimestamp } from "./iso-timestamp.ts";
 import type { ApiCall, ApiEnv } from "./request/api-call-context.ts";
 import type { Authorizer } from "./request/authorizer.ts";
-import { type AuthFilter, matchesFilter } from "./request/metadata-filters.ts";
+import { type AuthFilter, createSummaryFilter, matchesFilter } from "./request/metadata-filters.ts";
 import { readPage } from "./request/paging.ts";
 import { type RequestFields, readFields, readQuery } from "./request/request-fields.ts";
 
@@ -99,7 +101,8 @@ async function authorizeStore(
       "PermissionDenied",
       "The item's value does not match the authorization handler's filter.",
     );
-  const items = withMiddleware(data, { request: (call) => ({ ...call.request, context, accepts }) });
+  const mayAccept = accepts && createSummaryCheck(filter, access, identity);
+  const items = withMiddleware(data, { request: (call) => ({ ...call.request, context, accepts, mayAccept }) });
   // The index may be a class instance, so it is not spread.
   const index = storeIndex && {
     embed: storeIndex.embed.bind(storeIndex),
@@ -132,6 +135,13 @@ function createItemCheck(
     const applicable = Object.entries(filter).filter(([name]) => !isOwn || Object.hasOwn(fields, name));
     return matchesFilter(fields, Object.fromEntries(applicable));
   };
+}
+
+/** Passes every shared item that `createItemCheck` would accept. */
+function createSummaryCheck(filter: AuthFilter, access: NamespaceAccess, identity = ""): ItemScope["mayAccept"] {
+  const mayMatch = createSummaryFilter(filter);
+  return (summary) =>
+    access !== "denied" && mayMatch(summary, access === "own" && hasNoWriterExcept(summary, identity));
 }
 
 function readNamespace(fields: RequestFields, name: string): string[] {

@@ -3,6 +3,7 @@
 import { repairIndexEntries } from "../run/store/document-index.ts";
 import { deleteIfUnchanged, sweepDocuments } from "../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, itemPrefix } from "../run/store/document-store-interface.ts";
+import { deleteObsoleteSummaries } from "../run/store/document-summaries.ts";
 import { threadOfItem } from "./item-owners.ts";
 import { decodeItemRecord, isExpired } from "./item-record.ts";
 
@@ -19,5 +20,6 @@ export async function deleteExpiredItems(saver: DocumentStore, nowMs: number): P
       await repairIndexEntries(saver, { ...document, threadId: threadOfItem(document.key, record) }, nowMs);
     else if (await deleteIfUnchanged(saver, document)) deleted++;
   });
+  await deleteObsoleteSummaries(saver);
   return deleted;
 }

@@ -24,6 +24,7 @@ import type { DocumentKey } from "../run/store/collections.ts";
 import { deleteIndexEntries, writeIndexedDocument } from "../run/store/document-index.ts";
 import { eachDocument, retryOnConflict } from "../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
+import { deleteSummary, eachSummary, findSummary, writeSummary } from "../run/store/document-summaries.ts";
 import { langgraphTenant } from "../run/store/langgraph-thread-ids.ts";
 import { compileFilter } from "./item-filter.ts";
 import { addWriter, peopleWhoWrote, threadOfItem } from "./item-owners.ts";
@@ -37,6 +38,7 @@ import {
   maxNamespaceDepth,
   namespaceKeyPrefix,
 } from "./item-record.ts";
+import { type ItemSummary, summarizeItem, summarizeItemDocument } from "./item-summary.ts";
 import { bestSimilarity, checkVector, encodeVector, readVectors } from "./item-vectors.ts";
 
 /** Leaves room in the document for the namespace, the key and the residency rule. */
@@ -48,6 +50,7 @@ const maxTtlMs = 100 * 365 * 24 * 60 * 60 * 1000;
 /** A refresh rewrites the item, so reads skip it until this share of the TTL has passed. */
 const minRefreshShare = 0.01;
 const rankedKeysPerPage = 1_000;
+const concurrentLoads = 16;
 
 /** Who uses the store. */
 export interface ItemAccess extends Owned {
@@ -61,7 +64,7 @@ export interface ItemAccess extends Owned {
 }
 
 /** The shared items of one tenant, or the private items of one of its users, in one zone's store. */
-interface Partition extends Pick<ItemScope, "user" | "accepts"> {
+interface Partition extends Pick<ItemScope, "user" | "accepts" | "mayAccept"> {
   readonly saver: Saver;
   readonly zone: string;
   readonly region: string;
@@ -86,7 +89,7 @@ export class DocumentBackedStore implements ItemsApi {
 
   async getItem(request: ItemRequest): Promise<StoreItem | null> {
     for (const partition of readablePartitions(await this.#partition(request))) {
-      const document = await loadDocument(partition, request);
+      const document = await this.#loadOrReject(partition, request);
       const record = this.#open(partition, document);
       if (record && request.refreshTtl) await this.#refreshTtl(partition, document!, record.item);
       if (record) return record.item;
@@ -115,7 +118,7 @@ export class DocumentBackedStore implements ItemsApi {
       );
     }
     const isWritten = await retryOnConflict(async () => {
-      const document = await saver.getDocument(documentKey);
+      const document = await this.#loadOrReject(partition, request);
       const own = this.#open(partition, document);
       const previous = own ?? (await this.#findShared(partition, { namespace, key }));
       if (ifUpdatedAtMs !== undefined && ifUpdatedAtMs !== (previous?.item.updatedAtMs ?? 0)) return false;
@@ -132,11 +135,13 @@ export class DocumentBackedStore implements ItemsApi {
       };
       const versions = { version: ports.ids.next(), expected: document?.version ?? null };
       const fields = { threadId: threadOfItem(documentKey, record) };
-      await writeIndexedDocument(
+      const version = await writeIndexedDocument(
         saver,
         { key: documentKey, ...versions, value: encodeItemRecord(record), embedding, extraEmbeddings },
         { fields, previous: fields, nowMs },
       );
+      if (hasSummary(partition, item))
+        await writeSummary(saver, { key: documentKey, version }, summarizeItem(documentKey, record), versions.expected);
       return true;
     });
     if (!isWritten)
@@ -162,16 +167,17 @@ export class DocumentBackedStore implements ItemsApi {
   async #delete(partition: Partition, address: ItemAddress): Promise<void> {
     const { saver } = partition;
     await retryOnConflict(async () => {
-      const document = await loadDocument(partition, address);
+      const document = await this.#loadOrReject(partition, address);
       const record = this.#open(partition, document);
       if (!document) return;
       await saver.deleteDocument(document.key, document.version);
       await deleteIndexEntries(saver, { ...document, threadId: record && threadOfItem(document.key, record) });
+      if (hasSummary(partition, address)) await deleteSummary(saver, document.key);
     });
   }
 
   async #refreshTtl(
-    { saver }: Partition,
+    partition: Partition,
     document: StoredDocument,
     { expiresAtMs, updatedAtMs }: StoreItem,
   ): Promise<void> {
@@ -180,12 +186,17 @@ export class DocumentBackedStore implements ItemsApi {
     const { ttlMs = expiresAtMs - updatedAtMs, ...record } = decodeItemRecord(document);
     const nowMs = clock.wallMs();
     if (nowMs + ttlMs - expiresAtMs < ttlMs * minRefreshShare) return;
-    const value = encodeItemRecord({ ...record, ttlMs, item: { ...record.item, expiresAtMs: nowMs + ttlMs } });
+    const refreshed = { ...record, ttlMs, item: { ...record.item, expiresAtMs: nowMs + ttlMs } };
+    const value = encodeItemRecord(refreshed);
     const write = { key: document.key as DocumentKey, version: ids.next(), expected: document.version, value };
-    await writeIndexedDocument(saver, write, { fields: {}, previous: {}, nowMs }).catch((thrown: unknown) => {
+    try {
+      await writeIndexedDocument(partition.saver, write, { fields: {}, previous: {}, nowMs });
+      if (hasSummary(partition, record.item))
+        await writeSummary(partition.saver, write, summarizeItem(write.key, refreshed), write.expected);
+    } catch (thrown) {
       // The other write has set a new expiry time, or deleted the item.
       if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
-    });
+    }
   }
 
   async searchItems(request: SearchItemsRequest): Promise<StoreItem[]> {
@@ -252,13 +263,13 @@ export class DocumentBackedStore implements ItemsApi {
     const privateAddresses = new Set<string>();
     let scanned = 0;
     for (const source of readablePartitions(partition)) {
-      const { saver, zone, tenant, user } = source;
-      for await (const document of eachDocument(saver, namespaceKeyPrefix(zone, tenant, prefix, user))) {
+      for await (const document of eachCandidate(source, prefix)) {
         if (++scanned > maxScannedItems) throw tooManyItems();
+        if (!document) continue;
         const addressHash = document.key.slice(document.key.lastIndexOf("/"));
         const record = !privateAddresses.has(addressHash) && this.#visible(source, document);
         if (!record) continue;
-        if (user) privateAddresses.add(addressHash);
+        if (source.user) privateAddresses.add(addressHash);
         yield record;
       }
     }
@@ -275,6 +286,7 @@ export class DocumentBackedStore implements ItemsApi {
     for (let offset = 0; offset < maxScannedItems; offset += rankedKeysPerPage) {
       const page = await nearest({ keyPrefix, embedding, offset, limit: rankedKeysPerPage });
       for (const { key, score } of page) {
+        if (await this.#isExcluded(partition, key)) continue;
         const item = this.#visible(partition, await saver.getDocument(key))?.item;
         if (item) yield { ...item, score };
       }
@@ -286,13 +298,28 @@ export class DocumentBackedStore implements ItemsApi {
   /** Returns the shared item that a user's private one would hide. */
   async #findShared(partition: Partition, address: ItemAddress): Promise<ItemRecord | undefined> {
     const shared = sharedPartition(partition);
-    return partition.user ? this.#visible(shared, await loadDocument(shared, address)) : undefined;
+    if (!partition.user || (await this.#isExcluded(shared, keyOf(shared, address)))) return undefined;
+    return this.#visible(shared, await loadDocument(shared, address));
+  }
+
+  /** Throws `NotFound` if the item's summary shows that it is someone else's. */
+  async #loadOrReject(partition: Partition, address: ItemAddress): Promise<StoredDocument | undefined> {
+    const key = keyOf(partition, address);
+    if (await this.#isExcluded(partition, key)) throw itemNotFound();
+    return await partition.saver.getDocument(key);
+  }
+
+  async #isExcluded({ saver, user, mayAccept }: Partition, key: string): Promise<boolean> {
+    const summary = mayAccept && !user && (await findSummary<ItemSummary>(saver, key));
+    if (!summary || mayAccept(summary)) return false;
+    // Anyone may reuse the address of an expired item.
+    return summary.expiresAtMs === undefined || summary.expiresAtMs > this.#access.ports.clock.wallMs();
   }
 
   /** Throws `NotFound` if `accepts` rejects the item, and `ResidencyViolation` if its rule excludes this user. */
   #open(partition: Partition, document: StoredDocument | undefined): ItemRecord | undefined {
     const record = this.#unexpired(document);
-    if (record && !isAccepted(partition, record)) throw new AgentmaticError("NotFound", "The item was not found.");
+    if (record && !isAccepted(partition, record)) throw itemNotFound();
     if (!record?.residency || this.#access.allows(record.residency)) return record;
     const text =
       "The item has a residency rule. Use it from inside its regions, and in runs whose rule is at least as strict.";
@@ -318,7 +345,7 @@ export class DocumentBackedStore implements ItemsApi {
     return rule;
   }
 
-  async #partition({ zone, tenant, user, accepts }: ItemScope): Promise<Partition> {
+  async #partition({ zone, tenant, user, accepts, mayAccept }: ItemScope): Promise<Partition> {
     checkContext({ user });
     if (tenant !== undefined && tenant !== langgraphTenant) checkTenant("tenant", tenant);
     const { zones } = this.#saver;
@@ -327,7 +354,7 @@ export class DocumentBackedStore implements ItemsApi {
     const location = locations.get(saver) ?? (await saver.identity());
     locations.set(saver, location);
     if (zone !== undefined && zone !== location.zone) throw wrongZone([location.zone]);
-    return { saver, zone: location.zone, region: location.region, tenant: tenant ?? "", user, accepts };
+    return { saver, zone: location.zone, region: location.region, tenant: tenant ?? "", user, accepts, mayAccept };
   }
 }
 
@@ -340,11 +367,33 @@ function sharedPartition(partition: Partition): Partition {
   return { ...partition, user: undefined };
 }
 
-function loadDocument(
-  { saver, zone, tenant, user }: Partition,
-  { namespace, key }: ItemAddress,
-): Promise<StoredDocument | undefined> {
-  return saver.getDocument(itemKey(zone, tenant, namespace, key, user));
+function keyOf({ zone, tenant, user }: Partition, { namespace, key }: ItemAddress): string {
+  return itemKey(zone, tenant, namespace, key, user);
+}
+
+function loadDocument(partition: Partition, address: ItemAddress): Promise<StoredDocument | undefined> {
+  return partition.saver.getDocument(keyOf(partition, address));
+}
+
+/** Private memories are among no other owner's, and the LangGraph API never searches its streamed messages. */
+function hasSummary({ tenant, user }: Partition, { namespace }: ItemAddress): boolean {
+  return tenant === langgraphTenant ? namespace[0] !== "streamed-messages" : !user;
+}
+
+/** Yields the documents under a namespace prefix, and undefined for each one that its summary excludes. */
+async function* eachCandidate(
+  { saver, zone, tenant, user, mayAccept }: Partition,
+  prefix: readonly string[],
+): AsyncGenerator<StoredDocument | undefined, void> {
+  const keyPrefix = namespaceKeyPrefix(zone, tenant, prefix, user);
+  if (user || !mayAccept) return yield* eachDocument(saver, keyPrefix);
+  const keys: string[] = [];
+  const loadBatch = () => Promise.all(keys.splice(0).map((key) => saver.getDocument(key)));
+  for await (const [key, summary] of eachSummary(saver, keyPrefix, summarizeItemDocument)) {
+    if (!mayAccept(summary)) yield undefined;
+    else if (keys.push(key) === concurrentLoads) yield* await loadBatch();
+  }
+  yield* await loadBatch();
 }
 
 function isAccepted({ accepts, tenant, user }: Partition, record: ItemRecord): boolean {
@@ -364,6 +413,10 @@ function bestFirst(a: StoreItem, b: StoreItem): number {
 
 function startsWithPattern(labels: readonly string[], pattern: readonly string[]): boolean {
   return pattern.length <= labels.length && pattern.every((label, at) => label === "*" || label === labels[at]);
+}
+
+function itemNotFound(): AgentmaticError {
+  return new AgentmaticError("NotFound", "The item was not found.");
 }
 
 function tooManyItems(): AgentmaticError {

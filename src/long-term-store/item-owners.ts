@@ -58,7 +58,7 @@ export function threadOfItem(key: string, record: ItemRecord): string | undefine
   return zoned(zoneOf(documentName(key)), `${tenant && `${tenant}/`}${withoutZone(threadId)}`);
 }
 
-function readCron(
+export function readCron(
   key: string,
   { item }: ItemRecord,
 ): { tenant: string; user: string | null; threadId: string | null } | undefined {

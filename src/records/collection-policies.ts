@@ -111,6 +111,8 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
   erasure: { owner: "thread", deletion: "keep", expiry: "keep", export: "omit", describe: () => ({}) },
   due: { owner: "document" },
   link: { owner: "document" },
+  itemsummary: { owner: "document" },
+  threadsummary: { owner: "document" },
   cache: { owner: "cluster" },
   feature: { owner: "cluster" },
   graph: { owner: "cluster" },

@@ -1,15 +1,19 @@
 /** Finds, writes and deletes documents according to their collections' policies. */
-import type { CollectionName, DocumentWrite } from "../run/store/collections.ts";
+
+import { type CollectionName, type DocumentWrite, documentName } from "../run/store/collections.ts";
 import {
   decodeIndexEntry,
   deleteIndexEntries,
   eachThreadLink,
   type IndexedVersion,
+  storeOf,
   writeIndexedDocument,
   type ZonedDocuments,
 } from "../run/store/document-index.ts";
 import { deleteIfUnchanged, isUnreadable } from "../run/store/document-scans-and-updates.ts";
 import type { DocumentStore, StoredDocument } from "../run/store/document-store-interface.ts";
+import { deleteSummary, isSummarized } from "../run/store/document-summaries.ts";
+import { writeThreadSummary } from "../run/store/thread-record.ts";
 import { collectionPolicies } from "./collection-policies.ts";
 import type { DocumentFacts, OwnedPolicy } from "./collection-policy.ts";
 
@@ -50,13 +54,17 @@ export async function replaceDocument(
 ): Promise<StoredDocument> {
   const change = { fields: indexedVersionOf(write), previous: previous && indexedVersionOf(previous), nowMs };
   const version = await writeIndexedDocument(store, { ...write, expected: previous?.version ?? null }, change);
-  return { key: write.key, version, value: write.value };
+  const stored = { key: write.key, version, value: write.value };
+  if (write.index) await writeThreadSummary(store, stored, previous?.version ?? null);
+  return stored;
 }
 
 /** Deletes a document with its index entries. Returns false if it has changed since it was read. */
 export async function removeDocument(store: ZonedDocuments, document: StoredDocument): Promise<boolean> {
   if (!(await deleteIfUnchanged(store, document))) return false;
   await deleteIndexEntries(store, indexedVersionOf(document));
+  if (isSummarized(storeOf<DocumentStore>(store, documentName(document.key)), document.key))
+    await deleteSummary(store, document.key);
   return true;
 }
 

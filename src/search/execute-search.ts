@@ -22,7 +22,7 @@ const loadConcurrency = 16;
 
 export interface SearchSubject<Status, Hit, View> {
   readonly statuses: readonly Status[];
-  find(index: SearchIndex, query: SearchQuery<Status>): Promise<readonly Hit[]>;
+  find(index: SearchIndex, query: SearchQuery<Status>, store: Saver): Promise<readonly Hit[]>;
   /** Resolves with undefined if the hit no longer matches or the caller may not see it. */
   load(hit: Hit, query: SearchQuery<Status>): Promise<View | undefined>;
 }
@@ -43,7 +43,7 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
   for (let { after } = query; ; ) {
     const pages = zones.map(([zone, store]) => {
       const tenantPrefix = tenant && zoned(zone, `${tenant}/`);
-      return subject.find(searchIndexOf(store), { ...query, tenantPrefix, after, limit });
+      return subject.find(searchIndexOf(store), { ...query, tenantPrefix, after, limit }, store);
     });
     const hits = await mergeHits(pages, limit);
     for await (const [hit, view] of loadHits(hits, (found) => subject.load(found, query))) {
@@ -57,6 +57,11 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
 
 export function searchIndexOf(saver: Saver): SearchIndex {
   return saver.searchIndex ?? scanningIndex(saver);
+}
+
+/** Whether threads can be found by the items of their lists, which 0.2 did not index. */
+export async function indexesListItems({ searchIndex }: Saver): Promise<boolean> {
+  return !searchIndex || (await searchIndex.lister?.outdated("", 1))?.length === 0;
 }
 
 async function* loadHits<Hit, View>(

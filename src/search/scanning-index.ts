@@ -1,4 +1,5 @@
 /** Answers searches on a saver without indexes by reading its runs and thread records. It defines what an index returns. */
+
 import type { Saver } from "../checkpoint/saver.ts";
 import {
   newestFirst,
@@ -10,19 +11,23 @@ import {
 import { AgentmaticError } from "../errors.ts";
 import type { ThreadStatus } from "../run/api/thread-search-and-store-api.ts";
 import { isPlaceholderRun } from "../run/lifecycle/claim-only-runs.ts";
-import { metadataTerms } from "../run/request/metadata.ts";
 import { isTerminal, type RunRecord, type RunStatus } from "../run/run-record.ts";
 import { eachDocument } from "../run/store/document-scans-and-updates.ts";
+import type { StoredDocument } from "../run/store/document-store-interface.ts";
+import { eachSummary, hasTerms } from "../run/store/document-summaries.ts";
 import { threadOf } from "../run/store/langgraph-thread-ids.ts";
 import { eachRun } from "../run/store/run-store-interface.ts";
 import {
   decodeThreadRecord,
   loadThreadRecord,
+  summarizeThreadRecord,
   type ThreadRecord,
   threadRecordPrefix,
+  threadTerms,
 } from "../run/store/thread-record.ts";
 
 const runsPerPage = 500;
+const concurrentLoads = 32;
 const maxScannedRuns = 250_000;
 
 /** What a thread search keeps of each run, so that inputs do not stay in memory. */
@@ -34,14 +39,16 @@ interface RunSummary extends SearchHit {
   readonly keepsStatus: boolean;
 }
 
+type RunScope = Pick<SearchQuery<RunStatus>, "threadId" | "tenantPrefix" | "statuses">;
+
 export function scanningIndex(saver: Saver): SearchIndex {
   return { runs: (query) => searchRuns(saver, query), threads: (query) => searchThreads(saver, query) };
 }
 
 async function searchRuns(saver: Saver, query: SearchQuery<RunStatus>): Promise<SearchHit[]> {
-  const { threadId, statuses, graph, tenantPrefix = "", terms } = query;
+  const { graph, tenantPrefix = "", terms } = query;
   const hits: SearchHit[] = [];
-  for await (const { spec } of scanRuns(saver, threadId, statuses)) {
+  for await (const { spec } of scanRuns(saver, query)) {
     if (isPlaceholderRun(spec) || !spec.threadId.startsWith(tenantPrefix)) continue;
     if (graph !== undefined && spec.graph.name !== graph) continue;
     if (terms.every((term) => spec.terms?.includes(term))) hits.push({ id: spec.runId, createdAtMs: spec.createdAtMs });
@@ -52,17 +59,17 @@ async function searchRuns(saver: Saver, query: SearchQuery<RunStatus>): Promise<
 async function searchThreads(saver: Saver, query: SearchQuery<ThreadStatus>): Promise<ThreadHit[]> {
   const { threadId, graph, statuses, tenantPrefix = "", terms, limit } = query;
   // Only threads with a record can match metadata, so runs are then read for one thread at a time until the page is full.
-  const allRuns = terms.length === 0 ? await runsByThread(saver, threadId) : undefined;
+  const allRuns = terms.length === 0 ? await runsByThread(saver, { threadId, tenantPrefix }) : undefined;
   const threads = new Map<string, SearchHit>();
   for (const [id, [first]] of allRuns ?? []) threads.set(id, { id, createdAtMs: first!.createdAtMs });
   for await (const [id, { metadata, createdAtMs }] of scanRecords(saver, query)) {
-    const present = terms.length > 0 ? metadataTerms(metadata) : [];
+    const present = terms.length > 0 ? threadTerms(metadata) : [];
     if (terms.every((term) => present.includes(term))) threads.set(id, { id, createdAtMs });
   }
   const hits: ThreadHit[] = [];
   for (const { id, createdAtMs } of inOrder([...threads.values()], query)) {
     if (!id.startsWith(tenantPrefix) || threadOf(id) !== undefined) continue;
-    const runs = (allRuns ?? (await runsByThread(saver, id))).get(id) ?? [];
+    const runs = (allRuns ?? (await runsByThread(saver, { threadId: id }))).get(id) ?? [];
     const last = runs.at(-1);
     const status = threadStatus(runs);
     if ((graph !== undefined && last?.graph !== graph) || (statuses && !statuses.includes(status))) continue;
@@ -72,9 +79,9 @@ async function searchThreads(saver: Saver, query: SearchQuery<ThreadStatus>): Pr
 }
 
 /** Groups the runs of one thread or all, in admission order. */
-async function runsByThread(saver: Saver, threadId: string | undefined): Promise<Map<string, RunSummary[]>> {
+async function runsByThread(saver: Saver, scope: RunScope): Promise<Map<string, RunSummary[]>> {
   const threads = new Map<string, RunSummary[]>();
-  for await (const { spec, state, ticket } of scanRuns(saver, threadId)) {
+  for await (const { spec, state, ticket } of scanRuns(saver, scope)) {
     const runs = threads.get(spec.threadId) ?? [];
     runs.push({
       id: spec.runId,
@@ -93,27 +100,43 @@ async function runsByThread(saver: Saver, threadId: string | undefined): Promise
 
 async function* scanRecords(
   saver: Saver,
-  { threadId, tenantPrefix = "" }: SearchQuery<ThreadStatus>,
+  { threadId, tenantPrefix = "", terms }: SearchQuery<ThreadStatus>,
 ): AsyncGenerator<[string, ThreadRecord], void> {
   if (threadId !== undefined) {
     const record = await loadThreadRecord(saver, threadId);
     if (record) yield [threadId, record];
     return;
   }
-  for await (const document of eachDocument(saver, threadRecordPrefix + tenantPrefix)) {
+  const keyPrefix = threadRecordPrefix + tenantPrefix;
+  const documents = terms.length > 0 ? recordsWithTerms(saver, keyPrefix, terms) : eachDocument(saver, keyPrefix);
+  for await (const document of documents) {
     yield [document.key.slice(threadRecordPrefix.length), decodeThreadRecord(document)];
+  }
+}
+
+async function* recordsWithTerms(
+  saver: Saver,
+  keyPrefix: string,
+  terms: readonly string[],
+): AsyncGenerator<StoredDocument, void> {
+  const keys: string[] = [];
+  for await (const [key, summary] of eachSummary(saver, keyPrefix, summarizeThreadRecord))
+    if (hasTerms(summary, terms)) keys.push(key);
+  while (keys.length > 0) {
+    const batch = await Promise.all(keys.splice(0, concurrentLoads).map((key) => saver.getDocument(key)));
+    yield* batch.filter((document) => document !== undefined);
   }
 }
 
 async function* scanRuns(
   saver: Saver,
-  threadId?: string,
-  statuses?: readonly RunStatus[],
+  { threadId, tenantPrefix, statuses }: RunScope,
 ): AsyncGenerator<RunRecord, void> {
   let scanned = 0;
   for await (const run of eachRun(saver, {
     ...(threadId && { threadId }),
     ...(statuses && { statuses }),
+    ...(tenantPrefix && { threadPrefix: tenantPrefix }),
     limit: runsPerPage,
   })) {
     if (++scanned > maxScannedRuns) {

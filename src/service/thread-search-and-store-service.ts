@@ -52,7 +52,7 @@ import {
   type ThreadRecord,
   threadRecordPrefix,
 } from "../run/store/thread-record.ts";
-import { executeSearch, searchIndexOf } from "../search/execute-search.ts";
+import { executeSearch, indexesListItems, searchIndexOf } from "../search/execute-search.ts";
 import { threadStatusAfter } from "../search/scanning-index.ts";
 import { readCurrentRun } from "../waits/chain/read-chain.ts";
 import { listGraphs } from "./operations/list-graphs.ts";
@@ -117,8 +117,11 @@ export class DataService implements DataApi {
     }
     const { views, ...cursor } = await executeSearch(this.#saver, request, {
       statuses: threadStatuses,
-      find: (index, query) =>
-        index.threads({ ...query, statuses: query.statuses?.flatMap((status) => indexedAs[status]) }),
+      find: async (index, query, store) => {
+        const extraTerms = request.terms?.length && (await indexesListItems(store)) ? request.terms : [];
+        const statuses = query.statuses?.flatMap((status) => indexedAs[status]);
+        return await index.threads({ ...query, terms: [...new Set([...query.terms, ...extraTerms])], statuses });
+      },
       load: async (hit, { terms, statuses = threadStatuses }) => {
         if (!this.#allows(request, await this.#enforcer.threadRule(hit.id))) return undefined;
         const thread = await this.#viewThread(hit);

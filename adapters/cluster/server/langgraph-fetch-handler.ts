@@ -12,7 +12,7 @@ import { withBasePath } from "../../../src/http/strip-base-path.ts";
 import { bodylessPosts, createLangGraphApp, type RouteGroup } from "../../../src/langgraph-api/app.ts";
 import type { CustomApp } from "../../../src/langgraph-api/custom-routes.ts";
 import { indexGraphs, type ServedGraph } from "../../../src/langgraph-api/graphs/served-graph-inspector.ts";
-import { RecordIndex } from "../../../src/langgraph-api/record-index.ts";
+
 import { RecordStore } from "../../../src/langgraph-api/record-store.ts";
 import type { AssistantDefaults, CallerScope } from "../../../src/langgraph-api/request/api-call-context.ts";
 import { unsupported } from "../../../src/langgraph-api/request/api-errors.ts";
@@ -175,7 +175,7 @@ function createAuthenticator(
   const withUserRule = createUserRuleReader(enforcer?.zones, enforcer?.region ?? "", ports.logger);
   const defaultRule = enforcer?.withDefaultRule?.(undefined);
   const restrict = (principal: Principal) => boundary.restrictRuns(coordinator.runs, principal, ports.ids);
-  const index = saver && "listDocuments" in saver ? new RecordIndex(saver as Saver) : undefined;
+  const documents = saver && "listDocuments" in saver ? (saver as Saver) : undefined;
   const changes = threadChangeFeedOf(saver && "listRuns" in saver ? (saver as Saver) : undefined, ports);
   const resolveZone = createZoneResolver(saver);
   return async ({ url, method, headers }, needed) => {
@@ -215,7 +215,7 @@ function createAuthenticator(
         dataApiOf(restrict({ ...principal, tenant: undefined })),
         { tenant, zone: zone || undefined },
         context,
-        index,
+        documents,
       ),
       notifier: changes.notifierFor(tenant === undefined ? undefined : new TenantNamespace(tenant).toStoredId),
       auth,

@@ -99,7 +99,8 @@ export async function listRuns(store: StoreContext, query: RunQuery): Promise<re
     // Fetch at least 50 entries, so that a selective filter does not need many round trips.
     const count = Math.min(maxPageSize, Math.max(query.limit - found.length, 50));
     const listed = await listEntries(store, query.threadId, live, after, count);
-    const entries = listed.filter(([runId]) => !query.before || compareCodePoints(runId, query.before) < 0);
+    const inRange = listed.filter(([runId]) => !query.before || compareCodePoints(runId, query.before) < 0);
+    const entries = inRange.filter(([, threadId]) => threadId.startsWith(query.threadPrefix ?? ""));
     const replies = await Promise.all(
       entries.map(([runId, threadId]) =>
         store.onThread(recordScript, threadId, [runId, ...filter], { trafficClass: "reads" }),
@@ -115,9 +116,9 @@ export async function listRuns(store: StoreContext, query: RunQuery): Promise<re
         if (isTerminal(status as RunStatus)) releaseTokenInBackground(store, runId, threadId, token!);
       }
       if (found.length === query.limit) return found;
-      after = runId;
     }
-    if (entries.length < count) return found;
+    if (inRange.length < count) return found;
+    after = inRange.at(-1)![0];
   }
 }
 

@@ -93,11 +93,23 @@ export class BucketClient {
   }
 
   /** Returns undefined if the object does not exist, and "same" if it still has `knownEtag`. */
-  async get(key: string, knownEtag?: string): Promise<FetchedObject | "same" | undefined> {
-    const IfNoneMatch = knownEtag === undefined ? {} : { IfNoneMatch: etagOf(knownEtag, this.bareEtags) };
+  get(key: string, knownEtag?: string): Promise<FetchedObject | "same" | undefined> {
+    return this.#get(key, knownEtag === undefined ? {} : { IfNoneMatch: etagOf(knownEtag, this.bareEtags) });
+  }
+
+  /** Reads the first bytes of a non-empty object. */
+  async getStart(key: string, bytes: number): Promise<FetchedObject | undefined> {
+    const fetched = await this.#get(key, { Range: `bytes=0-${bytes - 1}` });
+    return fetched === "same" ? undefined : fetched;
+  }
+
+  async #get(
+    key: string,
+    headers: { IfNoneMatch?: string; Range?: string },
+  ): Promise<FetchedObject | "same" | undefined> {
     try {
       return await this.#withRetries("GET", 0, async (client, sdk, abortSignal, extendTimeout) => {
-        const command = new sdk.GetObjectCommand({ Bucket: this.#options.bucket, Key: key, ...IfNoneMatch });
+        const command = new sdk.GetObjectCommand({ Bucket: this.#options.bucket, Key: key, ...headers });
         const { Body, ETag, ContentLength = 0 } = await client.send(command, { abortSignal });
         extendTimeout(ContentLength);
         const body = (await Body?.transformToByteArray()) ?? new Uint8Array(0);

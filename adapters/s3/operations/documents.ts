@@ -18,7 +18,7 @@ import {
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import type { ListedObject } from "../connection/bucket-client.ts";
 import { LruCache } from "../lru-cache.ts";
-import { pack, unpack } from "../object-format.ts";
+import { pack, unpack, unpackJson } from "../object-format.ts";
 import type { StoreContext } from "../store-context.ts";
 import { listAndLoad } from "./scan-prefix.ts";
 
@@ -31,6 +31,8 @@ interface DocumentObject extends StoredDocument {
 const maxVersionCacheBytes = 16 * 1024 * 1024;
 /** The approximate size of a cache entry, apart from its keys. */
 const versionEntryBytes = 256;
+/** Enough for the start of an object up to its value, apart from the document's key. */
+const versionHeaderBytes = 96;
 const maxAttempts = 8;
 const conflictBackoff: BackoffPolicy = { initialMs: 5, maxMs: 1_280, jitter: [0.5, 1.5] };
 
@@ -104,7 +106,10 @@ export class S3Documents {
   async #readVersion({ key, etag }: ListedObject): Promise<DocumentObject | undefined> {
     const cached = this.#versions.get(key);
     if (cached && cached.etag === etag) return cached;
-    const found = await this.#read(key);
+    const start = await this.#store.client.getStart(key, key.length + versionHeaderBytes);
+    if (!start) return undefined;
+    const header = unpackJson("document", start.body, key) as Omit<DocumentObject, "value" | "etag"> | undefined;
+    const found = header ? { ...header, etag: start.etag } : await this.#read(key);
     const entry = found && { ...found, value: new Uint8Array(0) };
     if (entry) this.#versions.set(key, entry, versionEntryBytes + 2 * key.length);
     return entry;

@@ -25,6 +25,7 @@ async function liveRuns(store: StoreContext, query: RunQuery): Promise<RunRecord
   const heads = new Map<string, Promise<ThreadHeadObject | undefined>>();
   const load = async ({ key: mark }: ListedObject): Promise<RunRecord | undefined> => {
     const { key, token } = keys.runOfLive(mark);
+    if (!(await runObjects.mayBeOnThread(key, query.threadPrefix))) return undefined;
     const runObject = await runObjects.readAt(key, token);
     // The marker belongs to an admission that did not obtain the run ID, or to a deleted run.
     if (runObject?.token !== token || runObject.gone) return undefined;
@@ -45,6 +46,7 @@ async function liveRuns(store: StoreContext, query: RunQuery): Promise<RunRecord
 async function allRuns(store: StoreContext, query: RunQuery): Promise<RunRecord[]> {
   const { keys, runObjects } = store;
   const load = async ({ key }: ListedObject): Promise<RunRecord | undefined> => {
+    if (!(await runObjects.mayBeOnThread(key, query.threadPrefix))) return undefined;
     const runObject = await runObjects.readAt(key);
     return runObject && !runObject.gone ? findRun(store, runObject.spec.runId) : undefined;
   };

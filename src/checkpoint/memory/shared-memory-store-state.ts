@@ -141,6 +141,7 @@ export function recordOf(run: Run): RunRecord {
 export function matchesRunQuery({ spec, state }: Run, query: RunQuery): boolean {
   if (query.statuses && !query.statuses.includes(state.status)) return false;
   if (query.threadId !== undefined && spec.threadId !== query.threadId) return false;
+  if (!spec.threadId.startsWith(query.threadPrefix ?? "")) return false;
   if (query.coordinator !== undefined && state.coordinator !== query.coordinator) return false;
   if (query.notCoordinator !== undefined && state.coordinator === query.notCoordinator) return false;
   return query.after === undefined || compareCodePoints(spec.runId, query.after) > 0;

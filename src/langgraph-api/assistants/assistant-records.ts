@@ -65,9 +65,13 @@ function defaultAssistants({ graphs, assistants }: ApiCall): Assistant[] {
   return [...graphs.keys()].map((name) => ({ ...defaultAssistant(name), ...assistants[name] }));
 }
 
-export async function findAssistant(call: ApiCall, idOrName: string): Promise<AssistantRecord | undefined> {
+export async function findAssistant(
+  call: ApiCall,
+  idOrName: string,
+  filter?: AuthFilter,
+): Promise<AssistantRecord | undefined> {
   const id = resolveAssistantId(call, idOrName);
-  const stored = await call.records.get<AssistantRecord>("assistants", id);
+  const stored = await call.records.get<AssistantRecord>("assistants", id, filter);
   if (stored) return stored;
   const current = defaultAssistants(call).find(({ assistant_id }) => assistant_id === id);
   return current && { current, versions: [current] };
@@ -91,14 +95,15 @@ export async function authorizeAssistant(
 ): Promise<AssistantRecord> {
   const id = resolveAssistantId(call, idOrName);
   const filter = await call.auth.authorize(`assistants:${action}`, Object.assign(value, { assistant_id: id }));
-  const record = await findAssistant(call, id);
+  const record = await findAssistant(call, id, filter).catch(ignoreNotFound);
   if (record && matchesFilter(record.current.metadata, filter)) return record;
   throw notFound("Assistant", idOrName);
 }
 
 /** Everyone may run a default assistant. Another one must be readable, because its config reaches the graph. */
 export async function findRunnableAssistant(call: ApiCall, idOrName: string): Promise<Assistant> {
-  const assistant = (await findAssistant(call, idOrName))?.current;
+  const isDefault = call.graphs.has(idOrName) || [...call.graphs.keys()].map(defaultAssistantId).includes(idOrName);
+  const assistant = isDefault && (await findAssistant(call, idOrName))?.current;
   if (assistant && assistant.assistant_id === defaultAssistantId(assistant.graph_id)) return assistant;
   const record = await authorizeAssistant(call, idOrName).catch(ignoreNotFound);
   if (record) return record.current;

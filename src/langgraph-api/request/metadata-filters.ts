@@ -1,7 +1,9 @@
 /** Matches a resource's metadata against the filters of searches and authorization handlers. */
+import { coversField, isPartial } from "../../long-term-store/item-summary.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { Json, JsonObject } from "../../run/request/json-types.ts";
 import { canonicalJson, listTerms, metadataTerms } from "../../run/request/metadata.ts";
+import { type DocumentSummary, hasTerms } from "../../run/store/document-summaries.ts";
 
 /** For each metadata key, an equal value, `{ $eq }` or `{ $contains }`. */
 export type AuthFilter = Readonly<Record<string, unknown>>;
@@ -29,6 +31,20 @@ export function filterTerms(filter: AuthFilter): string[] {
     });
     return terms.length > 0 ? terms : [absentTerm];
   });
+}
+
+/** Returns a test that is false only if the summarized item cannot match the filter. */
+export function createSummaryFilter(
+  filter: AuthFilter,
+): (summary: DocumentSummary, mayLackFields?: boolean) => boolean {
+  const conditions = Object.entries(filter).map(([name, condition]) => ({
+    name,
+    terms: filterTerms({ [name]: condition }),
+  }));
+  return (summary, mayLackFields = false) =>
+    conditions.every(({ name, terms }) =>
+      coversField(summary, name) ? hasTerms(summary, terms) : mayLackFields || isPartial(summary),
+    );
 }
 
 function operatorsOf(condition: unknown): [name: string, operand: unknown][] {

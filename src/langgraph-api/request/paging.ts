@@ -16,12 +16,13 @@ export function readPage(fields: RequestFields, defaultLimit = 10): Page {
   return { limit: fields.integer("limit", 1, 1_000) ?? defaultLimit, offset: fields.integer("offset") ?? 0 };
 }
 
-/** Yields the items of all pages. Throws `FailedPrecondition` after `maxScanned` items. */
+/** Yields the items of all pages. Throws `FailedPrecondition` after `maxItems`. */
 export async function* scanPages<T>(
   read: (after: string | undefined) => Promise<readonly [items: readonly T[], next: string | undefined]>,
+  maxItems: number = maxScanned,
 ): AsyncGenerator<T, void> {
   let after: string | undefined;
-  for (let scanned = 0; scanned < maxScanned; ) {
+  for (let scanned = 0; scanned < maxItems; ) {
     const [items, next] = await read(after);
     yield* items;
     if (next === undefined) return;

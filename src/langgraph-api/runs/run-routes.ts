@@ -1,5 +1,5 @@
 import { Hono } from "hono";
-import { AgentmaticError, errorValue, invalid } from "../../errors.ts";
+import { errorValue, invalid } from "../../errors.ts";
 import { keepAliveJsonResponse } from "../../http/keep-alive-json-response.ts";
 import { readJson } from "../../http/request-body.ts";
 import type { OnDisconnect } from "../../run/api/runs-api.ts";
@@ -14,7 +14,7 @@ import { eventStreamResponse } from "../streams/event-stream-response.ts";
 import { type RunStreamOptions, streamRun } from "../streams/protocol-v1/run-stream.ts";
 import { readStreamModes } from "../streams/stream-modes.ts";
 import { authorizeThread } from "../threads/thread-access.ts";
-import { newestFirst, ThreadQuery } from "../threads/thread-query.ts";
+import { ThreadQuery } from "../threads/thread-query.ts";
 import { cancelRun, deleteRun, rollBackRuns } from "./cancel-runs.ts";
 import { createRun } from "./create-run.ts";
 import {
@@ -31,8 +31,7 @@ import { requestedAtMs, runPath, toWireOutput, toWireRun, wireStatuses } from ".
 type CancelAction = "interrupt" | "rollback";
 
 const maxBatchSize = 100;
-/** For a user who sees more threads, listing all unfinished runs is cheaper than reading each thread. */
-const maxThreadsReadSingly = 1_000;
+const concurrentThreads = 16;
 
 /** Serves both `/threads/:threadId/runs` and the stateless `/runs`. */
 export function runRoutes(): Hono<ApiEnv> {
@@ -190,26 +189,34 @@ async function* selectRuns(call: ApiCall, fields: RequestFields, action: CancelA
   if (!status) throw invalid("body", "must have run_ids or a status");
   const thread = threadId === undefined ? undefined : await authorizeThread(call, threadId, "update", { action });
   const wanted = status === "all" ? ["pending", "running"] : [status];
-  for await (const run of thread ? runsWithStatus(call, thread.threadId, wanted) : runsOfUser(call, wanted)) {
+  for await (const run of thread ? runsWithStatus(call, thread.threadId, wanted) : runsOfUser(call, wanted, action)) {
     const id = toPublicId(call, run.threadId);
     if (mayAddress(call, id) && (await authorizeThread(call, id, "update", { action }).catch(ignoreDenied))) yield run;
   }
 }
 
-/** Goes through the threads that the user can list, if possible, so that other users' runs and schedules are not loaded. */
-async function* runsOfUser(call: ApiCall, wanted: readonly string[]): AsyncGenerator<FoundRun, void> {
-  const page = { offset: 0, limit: maxThreadsReadSingly };
-  const query = await ThreadQuery.authorize(call, { metadata: {}, ...page }).catch(ignoreDenied);
-  const threads =
-    query?.isRestricted &&
-    (await query
-      .withTemporary()
-      .page({ order: newestFirst, ...page })
-      .catch(ignoreScanLimit));
-  if (!threads || threads.length === maxThreadsReadSingly) return yield* runsWithStatus(call, undefined, wanted);
-  for (const { threadId } of threads) yield* runsWithStatus(call, threadId, wanted);
+/** Goes through the user's threads, so that other users' runs and schedules are not loaded. */
+async function* runsOfUser(
+  call: ApiCall,
+  wanted: readonly string[],
+  action: CancelAction,
+): AsyncGenerator<FoundRun, void> {
+  const query = await queryOwnThreads(call, action);
+  if (!query.isRestricted) return yield* runsWithStatus(call, undefined, wanted);
+  const threadIds: string[] = [];
+  const readBatch = async () =>
+    (await Promise.all(threadIds.splice(0).map((id) => take(runsWithStatus(call, id, wanted))))).flat();
+  for await (const { threadId } of query.all())
+    if (threadIds.push(threadId) === concurrentThreads) yield* await readBatch();
+  yield* await readBatch();
 }
 
-function ignoreScanLimit(thrown: unknown): undefined {
-  if (!AgentmaticError.is(thrown, "FailedPrecondition")) throw thrown;
+/** Uses the user's filter for searching threads, or else the one for updating them. */
+async function queryOwnThreads(call: ApiCall, action: CancelAction): Promise<ThreadQuery> {
+  const everyThread = () => ({ metadata: {}, offset: 0, limit: maxBatchSize });
+  const search = await ThreadQuery.authorize(call, everyThread()).catch(ignoreDenied);
+  if (search?.isRestricted) return search;
+  // A handler may fail without a thread ID. It is asked again for each run.
+  const filter = await call.auth.authorize("threads:update", { action }).catch(() => ({}));
+  return new ThreadQuery(call, everyThread(), filter);
 }

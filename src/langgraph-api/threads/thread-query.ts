@@ -66,9 +66,10 @@ export class ThreadQuery {
     return Object.keys(this.#filter).length > 0;
   }
 
-  /** Returns a query that also finds the threads of stateless runs. */
-  withTemporary(): ThreadQuery {
-    return new ThreadQuery(this.#call, { ...this.#conditions, includesTemporary: true }, this.#filter);
+  /** Yields every match, however many there are, including the threads of stateless runs. */
+  all(): AsyncGenerator<ListedThread, void> {
+    const query = new ThreadQuery(this.#call, { ...this.#conditions, includesTemporary: true }, this.#filter);
+    return query.#keepMatches(query.#scan(scanPageSize, Number.POSITIVE_INFINITY));
   }
 
   async page({ order, offset, limit }: ThreadRange): Promise<ListedThread[]> {
@@ -105,10 +106,10 @@ export class ThreadQuery {
 
   async #list(range: ThreadListing["range"], statuses?: readonly ThreadStatus[]): Promise<ThreadListingPage> {
     const { data, auth, zone } = this.#call;
-    const { ids, metadata, includesTemporary } = this.#conditions;
+    const { ids, metadata } = this.#conditions;
     if (ids?.length) return { threads: [] };
     const terms = [...filterTerms(this.#filter), ...metadataTerms(metadata)];
-    const listing = { terms, statuses, range, includesTemporary, endUserZone: auth.user ? zone : undefined };
+    const listing = { terms, statuses, range, endUserZone: auth.user ? zone : undefined };
     // A remote service ignores the listing. Naming a thread keeps its wasted search short.
     const request: ThreadListingRequest = { listing, threadId: "-", limit: 1 };
     return await data.searchThreads(request);
@@ -140,7 +141,7 @@ export class ThreadQuery {
       .slice(0, count);
   }
 
-  async *#scan(expected: number): AsyncGenerator<ListedThread, void> {
+  async *#scan(expected: number, maxThreads?: number): AsyncGenerator<ListedThread, void> {
     const { ids, status, metadata } = this.#conditions;
     for (const id of ids ?? []) {
       const thread = await findThread(this.#call, id, {});
@@ -148,12 +149,16 @@ export class ThreadQuery {
     }
     if (ids?.length) return;
     const statuses = status === "busy" ? ([status, "interrupted"] as const) : status && [status];
-    const request = { metadata: { ...metadata, ...equalityConditions(this.#filter) }, statuses };
+    const request: ThreadListingRequest = {
+      metadata: { ...metadata, ...equalityConditions(this.#filter) },
+      terms: filterTerms(this.#filter),
+      statuses,
+    };
     yield* scanPages(async (after) => {
       const limit = after ? scanPageSize : Math.min(scanPageSize, expected);
       const { threads, next } = await this.#call.data.searchThreads({ ...request, after, limit });
       return [threads, next];
-    });
+    }, maxThreads);
   }
 
   /** Checks every condition, because a thread may have changed since the store matched it, or moved to a later page. */

@@ -22,12 +22,13 @@ export interface ThreadListing {
   readonly statuses?: readonly ThreadStatus[] | undefined;
   /** Lists only this zone, without the IDs that name a further tenant. */
   readonly endUserZone?: string | undefined;
-  readonly includesTemporary?: boolean | undefined;
   readonly range: ThreadRange | "count";
 }
 
 export interface ThreadListingRequest extends SearchThreadsRequest {
   readonly listing?: ThreadListing;
+  /** Without `listing`: the caller discards the threads that lack one of these terms, so a service may leave them out. */
+  readonly terms?: readonly string[];
 }
 
 export interface ListedThread extends ThreadView {

@@ -118,6 +118,8 @@ export interface ItemScope extends DataRequest {
   readonly user?: string | undefined;
   /** Authorizes each item: searches skip one that it rejects, and other calls throw `NotFound`. Not for remote clients. */
   readonly accepts?: ((item: StoreItem, origin: ItemOrigin) => boolean) | undefined;
+  /** @internal Rejects a shared item by its summary, like `accepts` but without loading it. A service may ignore this. */
+  readonly mayAccept?: ((summary: { readonly terms: string }) => boolean) | undefined;
   /** Restarts the TTL of the items that a read returns. Not for remote clients. Default: false. */
   readonly refreshTtl?: boolean | undefined;
   /** Required with several residency zones. Default: the store's zone. */

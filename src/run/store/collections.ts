@@ -17,6 +17,7 @@ export type CollectionName =
   | "held"
   | "heldwebhook"
   | "item"
+  | "itemsummary"
   | "limit"
   | "link"
   | "peers"
@@ -25,6 +26,7 @@ export type CollectionName =
   | "schedule"
   | "signal"
   | "thread"
+  | "threadsummary"
   | "timer"
   | "unscheduled"
   | "webhook";
@@ -46,5 +48,5 @@ export function documentName(key: string): string {
 
 /** Whether a store may delete a document without a tombstone, because no write to it depends on compare-and-set. */
 export function needsNoTombstone(key: string): boolean {
-  return /^(?:deletion|due|link|timer)\//.test(key);
+  return /^(?:deletion|due|itemsummary|link|threadsummary|timer)\//.test(key);
 }

@@ -4,6 +4,7 @@
  * No store updates two documents atomically. An entry is therefore written before its document and deleted after it, and
  * readers check the document. Each entry belongs to one version of the document, so concurrent writers never share one.
  */
+
 import { AgentmaticError } from "../../errors.ts";
 import { zoneOf } from "../ids.ts";
 import { hashJson } from "../request/metadata.ts";
@@ -15,6 +16,7 @@ import {
   sweepDocuments,
 } from "./document-scans-and-updates.ts";
 import { type DocumentStore, damagedDocument, type StoredDocument } from "./document-store-interface.ts";
+import { deleteObsoleteSummaries } from "./document-summaries.ts";
 import { sortableTime } from "./timer-documents.ts";
 
 export interface IndexFields {
@@ -95,6 +97,7 @@ export async function deleteObsoleteEntries(
         await zoneStore.deleteDocument(entry.key, version);
     };
     for (const prefix of [duePrefix, linkPrefix]) await sweepDocuments(zoneStore, prefix, visit);
+    await deleteObsoleteSummaries(zoneStore);
   }
 }
 

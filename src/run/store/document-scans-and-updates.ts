@@ -20,13 +20,22 @@ export async function* eachDocument(
   keyPrefix: string,
   options: Pick<DocumentsQuery, "strict" | "omitValues"> = {},
 ): AsyncGenerator<StoredDocument, void> {
+  for await (const page of eachDocumentPage(store, keyPrefix, options)) yield* page;
+}
+
+/** Like `eachDocument`, but yields non-empty pages. */
+export async function* eachDocumentPage(
+  store: DocumentStore,
+  keyPrefix: string,
+  { after = keyPrefix, limit = pageSize, ...options }: Partial<Omit<DocumentsQuery, "prefix" | "within">>,
+): AsyncGenerator<readonly StoredDocument[], undefined> {
   const prefix = keyPrefix.slice(0, keyPrefix.indexOf("/") + 1);
   const within = keyPrefix.slice(0, keyPrefix.lastIndexOf("/") + 1);
-  for (let after = keyPrefix; ; ) {
-    const page = await store.listDocuments({ prefix, within, after, limit: pageSize, ...options });
+  for (;;) {
+    const page = await store.listDocuments({ prefix, within, after, limit, ...options });
     const matching = page.filter(({ key }) => key.startsWith(keyPrefix));
-    yield* matching;
-    if (matching.length < pageSize) return;
+    if (matching.length > 0) yield matching;
+    if (matching.length < limit) return;
     after = page.at(-1)!.key;
   }
 }

@@ -39,6 +39,8 @@ export interface RunQuery {
   readonly after?: string;
   /** The caller discards the runs from this ID on, so a store may leave them out. */
   readonly before?: string;
+  /** The caller discards the runs of threads whose ID lacks this prefix, so a store may leave them out. */
+  readonly threadPrefix?: string;
   /** The caller ignores the queued runs of these coordinators, so a store may leave them out. */
   readonly skipQueuedBy?: readonly string[];
   /** The page size, from 1 to 1,000. */

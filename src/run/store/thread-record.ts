@@ -1,12 +1,15 @@
 /** A thread's metadata is a separate document, so changing it needs no claim and commits never touch it. */
+
 import type { Ports } from "../../ports.ts";
 import type { Owned } from "../owner.ts";
 import { isObject } from "../request/field-validators.ts";
 import type { JsonObject } from "../request/json-types.ts";
 import { listTerms, metadataTerms } from "../request/metadata.ts";
-import type { DocumentWrite } from "./collections.ts";
+import { type DocumentWrite, documentName } from "./collections.ts";
+import { storeOf } from "./document-index.ts";
 import { putIfAbsent, readVersionedDocument } from "./document-scans-and-updates.ts";
 import { type DocumentStore, damagedDocument, type StoredDocument } from "./document-store-interface.ts";
+import { type DocumentSummary, isSummarized, packTerms, writeSummary } from "./document-summaries.ts";
 
 export const threadRecordPrefix = "thread/";
 /** The metadata key that marks the thread of a stateless run, which is deleted after that run. */
@@ -58,7 +61,21 @@ export function encodeThreadRecord(
   };
 }
 
-function threadTerms(metadata: JsonObject): string[] {
+export function summarizeThreadRecord(document: StoredDocument): DocumentSummary {
+  return { terms: packTerms(threadTerms(decodeThreadRecord(document).metadata)) };
+}
+
+/** Call this after writing a record over the version `previous`. */
+export async function writeThreadSummary(
+  store: DocumentStore,
+  record: StoredDocument,
+  previous: string | null,
+): Promise<void> {
+  if (isSummarized(storeOf(store, documentName(record.key)), record.key))
+    await writeSummary(store, record, summarizeThreadRecord(record), previous);
+}
+
+export function threadTerms(metadata: JsonObject): string[] {
   const lists = Object.entries(metadata).flatMap(([key, value]) => (Array.isArray(value) ? listTerms(key, value) : []));
   return [...metadataTerms(metadata), ...lists];
 }
@@ -83,7 +100,8 @@ export async function inheritThreadRecord(
   version: string,
 ): Promise<void> {
   const { [temporaryKey]: _temporary, ...metadata } = source.metadata;
-  await putIfAbsent(store, { ...encodeThreadRecord(threadId, { ...source, metadata }), version });
+  const write = { ...encodeThreadRecord(threadId, { ...source, metadata }), version };
+  if (await putIfAbsent(store, write)) await writeThreadSummary(store, write, null);
 }
 
 /** Call this once the fork has its residency rule, which also covers the metadata. */

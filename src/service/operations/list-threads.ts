@@ -71,13 +71,13 @@ export async function listThreads(
 /** Resolves with undefined if some zone's store cannot list threads, or not yet. */
 async function prepareZones(
   dependencies: ListingDependencies,
-  { terms, statuses, endUserZone, includesTemporary }: ThreadListing,
+  { terms, statuses, endUserZone }: ThreadListing,
   tenant: string | undefined,
 ): Promise<ZoneListing[] | undefined> {
   const { saver } = dependencies;
   const conditions = {
     termSets: [[...new Set(terms)]],
-    excludedTerms: includesTemporary ? [] : metadataTerms({ [temporaryKey]: true }),
+    excludedTerms: metadataTerms({ [temporaryKey]: true }),
     statuses,
     plainIdsOnly: endUserZone !== undefined,
   };

@@ -47,7 +47,7 @@ async function usedPrefixes(saver: Saver, prefixes: readonly string[]): Promise<
   return prefixes.filter((_, index) => pages[index]!.length > 0);
 }
 
-const allPrefixes = [...ownedCollections().map(({ prefix }) => prefix), "due/", "link/"];
+const allPrefixes = [...ownedCollections().map(({ prefix }) => prefix), "due/", "link/", "itemsummary/"];
 
 test.each(sampled(stores, 3))("%s holds exactly the strings that should remain after each step", async (kind) => {
   await using stack = new AsyncDisposableStack();
@@ -80,7 +80,7 @@ test.each(sampled(stores, 3))("%s holds exactly the strings that should remain a
 
   for (const tenant of ["acme", "globex"]) await erase(saver, { tenant });
   expect((await dump()).match(/SECRET|BEARER|lindqvist|okafor/g)).toBeNull();
-  expect(await usedPrefixes(saver, allPrefixes)).toEqual([]);
+  expect(await usedPrefixes(saver, [...allPrefixes, "threadsummary/"])).toEqual([]);
 });
 
 test.each(sampled(stores, 2, 1))("encrypted %s shows no string or name, and still exports and erases", async (kind) => {

@@ -1,7 +1,8 @@
 import { expect, onTestFinished, test, vi } from "vitest";
+import { BucketClient } from "../../../adapters/s3/connection/bucket-client.ts";
 import { listRuns } from "../../../src/service/operations/list-runs.ts";
 import { runView } from "../../../src/service/response-views.ts";
-import { seedRun } from "../../support/data-api.ts";
+import { openDataApi, seedRun } from "../../support/data-api.ts";
 import { harness as postgres } from "../conformance/postgres.ts";
 import { harness as redis } from "../conformance/redis.ts";
 import { harness as s3 } from "../conformance/s3.ts";
@@ -41,4 +42,25 @@ test.each([sqlite, postgres])("$name skips a coordinator's queued runs and lists
   expect(records.map(({ spec }) => spec.runId)).toEqual(["r1", "r2", "r3"]);
   expect(await saver.listOwnedRunIds!({ coordinator: "a", limit: 2 })).toEqual(["r0", "r1"]);
   expect(await saver.listOwnedRunIds!({ coordinator: "a", after: "r1", limit: 2 })).toEqual(["r4"]);
+});
+
+test.each([redis, s3])("$name loads no other tenant's run for a tenant's search", async (harness) => {
+  const saver = await openSaver(harness);
+  for (const runId of ["a/1", "b/1", "c/1"]) await seedRun(saver, { runId, atMs: 1 });
+  await seedRun(saver, { runId: "by-operator", threadId: "b/2", atMs: 2, status: "queued" });
+  const reads = vi.spyOn(saver, "listRuns");
+  const { threads } = await openDataApi(saver).searchThreads({ tenant: "b" });
+  expect(threads).toMatchObject([{ threadId: "b/2" }, { threadId: "b/1" }]);
+  expect(await reads.mock.results[0]!.value).toHaveLength(2);
+});
+
+test("S3 lists versions without downloading values", async () => {
+  const saver = await openSaver(s3);
+  const document = { key: "item/a", version: `${crypto.randomUUID()}.i` };
+  await saver.putDocument({ ...document, expected: null, value: new Uint8Array(100_000) });
+  using whole = vi.spyOn(BucketClient.prototype, "get");
+  using start = vi.spyOn(BucketClient.prototype, "getStart");
+  expect(await saver.listDocuments({ prefix: "item/", omitValues: true, limit: 1 })).toMatchObject([document]);
+  expect(whole.mock.calls.filter(([key]) => key === start.mock.calls[0]![0])).toEqual([]);
+  expect((await start.mock.results[0]!.value).body.length).toBeLessThan(1_000);
 });
