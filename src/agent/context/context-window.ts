@@ -22,7 +22,7 @@ import {
   proposeOmissions,
 } from "./omit-rejected-content.ts";
 import { type GenerateText, summarizeMessages, summaryMessages } from "./summarize-messages.ts";
-import { charsPerToken, countMessagesToSkip, skipMessages } from "./trim-messages.ts";
+import { charsPerToken, countMessagesToSkip, noteSkippedCalls, skipMessages } from "./trim-messages.ts";
 
 interface PromptSource {
   readonly modelId: string;
@@ -97,7 +97,8 @@ export class ContextWindow {
 
   #visibleMessages(): readonly AgentMessage[] {
     const messages = skipMessages(this.#source.messages, this.#skipCount).map((message) => this.#edit(message));
-    return [...summaryMessages(this.#edits.skipped?.summary), ...messages];
+    const skipped = this.#source.messages.slice(0, this.#skipCount);
+    return noteSkippedCalls([...summaryMessages(this.#edits.skipped?.summary), ...messages], skipped);
   }
 
   #edit(message: AgentMessage): AgentMessage {
@@ -162,7 +163,8 @@ export class ContextWindow {
       this.#trim(maxTokens / 2);
       await this.#summarizeSkipped(maxTokens);
     }
-    this.#trim(maxTokens - this.#countTokens(summaryMessages(this.#edits.skipped?.summary)));
+    const summary = summaryMessages(this.#edits.skipped?.summary);
+    this.#trim(maxTokens - this.#countTokens(noteSkippedCalls(summary, this.#source.messages)));
   }
 
   /** Lowers the tool output limit until the latest results, which cannot be trimmed away, fit in `maxTokens`. */

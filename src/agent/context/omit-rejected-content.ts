@@ -30,8 +30,11 @@ function omitContent(message: AgentMessage): AgentMessage {
   if (message.role === "user") return { role: "user", content: [note] };
   if (message.role === "assistant") {
     const calls = getToolCalls(message).map((call) => ({ ...call, input: {} }));
+    const executed = message.content.flatMap((part) =>
+      part.type === "tool-call" && part.providerExecuted ? { ...note, text: `[Called ${part.toolName}]` } : [],
+    );
     // Older Mistral models reject a message that has both text and calls.
-    return { role: "assistant", content: calls.length > 0 ? calls : [note] };
+    return { role: "assistant", content: calls.length > 0 ? [...executed, ...calls] : [note, ...executed] };
   }
   const content = message.content.map((part) =>
     part.type === "tool-result" ? { ...part, output: omitOutput(part.output) } : part,

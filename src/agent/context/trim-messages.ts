@@ -1,5 +1,5 @@
 /** Chooses the part of a conversation that fits a token budget. */
-import { type AgentMessage, getToolCalls } from "../messages.ts";
+import { type AgentMessage, userMessage } from "../messages.ts";
 import { listFiles, omittedFileNote, replaceFiles } from "./message-files.ts";
 
 export const charsPerToken = 4;
@@ -33,14 +33,41 @@ export function countMessagesToSkip(
   return 0;
 }
 
-/** Skips leading messages. A cut inside a turn keeps the user message that started the turn, and names the calls. */
+/** Skips leading messages. A cut inside a turn keeps the user message that started the turn. */
 export function skipMessages(messages: readonly AgentMessage[], count: number): readonly AgentMessage[] {
   if (count === 0) return messages;
   const rest = messages.slice(count);
   const question = messages.findLast(({ role }, index) => role === "user" && index <= count);
-  if (question?.role !== "user" || question === rest[0]) return rest;
-  const calls = messages.slice(messages.indexOf(question), count).flatMap(getToolCalls);
-  const counts = [...Map.groupBy(calls, ({ toolName }) => toolName)].map(([name, { length }]) => `${name} (${length})`);
-  const note = { type: "text", text: `\n[Tool calls already made, omitted for length: ${counts.join(", ")}]` } as const;
-  return [calls.length > 0 ? { ...question, content: [...question.content, note] } : question, ...rest];
+  return question === undefined || question === rest[0] ? rest : [question, ...rest];
+}
+
+/** Adds a note on the tool calls that were skipped, because a model that does not know of a call makes it again. */
+export function noteSkippedCalls(
+  kept: readonly AgentMessage[],
+  skipped: readonly AgentMessage[],
+): readonly AgentMessage[] {
+  const outcomes = Map.groupBy(listOutcomes(skipped), ({ toolName, outcome }) => `${toolName} ${outcome}`);
+  if (outcomes.size === 0) return kept;
+  const counts = [...outcomes].map(([outcome, { length }]) => `${outcome} (${length})`);
+  const text = `\n[Tool calls already made, omitted for length: ${counts.join(", ")}]`;
+  const [first] = kept;
+  if (first?.role !== "user") return [userMessage(text), ...kept];
+  return kept.with(0, { ...first, content: [...first.content, { type: "text", text }] });
+}
+
+function listOutcomes(messages: readonly AgentMessage[]): { toolName: string; outcome: string }[] {
+  const calls: { toolCallId: string; toolName: string; outcome: string }[] = [];
+  for (const { content } of messages) {
+    for (const part of content) {
+      if (part.type === "tool-call") calls.push({ ...part, outcome: "may have run" });
+      if (part.type !== "tool-result") continue;
+      // Some servers reuse call IDs in every response.
+      const call = calls.findLast(({ toolCallId }) => toolCallId === part.toolCallId);
+      const { type } = part.output;
+      if (call)
+        call.outcome =
+          type === "execution-denied" ? "was denied" : type.startsWith("error") ? "returned an error" : "ran";
+    }
+  }
+  return calls;
 }

@@ -1,13 +1,22 @@
 /** Rewrites a request for the model that receives it. No message or tool result is lost, and nothing is stored. */
 import type {
   LanguageModelV4CallOptions,
-  LanguageModelV4Message as Message,
   LanguageModelV4Prompt as Prompt,
+  LanguageModelV4GenerateResult as Result,
 } from "@ai-sdk/provider";
 import { findClientEndpoint } from "../../residency/outbound/client-endpoint.ts";
 import { readProperty } from "../../util/read-property.ts";
-import { hash } from "../../util/string-hash.ts";
 import type { LanguageModel } from "./ai-sdk-version-adapter.ts";
+import {
+  appendToSystem,
+  closeToolTurns,
+  inlineExpiredItems,
+  inlineStoredItems,
+  listItemIds,
+  mergeRepeatedRoles,
+  omitTextBesideCalls,
+  shortenToolCallIds,
+} from "./prompt-rewrites.ts";
 import { isContextLengthError, isPromptRejection, mentions } from "./retry/classify-model-errors.ts";
 
 /** The part of a request that is the same for every model. */
@@ -17,13 +26,119 @@ export interface ModelRequest
   readonly isCorrection?: boolean;
 }
 
-type AssistantPart = Extract<Message, { role: "assistant" }>["content"][number];
+type Rewrite = (prompt: Prompt) => Prompt;
 
-/** Applies the rules that a model is known to have. */
-export function adaptRequest(model: LanguageModel, { isCorrection, ...request }: ModelRequest): ModelRequest {
-  if (String(model.provider).startsWith("mistral")) request.prompt = closeToolTurns(request.prompt);
+/** What this process has learned from a model's responses. */
+interface Requirements {
+  readonly rewrites: Set<Rewrite>;
+  /** For each recent conversation, the last stored item that had to be sent as text. */
+  readonly expiredItems: Set<unknown>;
+  ignoresNamedTool: boolean;
+}
+
+const requirementsByModel: WeakMap<LanguageModel, Requirements> = new WeakMap();
+const maxExpiredItems = 10_000;
+
+/** One request in the form that its model accepts. A rewrite that works also applies to the model's later requests. */
+export class AdaptedRequest {
+  readonly #model: LanguageModel;
+  readonly #known: Requirements;
+  readonly #original: Prompt;
+  readonly #tried: Rewrite[] = [];
+  #triedRequired = false;
+  #options: ModelRequest;
+
+  constructor(model: LanguageModel, request: ModelRequest) {
+    this.#model = model;
+    this.#known = requirementsOf(model);
+    this.#original = request.prompt;
+    let prompt = inlineExpiredItems(request.prompt, this.#known.expiredItems);
+    for (const rewrite of this.#known.rewrites) prompt = rewrite(prompt);
+    this.#options = adaptResponseFormat(model, { ...request, prompt });
+    if (this.#known.ignoresNamedTool) this.#options = offerOnlyNamedTool(this.#options);
+  }
+
+  get options(): ModelRequest {
+    return this.#options;
+  }
+
+  /** Returns true if another form of the prompt could help. Each rewrite applies only once, which bounds retries. */
+  adaptToError(thrown: unknown): boolean {
+    const { prompt } = this.#options;
+    for (const rewrite of selectRewrites(thrown)) {
+      const adapted = rewrite(prompt);
+      if (adapted.every((message, index) => message === prompt[index])) continue;
+      this.#options = { ...this.#options, prompt: adapted };
+      this.#tried.push(rewrite);
+      return true;
+    }
+    return false;
+  }
+
+  /** Returns true if the request must be sent again. llama.cpp treats a named tool choice as "auto", without an error. */
+  adaptToResponse(result: Result): boolean {
+    this.#rememberRewrites();
+    if (this.#options.toolChoice?.type !== "tool" || !this.#ignoresToolChoice(result)) return false;
+    this.#options = offerOnlyNamedTool(this.#options);
+    this.#triedRequired = true;
+    return true;
+  }
+
+  /** Returns the provider's warnings, and one of our own if the model has answered instead of calling a forced tool. */
+  warningsOf(result: Result): Result["warnings"] {
+    if (!this.#ignoresToolChoice(result)) return result.warnings;
+    const details = "The model did not call the required tool. Check that the server's chat template supports tools.";
+    return [...(result.warnings ?? []), { type: "unsupported", feature: "toolChoice", details }];
+  }
+
+  #ignoresToolChoice({ content }: Result): boolean {
+    const choice = this.#options.toolChoice;
+    if ((choice?.type !== "tool" && choice?.type !== "required") || !isCompatibleServer(this.#model)) return false;
+    const calls = content.filter((part) => part.type === "tool-call");
+    if (calls.length === 0) return content.some(({ type }) => type === "text");
+    return choice.type === "tool" && !calls.some(({ toolName }) => toolName === choice.toolName);
+  }
+
+  #rememberRewrites(): void {
+    const { rewrites, expiredItems } = this.#known;
+    this.#known.ignoresNamedTool ||= this.#triedRequired;
+    for (const rewrite of this.#tried) {
+      if (rewrite === inlineStoredItems) expiredItems.add(this.#original.flatMap(listItemIds).at(-1));
+      else rewrites.add(rewrite);
+    }
+    if (expiredItems.size > maxExpiredItems) expiredItems.delete(expiredItems.values().next().value);
+  }
+}
+
+function requirementsOf(model: LanguageModel): Requirements {
+  let known = requirementsByModel.get(model);
+  if (!known) {
+    const rewrites = new Set(String(model.provider).startsWith("mistral") ? [closeToolTurns] : []);
+    known = { rewrites, expiredItems: new Set(), ignoresNamedTool: false };
+    requirementsByModel.set(model, known);
+  }
+  return known;
+}
+
+function selectRewrites(thrown: unknown): Rewrite[] {
+  const isRejected = isPromptRejection(thrown) && !isContextLengthError(thrown);
+  const mayLackItem = isRejected || readProperty(thrown, "statusCode") === 404;
+  return [
+    mayLackItem && mentions(thrown, /\bitems?\b|encrypted.content/i) && inlineStoredItems,
+    mentions(thrown, /tool call id was|tool call IDs should be/i) && shortenToolCallIds,
+    mentions(thrown, /must alternate/i) && mergeRepeatedRoles,
+    (isRejected || mentions(thrown, /must alternate|unexpected role/i)) && closeToolTurns,
+    mentions(thrown, /either content or tool_calls/i) && omitTextBesideCalls,
+  ].filter((rewrite) => rewrite !== false);
+}
+
+/**
+ * Servers such as vLLM enforce a response format from the first token, so the model cannot call a tool and guesses
+ * instead. That raises no error, so it is assumed of every OpenAI-compatible server.
+ */
+function adaptResponseFormat(model: LanguageModel, { isCorrection, ...request }: ModelRequest): ModelRequest {
   if (request.responseFormat?.type !== "json" || !request.tools || request.toolChoice?.type === "none") return request;
-  if (!formatMayBlockTools(model)) return request;
+  if (!isCompatibleServer(model)) return request;
   if (isCorrection) return { ...request, toolChoice: { type: "none" } };
   const { responseFormat: _format, ...unconstrained } = request;
   const schema = JSON.stringify(request.responseFormat.schema);
@@ -31,94 +146,18 @@ export function adaptRequest(model: LanguageModel, { isCorrection, ...request }:
   return { ...unconstrained, prompt: appendToSystem(request.prompt, instruction) };
 }
 
-/** Returns another form of a rejected prompt, if one could help. Each rewrite applies only once, which bounds retries. */
-export function adaptRejectedPrompt(prompt: Prompt, thrown: unknown): Prompt | undefined {
-  const isRejected = isPromptRejection(thrown) && !isContextLengthError(thrown);
-  const mayLackItem = isRejected || readProperty(thrown, "statusCode") === 404;
-  const rewrites = [
-    mayLackItem && mentions(thrown, /\bitems?\b|encrypted.content/i) && inlineStoredItems,
-    isRejected && mentions(thrown, /tool call id was/i) && shortenToolCallIds,
-    mentions(thrown, /must alternate/i) && mergeUserMessages,
-    (isRejected || mentions(thrown, /must alternate|unexpected role/i)) && closeToolTurns,
-  ];
-  for (const rewrite of rewrites) {
-    const adapted = rewrite ? rewrite(prompt) : prompt;
-    if (adapted.some((message, index) => message !== prompt[index])) return adapted;
-  }
-  return undefined;
+function offerOnlyNamedTool(request: ModelRequest): ModelRequest {
+  const { tools = [], toolChoice } = request;
+  if (toolChoice?.type !== "tool") return request;
+  return {
+    ...request,
+    tools: tools.filter(({ name }) => name === toolChoice.toolName),
+    toolChoice: { type: "required" },
+  };
 }
 
-/**
- * Servers such as vLLM enforce a response format from the first token, so the model cannot call a tool and guesses
- * instead. That raises no error, so it is assumed of every OpenAI-compatible server except OpenAI's own.
- */
-function formatMayBlockTools(model: LanguageModel): boolean {
+/** Returns true for a third party's implementation of OpenAI's API. */
+function isCompatibleServer(model: LanguageModel): boolean {
   if (!/\.(chat|responses)$|^ollama/.test(model.provider) || /^(azure|google)\./.test(model.provider)) return false;
   return !URL.parse(String(findClientEndpoint(model)))?.hostname.endsWith(".openai.com");
-}
-
-function appendToSystem(prompt: Prompt, text: string): Prompt {
-  const [first] = prompt;
-  if (first?.role !== "system") return [{ role: "system", content: text }, ...prompt];
-  return prompt.with(0, { ...first, content: `${first.content}\n\n${text}` });
-}
-
-/** Mistral rejects a user message directly after a tool result, which a failed or steered turn leaves behind. */
-function closeToolTurns(prompt: Prompt): Prompt {
-  const bridge: Message = {
-    role: "assistant",
-    content: [{ type: "text", text: "[Received the tool results above.]" }],
-  };
-  return prompt.flatMap((message, index) =>
-    message.role === "user" && prompt[index - 1]?.role === "tool" ? [bridge, message] : [message],
-  );
-}
-
-/** Many chat templates require alternating roles. */
-function mergeUserMessages(prompt: Prompt): Prompt {
-  const merged: Prompt = [];
-  for (const message of prompt) {
-    const last = merged.at(-1);
-    if (message.role !== "user" || last?.role !== "user") merged.push(message);
-    else merged[merged.length - 1] = { ...message, content: [...last.content, ...message.content] };
-  }
-  return merged;
-}
-
-/** Mistral requires nine letters or digits, which the calls of another provider's model do not have. */
-function shortenToolCallIds(prompt: Prompt): Prompt {
-  const isForeign = (part: object): part is { toolCallId: string } =>
-    "toolCallId" in part && !/^[A-Za-z0-9]{9}$/.test(String(part.toolCallId));
-  return prompt.map((message) => {
-    if (message.role === "system" || !message.content.some(isForeign)) return message;
-    const content = message.content.map((part: object) =>
-      isForeign(part) ? { ...part, toolCallId: hash(part.toolCallId).slice(0, 9) } : part,
-    );
-    return { ...message, content } as Message;
-  });
-}
-
-/** The Responses API gets earlier output as references, which expire and which other accounts cannot resolve. */
-function inlineStoredItems(prompt: Prompt): Prompt {
-  return prompt.flatMap((message): Prompt => {
-    if (message.role !== "assistant" || !message.content.some(isStoredItem)) return [message];
-    const content = message.content.flatMap((part) => (isStoredItem(part) ? inlineItem(part) : [part]));
-    return content.length > 0 ? [{ ...message, content }] : [];
-  });
-}
-
-function isStoredItem(part: AssistantPart): boolean {
-  if (part.type === "tool-result" || (part.type === "tool-call" && part.providerExecuted)) return true;
-  return Object.values(part.providerOptions ?? {}).some((options) => options?.itemId !== undefined);
-}
-
-function inlineItem({ providerOptions, ...part }: AssistantPart): AssistantPart[] {
-  // Only the service that produced these can read them.
-  if (part.type === "reasoning" || part.type === "custom") return [];
-  if (part.type === "tool-result")
-    return [{ type: "text", text: `[Result of ${part.toolName}: ${JSON.stringify(part.output)}]` }];
-  if (part.type === "tool-call" && part.providerExecuted)
-    return [{ type: "text", text: `[Called ${part.toolName} with ${JSON.stringify(part.input)}]` }];
-  const options = Object.entries(providerOptions ?? {}).map(([name, { itemId: _id, ...rest }]) => [name, rest]);
-  return [{ ...part, providerOptions: Object.fromEntries(options) }];
 }

@@ -17,8 +17,8 @@ import { noSpan } from "../../telemetry/tracing/tracing-interface.ts";
 import { hasFiles } from "../context/message-files.ts";
 import { type Download, resolveFiles } from "../context/resolve-files.ts";
 import { acquirePermit, type SharedModelLimit } from "../shared-rate-limit.ts";
-import { type Price, type Usage, usageOfCall } from "../usage/token-usage.ts";
-import { adaptRejectedPrompt, adaptRequest, type ModelRequest } from "./adapt-request.ts";
+import { addUsage, type Price, type Usage, usageOfCall } from "../usage/token-usage.ts";
+import { AdaptedRequest, type ModelRequest } from "./adapt-request.ts";
 import { callModel, type LanguageModel, normalizeResponse, openStream } from "./ai-sdk-version-adapter.ts";
 import type { CallSettings } from "./call-settings.ts";
 import { assembleResponse } from "./response/assemble-response.ts";
@@ -69,20 +69,21 @@ export async function requestModel(
   const { model, region, price, sharedLimit, alwaysStream, quiet } = target;
   if (context.residency) checkRegion(model, region, context);
   const { maxRetries, toolChoice: _toolChoice, activeTools: _activeTools, ...settings } = target.settings ?? {};
-  const adapted = adaptRequest(model, request);
-  let prompt = adapted.prompt.some(hasFiles) ? await resolveFiles(adapted.prompt, target, context) : adapted.prompt;
+  const prompt = request.prompt.some(hasFiles) ? await resolveFiles(request.prompt, target, context) : request.prompt;
+  const adapted = new AdaptedRequest(model, { ...request, prompt });
   const streams = !quiet && (alwaysStream || context.streamsMessages);
   const call = (activity: Activity) => {
-    const options = { ...settings, ...adapted, prompt, abortSignal: activity.signal };
+    const options = { ...settings, ...adapted.options, abortSignal: activity.signal };
     return streams ? streamResponse(model, options, stream, activity) : generateResponse(model, options);
   };
   const send = () => (timeout ? callWithTimeout(timeout, model, context, call) : call(context));
   const retries = new RequestRetries(target, maxRetries, context);
+  let total: Usage | undefined;
   for (;;) {
     try {
       const permit = sharedLimit && (await acquirePermit(sharedLimit, context));
       const span = startModelSpan(model, streams, context);
-      const result = await (span === noSpan ? send() : traceRequest(span, target, prompt, send));
+      const result = await (span === noSpan ? send() : traceRequest(span, target, adapted.options.prompt, send));
       // Yield so that runs whose responses arrived together continue as a batch. With hundreds of concurrent runs, this
       // takes a third less time than continuing them one at a time.
       const others = context.ports.timers.turn?.();
@@ -91,16 +92,20 @@ export async function requestModel(
       const tokens = usage.inputTokens + usage.outputTokens;
       // If the provider reports no usage, the limiter keeps its estimate.
       if (tokens > 0) permit?.used(tokens);
+      total = total ? addUsage(total, usage) : usage;
+      if (adapted.adaptToResponse(result)) {
+        stream.retract();
+        continue;
+      }
       const content = dropIncompleteCalls(result);
-      const message = toAssistantMessage({ ...result, content }, stream.id);
+      const message = toAssistantMessage({ ...result, content, warnings: adapted.warningsOf(result) }, stream.id);
       stream.accept(content);
       if (message.warnings) reportWarnings(model, message.warnings, context);
-      return { message, usage, result };
+      return { message, usage: total, result };
     } catch (thrown) {
       stream.retract();
-      const rewritten = !context.signal.aborted && adaptRejectedPrompt(prompt, thrown);
-      if (rewritten) prompt = rewritten;
-      else await retries.waitOrThrow(unwrapBlockedRequest(thrown));
+      if (context.signal.aborted || !adapted.adaptToError(thrown))
+        await retries.waitOrThrow(unwrapBlockedRequest(thrown));
     }
   }
 }

@@ -169,3 +169,15 @@ test("history that one model could not fit is sent to another", async () => {
   await say("Who am I?");
   expect(JSON.stringify(larger.calls[0]?.prompt)).toContain("Ada");
 });
+
+test.each<[string, Partial<ReactAgentOptions>, number]>([
+  ["a token budget", { contextWindow: { maxTokens: 200 } }, Infinity],
+  ["a summary", { contextWindow: { maxTokens: 200, summarize: { llm: scriptedModel(() => "A chat.") } } }, Infinity],
+  ["a rejection", {}, 1_200],
+])("the model still knows of the tool calls in turns that were cut by %s", async (_cause, options, maxChars) => {
+  const execute = vi.fn().mockRejectedValueOnce(new Error("down")).mockReturnValue("secret");
+  const { say, prompts } = chat({ ...options, tools: reader(execute) }, windowOf(maxChars));
+  for (const text of ["read", "read", "read", "x".repeat(600), "y".repeat(600)]) await say(text);
+  expect(prompts.at(-1)).not.toContain("secret");
+  expect(prompts.at(-1)).toContain("read returned an error (1), read ran (2)");
+});

@@ -50,9 +50,12 @@ export function createMcpServer({ tools, onCall, pageSize = tools.length }: Test
 /** Serves over streamable HTTP on a free loopback port. */
 export async function serveHttp(
   options: TestServerOptions,
+  isAuthorized: (authorization: string | undefined) => boolean = () => true,
 ): Promise<{ url: URL; forgetSessions(): void; close(): Promise<void> }> {
   const sessions = new Map<string, StreamableHTTPServerTransport>();
   const http: HttpServer = createServer(async (request, response) => {
+    if (!isAuthorized(request.headers.authorization))
+      return void response.writeHead(401, { "www-authenticate": 'Bearer error="invalid_token"' }).end();
     const known = sessions.get(String(request.headers["mcp-session-id"]));
     if (!known && request.headers["mcp-session-id"]) return void response.writeHead(404).end();
     const transport = known ?? (await newSession(options, sessions));

@@ -371,21 +371,21 @@ test("a call that kills a stdio server is not repeated, and the next call restar
   expect(messages.at(-1)).toMatchObject({ content: [{ text: "alone" }] });
 });
 
-const clients: [string, (url: URL) => Promise<McpClient>][] = [
+const clients: [string, (url: URL, requestInit?: RequestInit) => Promise<McpClient>][] = [
   [
     "version 1 of the client",
-    async (url) => {
+    async (url, requestInit = {}) => {
       const client = new Client(clientInfo);
-      await client.connect(new StreamableHTTPClientTransport(url) as Parameters<Client["connect"]>[0]);
+      await client.connect(new StreamableHTTPClientTransport(url, { requestInit }) as Parameters<Client["connect"]>[0]);
       closers.push(() => client.close());
       return client;
     },
   ],
   [
     "version 2 of the client",
-    async (url) => {
+    async (url, requestInit = {}) => {
       const client = new v2.Client(clientInfo);
-      await client.connect(new v2.StreamableHTTPClientTransport(url));
+      await client.connect(new v2.StreamableHTTPClientTransport(url, { requestInit }));
       closers.push(() => client.close());
       return client;
     },
@@ -447,6 +447,22 @@ test.each(clients)(
     expect(lastToolResults(llm.calls.at(-1)!.prompt)).toMatchObject(Array(2).fill({ output: { type: "error-text" } }));
   },
 );
+
+test.each(clients)("an expired token reconnects, and each call runs once: %s", async (_name, connect) => {
+  let [authorization, connections, calls] = ["Bearer old", 0, 0];
+  const server = { ...serverReturning(text("")), onCall: () => text(`call ${++calls}`) };
+  const { url, close } = await serveHttp(server, (header) => header === authorization);
+  closers.push(close);
+  const tools = await mcpTools(() => {
+    connections++;
+    return connect(url, { headers: { authorization } });
+  });
+  authorization = "Bearer new";
+  const llm = scripted([[toolCallPart("1", "work", {}), toolCallPart("2", "work", {})], "done"]);
+  await createReactAgent({ name: "a", llm, tools }).invoke(question);
+  expect(lastToolResults(llm.calls[1]!.prompt)).toMatchObject(Array(2).fill({ output: { type: "text" } }));
+  expect({ connections, calls }).toEqual({ connections: 2, calls: 2 });
+});
 
 test("structured content is passed on next to a different text", async () => {
   const client = await connectInMemory(serverReturning({ ...text("Found one"), structuredContent: { id: 7 } }));

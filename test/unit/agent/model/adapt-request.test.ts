@@ -1,7 +1,6 @@
 import type { LanguageModelV4Prompt } from "@ai-sdk/provider";
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
-import { McpConnection } from "../../../../src/agent/mcp/mcp-connection.ts";
 import { toUIMessages } from "../../../../src/ai-sdk/ui-messages.ts";
 import {
   Agent,
@@ -52,6 +51,22 @@ test.each([
     .fallbacks([rejecting(pattern, message, status)])
     .build();
   expect((await agent.invoke({ messages: history }, thread)).text).toMatch(/Pay.*Ada.*receipt.*Hello.*Go on/);
+});
+
+test.each([
+  ["Invalid message order", /tool,user/, 400],
+  ["Conversation roles must alternate", /user,user/, 500],
+  ["Tool call IDs should be alphanumeric strings with length 9!", /call_1/, 500],
+  ["Item with id 'fc_1' not found.", /fc_1/, 404],
+])("only the first step has a rejected request after: %s", async (message, pattern, status) => {
+  const llm = rejecting(pattern, message, status);
+  const requests = vi.spyOn(llm, "doGenerate");
+  const agent = builder().llm(llm).build();
+  await agent.invoke({ messages: history }, thread);
+  const stored = { type: "text", text: "Done", providerOptions: { openai: { itemId: "msg_2" } } } as const;
+  const { text } = await agent.invoke({ messages: [{ role: "assistant", content: [stored] }, user("More")] }, thread);
+  expect(requests).toHaveBeenCalledTimes(3);
+  expect(text).toContain("msg_2");
 });
 
 test.each([/receipt/, /Ada/])("the model learns that a tool ran although %s is rejected", async (pattern) => {
@@ -140,10 +155,17 @@ test("resuming after a result could not be converted does not repeat the tool", 
   expect(execute).toHaveBeenCalledOnce();
 });
 
-test("an MCP connection is replaced after HTTP 401", async () => {
-  const expired = Object.assign(new Error("Streamable HTTP error: Error POSTing to endpoint: expired"), { code: 401 });
-  const connection = new McpConnection({ token: "old", close() {} }, async () => ({ token: "new", close() {} }));
-  expect(await connection.request(async ({ token }) => (token === "old" ? Promise.reject(expired) : token))).toBe(
-    "new",
-  );
+test("a server that ignores a named tool choice is offered only that tool, and required to call it", async () => {
+  const script = scriptedModel(({ toolChoice }) => (toolChoice?.type === "required" ? toolCall("pay", {}) : "Sure"));
+  const other = tool({ name: "other", description: "Waits", input: z.object({}), execute: () => "" });
+  const agent = Agent.builder("a")
+    .llm({ ...script, provider: "llama.chat" })
+    .tools([...pay(() => "paid"), other])
+    .prepareStep(({ stepNumber }) => (stepNumber === 0 ? { toolChoice: { type: "tool", toolName: "pay" } } : {}))
+    .build();
+  const { messages, usage } = await agent.invoke("Pay");
+  expect([messages.map(({ role }) => role), usage.calls]).toEqual([["user", "assistant", "tool", "assistant"], 3]);
+  await agent.invoke("Pay");
+  const requests = script.calls.map(({ toolChoice, tools }) => `${toolChoice?.type} ${tools?.length}`);
+  expect(requests).toEqual(["tool 2", "required 1", "auto 2", "required 1", "auto 2"]);
 });
