@@ -23,6 +23,7 @@ const packages = {
   compose: ["docker-compose=5.5.1"],
   python: ["python=3.13", "pip"],
   actionlint: ["actionlint=1.7.12"],
+  models: ["llama.cpp=9222=cpu*", "python=3.13", "pip"],
 };
 
 /**

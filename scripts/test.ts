@@ -1,5 +1,5 @@
 // Runs the quick tier, the integration tier (--integration), or both without sampling (--long).
-// --deploy runs the tests that build images and install the chart.
+// --deploy runs the tests that build images and install the chart, and --models those that run real models.
 // Any other argument is passed to vitest, and skips the static checks.
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -9,6 +9,7 @@ import { buildConsole } from "./build-console.ts";
 import { packageChecks, sourceChecks } from "./check.ts";
 import { command, root } from "./command.ts";
 import { type Counts, type Failure, printStage, runStages, type Stage } from "./stages.ts";
+import { install } from "./tools.ts";
 
 /** The fields of vitest's JSON report that this script reads. */
 interface Report {
@@ -26,7 +27,7 @@ interface Report {
 /** Limits for the summary of failed tests. */
 const shown = { tests: 5, lines: 3, chars: 200 } as const;
 
-const modes = ["long", "integration", "deploy"] as const;
+const modes = ["long", "integration", "deploy", "models"] as const;
 const args = process.argv.slice(2);
 const vitestArgs = args.filter((arg) => !modes.some((name) => arg === `--${name}`));
 const mode = modes.find((name) => args.includes(`--${name}`)) ?? "quick";
@@ -47,6 +48,7 @@ function selectStages(): Stage[] {
   // The build embeds the console. If a test built that later, dist would be replaced while others use it.
   const fullBuild = [{ name: "console", work: buildConsole }, build];
   if (mode === "deploy") return fullBuild;
+  if (mode === "models") return [{ name: "models", work: async () => install(["models"]) }];
   // In a filtered run, each test installs the tools it needs on first use.
   if (vitestArgs.length > 0) return mode === "quick" ? [build] : fullBuild;
   if (mode === "quick") return [...sourceChecks, build];

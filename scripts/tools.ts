@@ -18,6 +18,7 @@ import { installConda } from "./conda.mjs";
 import { findProgram, unpackDebs, withDependencies } from "./debs.ts";
 import { withInstallLock } from "./install-lock.ts";
 import { installLocked, isInstalled } from "./locked.ts";
+import { findModels, installModels } from "./models.ts";
 import { findPython, installPythonPackages } from "./python.ts";
 
 interface Tool {
@@ -28,7 +29,7 @@ interface Tool {
   debs?: readonly string[];
   /** Set to unpack the dependencies of `debs` too. */
   withDependencies?: true;
-  /** Set if only `npm run test:deploy` needs the tool, which leaves it out of a full installation. */
+  /** Set if only `test:deploy` or `test:models` needs the tool, which leaves it out of a full installation. */
   onDemand?: true;
   /** Returns a truthy value if tests can use the tool. */
   isAvailable(): unknown;
@@ -169,6 +170,13 @@ const tools: Record<string, Tool> = {
     isAvailable: () => findPython(),
     manualSetup: "Add micromamba to PATH.",
   },
+  models: {
+    label: "llama.cpp and Mistral's request validator",
+    conda: true,
+    onDemand: true,
+    isAvailable: () => hasPackages("models") && findPython("models") && findModels(),
+    manualSetup: "Add micromamba to PATH, and check that Hugging Face is reachable.",
+  },
   mermaid: { label: "Mermaid", isAvailable: () => hasPackages("mermaid") },
   otlp: { label: "the OTLP protocol definitions", isAvailable: () => hasPackages("otlp") },
   package: { label: "publint and attw", isAvailable: () => hasPackages("package") },
@@ -212,7 +220,8 @@ function installTool(name: string): void {
     if (existsSync(join(folder, "package-lock.json"))) installLocked(folder, description);
     // Environments share micromamba's package cache.
     if (tool.conda) withInstallLock("conda", () => installConda(name, description));
-    if (name === "python") installPythonPackages();
+    if (existsSync(join(folder, "requirements.txt"))) installPythonPackages(name);
+    if (name === "models") installModels();
     if (tool.debs && !tool.isAvailable()) {
       unpackDebs(folder, tool.withDependencies ? withDependencies(tool.debs) : tool.debs, description);
     }

@@ -14,6 +14,11 @@ jobs:
     with:
       script: test:deploy
 
+  models:
+    uses: ./.github/workflows/test-on-debian.yml
+    with:
+      script: test:models
+
   long:
     uses: ./.github/workflows/test-on-debian.yml
     with:

@@ -9,6 +9,9 @@ const currentTier: string | undefined = process.env.AGENTMATIC_TEST_TIER || unde
 /** True under `npm test`, where nothing from tools/ is available. */
 export const isQuick: boolean = currentTier === "quick";
 
+/** These folders need root or download models, so only `npm run test:deploy` and `npm run test:models` run them. */
+const separateTiers = ["deploy", "models"];
+
 const quickFolders = [
   "test/unit",
   "test/integration/features",
@@ -23,9 +26,8 @@ const quickFolders = [
  * the file has a line `// @tier quick`, `// @tier integration` or `// @tier both`.
  */
 export function isInCurrentTier(file: string): boolean {
-  // These tests need root, so only `npm run test:deploy` runs them.
-  if (file.startsWith("test/deploy/")) return currentTier === "deploy";
-  if (currentTier === "deploy") return false;
+  const separateTier = separateTiers.find((tier) => file.startsWith(`test/${tier}/`));
+  if (separateTier || separateTiers.includes(currentTier ?? "")) return currentTier === separateTier;
   if (currentTier === undefined) return true;
   const declared = /^\/\/ @tier (quick|integration|both)$/m.exec(readFileSync(join(root, file), "utf8"))?.[1];
   const tier = declared ?? (quickFolders.some((folder) => file.startsWith(`${folder}/`)) ? "quick" : "integration");
