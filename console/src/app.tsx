@@ -1,5 +1,5 @@
 import { Code } from "@connectrpc/connect";
-import { CalendarClock, FlaskConical, Inbox, ListChecks, LogOut, MessagesSquare, Server } from "lucide-react";
+import { Brain, CalendarClock, FlaskConical, Inbox, ListChecks, LogOut, MessagesSquare, Server } from "lucide-react";
 import { type ReactNode, useState } from "react";
 import { hasCode, hasToken, setToken } from "./api/client.ts";
 import { useGraphs } from "./api/queries.ts";
@@ -10,6 +10,7 @@ import { ThemeToggle } from "./components/theme-toggle.tsx";
 import logo from "./logo.svg";
 import { ClusterPage } from "./pages/cluster/cluster-page.tsx";
 import { InboxPage } from "./pages/inbox-page.tsx";
+import { MemoryPage } from "./pages/memory/memory-page.tsx";
 import { PlaygroundPage } from "./pages/playground/playground-page.tsx";
 import { RunPage } from "./pages/run/run-page.tsx";
 import { RunsPage } from "./pages/runs-page.tsx";
@@ -24,6 +25,7 @@ const sections = [
   { page: "runs", label: "Runs", Icon: ListChecks, Main: RunsPage, Detail: RunPage },
   { page: "threads", label: "Threads", Icon: MessagesSquare, Main: ThreadsPage, Detail: ThreadPage },
   { page: "inbox", label: "Inbox", Icon: Inbox, Main: InboxPage },
+  { page: "memory", label: "Memory", Icon: Brain, Main: MemoryPage },
   { page: "playground", label: "Playground", Icon: FlaskConical, Main: PlaygroundPage },
   { page: "schedules", label: "Schedules", Icon: CalendarClock, Main: SchedulesPage },
 ];

@@ -37,6 +37,10 @@ export function isUnfinished({ status }: Run): boolean {
   return status === RunStatus.QUEUED || status === RunStatus.RUNNING;
 }
 
+export function canRetry({ status }: Run): boolean {
+  return status === RunStatus.FAILED || status === RunStatus.CANCELLED || status === RunStatus.DEAD;
+}
+
 /** The ID that was submitted, under which the console shows the whole chain of runs. */
 export function chainIdOf({ submittedRunId, runId }: Run): string {
   return submittedRunId || runId;

@@ -1,5 +1,7 @@
 /** The queries that several pages share. */
 import { QueryClient, useMutation, useQuery } from "@tanstack/react-query";
+import { useEffect, useRef, useState } from "react";
+import type { Progress } from "./bulk-actions.ts";
 import { client, isDisconnected } from "./client.ts";
 import { isUnfinished, valuesOf } from "./messages.ts";
 
@@ -23,6 +25,18 @@ export const queryClient = new QueryClient({
 /** A change on the server, after which the page's data is fetched again. */
 export function useAction<Input = void>(act: (input: Input) => Promise<unknown>) {
   return useMutation({ mutationFn: act, onSettled: () => void queryClient.invalidateQueries() });
+}
+
+/** An action that reports its progress, and is told to stop when its component unmounts. */
+export function useLongAction<Input = void>(act: (input: Input, progress: Progress) => Promise<unknown>) {
+  const [progress, setProgress] = useState({ done: 0, total: 0 });
+  const running = useRef<AbortController>(undefined);
+  useEffect(() => () => running.current?.abort(), []);
+  const action = useAction((input: Input) => {
+    running.current = new AbortController();
+    return act(input, { signal: running.current.signal, report: (done, total = 0) => setProgress({ done, total }) });
+  });
+  return { ...action, ...progress };
 }
 
 /** Polls a search. Redis and S3 answer it by scanning, so a slow search is repeated less often. */

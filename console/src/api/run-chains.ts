@@ -1,4 +1,5 @@
 /** A wait, an answer or a retry continues a run under a new ID. The console shows each such chain as one run. */
+import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { client } from "./client.ts";
 import { chainIdOf, isRejectedAnswer, isUnfinished, type Run, RunStatus, toMs } from "./messages.ts";
 
@@ -15,12 +16,18 @@ export async function selectLatestRuns(runs: readonly Run[]): Promise<Run[]> {
   return runs.flatMap(({ runId }) => latest.find((run) => run.runId === runId) ?? []);
 }
 
-/** Returns the runs that led to this one, oldest first. */
-export async function readEarlierRuns(run: Run, signal: AbortSignal): Promise<Run[]> {
-  if (!run.submittedRunId) return [];
-  const request = { threadId: run.threadId, untilMs: toMs(run.createdAt), limit: maxEarlierRuns };
-  const { runs } = await client.searchRuns(request, { signal });
-  return runs.filter((other) => chainIdOf(other) === run.submittedRunId && !isRejectedAnswer(other)).reverse();
+/** Returns the runs that led to this one, oldest first. If there are too many, only the first and the latest. */
+export async function readEarlierRuns(run: Run, signal: AbortSignal): Promise<{ runs: Run[]; isPartial: boolean }> {
+  const { runId, threadId, submittedRunId } = run;
+  if (!submittedRunId) return { runs: [], isPartial: false };
+  const filter = { threadId, until: timestampFromMs(toMs(run.createdAt) + 1) };
+  const runs = (await client.searchRuns({ filter, limit: maxEarlierRuns + 1 }, { signal })).runs
+    .filter((other) => other.runId !== runId && chainIdOf(other) === submittedRunId && !isRejectedAnswer(other))
+    .reverse();
+  if (runs.some((other) => other.runId === submittedRunId)) return { runs, isPartial: false };
+  // Retention may have deleted the first run.
+  const first = (await client.get({ runId: submittedRunId }, { signal }).catch(() => undefined))?.run;
+  return { runs: first ? [first, ...runs] : runs, isPartial: true };
 }
 
 /** Sends an answer, and throws if it is rejected. */

@@ -1,5 +1,6 @@
 import { type PropsWithChildren, type ReactNode, useId, useState } from "react";
-import { useAction } from "../api/queries.ts";
+import type { Progress } from "../api/bulk-actions.ts";
+import { useLongAction } from "../api/queries.ts";
 import { type Fields, withFields } from "./form.tsx";
 import { ErrorNotice } from "./notice.tsx";
 
@@ -10,7 +11,7 @@ interface Props extends PropsWithChildren {
   readonly confirm: string;
   readonly tone?: "primary" | "danger";
   readonly disabled?: boolean;
-  readonly action: (fields: Fields) => Promise<unknown>;
+  readonly action: (fields: Fields, progress: Progress) => Promise<unknown>;
 }
 
 /** A button that asks before it acts. `children` explain the action, and may contain form fields. */
@@ -36,7 +37,7 @@ function OpenDialog({
   onClose,
 }: Props & { onClose(): void }): ReactNode {
   const titleId = useId();
-  const { mutate, error, isPending } = useAction(action);
+  const { mutate, error, isPending, done, total } = useLongAction(action);
   return (
     <dialog ref={showModal} aria-labelledby={titleId} onClose={onClose}>
       <form
@@ -47,8 +48,14 @@ function OpenDialog({
         {children}
         <ErrorNotice error={error} />
         <div className="row end">
+          {total > 1 && (
+            <span className="grow muted">
+              <progress aria-label="Progress" value={done} max={total} />
+              {done.toLocaleString()} of {total.toLocaleString()}
+            </span>
+          )}
           <button type="button" onClick={({ currentTarget }) => closeAround(currentTarget)}>
-            Back
+            {isPending && total > 1 ? "Stop" : "Back"}
           </button>
           <button type="submit" className={tone} disabled={isPending}>
             {confirm}

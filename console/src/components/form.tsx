@@ -1,5 +1,6 @@
-import type { JsonValue } from "@bufbuild/protobuf";
+import type { JsonObject, JsonValue } from "@bufbuild/protobuf";
 import type { ComponentProps, ReactNode, SyntheticEvent } from "react";
+import { isObject } from "../api/messages.ts";
 
 export type Fields = Readonly<Record<string, string>>;
 
@@ -7,8 +8,29 @@ export type Fields = Readonly<Record<string, string>>;
 export function withFields(handle: (fields: Fields, form: HTMLFormElement) => void) {
   return (event: SyntheticEvent<HTMLFormElement>): void => {
     event.preventDefault();
-    handle(Object.fromEntries(new FormData(event.currentTarget)) as Fields, event.currentTarget);
+    handle(readFields(event.currentTarget), event.currentTarget);
   };
+}
+
+export function readFields(form: HTMLFormElement | null): Fields {
+  return Object.fromEntries(new FormData(form ?? undefined)) as Fields;
+}
+
+export function parseJsonObject(subject: string, text: string): JsonObject {
+  let value: JsonValue;
+  try {
+    value = JSON.parse(text);
+  } catch (error) {
+    throw new SyntaxError(`${subject} is not JSON: ${(error as Error).message}`);
+  }
+  if (!isObject(value)) throw new SyntaxError(`${subject} must be an object, such as { "name": "value" }.`);
+  return value;
+}
+
+/** Parses `key=value`. */
+export function parseFilter(text = ""): JsonObject | undefined {
+  const [key, ...value] = text.split("=");
+  return key ? { [key]: parseJsonOrText(value.join("=")) } : undefined;
 }
 
 export function parseJsonOrText(text: string): JsonValue {

@@ -17,6 +17,8 @@ import type { GraphDescription } from "../api/messages.ts";
 export const START = "__start__";
 export const END = "__end__";
 
+export type GraphOutline = Pick<GraphDescription, "edges"> & { readonly nodes?: readonly string[] };
+
 /** How far a run has come through its graph. */
 export interface GraphPath {
   readonly nodes: ReadonlyMap<string, { readonly tone: string; readonly visits: number }>;
@@ -42,14 +44,15 @@ export function edgeKey(source: string, target: string): string {
   return JSON.stringify([source, target]);
 }
 
-export function GraphView({ graph, path }: { graph: GraphDescription | undefined; path?: GraphPath }): ReactNode {
+export function GraphView({ graph, path }: { graph: GraphOutline | undefined; path?: GraphPath }): ReactNode {
   // The path adds what the graph does not declare, such as the targets of `Send`.
   const keys = new Set([
     ...(graph?.edges ?? []).map(({ source, target }) => edgeKey(source, target)),
     ...(path?.edges ?? []),
   ]);
-  const structure = `[${[...keys].join()}]`;
-  const placed = useMemo(() => placeGraph(graph?.nodes ?? [], JSON.parse(structure)), [graph, structure]);
+  const ids = new Set([...(graph?.nodes ?? []), ...(path?.nodes.keys() ?? [])]);
+  const structure = `{"nodes":${JSON.stringify([...ids])},"edges":[${[...keys].join()}]}`;
+  const placed = useMemo(() => placeGraph(JSON.parse(structure)), [structure]);
   if (!placed) return <p className="padded muted">Graphs with more than {maxNodes} nodes are not drawn.</p>;
   const nodes = placed.nodes().map((id): StepNode => {
     const { x, y, width, height } = placed.node(id);
@@ -103,8 +106,8 @@ export function GraphView({ graph, path }: { graph: GraphDescription | undefined
   );
 }
 
-function placeGraph(nodes: readonly string[], edges: readonly [string, string][]) {
-  const ids = new Set([START, ...nodes, ...edges.flat()]);
+function placeGraph({ nodes, edges }: { nodes: readonly string[]; edges: readonly [string, string][] }) {
+  const ids = new Set([...(edges.length > 0 ? [START] : []), ...nodes, ...edges.flat()]);
   if (ids.size > maxNodes) return undefined;
   const graph = new Graph().setGraph({ ranksep: 30, nodesep: 20 });
   for (const id of ids)

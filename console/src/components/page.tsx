@@ -16,8 +16,8 @@ export function Page({ title, note, actions, children }: Titled): ReactNode {
         <h1 ref={heading} tabIndex={-1}>
           {title}
         </h1>
-        <span className="muted grow">{note}</span>
-        {actions}
+        <span className="muted note">{note}</span>
+        {actions && <div className="row">{actions}</div>}
       </header>
       {children}
     </main>
@@ -29,8 +29,8 @@ export function Card({ title, note, actions, children }: Titled): ReactNode {
     <section className="card">
       <header className="row">
         <h2>{title}</h2>
-        <span className="muted grow">{note}</span>
-        {actions}
+        <span className="muted note">{note}</span>
+        {actions && <div className="row">{actions}</div>}
       </header>
       {children}
     </section>

@@ -1,10 +1,12 @@
 import type { JsonValue } from "@bufbuild/protobuf";
-import type { ReactNode } from "react";
+import { type ReactNode, useRef } from "react";
 import { client } from "../api/client.ts";
 import { isRejectedAnswer, type Thread, type ThreadState, toValue } from "../api/messages.ts";
 import { useRun } from "../api/queries.ts";
 import { sendAnswer } from "../api/run-chains.ts";
 import { ActionDialog } from "./action-dialog.tsx";
+import { NewContextField, toRunOptions } from "./context-fields.tsx";
+import { readFields } from "./form.tsx";
 import { InterruptCard } from "./interrupt-card.tsx";
 import { Notice } from "./notice.tsx";
 import { Card } from "./page.tsx";
@@ -20,18 +22,21 @@ export function PendingInput({
 }): ReactNode {
   const { threadId, lastRunId, status } = thread;
   const run = useRun(lastRunId);
+  const contextForm = useRef<HTMLFormElement>(null);
   const waiting = run.data?.waiting;
   if (status === "busy" || run.isLoading) return null;
-  const resume = (answers: JsonValue) => sendAnswer({ threadId, answer: toValue(answers) });
+  const resume = (answers: JsonValue) =>
+    sendAnswer({ threadId, answer: toValue(answers), options: toRunOptions(readFields(contextForm.current)) });
   const canContinue = !waiting && state.interrupts.length === 0 && state.next.length > 0;
   const continueButton = (
     <ActionDialog
       label="Continue"
       title="Continue this thread?"
       confirm="Start run"
-      action={() => client.resume({ threadId })}
+      action={(fields) => client.resume({ threadId, options: toRunOptions(fields) })}
     >
       <p>A new run starts from the thread's current checkpoint.</p>
+      <NewContextField />
     </ActionDialog>
   );
   return (
@@ -45,6 +50,14 @@ export function PendingInput({
       {state.interrupts.map((interrupt) => (
         <InterruptCard key={interrupt.id} interrupt={interrupt} resume={resume} />
       ))}
+      {state.interrupts.length > 0 && (
+        <details className="card">
+          <summary>Answer with another context</summary>
+          <form className="padded" ref={contextForm}>
+            <NewContextField />
+          </form>
+        </details>
+      )}
       {canContinue && <Card title={`Stopped before ${[...new Set(state.next)].join(", ")}`} actions={continueButton} />}
     </>
   );

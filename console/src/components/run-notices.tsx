@@ -1,5 +1,7 @@
 import type { ReactNode } from "react";
-import type { RunError, RunWait } from "../api/messages.ts";
+import type { Run, RunError, RunWait } from "../api/messages.ts";
+import { formatCount } from "../format.ts";
+import { Tags } from "./labels.tsx";
 import { Notice } from "./notice.tsx";
 
 export function WaitNotice({ waiting }: { waiting: RunWait | undefined }): ReactNode {
@@ -27,5 +29,22 @@ export function FailureNotice({ error }: { error: RunError | undefined }): React
         </details>
       )}
     </Notice>
+  );
+}
+
+/** One line on why a run failed or waits, or else its metadata. */
+export function RunDetails({ run: { error, waiting, history, metadata } }: { run: Run }): ReactNode {
+  if (error)
+    return (
+      <span className="error-text" title={error.message}>
+        {error.causes[0]?.message || error.message}
+      </span>
+    );
+  if (waiting) return <span title={waiting.message}>{waiting.message}</span>;
+  return (
+    <>
+      <Tags values={metadata} />
+      {history.length > 0 && formatCount(history.length, "hand-off")}
+    </>
   );
 }

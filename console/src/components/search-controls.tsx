@@ -3,14 +3,13 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { ReactNode } from "react";
 import { pageSize, useGraphs } from "../api/queries.ts";
 import { type Params, setParams, useRoute } from "../router.ts";
-import { parseJsonOrText, withFields } from "./form.tsx";
+import { parseFilter, withFields } from "./form.tsx";
 
 export function toSearchRequest({ graph, thread, metadata, hours, after }: Params) {
-  const [key, ...value] = metadata?.split("=") ?? [];
   const filter = {
     graph,
     threadId: thread,
-    metadata: key ? { [key]: parseJsonOrText(value.join("=")) } : undefined,
+    metadata: parseFilter(metadata),
     since: hours ? timestampFromMs(Date.now() - Number(hours) * 3_600_000) : undefined,
   };
   return { filter, after, limit: pageSize };

@@ -68,7 +68,10 @@ function InboxItem({ thread }: { thread: Thread }): ReactNode {
       {(state) => (
         <>
           <PendingInput thread={thread} state={state} />
-          <Card title="Context" actions={<IdLink page="threads" id={thread.threadId} />}>
+          <Card
+            title={messages.length > 0 ? "Conversation" : "State"}
+            actions={<IdLink page="threads" id={thread.threadId} />}
+          >
             {messages.length > 0 ? (
               <Chat messages={messages} last={6} />
             ) : (

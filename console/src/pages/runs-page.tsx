@@ -1,15 +1,18 @@
 import { type ReactNode, useState } from "react";
+import { findAllRuns, maxSelectedRuns } from "../api/bulk-actions.ts";
 import { client } from "../api/client.ts";
 import { chainIdOf, type Run, RunStatus, runStatusName, statusName, toMs } from "../api/messages.ts";
-import { useSearch } from "../api/queries.ts";
+import { useLongAction, useSearch } from "../api/queries.ts";
 import { selectLatestRuns } from "../api/run-chains.ts";
 import { withFields } from "../components/form.tsx";
-import { IdLink, StatusBadge, Tags } from "../components/labels.tsx";
+import { IdLink, StatusBadge } from "../components/labels.tsx";
+import { ErrorNotice, Notice } from "../components/notice.tsx";
 import { Card, Page, Table } from "../components/page.tsx";
 import { Empty, QueryView } from "../components/query-view.tsx";
 import { RunActions } from "../components/run-actions.tsx";
+import { RunDetails } from "../components/run-notices.tsx";
 import { Pager, SearchFilters, toSearchRequest } from "../components/search-controls.tsx";
-import { formatCount, formatTime } from "../format.ts";
+import { formatTime } from "../format.ts";
 import { href, navigate, type Params, useRoute } from "../router.ts";
 
 const { QUEUED, RUNNING, INTERRUPTED, SUCCEEDED, FAILED, DEAD, CANCELLED } = RunStatus;
@@ -31,36 +34,46 @@ export function RunsPage(): ReactNode {
 }
 
 function RunList({ params }: { params: Params }): ReactNode {
-  const [selectedIds, select] = useState<readonly string[]>([]);
+  const [selected, select] = useState<readonly Run[]>([]);
   const query = useSearch(
     ["runs", params],
     async () => {
-      const { runs, next } = await client.searchRuns({
-        ...toSearchRequest(params),
-        statuses: statuses.filter((status) => statusName(status) === params.status),
-      });
+      const { runs, next } = await client.searchRuns(toRunSearch(params));
       return { runs: await selectLatestRuns(runs), next };
     },
     // Rows must not move while the user is selecting them.
-    selectedIds.length > 0,
+    selected.length > 0,
   );
   const runs = query.data?.runs ?? [];
-  const selected = runs.filter(({ runId }) => selectedIds.includes(runId));
-  const toggle = (id: string) =>
-    select(selectedIds.includes(id) ? selectedIds.filter((other) => other !== id) : [...selectedIds, id]);
+  const selectedIds = new Set(selected.map(({ runId }) => runId));
+  const toggle = (run: Run) =>
+    select(selectedIds.has(run.runId) ? selected.filter(({ runId }) => runId !== run.runId) : [...selected, run]);
+  const search = useLongAction((_input, progress) => findAllRuns(toRunSearch(params), progress).then(select));
+  const selectMatching = (
+    <button type="button" className="link" disabled={search.isPending} onClick={() => search.mutate()}>
+      {search.isPending ? `Found ${search.done.toLocaleString()}…` : "Select all matching"}
+    </button>
+  );
   const selectAll = (
     <input
       type="checkbox"
       aria-label="Select all"
-      checked={selected.length === runs.length}
-      onChange={({ target }) => select(target.checked ? runs.map(({ runId }) => runId) : [])}
+      checked={runs.every(({ runId }) => selectedIds.has(runId))}
+      onChange={({ target }) => select(target.checked ? runs : [])}
     />
   );
   return (
     <Card
-      title={selected.length > 0 ? `${selected.length} selected` : "Newest first"}
+      title={selected.length > 0 ? `${selected.length.toLocaleString()} selected` : "Newest first"}
+      note={selectMatching}
       actions={<RunActions runs={selected} onDone={() => select([])} />}
     >
+      <ErrorNotice error={search.error} />
+      {selected.length === maxSelectedRuns && (
+        <Notice tone="warn" title="Only the newest matches are selected">
+          Act on these, then search again for the rest.
+        </Notice>
+      )}
       <QueryView query={query}>
         {() =>
           runs.length === 0 ? (
@@ -73,8 +86,8 @@ function RunList({ params }: { params: Params }): ReactNode {
                     <input
                       type="checkbox"
                       aria-label={`Select ${chainIdOf(run)}`}
-                      checked={selected.includes(run)}
-                      onChange={() => toggle(run.runId)}
+                      checked={selectedIds.has(run.runId)}
+                      onChange={() => toggle(run)}
                     />
                   </td>
                   <td>
@@ -89,6 +102,7 @@ function RunList({ params }: { params: Params }): ReactNode {
                   </td>
                   <td className="muted">{formatTime(toMs(run.createdAt))}</td>
                   <td className="fill muted">
+                    {run.runId.includes("~retry") && <span className="tag">retried</span>}
                     <RunDetails run={run} />
                   </td>
                 </tr>
@@ -102,18 +116,6 @@ function RunList({ params }: { params: Params }): ReactNode {
   );
 }
 
-function RunDetails({ run: { error, waiting, history, metadata } }: { run: Run }): ReactNode {
-  if (error)
-    return (
-      <span className="error-text" title={error.message}>
-        {error.causes[0]?.message || error.message}
-      </span>
-    );
-  if (waiting) return <span title={waiting.message}>{waiting.message}</span>;
-  return (
-    <>
-      <Tags values={metadata} />
-      {history.length > 0 && formatCount(history.length, "hand-off")}
-    </>
-  );
+function toRunSearch(params: Params) {
+  return { ...toSearchRequest(params), statuses: statuses.filter((status) => statusName(status) === params.status) };
 }

@@ -4,6 +4,7 @@ import { client } from "../api/client.ts";
 import { type Schedule, toMs, toValue } from "../api/messages.ts";
 import { refreshMs, useGraphs } from "../api/queries.ts";
 import { ActionDialog } from "../components/action-dialog.tsx";
+import { ContextFields, toRunOptions } from "../components/context-fields.tsx";
 import { type Fields, JsonField, TextField } from "../components/form.tsx";
 import { IdLink } from "../components/labels.tsx";
 import { Page, Table } from "../components/page.tsx";
@@ -90,16 +91,22 @@ function ScheduleFields(): ReactNode {
       <TextField label="Cron expression" name="cron" placeholder="0 7 * * 1-5" required />
       <TextField label="Time zone" name="timeZone" defaultValue={Intl.DateTimeFormat().resolvedOptions().timeZone} />
       <JsonField label="Input" name="input" />
+      <ContextFields />
     </>
   );
 }
 
-async function createSchedule({ scheduleId, graph, cron, timeZone, input }: Fields): Promise<void> {
+async function createSchedule({ scheduleId, graph, cron, timeZone, input, ...fields }: Fields): Promise<void> {
   // PutSchedule would replace it without asking.
   const { schedules } = await client.listSchedules({});
   if (schedules.some((schedule) => schedule.scheduleId === scheduleId))
     throw new Error(`Schedule ${scheduleId} already exists. Choose another name.`);
   await client.putSchedule({
-    schedule: { scheduleId, cron, timeZone, run: { graph, input: toValue(JSON.parse(input!)) } },
+    schedule: {
+      scheduleId,
+      cron,
+      timeZone,
+      run: { graph, input: toValue(JSON.parse(input!)), options: toRunOptions(fields) },
+    },
   });
 }

@@ -17,7 +17,7 @@ import { Annotation, END, START, StateGraph } from ${JSON.stringify(bundled("src
 const state = { text: Annotation(), notes: Annotation({ reducer: (a, b) => [...a, ...b], default: () => [] }) };
 export const mail = new StateGraph(state)
   .addNode("read", ({ text }) => ({ notes: [\`${word} \${text}\`] }))
-  .addNode("ask", (_state, context) => ({ notes: [context.interrupt("send it?")] }))
+  .addNode("ask", (_state, context) => ({ notes: [context.interrupt("send it?") + (context.context?.mark ?? "")] }))
   .addEdge(START, "read")
   .addEdge("read", "ask")
   .addEdge("ask", END)
@@ -59,12 +59,12 @@ test("submits, resumes and lists a run that interrupts", async () => {
   );
   expect(interrupted.output).toContain('"send it?"');
   expect(interrupted.code).toBe(4);
-  const resumed = await agentmatic("--json", "runs", "resume", "t1", '"yes"', "--wait");
+  const resumed = await agentmatic("--json", "runs", "resume", "t1", '"yes"', "--context", '{"mark":"!"}', "--wait");
   const frames = resumed.output
     .trim()
     .split("\n")
     .map((line) => JSON.parse(line));
-  expect(frames.at(-1)).toMatchObject({ type: "end", output: { notes: ["read hello", "yes"] } });
+  expect(frames.at(-1)).toMatchObject({ type: "end", output: { notes: ["read hello", "yes!"] } });
   expect(resumed.code).toBe(0);
   expect((await agentmatic("runs", "list", "--status", "succeeded")).output).toContain("t1");
   expect((await agentmatic("threads", "history", "t1")).output.split("\n").length).toBeGreaterThan(3);
@@ -101,7 +101,9 @@ test("fires, lists and deletes schedules", async () => {
   expect((await agentmatic("schedules", "put", "soon", "mail", "--at", at, "--thread", "t9")).code).toBe(0);
   const runs = () => agentmatic("runs", "list", "--thread", "t9");
   await until(async () => (await runs()).output.includes(`soon@${at}`), { what: "the run", timeoutMs: 30_000 });
-  await agentmatic("schedules", "put", "nightly", "mail", "--cron", "0 3 * * *");
+  const flags = ["--cron", "0 3 * * *", "--context", '{"mark":"!"}', "--user", "mia"];
+  const { output } = await agentmatic("--json", "schedules", "put", "nightly", "mail", ...flags);
+  expect(JSON.parse(output).run).toMatchObject({ settings: { context: { mark: "!" } }, context: { user: "mia" } });
   expect((await agentmatic("schedules", "list")).output).toMatch(/nightly +0 3 \* \* \* +\S+T03:00:00\.000Z +mail/);
   await agentmatic("schedules", "delete", "nightly");
   expect(JSON.parse((await agentmatic("--json", "schedules", "list")).output)).toEqual([]);

@@ -8,6 +8,14 @@ const findViolations = `axe.run({ resultTypes: ["violations"] }).then(({ violati
   .filter(({ impact }) => impact === "serious" || impact === "critical")
   .map(({ id, nodes }) => id + ": " + nodes[0].html))`;
 
+/** Finds the page or a part of a header that is wider than its box, and so scrolls sideways or covers its neighbor. */
+const findOverflows = `[...document.querySelectorAll("html, header, header > *")]
+  .filter((element) => element.scrollWidth > element.clientWidth + 1)
+  .map((element) => element.outerHTML.slice(0, 100))`;
+
+export const desktop = { width: 1440, height: 900 };
+const phone = { width: 390, height: 844 };
+
 /** Operates the console by the names that a user sees. */
 export class ConsolePage {
   readonly page: Page;
@@ -37,6 +45,10 @@ export class ConsolePage {
     await this.see("Sign out");
   }
 
+  async fill(fields: object): Promise<void> {
+    for (const [name, text] of Object.entries(fields)) await this.page.fill(`[name=${name}]`, text);
+  }
+
   async press(...buttons: string[]): Promise<void> {
     for (const name of buttons) await this.page.click(`role=button[name="${name}"]`);
   }
@@ -49,7 +61,7 @@ export class ConsolePage {
     return this.page.evaluate(`document.querySelectorAll(${JSON.stringify(selector)}).length`);
   }
 
-  /** Runs axe on the loaded page. Also saves a screenshot if AGENTMATIC_TEST_SCREENSHOTS names a folder. */
+  /** Runs axe and checks the layout on a phone. Also saves screenshots if AGENTMATIC_TEST_SCREENSHOTS names a folder. */
   async audit(name: string): Promise<void> {
     await this.page.waitForSelector("main:not(:has(.skeleton))");
     if (await this.page.evaluate("typeof axe === 'undefined'")) {
@@ -58,5 +70,9 @@ export class ConsolePage {
     expect.soft(await this.page.evaluate(findViolations), name).toEqual([]);
     const folder = process.env.AGENTMATIC_TEST_SCREENSHOTS;
     if (folder) await this.page.screenshot({ path: join(folder, `${name}.png`) });
+    await this.page.setViewportSize(phone);
+    expect.soft(await this.page.evaluate(findOverflows), name).toEqual([]);
+    if (folder) await this.page.screenshot({ path: join(folder, `${name}-phone.png`), fullPage: true });
+    await this.page.setViewportSize(desktop);
   }
 }

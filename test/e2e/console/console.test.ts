@@ -120,7 +120,7 @@ it("approves a tool call with an edited input", async () => {
   await ui.see("Approve refund?");
   await ui.audit("inbox");
   await ui.press("Edit");
-  await ui.page.fill("textarea", '{ "order": "A-1042", "cents": "9,00" }');
+  await ui.page.fill("[name=input]", '{ "order": "A-1042", "cents": "9,00" }');
   await ui.press("Approve with changes");
   await ui.see("input.cents");
   await ui.open("runs");
@@ -128,7 +128,7 @@ it("approves a tool call with an edited input", async () => {
   await ui.open("inbox");
   await ui.see("The last answer was rejected");
   await ui.press("Edit");
-  await ui.page.fill("textarea", '{ "order": "A-1042", "cents": 5000 }');
+  await ui.page.fill("[name=input]", '{ "order": "A-1042", "cents": 5000 }');
   await ui.press("Approve with changes");
   await ui.page.waitForSelector(".empty");
   await ui.open("threads?id=customer-42");

@@ -1,11 +1,13 @@
 import type { JsonValue } from "@bufbuild/protobuf";
-import type { ReactNode } from "react";
+import { type ReactNode, useRef, useState } from "react";
 import { chatMessagesOf } from "../../api/chat-messages.ts";
 import { client } from "../../api/client.ts";
 import { type GraphDescription, runStatusName, toValue } from "../../api/messages.ts";
 import { useAction, useGraphs, useRun } from "../../api/queries.ts";
 import { sendAnswer } from "../../api/run-chains.ts";
 import { Chat } from "../../components/chat.tsx";
+import { ContextFields, toRunOptions } from "../../components/context-fields.tsx";
+import { readFields } from "../../components/form.tsx";
 import { GraphView } from "../../components/graph-view.tsx";
 import { InterruptCard } from "../../components/interrupt-card.tsx";
 import { JsonView } from "../../components/json-view.tsx";
@@ -14,6 +16,7 @@ import { ErrorNotice } from "../../components/notice.tsx";
 import { Card, Page } from "../../components/page.tsx";
 import { Empty, QueryView } from "../../components/query-view.tsx";
 import { FailureNotice, WaitNotice } from "../../components/run-notices.tsx";
+import { SignalDialog } from "../../components/signal-dialog.tsx";
 import { navigate, setParams, useRoute } from "../../router.ts";
 import { InputForms } from "./input-forms.tsx";
 import { type StreamedRun, streamOptions, useStreamedRun } from "./use-streamed-run.ts";
@@ -58,26 +61,36 @@ function Session({ graph, runId }: { graph: GraphDescription; runId: string | un
   const streamed = useStreamedRun(runId);
   const polled = useRun(runId ?? "").data;
   const run = streamed.result?.run ?? polled;
-  const request = { graph: graph.name, threadId: run?.threadId, options: streamOptions };
+  const contextForm = useRef<HTMLFormElement>(null);
+  const readRequest = () => ({
+    graph: graph.name,
+    threadId: run?.threadId,
+    options: { ...streamOptions, ...toRunOptions(readFields(contextForm.current)) },
+  });
   const submit = useAction(async (readInput: () => JsonValue) => {
     setParams({
       graph: graph.name,
-      run: (await client.submit({ ...request, input: toValue(readInput()) })).run?.runId,
+      run: (await client.submit({ ...readRequest(), input: toValue(readInput()) })).run?.runId,
     });
   });
   const resume = async (answers: JsonValue) => {
-    setParams({ run: (await sendAnswer({ ...request, answer: toValue(answers) })).runId });
+    setParams({ run: (await sendAnswer({ ...readRequest(), answer: toValue(answers) })).runId });
   };
   return (
     <div className="split">
-      <Card title="Graph">
-        <GraphView graph={graph} />
-      </Card>
+      <GraphCard graph={graph} />
       <div className="stack">
         <Card
           title="Output"
           note={run && <StatusBadge status={runStatusName(run)} />}
-          actions={runId && <IdLink page="runs" id={runId} />}
+          actions={
+            runId && (
+              <>
+                <IdLink page="runs" id={runId} />
+                <SignalDialog threadId={run?.threadId ?? ""} />
+              </>
+            )
+          }
         >
           <Output {...streamed} />
         </Card>
@@ -92,8 +105,33 @@ function Session({ graph, runId }: { graph: GraphDescription; runId: string | un
           isBusy={submit.isPending || (runId !== undefined && !streamed.result)}
           onSubmit={submit.mutate}
         />
+        <details className="card">
+          <summary>Context, user and residency</summary>
+          <form className="stack padded" ref={contextForm}>
+            <ContextFields />
+          </form>
+        </details>
       </div>
     </div>
+  );
+}
+
+function GraphCard({ graph }: { graph: GraphDescription }): ReactNode {
+  const [selected, select] = useState("");
+  const picker = graph.subgraphs.length > 0 && (
+    <select aria-label="Subgraph" value={selected} onChange={({ target }) => select(target.value)}>
+      <option value="">{graph.name}</option>
+      {graph.subgraphs.map(({ path }) => (
+        <option key={path} value={path}>
+          {path.replaceAll("|", " › ")}
+        </option>
+      ))}
+    </select>
+  );
+  return (
+    <Card title="Graph" actions={picker}>
+      <GraphView graph={graph.subgraphs.find(({ path }) => path === selected) ?? graph} />
+    </Card>
   );
 }
 

@@ -1,6 +1,6 @@
 import { type ReactNode, useMemo } from "react";
-import { baseVersion } from "../../../../src/run/graph-version.ts";
 import {
+  canRetry,
   chainIdOf,
   type Run,
   type RunAnswer,
@@ -9,20 +9,22 @@ import {
   type TimelineStep,
   toMs,
 } from "../../api/messages.ts";
-import { type StateKey, useGraphs, useRun, useThreadState } from "../../api/queries.ts";
-import { GraphView } from "../../components/graph-view.tsx";
+import { type StateKey, useRun, useThreadState } from "../../api/queries.ts";
 import { JsonView } from "../../components/json-view.tsx";
 import { IdLink, StatusBadge, Tags } from "../../components/labels.tsx";
+import { Notice } from "../../components/notice.tsx";
 import { Card, Facts, Page } from "../../components/page.tsx";
 import { Empty, QueryView } from "../../components/query-view.tsx";
 import { RunActions } from "../../components/run-actions.tsx";
 import { FailureNotice, WaitNotice } from "../../components/run-notices.tsx";
+import { SignalDialog } from "../../components/signal-dialog.tsx";
 import { TabCard } from "../../components/tab-card.tsx";
 import { formatCount, formatDuration, formatTime, sumOf } from "../../format.ts";
 import { href, setParams, useRoute } from "../../router.ts";
+import { ChainRuns, retryFacts } from "./chain-runs.tsx";
 import { ResidencyRecord } from "./residency-record.tsx";
+import { RunGraph } from "./run-graph.tsx";
 import { StateDiff } from "./state-diff.tsx";
-import { tracePath } from "./trace-path.ts";
 import { type ChainTimeline, useTimeline } from "./use-timeline.ts";
 import { timeRangeOf, Waterfall } from "./waterfall.tsx";
 import { toChainRows } from "./waterfall-rows.ts";
@@ -30,11 +32,13 @@ import { toChainRows } from "./waterfall-rows.ts";
 export function RunPage({ id }: { id: string }): ReactNode {
   const query = useRun(id);
   const { data } = query;
+  const { part } = useRoute().params;
   const actions = data && (
     <>
-      {data.status === RunStatus.INTERRUPTED && (
+      {(data.status === RunStatus.INTERRUPTED || canRetry(data)) && (
         <a href={href("threads", { id: data.threadId })}>Continue in the thread</a>
       )}
+      <SignalDialog threadId={data.threadId} />
       <RunActions runs={[data]} onDone={() => void query.refetch()} />
     </>
   );
@@ -47,7 +51,7 @@ export function RunPage({ id }: { id: string }): ReactNode {
       <QueryView query={query}>
         {(run) => (
           <>
-            <FailureNotice error={run.error} />
+            {!part && <FailureNotice error={run.error} />}
             <WaitNotice waiting={run.waiting} />
             <RunTimeline run={run} />
           </>
@@ -62,20 +66,23 @@ function RunTimeline({ run }: { run: Run }): ReactNode {
 }
 
 function RunHistory({
-  run,
-  timeline: { steps: latestSteps, earlierRuns, residency, progress },
+  run: latest,
+  timeline: { steps: latestSteps, endedAtMs, isPartial, earlierRuns, residency, progress },
 }: {
   run: Run;
   timeline: ChainTimeline;
 }): ReactNode {
   const { params } = useRoute();
-  const graph = useGraphs().data?.findLast(
-    ({ name, version }) => name === run.graph?.name && baseVersion(version) === baseVersion(run.graph.version),
+  const parts = useMemo(
+    () => [...earlierRuns, { run: latest, steps: latestSteps, endedAtMs }],
+    [earlierRuns, latest, latestSteps, endedAtMs],
   );
-  const chain = useMemo(() => [...earlierRuns, { run, steps: latestSteps }], [earlierRuns, run, latestSteps]);
+  const runs = parts.map((part) => part.run);
+  const onlyPart = parts.find((part) => part.run.runId === params.part);
+  const run = onlyPart?.run ?? latest;
+  const chain = useMemo(() => (onlyPart ? [onlyPart] : parts), [onlyPart, parts]);
   const steps = useMemo(() => chain.flatMap((part) => part.steps), [chain]);
   const rows = useMemo(() => toChainRows(chain, Date.now()), [chain]);
-  const path = useMemo(() => tracePath(run, steps, graph), [run, steps, graph]);
   const chosen = steps.find(({ checkpointId, ns }) => checkpointId === params.checkpoint && ns === (params.ns ?? ""));
   // Following the newest step of a live run would download its state every second.
   const step = chosen ?? (progress === "ended" ? steps.findLast(({ checkpointId }) => checkpointId) : steps[0]);
@@ -83,15 +90,27 @@ function RunHistory({
   const stepCount = formatCount(steps.filter(({ ns, nodes }) => ns === "" && nodes.length > 0).length, "step");
   return (
     <>
+      {onlyPart && (
+        <>
+          <Notice tone="info" title={`Part ${parts.indexOf(onlyPart) + 1} of ${parts.length}: ${runStatusName(run)}`}>
+            <a href={href("runs", { id: chainIdOf(run) })}>Show the whole run</a>
+          </Notice>
+          <FailureNotice error={run.error} />
+        </>
+      )}
+      {isPartial && (
+        <Notice tone="warn" title="Some earlier parts of this run are not shown">
+          Steps and usage cover only the parts in the Runs tab.
+        </Notice>
+      )}
       <RunFacts
+        links={retryFacts(run, runs)}
         runs={chain.map((part) => part.run)}
         steps={steps}
         durationMs={rows.length > 0 ? timeRangeOf(rows).durationMs : 0}
       />
       <div className="split stretch">
-        <Card title="Graph">
-          <GraphView graph={graph} path={path} />
-        </Card>
+        <RunGraph run={run} steps={steps} />
         <Card title="Timeline" note={progress === "more" ? `${stepCount}, loading more` : stepCount}>
           {rows.length === 0 ? (
             <Empty title="No steps">The run committed none, or they were pruned.</Empty>
@@ -99,17 +118,18 @@ function RunHistory({
             <Waterfall
               rows={rows}
               selected={step}
-              onSelect={({ checkpointId, ns }) => setParams({ checkpoint: checkpointId, ns })}
+              onSelect={(row) => setParams({ checkpoint: row.step?.checkpointId, ns: row.step?.ns, subgraph: row.ns })}
             />
           )}
         </Card>
       </div>
-      {(step || residency) && (
+      {(step || residency || runs.length > 1) && (
         <TabCard
           panels={{
             changes: step && <StateDiff threadId={threadId} step={step} />,
             state: step && <CheckpointState threadId={threadId} checkpointId={step.checkpointId} ns={step.ns} />,
-            residency: residency && <ResidencyRecord {...residency} />,
+            runs: runs.length > 1 && <ChainRuns runs={runs} />,
+            residency: run === latest && residency && <ResidencyRecord {...residency} />,
           }}
         />
       )}
@@ -121,7 +141,9 @@ function RunFacts({
   runs,
   steps,
   durationMs,
+  links,
 }: {
+  links: Record<string, ReactNode>;
   runs: readonly Run[];
   steps: readonly TimelineStep[];
   durationMs: number;
@@ -140,12 +162,14 @@ function RunFacts({
           </span>
         ),
         Thread: <IdLink page="threads" id={run.threadId} />,
+        ...links,
         Created: formatTime(toMs(runs[0]!.createdAt)),
         Duration: durationMs > 0 && formatDuration(durationMs),
         Attempts: run.attempt,
         Regions: [...new Set(steps.flatMap(({ attempt }) => attempt?.region || []))].join(", "),
         Tokens: input + output > 0 && `${input.toLocaleString()} in, ${output.toLocaleString()} out`,
-        Caller: run.caller,
+        Caller: run.caller !== run.user && run.caller,
+        User: run.user,
         Answered: [...answers].join("; "),
         Metadata: run.metadata && <Tags values={run.metadata} />,
       }}

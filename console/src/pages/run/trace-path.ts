@@ -1,5 +1,6 @@
-import { type GraphDescription, type Run, RunStatus, type TimelineStep } from "../../api/messages.ts";
-import { END, edgeKey, type GraphPath, START } from "../../components/graph-view.tsx";
+import { type Run, RunStatus, type TimelineStep } from "../../api/messages.ts";
+import { END, edgeKey, type GraphOutline, type GraphPath, START } from "../../components/graph-view.tsx";
+import { outcomeTones } from "./waterfall-rows.ts";
 
 const nextNodeTones: Partial<Record<RunStatus, string>> = {
   [RunStatus.RUNNING]: "info pulsing",
@@ -8,9 +9,14 @@ const nextNodeTones: Partial<Record<RunStatus, string>> = {
   [RunStatus.DEAD]: "bad",
 };
 
-/** Derives the path through the root graph from the nodes that each superstep ran and scheduled. */
-export function tracePath(run: Run, timeline: readonly TimelineStep[], graph: GraphDescription | undefined): GraphPath {
-  const steps = timeline.filter(({ ns }) => ns === "");
+/** Derives the path through the root graph or a subgraph call from the nodes that each superstep ran and scheduled. */
+export function tracePath(
+  run: Run,
+  timeline: readonly TimelineStep[],
+  graph: GraphOutline | undefined,
+  ns = "",
+): GraphPath {
+  const steps = timeline.filter((step) => step.ns === ns);
   const declared = new Set(graph?.edges.map(({ source, target }) => edgeKey(source, target)));
   const nodes = new Map<string, { tone: string; visits: number }>();
   const edges = new Set<string>();
@@ -26,6 +32,9 @@ export function tracePath(run: Run, timeline: readonly TimelineStep[], graph: Gr
       for (const key of known.length > 0 || mayBeFork ? known : candidates) edges.add(key);
     }
   }
+  // The subgraphs of LangGraph.js graphs, and those without checkpoints, leave only spans.
+  for (const span of steps.length === 0 ? timeline.flatMap(({ spans }) => spans) : [])
+    if (span.kind === "node" && span.ns === ns) visit(span.name, outcomeTones[span.outcome] ?? "good");
   const last = steps.at(-1);
   const finished = last?.checkpointId
     ? []

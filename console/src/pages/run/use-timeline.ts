@@ -4,13 +4,17 @@ import type { GetTimelineResponse, Run, TimelineStep } from "../../api/messages.
 import { liveRefreshMs } from "../../api/queries.ts";
 import { readEarlierRuns } from "../../api/run-chains.ts";
 
-interface EarlierRun {
+/** One run of a chain. */
+export interface ChainPart {
   readonly run: Run;
   readonly steps: readonly TimelineStep[];
+  readonly endedAtMs?: number | undefined;
 }
 
 export interface ChainTimeline extends GetTimelineResponse {
-  readonly earlierRuns: readonly EarlierRun[];
+  readonly earlierRuns: readonly ChainPart[];
+  /** Whether some earlier runs are missing. */
+  readonly isPartial: boolean;
 }
 
 /** Follows the timeline of a chain's latest run, after those of its earlier runs. Each request fetches only new steps. */
@@ -21,18 +25,23 @@ export function useTimeline(run: Run) {
     queryFn: async ({ client: cache, queryKey, signal }) => {
       const known = cache.getQueryData<ChainTimeline>(queryKey);
       if (known?.progress === "ended") return known;
-      const withSteps = async (ended: Run) => ({ run: ended, steps: await readSteps(ended, signal) });
-      const earlierRuns =
-        known?.earlierRuns ?? (await Promise.all((await readEarlierRuns(run, signal)).map(withSteps)));
+      const { earlierRuns, isPartial } = known ?? (await readEarlierParts(run, signal));
       const page = await client.getTimeline({ runId, after: known?.cursor }, { signal });
-      return { ...page, earlierRuns, steps: [...(known?.steps ?? []), ...page.steps] };
+      return { ...page, earlierRuns, isPartial, steps: [...(known?.steps ?? []), ...page.steps] };
     },
     structuralSharing: false,
     refetchInterval: ({ state }) => state.data?.progress !== "ended" && liveRefreshMs,
   });
 }
 
-async function readSteps({ runId }: Pick<Run, "runId">, signal: AbortSignal, after = 0): Promise<TimelineStep[]> {
-  const { steps, cursor, progress } = await client.getTimeline({ runId, after }, { signal });
-  return progress === "more" ? [...steps, ...(await readSteps({ runId }, signal, cursor))] : steps;
+async function readEarlierParts(latest: Run, signal: AbortSignal) {
+  const { runs, isPartial } = await readEarlierRuns(latest, signal);
+  return { earlierRuns: await Promise.all(runs.map((run) => readPart(run, signal))), isPartial };
+}
+
+async function readPart(run: Run, signal: AbortSignal, after = 0): Promise<ChainPart> {
+  const { steps, cursor, progress, endedAtMs } = await client.getTimeline({ runId: run.runId, after }, { signal });
+  if (progress !== "more") return { run, steps, endedAtMs };
+  const rest = await readPart(run, signal, cursor);
+  return { ...rest, steps: [...steps, ...rest.steps] };
 }

@@ -3,29 +3,23 @@ import {
   isUnfinished,
   type Run,
   RunStatus,
+  statusName,
   type TimelineAttempt,
+  type TimelineSpan,
   type TimelineStep,
   toMs,
 } from "../../api/messages.ts";
 import { shortId } from "../../format.ts";
-
-export interface WaterfallRow {
-  /** A span's kind, or `queue`, `attempt`, `handoff` or `wait`. */
-  readonly kind: string;
-  readonly label: string;
-  readonly note?: string;
-  readonly tone: string;
-  readonly startMs: number;
-  readonly endMs: number;
-  readonly step?: TimelineStep;
-}
+import { nestRows, type WaterfallRow } from "./nest-rows.ts";
+import { findSubgraphCalls } from "./subgraph-calls.ts";
+import type { ChainPart } from "./use-timeline.ts";
 
 interface Attempt {
   readonly worker: TimelineAttempt | undefined;
   readonly steps: TimelineStep[];
 }
 
-const outcomeTones: Readonly<Record<string, string>> = { failed: "bad", interrupted: "warn" };
+export const outcomeTones: Readonly<Record<string, string>> = { failed: "bad", interrupted: "warn" };
 const kindTones: Readonly<Record<string, string>> = { model: "violet", tool: "info" };
 const handoffReasons: Readonly<Record<string, string>> = {
   lost: "worker lost",
@@ -34,21 +28,21 @@ const handoffReasons: Readonly<Record<string, string>> = {
 };
 
 /** Lists the runs of a chain in order, with a row for each pause between them. */
-export function toChainRows(
-  chain: readonly { run: Run; steps: readonly TimelineStep[] }[],
-  nowMs: number,
-): WaterfallRow[] {
-  return chain.flatMap(({ run, steps }, index) => {
-    const rows = toWaterfallRows(run, steps, nowMs);
+export function toChainRows(chain: readonly ChainPart[], nowMs: number): WaterfallRow[] {
+  return chain.flatMap(({ run, steps, endedAtMs }, index) => {
+    const rows = toWaterfallRows(run, steps, isUnfinished(run) ? nowMs : endedAtMs);
     const next = chain[index + 1]?.run;
-    if (!next) return rows;
     const label = run.status === RunStatus.INTERRUPTED ? "Waiting" : "Stopped";
-    const startMs = steps.at(-1)?.atMs ?? toMs(run.createdAt);
-    return [...rows, { kind: "queue", label, tone: "warn", startMs, endMs: Math.max(startMs, toMs(next.createdAt)) }];
+    const note = isUnfinished(run) ? undefined : run.waiting?.reason;
+    if (!next && !note) return rows;
+    const startMs = endedAtMs ?? steps.at(-1)?.atMs ?? toMs(run.createdAt);
+    const endMs = Math.max(startMs, next ? toMs(next.createdAt) : nowMs);
+    return [...rows, { kind: "wait", label, note, tone: next ? "warn" : "warn pulsing", startMs, endMs }];
   });
 }
 
-export function toWaterfallRows(run: Run, steps: readonly TimelineStep[], nowMs: number): WaterfallRow[] {
+/** `untilMs` is the time up to which the run went on after its last step. */
+function toWaterfallRows(run: Run, steps: readonly TimelineStep[], untilMs: number | undefined): WaterfallRow[] {
   const groups: WaterfallRow[][] = [];
   let endMs = toMs(run.createdAt);
   let lastAttempt = 0;
@@ -59,24 +53,25 @@ export function toWaterfallRows(run: Run, steps: readonly TimelineStep[], nowMs:
       gap.length > 0 ? gap : [{ kind: "queue", label: "Queued", tone: "neutral", startMs: endMs, endMs: startMs }],
     );
     lastAttempt = worker?.attempt ?? 0;
-    const lost = uncommittedRows(run, lastAttempt, own.at(-1)!);
-    endMs = lost[0]?.endMs ?? own.at(-1)!.atMs;
+    const handoff = run.history.find(({ attempt }) => attempt === lastAttempt);
+    const lostAtMs = handoff?.reason === "drained" ? 0 : toMs(handoff?.at);
+    const stoppedAtMs = !handoff && own.at(-1) === steps.at(-1) ? untilMs : lostAtMs;
+    endMs = Math.max(own.at(-1)!.atMs, stoppedAtMs ?? 0);
     if (worker)
       groups.push([
         { kind: "attempt", label: workerLabel(worker), note: worker.region, tone: "accent", startMs, endMs },
       ]);
-    const rows = own.flatMap((step, index) => stepRows(step, own[index - 1]?.atMs ?? startMs));
-    groups.push(
-      rows.sort((a, b) => a.startMs - b.startMs || b.endMs - a.endMs),
-      lost,
-    );
+    const rows = stepRows(own, startMs);
+    const look = handoff ? { note: "step not committed", tone: "neutral" } : unfinishedLook(run);
+    const unfinished = stoppedAtMs ? unfinishedRows(own, rows, { ...look, endMs }) : [];
+    groups.push(nestRows([...rows, ...unfinished], findSubgraphCalls(own)));
   }
   const lateHandoffs = handoffRows(run, lastAttempt, Infinity, endMs);
-  return [
-    ...groups.flat(),
-    ...lateHandoffs,
-    ...openRows(run, steps.at(-1), lateHandoffs.at(-1)?.endMs ?? endMs, nowMs),
-  ];
+  const rows = [...groups.flat(), ...lateHandoffs];
+  const startMs = lateHandoffs.at(-1)?.endMs ?? endMs;
+  if (untilMs === undefined || (steps.length > 0 && lateHandoffs.length === 0)) return rows;
+  const label = run.status === RunStatus.QUEUED || !run.workerId ? "Queued" : "Next step";
+  return [...rows, { kind: "queue", label, ...unfinishedLook(run), startMs, endMs: Math.max(startMs, untilMs) }];
 }
 
 export function workerLabel({ workerName, workerId }: TimelineAttempt): string {
@@ -92,18 +87,28 @@ function groupByAttempt(steps: readonly TimelineStep[]): Attempt[] {
   return attempts;
 }
 
-/** The nodes that were running from an attempt's last commit until the coordinator noticed its loss. */
-function uncommittedRows(run: Run, attempt: number, { next, atMs: startMs }: TimelineStep): WaterfallRow[] {
-  const handoff = run.history.find((past) => past.attempt === attempt && past.reason !== "drained");
-  if (!handoff) return [];
-  return next.map((label) => ({
-    kind: "node",
-    label,
-    note: "step not committed",
-    tone: "neutral",
-    startMs,
-    endMs: toMs(handoff.at),
-  }));
+/** The nodes that an attempt had scheduled, in any subgraph, and that have no row yet. */
+function unfinishedRows(
+  steps: readonly TimelineStep[],
+  rows: readonly WaterfallRow[],
+  look: Pick<WaterfallRow, "note" | "tone" | "endMs">,
+): WaterfallRow[] {
+  const latest = new Map(steps.filter(({ checkpointId }) => checkpointId).map((step) => [step.ns, step]));
+  const rootMs = latest.get("")?.atMs ?? 0;
+  const recent = rows.filter(({ kind, startMs }) => kind === "node" && startMs >= rootMs);
+  return [...latest.values()]
+    .filter(({ atMs }) => atMs >= rootMs)
+    .flatMap(({ ns, next, atMs }) =>
+      next
+        .filter((label) => !recent.some((row) => row.ns === ns && row.label === label && row.startMs >= atMs))
+        .map((label) => ({ kind: "node", label, ns, startMs: atMs, ...look })),
+    );
+}
+
+function unfinishedLook({ status, waiting }: Run): Pick<WaterfallRow, "note" | "tone"> {
+  if (status === RunStatus.QUEUED) return { note: waiting?.reason, tone: "neutral pulsing" };
+  if (status === RunStatus.RUNNING) return { note: "running", tone: "info pulsing" };
+  return { note: status === RunStatus.CANCELLED ? statusName(status) : "not finished", tone: "neutral" };
 }
 
 /** The hand-offs of attempts `from` up to `to`. Each covers the time to find another worker. */
@@ -119,42 +124,37 @@ function handoffRows(run: Run, from: number, to: number, startMs: number, resume
   }));
 }
 
-function stepRows(step: TimelineStep, previousMs: number): WaterfallRow[] {
-  const spans = step.spans.map(
-    ({ kind, name, outcome, startMs, durationMs, inputTokens, outputTokens }): WaterfallRow => {
-      const tokens = inputTokens + outputTokens;
-      const usage = tokens > 0 ? `${tokens.toLocaleString()} tokens` : "";
-      const tone = outcomeTones[outcome] ?? kindTones[kind] ?? "good";
-      const text =
-        kind === "try"
-          ? { label: "Failed try", note: name }
-          : { label: name, note: outcome === "ok" ? usage : outcome };
-      return { kind, ...text, tone, startMs, endMs: startMs + durationMs, step };
-    },
+function stepRows(steps: readonly TimelineStep[], startMs: number): WaterfallRow[] {
+  // A span is stored with the next commit of any subgraph, but its result is in the next checkpoint of its own.
+  const following = new Map<string, TimelineStep>();
+  const spans = steps.toReversed().map((step) => {
+    following.set(step.ns, step);
+    return step.spans.map((span) => spanRow(span, following.get(span.ns ?? "") ?? step));
+  });
+  const { nodes = [], calls = [] } = Object.groupBy(spans.reverse().flat(), ({ kind }) =>
+    kind === "node" ? "nodes" : "calls",
   );
-  // Nodes go first, so that they stay above the calls that start in the same millisecond.
-  const { nodes, calls = [] } = Object.groupBy(spans, ({ kind }) => (kind === "node" ? "nodes" : "calls"));
-  if (nodes) return [...nodes, ...calls];
   // LangGraph.js graphs and older workers record no node spans, so their nodes get the time between two checkpoints.
-  const [names, tone] = step.checkpointId ? [step.nodes, "good"] : [step.next, "warn"];
-  return [
-    ...names.map((label) => ({ kind: "node", label, tone, startMs: previousMs, endMs: step.atMs, step })),
-    ...calls,
-  ];
+  const timed = new Set(nodes.map(({ ns }) => ns));
+  const estimated = [...Map.groupBy(steps, ({ ns }) => ns)]
+    .filter(([ns]) => !timed.has(ns))
+    .flatMap(([ns, own]) =>
+      own.flatMap((step, index) => {
+        const [names, tone] = step.checkpointId ? [step.nodes, "good"] : [step.next, "warn"];
+        const times = { startMs: own[index - 1]?.atMs ?? startMs, endMs: step.atMs };
+        return names.map((label) => ({ kind: "node", label, tone, ...times, step, ns }));
+      }),
+    );
+  // Nodes go first, so that they stay above the calls that start in the same millisecond.
+  return [...nodes, ...estimated, ...calls];
 }
 
-/** The activity in progress. */
-function openRows(run: Run, last: TimelineStep | undefined, startMs: number, nowMs: number): WaterfallRow[] {
-  const times = { startMs, endMs: Math.max(startMs, nowMs) };
-  if (run.status === RunStatus.RUNNING)
-    return (last?.next ?? []).map((label) => ({
-      kind: "node",
-      label,
-      note: "running",
-      tone: "info pulsing",
-      ...times,
-    }));
-  const note = run.waiting?.reason;
-  if (isUnfinished(run)) return [{ kind: "queue", label: "Queued", note, tone: "neutral pulsing", ...times }];
-  return note ? [{ kind: "wait", label: "Waiting", note, tone: "warn pulsing", ...times }] : [];
+function spanRow(span: TimelineSpan, step: TimelineStep): WaterfallRow {
+  const { kind, name, outcome, startMs, durationMs, inputTokens, outputTokens, ns = "" } = span;
+  const tokens = inputTokens + outputTokens;
+  const usage = tokens > 0 ? `${tokens.toLocaleString()} tokens` : "";
+  const tone = outcomeTones[outcome] ?? kindTones[kind] ?? "good";
+  const text =
+    kind === "try" ? { label: "Failed try", note: name } : { label: name, note: outcome === "ok" ? usage : outcome };
+  return { kind, ...text, tone, startMs, endMs: startMs + durationMs, step, span, ns };
 }

@@ -1,19 +1,32 @@
 import { useVirtualizer } from "@tanstack/react-virtual";
-import { ArrowRightLeft, Box, Clock, type LucideIcon, RotateCw, Server, Sparkles, Wrench } from "lucide-react";
-import { type ReactNode, useMemo, useRef } from "react";
+import {
+  ArrowRightLeft,
+  Bot,
+  Box,
+  Clock,
+  type LucideIcon,
+  RotateCw,
+  Server,
+  Sparkles,
+  Workflow,
+  Wrench,
+} from "lucide-react";
+import { type CSSProperties, type ReactNode, useMemo, useRef } from "react";
 import type { TimelineStep } from "../../api/messages.ts";
 import { formatDuration } from "../../format.ts";
-import type { WaterfallRow } from "./waterfall-rows.ts";
+import type { WaterfallRow } from "./nest-rows.ts";
 
 interface Props {
   readonly rows: readonly WaterfallRow[];
   readonly selected: TimelineStep | undefined;
-  readonly onSelect: (step: TimelineStep) => void;
+  readonly onSelect: (row: WaterfallRow) => void;
 }
 
 const icons: Readonly<Record<string, LucideIcon>> = {
   attempt: Server,
   handoff: ArrowRightLeft,
+  agent: Bot,
+  subgraph: Workflow,
   node: Box,
   try: RotateCw,
   model: Sparkles,
@@ -51,7 +64,7 @@ export function Waterfall({ rows, selected, onSelect }: Props): ReactNode {
       <div className="waterfall" ref={scroller}>
         <div style={{ height: list.getTotalSize() }}>
           {list.getVirtualItems().map(({ index, key, start }) => {
-            const { kind, label, note, tone, startMs, endMs, step } = rows[index]!;
+            const { kind, label, note, tone, startMs, endMs, step, ns, depth = 0 } = rows[index]!;
             const Icon = icons[kind] ?? Clock;
             return (
               <button
@@ -59,11 +72,10 @@ export function Waterfall({ rows, selected, onSelect }: Props): ReactNode {
                 key={key}
                 className={`waterfall-row ${tone}`}
                 data-kind={kind}
-                data-subgraph={Boolean(step?.ns)}
-                style={{ top: start, height: rowHeight }}
-                disabled={!step?.checkpointId}
+                style={{ top: start, height: rowHeight, "--depth": depth } as CSSProperties}
+                disabled={!step?.checkpointId && !ns}
                 aria-current={step !== undefined && step === selected}
-                onClick={() => onSelect(step!)}
+                onClick={() => onSelect(rows[index]!)}
               >
                 <span className="waterfall-label" title={`${label} ${note ?? ""}`}>
                   <Icon />

@@ -12,6 +12,7 @@ import { IdLink, StatusBadge, Tags } from "../../components/labels.tsx";
 import { Facts, Page } from "../../components/page.tsx";
 import { PendingInput } from "../../components/pending-input.tsx";
 import { QueryView } from "../../components/query-view.tsx";
+import { SignalDialog } from "../../components/signal-dialog.tsx";
 import { TabCard } from "../../components/tab-card.tsx";
 import { formatTime } from "../../format.ts";
 import { href, navigate, useRoute } from "../../router.ts";
@@ -93,6 +94,7 @@ function ThreadActions({ threadId, checkpointId }: { threadId: string; checkpoin
   };
   return (
     <>
+      <SignalDialog threadId={threadId} />
       <ActionDialog label="Edit state" title="Edit state" confirm="Save checkpoint" action={edit}>
         <p>
           The update is applied to {base} as if a node had returned it, so reducers run. The result becomes the thread's

@@ -1,0 +1,78 @@
+import { Code } from "@connectrpc/connect";
+import type { ReactNode } from "react";
+import { client, hasCode } from "../../api/client.ts";
+import { type Item, type ItemScope, toMs } from "../../api/messages.ts";
+import { ActionDialog } from "../../components/action-dialog.tsx";
+import { ResidencyField, toRunOptions } from "../../components/context-fields.tsx";
+import { type Fields, JsonField, parseJsonObject, TextField } from "../../components/form.tsx";
+import { Notice } from "../../components/notice.tsx";
+
+export interface MemoryLocation {
+  readonly scope: Pick<ItemScope, "tenant" | "user" | "zone">;
+  readonly prefix: string[];
+}
+
+export function NewItem({ scope, prefix }: MemoryLocation): ReactNode {
+  const create = ({ labels = "", key, value = "", ...fields }: Fields) => {
+    const namespace = [
+      ...prefix,
+      ...labels
+        .split("/")
+        .map((label) => label.trim())
+        .filter(Boolean),
+    ];
+    const { context } = toRunOptions(fields);
+    const request = { scope, namespace, key, value: parseJsonObject("The value", value), context, ifUpdatedAtMs: 0 };
+    return putItem(request, `Item ${key} already exists. Edit it, or choose another key.`);
+  };
+  const title = scope.user ? `New item for ${scope.user}` : "New shared item";
+  return (
+    <ActionDialog label="New item" tone="primary" title={title} confirm="Create" action={create}>
+      <TextField
+        label={prefix.length > 0 ? `Namespace below ${prefix.join(" › ")}` : "Namespace"}
+        name="labels"
+        placeholder="Labels, separated by /"
+        required={prefix.length === 0}
+      />
+      <TextField label="Key" name="key" required />
+      <JsonField label="Value" name="value" />
+      <ResidencyField />
+    </ActionDialog>
+  );
+}
+
+export function ItemActions({ scope, item }: { scope: MemoryLocation["scope"]; item: Item }): ReactNode {
+  const { namespace, key, valueJson, updatedAt, expiresAt } = item;
+  const address = { scope, namespace, key };
+  const save = ({ value = "" }: Fields) => {
+    const ttlMs = expiresAt && Math.max(1, toMs(expiresAt) - Date.now());
+    const request = { ...address, value: parseJsonObject("The value", value), ttlMs, ifUpdatedAtMs: toMs(updatedAt) };
+    return putItem(request, "The item has changed since you opened it. Go back, and edit its current value.");
+  };
+  return (
+    <>
+      <ActionDialog label="Edit" title={`Edit ${key}`} confirm="Save item" action={save}>
+        {scope.user && <p>The new value is private to {scope.user}.</p>}
+        <JsonField label="Value" name="value" value={JSON.parse(valueJson)} />
+        <Notice tone="warn" title="Saving removes the item's embedding, if it has one">
+          Semantic search then skips the item until your application writes it again.
+        </Notice>
+      </ActionDialog>
+      <ActionDialog
+        label="Delete"
+        tone="danger"
+        title={`Delete ${key}?`}
+        confirm="Delete item"
+        action={() => client.deleteItem(address)}
+      >
+        <p>This cannot be undone.</p>
+      </ActionDialog>
+    </>
+  );
+}
+
+async function putItem(request: Parameters<typeof client.putItem>[0], conflictMessage: string): Promise<void> {
+  await client.putItem(request).catch((error: unknown) => {
+    throw hasCode(error, Code.Aborted) ? new Error(conflictMessage) : error;
+  });
+}

@@ -1,0 +1,250 @@
+/** The console's tools for agent developers, in Chromium, against a coordinator and a worker in this process. */
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, afterEach, beforeAll, expect, it, vi } from "vitest";
+import { ClusterConfig, Coordinator, dataApiOf, serveRuns } from "../../../adapters/cluster/mod.ts";
+import { formatAddress } from "../../../adapters/host/network/address.ts";
+import { serveWorker } from "../../../adapters/node/mod.ts";
+import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
+import { buildConsole } from "../../../scripts/build-console.ts";
+import { tokenAccess } from "../../../src/auth/bearer-tokens.ts";
+import { scopeRunsToTenant } from "../../../src/auth/tenant-isolation.ts";
+import { Agent, Annotation, createSupervisor, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import type { RunsApi, SubmitRequest } from "../../../src/run/api/runs-api.ts";
+import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
+import { openBrowser } from "../../support/browser.ts";
+import { ConsolePage, desktop } from "./console-page.ts";
+
+vi.setConfig({ testTimeout: 120_000, hookTimeout: 300_000 });
+
+const model = (...script: Parameters<typeof scriptedModel>[0] & unknown[]) =>
+  scriptedModel(script, { delayMs: 20, chunkChars: 50, usage: { inputTokens: 400, outputTokens: 50 } });
+const checker = Agent.builder("fact_checker").llm(model("Confirmed.")).build();
+const researcher = Agent.builder("researcher")
+  .llm(model(toolCall("verify", { task: "Check the date" }), "It opened in 1889."))
+  .tools([checker.asTool({ name: "verify", description: "Checks a fact" })])
+  .build();
+const writer = Agent.builder("writer").llm(model("A draft.")).build();
+const editor = createSupervisor({
+  name: "editor",
+  llm: model(
+    ["researcher", "writer"].map((name) => toolCall(`transfer_to_${name}`, { task: "The tower" })),
+    "Done.",
+  ),
+  agents: [researcher.graph, writer.graph],
+});
+
+let isBankDown = true;
+const order = new StateGraph({ mode: Annotation<string>(), result: Annotation<unknown>() })
+  .addNode("reserve", () => ({}))
+  .addNode("charge", async ({ mode }, ctx) => {
+    if (mode === "fail" && isBankDown) throw new Error("The bank answered 503");
+    if (mode === "hang") await new Promise(() => {});
+    if (mode === "ask") ctx.interrupt("Charge the card?");
+    if (mode === "signal") return { result: [await ctx.waitForSignal("paid"), await ctx.waitForSignal("shipped")] };
+    return { result: ctx.context };
+  })
+  .addEdge(START, "reserve")
+  .addEdge("reserve", "charge")
+  .compile({ name: "order" });
+
+const tokenOf = (subject: string) => `${subject}-0123456789abcdef`;
+const access = tokenAccess([
+  { subject: "acme", token: tokenOf("acme"), actions: ["read", "run"], tenant: "acme" },
+  { subject: "reader", token: tokenOf("reader"), actions: ["read"] },
+  { subject: "abroad", token: tokenOf("abroad"), actions: ["read"], tenant: "acme", residency: ["us-east-1"] },
+]);
+const stack = new AsyncDisposableStack();
+const closing = <T extends { close(): unknown }>(resource: T) =>
+  stack.adopt(resource, async () => void (await resource.close()));
+
+let acme: RunsApi;
+let globex: RunsApi;
+/** Signed in as acme, as a read-only operator, and as acme from outside the EU. */
+let ui: ConsolePage;
+let reader: ConsolePage;
+let abroad: ConsolePage;
+
+async function execute(request: SubmitRequest, runs = acme): Promise<void> {
+  await runs.wait((await runs.submit(request)).runId);
+}
+
+beforeAll(async () => {
+  expect(await buildConsole()).toMatchObject({ ok: true });
+  const folder = mkdtempSync(join(tmpdir(), "agentmatic-console-"));
+  stack.defer(() => rmSync(folder, { recursive: true, force: true }));
+  const [listen, region] = ["127.0.0.1:0", "eu-west-1"];
+  const saver = closing(SqliteSaver.fromUrl(`sqlite://${folder}/runs.db?region=${region}`));
+  await saver.setup();
+  const worker = closing(
+    await serveWorker({ listen, name: "dublin-1", region, store: saver, graphs: [editor, order], drainMs: 0 }),
+  );
+  const config = new ClusterConfig({
+    topology: "coordinator-worker",
+    workers: [formatAddress(worker.address)],
+    silentMs: 60_000,
+    region,
+  });
+  const coordinator = closing(new Coordinator({ config, saver }));
+  const server = closing(await serveRuns({ listen, coordinator, access, console: true }));
+  acme = scopeRunsToTenant(coordinator.runs, "acme", systemPorts.ids);
+  globex = scopeRunsToTenant(coordinator.runs, "globex", systemPorts.ids);
+  const browser = closing(await openBrowser());
+  const signIn = async (subject: string) => {
+    const page = new ConsolePage(
+      await browser.newPage({ viewport: desktop }),
+      `http://${formatAddress(server.address)}/console`,
+    );
+    await page.open("memory");
+    await page.signIn(tokenOf(subject));
+    return page;
+  };
+  [ui, reader, abroad] = [await signIn("acme"), await signIn("reader"), await signIn("abroad")];
+});
+afterAll(() => stack.disposeAsync());
+afterEach(() => {
+  isBankDown = true;
+  expect([ui, reader, abroad].flatMap(({ errors }) => errors.splice(0))).toEqual([]);
+});
+
+it("names parallel and nested sub-agents, and draws the selected one", async () => {
+  await execute({ graph: "editor", runId: "article", input: { messages: [{ role: "user", content: "Write" }] } });
+  await ui.open("runs?id=article");
+  for (const heading of ["researcher 1,350 tokens", "fact_checker 450 tokens", "writer 450 tokens"])
+    await ui.see(heading, "[data-kind=agent]");
+  await ui.see("fact_checker", "[data-kind=tool]:has-text('verify') + [data-kind=agent]");
+  await ui.page.click("[data-kind=agent]:has-text('researcher')");
+  await ui.see("agent×2", ".graph-node.good");
+  await ui.see("It opened in 1889.", "ins");
+  await ui.audit("sub-agents");
+});
+
+it("links a failed run and its retry", async () => {
+  await execute({ graph: "order", runId: "order-2026-1042", input: { mode: "fail" } });
+  isBankDown = false;
+  await ui.open("runs?id=order-2026-1042");
+  await ui.press("Retry", "Retry 1 run");
+  await ui.see("2 steps");
+  await ui.page.click("dt:text('Retry of') + dd a");
+  await ui.see("The bank answered 503", "[role=alert]");
+  await ui.page.click("role=tab[name='runs']");
+  await ui.see("Retry", "tbody tr:nth-child(2):last-child");
+  await ui.audit("retry");
+  await ui.page.click("dt:text('Retried as') + dd a");
+  await ui.see("Part 2 of 2: succeeded");
+});
+
+it("starts a run with a context, and answers with another", async () => {
+  await ui.open("playground?graph=order");
+  await ui.page.click("summary:has-text('Context')");
+  await ui.fill({ context: "[]", user: "mia", residency: "eu" });
+  await ui.press("Start run");
+  await ui.see("The context must be an object");
+  await ui.fill({ context: '{ "plan": "free" }' });
+  await ui.press("Start run");
+  await ui.see('plan: "free"', ".json");
+  await ui.audit("context");
+  await ui.fill({ mode: "ask" });
+  await ui.press("Start run");
+  await ui.see("Charge the card?");
+  const { threadId, runId } = (await acme.list({ user: "mia" })).runs[0]!;
+  expect((await dataApiOf(acme).getTimeline({ runId })).residency?.regions).toContain("eu-west-1");
+  await ui.open(`threads?id=${threadId}`);
+  await ui.page.click("summary:has-text('another context')");
+  await ui.fill({ context: '{ "plan": "pro" }', text: "yes" });
+  await ui.press("Resume");
+  await ui.see('plan: "pro"', ".json");
+});
+
+it("sends a signal before a node waits for it, and suggests the awaited one", async () => {
+  await execute({ graph: "order", runId: "parcel", input: { mode: "signal" } });
+  await ui.open("runs?id=parcel");
+  for (const fields of [{ name: "shipped", payload: "DHL" }, { payload: '{ "cents": 900 }' }]) {
+    await ui.press("Signal");
+    await ui.page.waitForSelector("[name=name][value=paid]");
+    await ui.fill(fields);
+    if (!fields.name) await ui.audit("signal");
+    await ui.press("Send signal");
+  }
+  expect((await acme.wait("parcel", { follow: true })).output).toMatchObject({ result: [{ cents: 900 }, "DHL"] });
+});
+
+it("retries every match of a query, within the token's tenant and permissions", async () => {
+  const metadata = { batch: "march" };
+  const request = { graph: "order", input: { mode: "fail" }, metadata };
+  await Promise.all(Array.from({ length: 53 }, () => execute(request)));
+  await execute({ ...request, runId: "other", metadata: { batch: "april" } });
+  await execute({ ...request, runId: "other" }, globex);
+  isBankDown = false;
+  const route = "runs?status=failed&metadata=batch%3Dmarch";
+  await reader.open(route);
+  await reader.press("Select all matching", "Retry", "Retry 54 runs");
+  await reader.see("Not permitted", "dialog");
+  expect(reader.requests.filter((url) => url.endsWith("/Retry")).length).toBeLessThan(5);
+  await reader.press("Back");
+  await ui.open(route);
+  await ui.press("Select all matching");
+  await ui.see("53 selected");
+  await ui.audit("bulk");
+  await ui.press("Retry", "Retry 53 runs");
+  await ui.see("No runs");
+  expect((await dataApiOf(acme).searchRuns({ metadata, limit: 200 })).runs).toHaveLength(2 * 53);
+  for (const runs of [acme, globex]) expect((await runs.get("other", { follow: true })).status).toBe("failed");
+});
+
+it("browses and edits memory, within the tenant, user and region", async () => {
+  const store = dataApiOf(acme);
+  const diet = { namespace: ["profile", "food/drink"], key: "diet", user: "mia" };
+  await store.putItem({ ...diet, value: { likes: "tea" }, ttlMs: 86_400_000, context: { residency: "eu" } });
+  await dataApiOf(globex).putItem({ namespace: ["plans"], key: "merger", value: {} });
+  await ui.open("memory");
+  await ui.press("New item");
+  await ui.fill({ labels: "policies/refunds", key: "window", value: '{ "days": 30 }' });
+  await ui.press("Create");
+  await ui.see("days: 30");
+  expect(await ui.page.innerText("main")).not.toMatch(/diet|merger/);
+  await ui.open("memory?user=mia");
+  await ui.see('likes: "tea"');
+  await ui.audit("memory");
+  for (const label of diet.namespace) await ui.page.click(`a:text('${label}')`);
+  await ui.see("food/drink", "[aria-current=true]");
+  await ui.press("Edit");
+  await ui.fill({ value: '{ "likes": "coffee" }' });
+  await store.putItem({ ...diet, value: { likes: "juice" }, ttlMs: 86_400_000 });
+  await ui.press("Save item");
+  await ui.see("has changed", "dialog");
+  await ui.see('likes: "juice"');
+  await ui.press("Back", "Edit");
+  await ui.fill({ value: '{ "likes": "coffee" }' });
+  await ui.press("Save item");
+  await ui.see('likes: "coffee"');
+  await ui.see("Expires");
+  await abroad.open("memory?user=mia&tenant=globex");
+  await abroad.see("days: 30");
+  expect(await abroad.page.innerText("main")).not.toMatch(/diet|merger/);
+  await reader.open("memory?tenant=globex");
+  await reader.press("Delete", "Delete item");
+  await reader.see("Not permitted", "dialog");
+  await ui.press("Delete", "Delete item");
+  await ui.see("No items");
+  expect(await store.getItem(diet)).toBeNull();
+});
+
+it("counts the time until a running, queued or waiting run is cancelled", async () => {
+  await execute({ graph: "order", runId: "waiting", input: { mode: "signal" } });
+  for (const runId of ["running", "queued"])
+    await acme.submit({ graph: "order", runId, threadId: "stuck", input: { mode: "hang" } });
+  await ui.open("runs?id=running");
+  await ui.see("charge running", ".waterfall");
+  // In hours, the test's own duration does not show.
+  using _clock = vi.spyOn(systemPorts.clock, "wallMs").mockImplementation(() => Date.now() + 2 * 3_600_000);
+  for (const runId of ["waiting", "queued", "running"]) {
+    await acme.cancel(runId);
+    await ui.open(`runs?id=${runId}`);
+    await ui.see(runId, "h1");
+    await ui.see("2.0 h", "dt:text('Duration') + dd");
+  }
+  await ui.see("charge cancelled", ".waterfall");
+  await ui.audit("cancelled-run");
+});
