@@ -46,6 +46,7 @@ import type { NotificationListener } from "./connection/notification-listener.ts
 import { RetryingClient, responseMarginMs } from "./connection/retrying-client.ts";
 import { parseUrl, urlFromEnv } from "./connection/url.ts";
 import { commits, get, head, list, namespaces, threads } from "./operations/checkpoint-reads.ts";
+import { CommitCache } from "./operations/commit-cache.ts";
 import { deleteThread, expire, touch } from "./operations/delete-thread.ts";
 import { deleteDocument, getDocument, listDocuments, putDocument } from "./operations/documents.ts";
 import { beat, members, removeMember } from "./operations/member-heartbeats.ts";
@@ -81,6 +82,7 @@ export class PostgresSaver implements Saver {
   readonly searchIndex: SearchIndex;
   readonly #store: StoreContext;
   readonly #batchers: WriteBatchers;
+  readonly #commitCache: CommitCache = new CommitCache();
   readonly #documentReader: DocumentReader;
   /** Undefined behind a pooler, because LISTEN needs a dedicated session. */
   readonly #listener: NotificationListener | undefined;
@@ -288,7 +290,7 @@ export class PostgresSaver implements Saver {
   }
 
   get(threadId: string, ns: string, checkpointId?: string): Promise<StoredCheckpoint | undefined> {
-    return get(this.#store, threadId, ns, checkpointId);
+    return get(this.#store, this.#commitCache, threadId, ns, checkpointId);
   }
 
   list(query: CheckpointQuery): Promise<readonly StoredCheckpoint[]> {
@@ -300,7 +302,7 @@ export class PostgresSaver implements Saver {
   }
 
   deleteThread(threadId: string, withRunId?: string): Promise<void> {
-    return deleteThread(this.#store, threadId, withRunId);
+    return deleteThread(this.#store, threadId, withRunId).finally(() => this.#commitCache.delete(threadId));
   }
 
   commits(query: CommitsQuery): Promise<readonly StoredCommit[]> {

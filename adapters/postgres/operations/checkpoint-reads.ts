@@ -12,12 +12,13 @@ import {
   threadQueryMax,
 } from "../../../src/checkpoint/saver.ts";
 import { checkLimit } from "../../../src/checkpoint/store-errors.ts";
-import { toCheckpoints } from "../sql/checkpoint-reads.ts";
+import { toCachedCommits, toCheckpoints } from "../sql/checkpoint-reads.ts";
 import { toCommits } from "../sql/list-commits.ts";
 import { nameRow, toHead } from "../sql/rows.ts";
 import { headFields } from "../sql/statements.ts";
 import { checkText, checkTexts } from "../sql/validate-values.ts";
 import type { StoreContext } from "../store-context.ts";
+import type { CommitCache } from "./commit-cache.ts";
 
 export async function head(store: StoreContext, threadId: string): Promise<ThreadHead | undefined> {
   await store.checkIds({ threadId });
@@ -27,6 +28,7 @@ export async function head(store: StoreContext, threadId: string): Promise<Threa
 
 export async function get(
   store: StoreContext,
+  cache: CommitCache,
   threadId: string,
   ns: string,
   checkpointId?: string,
@@ -35,9 +37,28 @@ export async function get(
   checkTexts({ ns, checkpointId: checkpointId ?? "" });
   const { client, statements } = store;
   const named = checkpointId !== undefined;
-  const statement = named ? statements.getNamed : ns === "" ? statements.getCurrent : statements.getLatest;
-  const rows = await client.run(statement, named ? [threadId, ns, checkpointId] : [threadId, ns]);
-  return toCheckpoints(threadId, ns, rows)[0];
+  const parameters = named ? [threadId, ns, checkpointId] : [threadId, ns];
+  if (ns !== "")
+    return toCheckpoints(
+      threadId,
+      ns,
+      await client.run(named ? statements.getNamed : statements.getLatest, parameters),
+    )[0];
+  const cached = cache.get(threadId);
+  const rows = await (cached
+    ? client.run(named ? statements.getNamedSince : statements.getCurrentSince, [
+        ...parameters,
+        cached.seq,
+        cached.rowVersion,
+      ])
+    : client.run(named ? statements.getNamed : statements.getCurrent, parameters));
+  cache.delete(threadId);
+  const commits = toCachedCommits(rows, cached);
+  if (!commits) return undefined;
+  const copies = Array.from(commits.written, ([seq, blob]) => [seq, blob.slice()] as const);
+  const [stored] = toCheckpoints(threadId, ns, rows, copies);
+  cache.set(threadId, commits);
+  return stored;
 }
 
 export async function list(

@@ -6,6 +6,7 @@ export class TrafficMeter implements AsyncDisposable {
   readonly url: string;
   /** Counts each time a client starts sending after a response. */
   roundTrips = 0;
+  responseBytes = 0;
   /** Each connection's startup message, which contains its session settings. */
   readonly startups: string[] = [];
   readonly #server: Server;
@@ -54,6 +55,7 @@ export class TrafficMeter implements AsyncDisposable {
     });
     server.on("data", (chunk) => {
       awaitsRequest = true;
+      this.responseBytes += chunk.length;
       client.write(chunk);
     });
   }
