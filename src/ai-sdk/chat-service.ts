@@ -79,6 +79,9 @@ export class ChatService {
   }
 
   async #sendMessage(thread: ChatThread, { kind, message }: MessageSubmission, client: ChatClient): Promise<Response> {
+    const response =
+      kind === "send" && !this.#options.steering && (await this.#sendToIdleChat(thread, message, client));
+    if (response) return response;
     let conversation = await thread.load();
     const stored = conversation.messages.find(({ id }) => id === message.id);
     if (stored && stored.role !== "user")
@@ -93,7 +96,6 @@ export class ChatService {
     }
     if (this.#options.steering && kind === "send" && conversation.interrupts.length === 0)
       return await this.#steer(thread, conversation, message, client);
-    const wasIdle = !isBusy(conversation) && !conversation.checkpointIsPaused;
     // `useChat` only disconnects on stop(), so the previous answer may still be running.
     if (isBusy(conversation)) {
       await thread.stop();
@@ -106,8 +108,22 @@ export class ChatService {
     const removals = messages.slice(kept.length + 1).map(({ id }) => removeMessage(id!));
     // Uncommitted results are added first, because only messages in the state can be removed.
     const input = [...uncommitted, question, ...removals];
-    const run = await (wasIdle ? thread.sendToIdle(input) : thread.send(input));
+    const run = await thread.send(input);
     return this.#follow(thread, { messages: [...kept, question], uncommitted: [], interrupts: [] }, run, client);
+  }
+
+  /** Handles the usual case, a new message after a finished answer, with one read: admission finds any unfinished run. */
+  async #sendToIdleChat(
+    thread: ChatThread,
+    message: MessageSubmission["message"],
+    client: ChatClient,
+  ): Promise<Response | undefined> {
+    const { messages, isUnfinished } = await thread.loadCheckpoint();
+    if (isUnfinished || messages.some(({ id }) => id === message.id)) return undefined;
+    const run = await thread.sendIfIdle(message);
+    return (
+      run && this.#follow(thread, { messages: [...messages, message], uncommitted: [], interrupts: [] }, run, client)
+    );
   }
 
   /** An idle chat takes this path too, so that two simultaneous messages cannot cancel each other. */

@@ -168,7 +168,7 @@ export class ChatThread {
       interrupts: state.interrupts.filter(mayAnswer),
       waits,
       writerId: state.runId,
-      checkpointIsPaused: state.interrupts.length > 0,
+      isUnfinished: state.interrupts.length > 0 || state.tasks.length > 0,
     };
   }
 
@@ -180,13 +180,13 @@ export class ChatThread {
     return this.#record(await this.#graph.start({ messages } as never, config, eventKinds, delivery, this.#settings));
   }
 
-  /** Like `send`, for a chat that was idle a moment ago. Looking for work to interrupt would read the conversation again. */
-  async sendToIdle(messages: readonly (AgentMessage | RemoveMessage)[]): Promise<RunHandle> {
+  /** Returns undefined if the thread has an unfinished run. */
+  async sendIfIdle(message: AgentMessage): Promise<RunHandle | undefined> {
     try {
-      return await this.send(messages, "reject");
+      return await this.send([message], "reject");
     } catch (thrown) {
-      if (!AgentmaticError.is(thrown, "ThreadBusy")) throw thrown;
-      return await this.send(messages);
+      if (AgentmaticError.is(thrown, "ThreadBusy")) return undefined;
+      throw thrown;
     }
   }
 

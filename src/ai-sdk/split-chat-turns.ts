@@ -4,8 +4,8 @@ import type { OpenInterrupt } from "../checkpoint/decode-stored-interrupts.ts";
 
 /** A chat as the store has it. */
 export interface ChatConversation {
-  /** Whether the checkpoint has interrupts or waits, even ones that are no longer open. */
-  readonly checkpointIsPaused?: boolean;
+  /** Whether the checkpoint has tasks, interrupts or waits, even ones that are no longer open. */
+  readonly isUnfinished?: boolean;
   /** Includes `uncommitted`, and user messages that were accepted but still wait for a worker. */
   readonly messages: readonly AgentMessage[];
   /** The results of finished tool calls whose siblings are still running or await approval. */

@@ -5,6 +5,7 @@
  * and clear theirs before the next use.
  */
 import type { Ids } from "../ports.ts";
+import { cachedIdentity } from "../run/store/cached-identity.ts";
 import { writeDocument } from "../run/store/collections.ts";
 import { storeOf, zoneStores } from "../run/store/document-index.ts";
 import { readDocumentVersion, retryOnConflict } from "../run/store/document-scans-and-updates.ts";
@@ -21,7 +22,6 @@ const lastErasureKey = "cache/erasure";
 const usedCaches: Map<string, Set<WeakRef<ErasableCache>>> = new Map();
 /** The last erasure that each cache was cleared for, by store ID. */
 const clearedFor: WeakMap<ErasableCache, Map<string, string | undefined>> = new WeakMap();
-const storeIds: WeakMap<Saver, string> = new WeakMap();
 /** Older edge runtimes have no weak references. Their caches are cleared before the next use instead. */
 const collected: FinalizationRegistry<() => void> | undefined =
   globalThis.FinalizationRegistry && new FinalizationRegistry((forget) => forget());
@@ -29,7 +29,7 @@ const collected: FinalizationRegistry<() => void> | undefined =
 /** Call this before a run attempt first uses the cache. If it rejects, the attempt must bypass the cache. */
 export async function clearIfErased(saver: Saver, threadId: string, cache: ErasableCache): Promise<void> {
   const store = storeOf(saver, threadId);
-  const storeId = await idOf(store);
+  const { id: storeId } = await cachedIdentity(store);
   const cleared = clearedFor.get(cache) ?? new Map<string, string | undefined>();
   if (!cleared.has(storeId)) {
     clearedFor.set(cache, cleared.set(storeId, undefined));
@@ -48,7 +48,8 @@ export async function eraseCaches(saver: Saver, ids: Ids): Promise<void> {
     await retryOnConflict(async () =>
       writeDocument(store, { ...marker, expected: (await readDocumentVersion(store, marker.key)) ?? null }),
     );
-    for (const cache of usedCaches.get(await idOf(store)) ?? []) await cache.deref()?.clear(marker.version);
+    for (const cache of usedCaches.get((await cachedIdentity(store)).id) ?? [])
+      await cache.deref()?.clear(marker.version);
   }
 }
 
@@ -59,11 +60,4 @@ function remember(storeId: string, cache: WeakRef<ErasableCache>): () => void {
   return () => {
     if (caches.delete(cache) && caches.size === 0) usedCaches.delete(storeId);
   };
-}
-
-/** Asking a store for its identity can cost a query. */
-async function idOf(store: Saver): Promise<string> {
-  const id = storeIds.get(store) ?? (await store.identity()).id;
-  storeIds.set(store, id);
-  return id;
 }

@@ -20,6 +20,7 @@ import { checkTenant, type Owned } from "../run/owner.ts";
 import { checkContext, checkCount } from "../run/request/field-validators.ts";
 import { checkJsonObject } from "../run/request/metadata.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
+import { cachedIdentity } from "../run/store/cached-identity.ts";
 import type { DocumentKey } from "../run/store/collections.ts";
 import { deleteIndexEntries, writeIndexedDocument } from "../run/store/document-index.ts";
 import { eachDocument, retryOnConflict } from "../run/store/document-scans-and-updates.ts";
@@ -72,9 +73,6 @@ interface Partition extends Pick<ItemScope, "user" | "accepts" | "mayAccept"> {
 }
 
 type ItemAddress = Pick<ItemRequest, "namespace" | "key">;
-
-/** A store's zone and region never change, and asking for them can cost a query. */
-const locations = new WeakMap<Saver, Pick<Partition, "zone" | "region">>();
 
 export class DocumentBackedStore implements ItemsApi {
   readonly #saver: Saver;
@@ -351,8 +349,7 @@ export class DocumentBackedStore implements ItemsApi {
     const { zones } = this.#saver;
     const saver = zones ? zones.get(zone ?? "") : this.#saver;
     if (!saver) throw wrongZone([...zones!.keys()]);
-    const location = locations.get(saver) ?? (await saver.identity());
-    locations.set(saver, location);
+    const location = await cachedIdentity(saver);
     if (zone !== undefined && zone !== location.zone) throw wrongZone([location.zone]);
     return { saver, zone: location.zone, region: location.region, tenant: tenant ?? "", user, accepts, mayAccept };
   }

@@ -7,6 +7,7 @@ import { AgentmaticError } from "../errors.ts";
 import type { Ids } from "../ports.ts";
 import { isObject } from "../run/request/field-validators.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
+import { cachedIdentity } from "../run/store/cached-identity.ts";
 import { writeDocument } from "../run/store/collections.ts";
 import { type DocumentStore, damagedDocument, readDocument } from "../run/store/document-store-interface.ts";
 import { installedMetrics } from "../telemetry/metrics/metrics-interface.ts";
@@ -140,7 +141,7 @@ export async function checkReader(
   ids: Ids,
 ): Promise<void> {
   // A store without a region keeps no rules.
-  if ((await store.identity(threadId)).region === "") return;
+  if ((await cachedIdentity(store, threadId)).region === "") return;
   const rule = await new ThreadRuleStore(store, ids).get(threadId);
   createRegionChecker(installedMetrics).check("claim", rule, "this process", region);
 }

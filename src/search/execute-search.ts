@@ -13,6 +13,7 @@ import { checkId, zoned, zoneOf } from "../run/ids.ts";
 import { checkTenant } from "../run/owner.ts";
 import { checkCount, checkLength, checkOneOf } from "../run/request/field-validators.ts";
 import { checkMetadata, metadataTerms } from "../run/request/metadata.ts";
+import { cachedIdentity } from "../run/store/cached-identity.ts";
 import { scanningIndex } from "./scanning-index.ts";
 
 const defaultLimit = 100;
@@ -35,7 +36,7 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
 ): Promise<{ readonly views: readonly View[]; readonly next?: string }> {
   const query = parseRequest(request, subject.statuses);
   const { tenant, threadId } = request;
-  const allZones = saver.zones ?? [[(await saver.identity()).zone, saver] as const];
+  const allZones = saver.zones ?? [[(await cachedIdentity(saver)).zone, saver] as const];
   const zones = [...allZones].filter(([zone]) => threadId === undefined || zone === zoneOf(threadId));
   // One extra hit shows whether another page follows.
   const limit = query.limit + 1;

@@ -14,7 +14,7 @@ import { temporaryKey } from "../../run/store/thread-record.ts";
 import { findRunnableAssistant } from "../assistants/assistant-records.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound, notFound } from "../request/api-errors.ts";
-import { type AuthFilter, hasEntries } from "../request/metadata-filters.ts";
+import { type AuthFilter, hasEntries, matchesFilter } from "../request/metadata-filters.ts";
 import { RequestFields } from "../request/request-fields.ts";
 import { toStoredId } from "../request/zone-prefixed-ids.ts";
 import { allEventKinds, readStreamModes, toEventKinds } from "../streams/stream-modes.ts";
@@ -45,8 +45,12 @@ export async function createRun(
   body: RequestFields,
   delivery: Delivery,
 ): Promise<FoundRun> {
-  const assistant = await findRunnableAssistant(call, body.requiredString("assistant_id"));
   const id = threadId ?? crypto.randomUUID();
+  // These reads delay the first token, so they overlap. Their results and errors count only after authorization.
+  const unfilteredThread = findThread(call, id, {});
+  const followingOrdinal = threadId === undefined ? undefined : nextOrdinal(call, id);
+  void Promise.allSettled([unfilteredThread, followingOrdinal]);
+  const assistant = await findRunnableAssistant(call, body.requiredString("assistant_id"));
   const delaySeconds = body.number("after_seconds") ?? 0;
   if (delaySeconds > maxDelaySeconds) throw invalid("after_seconds", "must be at most 100 years");
   const atMs = Math.ceil(call.ports.clock.wallMs() + delaySeconds * 1_000);
@@ -66,10 +70,8 @@ export async function createRun(
   };
   const filter = await call.auth.authorize("threads:create_run", event);
   const fields = new RequestFields(event.kwargs);
-  // Both reads delay the first token, so they overlap. The ordinal is used only if the thread passes the filter.
-  const followingOrdinal = threadId === undefined ? undefined : nextOrdinal(call, toStoredId(call, id));
-  followingOrdinal?.catch(() => undefined);
-  const existing = await findThread(call, id, filter);
+  const existing = await unfilteredThread;
+  if (existing && !matchesFilter(existing.metadata, filter)) throw notFound("Thread", id);
   if (!existing && !mayCreate) throw notFound("Thread", id);
 
   const { events, ...modes } = planStreaming(fields, delivery);
@@ -130,9 +132,9 @@ function planStreaming(
   }
 }
 
-async function nextOrdinal(call: ApiCall, threadId: string): Promise<number> {
+async function nextOrdinal(call: ApiCall, id: string): Promise<number> {
   let distance = 1;
-  for await (const run of listRunRecords(call, { threadId, limit: 2 })) {
+  for await (const run of listRunRecords(call, { threadId: toStoredId(call, id), limit: 2 })) {
     const { ordinal } = detailsOf(run);
     // A wake run or retry has the position of the run that it continues.
     if (ordinal !== undefined && clientRunId(run) === run.runId) return ordinal + distance;
