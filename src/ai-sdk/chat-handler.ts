@@ -2,6 +2,8 @@ import { AgentmaticError, checkNames, invalid, type OptionNames } from "../error
 import type { FetchHandler } from "../http/cors.ts";
 import { toErrorResponse } from "../http/error-response.ts";
 import { type HttpGuardOptions, withHttpGuard } from "../http/http-guard.ts";
+import { keepAliveEmptyResponse } from "../http/keep-alive-json-response.ts";
+import { systemPorts } from "../ports.ts";
 import { checkId } from "../run/ids.ts";
 import { checkCount, isObject, isPlainObject } from "../run/request/field-validators.ts";
 import type { ConversationSettings } from "../run/request/run-settings.ts";
@@ -170,7 +172,6 @@ async function respond(
     case "stream":
       return (await chats.resume(thread, client)) ?? new Response(null, { status: 204, headers });
     case "stop":
-      await thread.stop();
-      return new Response(null, { status: 204 });
+      return await keepAliveEmptyResponse(thread.stop(), request, systemPorts.timers);
   }
 }

@@ -2,7 +2,7 @@
 import type { UniversalHandler, UniversalServerRequest, UniversalServerResponse } from "@connectrpc/connect/protocol";
 import { AgentmaticError } from "../errors.ts";
 import { systemPorts, type Timers } from "../ports.ts";
-import { heartbeatIntervalMs, orTimeout } from "../util/stream-keepalive.ts";
+import { heartbeatIntervalMs, orTimeout, wantsHeartbeats } from "../util/stream-keepalive.ts";
 
 const waitingMethods: readonly string[] = ["Wait", "Execute"];
 /** Until then, an error still gets its own status. */
@@ -13,27 +13,19 @@ const paddings: ReadonlyMap<string, Uint8Array> = new Map([
   ["application/proto", Uint8Array.of(0xf8, 0x7f, 0x00)],
 ]);
 
-/** Makes a slow call of the Connect protocol respond early and pad its body. A later error breaks the connection. */
+/** On request, makes a slow call of the Connect protocol respond early and pad its body. A later error breaks the connection. */
 export function withUnaryHeartbeats(handler: UniversalHandler, timers: Timers = systemPorts.timers): UniversalHandler {
   if (!waitingMethods.includes(handler.method.name)) return handler;
   const padded = async (request: UniversalServerRequest): Promise<UniversalServerResponse> => {
     const type = request.header.get("content-type")?.split(";")[0] ?? "";
     const padding = paddings.get(type);
     const response = handler(request);
-    if (!padding || !wantsHeartbeats(request)) return await response;
+    if (!padding || !wantsHeartbeats(request.header)) return await response;
     const early = await orTimeout(response, timers, headerDelayMs);
     const header = new Headers({ "content-type": type, "x-accel-buffering": "no" });
     return early ?? { status: 200, header, body: padBody(response, padding, timers) };
   };
   return Object.assign(padded, handler);
-}
-
-/** A direct caller gains nothing from padding, and would lose the code of a late error. */
-function wantsHeartbeats({ header, httpVersion }: UniversalServerRequest): boolean {
-  const choice = header.get("agentmatic-heartbeats");
-  if (choice !== null) return choice !== "false";
-  // Without further configuration, nginx adds none of these headers but speaks HTTP/1.0.
-  return httpVersion === "1.0" || ["forwarded", "via", "x-forwarded-for"].some((name) => header.has(name));
 }
 
 async function* padBody(

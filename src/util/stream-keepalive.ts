@@ -3,6 +3,11 @@ import type { Timers } from "../ports.ts";
 
 export const heartbeatIntervalMs = 15_000;
 
+/** Padding fixes a response's status before its outcome is known, so the caller or its proxy has to ask for it. */
+export function wantsHeartbeats(headers: Headers): boolean {
+  return headers.get("agentmatic-heartbeats") === "true";
+}
+
 /** Settles like `pending`, or resolves with undefined after `timeoutMs`. */
 export function orTimeout<T>(pending: Promise<T>, timers: Timers, timeoutMs: number): Promise<T | undefined> {
   return new Promise((resolve, reject) => {

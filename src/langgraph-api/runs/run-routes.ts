@@ -1,6 +1,6 @@
 import { Hono } from "hono";
 import { errorValue, invalid } from "../../errors.ts";
-import { keepAliveJsonResponse } from "../../http/keep-alive-json-response.ts";
+import { keepAliveEmptyResponse, keepAliveJsonResponse } from "../../http/keep-alive-json-response.ts";
 import { readJson } from "../../http/request-body.ts";
 import type { OnDisconnect } from "../../run/api/runs-api.ts";
 import { runStatuses } from "../../run/run-record.ts";
@@ -67,14 +67,17 @@ export function runRoutes(): Hono<ApiEnv> {
     const query = readQuery(c.req.raw);
     const action = readCancelAction(query);
     const run = await authorizeRun(c.var.call, c.req.param(), "update", { action });
-    await applyCancelAction(c.var.call, [run], action);
-    if (!query.value("wait")) return c.body(null, 202);
-    await c.var.call.runs.wait(run.runId, { ...followWaits, output: false }, c.req.raw.signal).catch(ignoreNotFound);
-    return c.body(null, 204);
+    const { runs, ports } = c.var.call;
+    const cancelled = applyCancelAction(c.var.call, [run], action);
+    if (!query.value("wait")) return await keepAliveEmptyResponse(cancelled, c.req.raw, ports.timers, 202);
+    const waitForEnd = () =>
+      runs.wait(run.runId, { ...followWaits, output: false }, c.req.raw.signal).catch(ignoreNotFound);
+    return await keepAliveEmptyResponse(cancelled.then(waitForEnd), c.req.raw, ports.timers);
   });
   runs.delete("/:runId", async (c) => {
-    await deleteRun(c.var.call, await authorizeRun(c.var.call, c.req.param(), "delete"));
-    return c.body(null, 204);
+    const { call } = c.var;
+    const run = await authorizeRun(call, c.req.param(), "delete");
+    return await keepAliveEmptyResponse(deleteRun(call, run), c.req.raw, call.ports.timers);
   });
 
   const app = new Hono<ApiEnv>();
@@ -100,8 +103,9 @@ export function runRoutes(): Hono<ApiEnv> {
   });
   app.post("/runs/cancel", async (c) => {
     const action = readCancelAction(readQuery(c.req.raw));
-    await applyCancelAction(c.var.call, selectRuns(c.var.call, await readFields(c.req.raw), action), action);
-    return c.body(null, 204);
+    const { call } = c.var;
+    const selected = selectRuns(call, await readFields(c.req.raw), action);
+    return await keepAliveEmptyResponse(applyCancelAction(call, selected, action), c.req.raw, call.ports.timers);
   });
   return app.route("/runs", runs).route("/threads/:threadId/runs", runs);
 }

@@ -8,7 +8,7 @@ import { withUnaryHeartbeats } from "../../../src/rpc/unary-heartbeats.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 
 describe.each([false, true])("a slow Wait (binary: %s)", (useBinaryFormat) => {
-  async function waitFor(durationMs: number, headers: Record<string, string> = { via: "1.1 proxy" }) {
+  async function waitFor(durationMs: number, headers: Record<string, string> = { "agentmatic-heartbeats": "true" }) {
     const { clock, timers } = virtualPorts();
     const [called, result] = [
       Promise.withResolvers<void>(),
@@ -51,11 +51,7 @@ describe.each([false, true])("a slow Wait (binary: %s)", (useBinaryFormat) => {
     },
   );
 
-  it("sends padding to a direct caller that asks for it", async () => {
-    expect((await waitFor(50_000, { "agentmatic-heartbeats": "true" })).writesMs).toEqual([45_000]);
-  });
-
-  it.each<Record<string, string>>([{}, { via: "1.1 proxy", "agentmatic-heartbeats": "false" }])(
+  it.each<Record<string, string>>([{}, { via: "1.1 proxy" }, { "agentmatic-heartbeats": "false" }])(
     "keeps a late error's code with %o",
     async (headers) => {
       const { result, response } = await waitFor(80_000, headers);
