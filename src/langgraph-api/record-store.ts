@@ -65,12 +65,17 @@ export class RecordStore {
   }
 
   /** Stores the result of `build`, and calls it again if another request changed the record meanwhile. */
-  update<T extends object>(collection: Collection, key: string, build: () => Promise<T>): Promise<T> {
+  update<T extends object>(
+    collection: Collection,
+    key: string,
+    build: () => Promise<T>,
+    options: Pick<PutItemRequest, "ttlMs"> = {},
+  ): Promise<T> {
     const address = { ...this.#scopeOf(collection), namespace: [collection, this.#owner], key };
     return retryOnConflict(async () => {
       const ifUpdatedAtMs = (await this.#items.getItem(address))?.updatedAtMs ?? 0;
       const record = await build();
-      await this.put(collection, key, record, { ifUpdatedAtMs });
+      await this.put(collection, key, record, { ...options, ifUpdatedAtMs });
       return record;
     });
   }

@@ -6,7 +6,7 @@ import { authorizeThread, findThread } from "../threads/thread-access.ts";
 import { eventStreamResponse } from "./event-stream-response.ts";
 import { readThreadStreamModes, streamThreadV1 } from "./protocol-v1/thread-stream.ts";
 import { executeCommand } from "./protocol-v2/execute-command.ts";
-import { readSubscription, streamThreadV2 } from "./protocol-v2/thread-stream.ts";
+import { failureGraceOf, readSubscription, streamThreadV2 } from "./protocol-v2/thread-stream.ts";
 import { watchThreadForRuns } from "./watch-thread-for-runs.ts";
 
 export function threadStreamRoutes(): Hono<ApiEnv> {
@@ -22,7 +22,12 @@ export function threadStreamRoutes(): Hono<ApiEnv> {
     // Rejects another user's thread while the response can still have an error status.
     await findThread(call, id, filter);
     return eventStreamResponse(call, c.req.raw, (signal) =>
-      streamThreadV2(call, watchThreadForRuns(call, id, signal), subscription, signal),
+      streamThreadV2(
+        call,
+        watchThreadForRuns(call, id, signal, { failureGraceMs: failureGraceOf(subscription) }),
+        subscription,
+        signal,
+      ),
     );
   });
   app.get("/stream", async (c) => {

@@ -1,5 +1,6 @@
 /** Finds a thread's runs in order, whichever replica accepts them. */
 
+import { sleep } from "../../ports.ts";
 import type { RunView } from "../../run/api/runs-api.ts";
 import { isTerminal } from "../../run/run-record.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
@@ -8,7 +9,14 @@ import { ignoreNotFound } from "../request/api-errors.ts";
 import { toStoredId } from "../request/zone-prefixed-ids.ts";
 import { type FoundRun, listRunRecords } from "../runs/find-runs.ts";
 import { clientRunId, withLatestStatus } from "../runs/follow-run.ts";
+import { failureOf } from "../runs/run-views.ts";
 import { authorizeThread } from "../threads/thread-access.ts";
+
+interface WatchOptions {
+  readonly includes?: (run: RunView) => boolean;
+  /** If the latest run has failed, the first batch also has the runs that start within this time. */
+  readonly failureGraceMs?: number;
+}
 
 const reauthorizeMs = 2_000;
 /** The most finished runs that a new subscriber gets. Each one repeats the thread's state several times. */
@@ -25,11 +33,12 @@ export async function* watchThreadForRuns(
   call: ApiCall,
   id: string,
   signal: AbortSignal,
-  includes?: (run: RunView) => boolean,
+  { includes, failureGraceMs = 0 }: WatchOptions = {},
 ): AsyncGenerator<FoundRun[], void> {
   const threadId = toStoredId(call, id);
   const seen = new Set<string>();
   const streamedUntilMs = new Map<string, number>();
+  const readRuns = async () => toClientRuns(call, await findNewRuns(call, threadId, seen, includes), streamedUntilMs);
   let hasChanged = true;
   let woken = Promise.withResolvers<void>();
   const wake = () => {
@@ -41,7 +50,11 @@ export async function* watchThreadForRuns(
   try {
     for (let isFirst = true; !signal.aborted; isFirst = false) {
       hasChanged = false;
-      const runs = await toClientRuns(call, await findNewRuns(call, threadId, seen, includes), streamedUntilMs);
+      const runs = await readRuns();
+      if (isFirst && failureGraceMs > 0 && runs.slice(-1).some(failureOf)) {
+        await sleep(call.ports.timers, failureGraceMs);
+        runs.push(...(await readRuns()));
+      }
       if (runs.length > 0 || isFirst) {
         // Checked after the listing, because another user may have created the thread since the last poll.
         if (runs.length > 0) await authorizeThread({ ...call, auth: await call.auth.refresh() }, id);

@@ -35,7 +35,6 @@ export function findObstacle({ engine, stages, driver, staffDriver }: Scenario):
   const reasons = [
     ...features.map((feature) => drivers[staffDriver ?? driver].cannot[feature]),
     ...features.map((feature) => feature !== "retry" && drivers[driver].cannot[feature]),
-    staffDriver && names.includes("retry") && drivers[staffDriver].cannot["staff-retry"],
     ...names.map((name) => allInsertions[name][engine]),
     names.filter((name) => name === "worker-kill").length >= workerRegions.length && "no EU worker would be left",
   ];

@@ -44,7 +44,7 @@ export async function* streamThreadV1(
   const includes = (run: FoundRun) =>
     detailsOf(run).isStateUpdate ? modes.includes("state_update") : includesRuns && isGraphRun(run);
   let isReplay = true;
-  for await (const runs of watchThreadForRuns(call, id, signal, includes)) {
+  for await (const runs of watchThreadForRuns(call, id, signal, { includes })) {
     for (const run of isReplay ? selectReplay(runs) : runs) {
       const after = keyOf(run) === lastRunKey ? position : undefined;
       if (after === donePosition) continue;

@@ -104,11 +104,13 @@ export class V2EventEncoder {
         return [
           ...resets.flatMap((reset) => this.#messages.encode(source, reset)),
           ...this.#messages.abandonForwarded("erase", callId),
+          ...(messageId ? this.#messages.retractFinished(source, messageId) : []),
         ];
       }
       case "gap":
         this.#tracker.gap(event.attempt);
-        return this.#messages.abandonForwarded("keep");
+        this.#messages.pauseForwarded();
+        return [];
       case "messages": {
         const [chunk, { langgraph_node: node, langgraph_checkpoint_ns: task }] = data as MessageTuple;
         const origin = {
@@ -181,7 +183,11 @@ export class V2EventEncoder {
   #complete(source: EventSource, message: FlatMessage): EventDraft[] {
     const remainder = { ...source, key: `${source.key}.remainder` };
     const updates = this.#tracker.complete([message]);
-    return updates.flatMap((update) => this.#messages.encode(update.type === "delta" ? remainder : source, update));
+    return updates.flatMap((update) =>
+      update.type === "delta"
+        ? this.#messages.encode(remainder, update).map((draft): EventDraft => ({ ...draft, isFromStore: true }))
+        : this.#messages.encode(source, update),
+    );
   }
 
   #convertCheckpoint(

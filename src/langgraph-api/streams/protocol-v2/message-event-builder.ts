@@ -15,9 +15,15 @@ export interface EventDraft {
   readonly namespace: readonly string[];
   readonly node?: string | undefined;
   readonly data: unknown;
+  /** Set on the events that supply a stored message in place of its tokens. */
+  readonly isFromStore?: true;
 }
 
 export type EventSource = Pick<EventDraft, "key" | "namespace" | "node">;
+
+export type TextType = "text" | "reasoning";
+
+export const textTypes: readonly TextType[] = ["text", "reasoning"];
 
 interface OpenMessage {
   readonly source: EventSource;
@@ -32,15 +38,23 @@ interface ForwardedMessage {
   readonly callId: unknown;
   /** The indexes of its content blocks. */
   readonly blocks: Set<number>;
+  readonly texts: Record<TextType, string>;
+  /** Set after a gap. The stored message supplies the rest. */
+  isPaused?: true;
 }
 
-const abandoned = { event: "error", code: "aborted", message: "The attempt that streamed this message was abandoned." };
+export const abandoned: Fields = {
+  event: "error",
+  code: "aborted",
+  message: "The attempt that streamed this message was abandoned.",
+};
 
 export class MessageEventBuilder {
   /** The messages that are being built from chunks, by ID. */
   readonly #open: Map<string, OpenMessage> = new Map();
   /** The messages that LangGraph is streaming, by namespace and model call. */
   readonly #forwarding: Map<string, ForwardedMessage> = new Map();
+  readonly #finished: Map<string, Pick<ForwardedMessage, "source" | "callId">> = new Map();
   readonly #finishCounts: Map<string, number> = new Map();
 
   /** Translates a tracker's update. `mayRestart` says that the client can have an unfinished copy from a lost attempt. */
@@ -62,16 +76,28 @@ export class MessageEventBuilder {
 
   /** Passes on an event that LangGraph made, unless an earlier event of its message was missed. */
   forward(draft: EventDraft): EventDraft[] {
-    const { event, run_id, id, index } = draft.data as Fields;
+    const { event, run_id, id, index, delta } = draft.data as Fields;
     const stream = `${draft.namespace.join("|")}/${run_id}`;
     if (event === "message-start")
-      this.#forwarding.set(stream, { source: draft, id: String(id), callId: run_id, blocks: new Set() });
+      this.#forwarding.set(stream, {
+        source: draft,
+        id: String(id),
+        callId: run_id,
+        blocks: new Set(),
+        texts: { text: "", reasoning: "" },
+      });
     const message = this.#forwarding.get(stream);
-    if (!message) return [];
+    if (!message || message.isPaused) return [];
+    for (const type of textTypes) message.texts[type] += (delta as Fields | undefined)?.[type] ?? "";
     if (typeof index === "number") message.blocks.add(index);
     if (event !== "message-finish") return [draft];
     this.#forwarding.delete(stream);
+    this.#finished.set(message.id, { source: message.source, callId: message.callId });
     return [{ ...draft, key: this.#finishKey(message.id) }];
+  }
+
+  pauseForwarded(): void {
+    for (const message of this.#forwarding.values()) message.isPaused = true;
   }
 
   /**
@@ -88,6 +114,16 @@ export class MessageEventBuilder {
         abandonEvents(id, text === "erase" ? [...blocks] : []),
       );
     });
+  }
+
+  /** Withdraws a message that LangGraph has finished, because its node is being retried. */
+  retractFinished(source: EventSource, id: string): EventDraft[] {
+    const message = this.#finished.get(id);
+    if (!message) return [];
+    this.#finished.delete(id);
+    // Clients accept no more events for a finished message, so it starts again without content.
+    const events = [{ event: "message-start", id, role: "ai" }, ...abandonEvents(id, [0])];
+    return toDrafts({ ...message.source, key: source.key }, message.callId, events);
   }
 
   append(source: EventSource, chunk: FlatMessage): EventDraft[] {
@@ -126,11 +162,33 @@ export class MessageEventBuilder {
     if (this.#finishCounts.has(message.id)) return [];
     const [start, ...events] = [...this.append(source, message), ...this.finish(message.id, message)];
     const end = events.pop()!;
-    return [
+    const rest = this.#continueForwarded(message, [...events, end]);
+    const drafts = rest ?? [
       ...this.abandonForwarded("keep", message.id),
       { ...start!, key: end.key },
       ...events,
       { ...end, key: start!.key },
+    ];
+    return drafts.map((draft) => ({ ...draft, isFromStore: true }));
+  }
+
+  /** Turns a stored message's events into the rest of its unfinished stream, unless that has other text. */
+  #continueForwarded(stored: FlatMessage, events: readonly EventDraft[]): EventDraft[] | undefined {
+    const [stream, open] = [...this.#forwarding].find(([, { id }]) => id === stored.id) ?? [];
+    const whole = new Map(textsOf(stored));
+    if (!open || textTypes.some((type) => !(whole.get(type) ?? "").startsWith(open.texts[type]))) return undefined;
+    this.#forwarding.delete(stream!);
+    const { source, callId, blocks, texts } = open;
+    const rest = events.map(({ key, data }) => {
+      const { delta } = data as { delta?: Partial<Record<TextType, string>> };
+      const type = textTypes.find((name) => delta?.[name]);
+      const unsent = type && { delta: { ...delta, [type]: delta![type]!.slice(texts[type].length) } };
+      return { ...source, key, method: "messages", data: { ...(data as Fields), ...unsent, run_id: callId } };
+    });
+    // The stored message may number its blocks differently.
+    return [
+      ...toDrafts({ ...source, key: `${source.key}.continue` }, callId, emptyBlocks([...blocks].slice(1))),
+      ...rest,
     ];
   }
 
@@ -169,12 +227,11 @@ export class MessageEventBuilder {
 
 /** Empties the blocks first, because clients keep showing a message that ends with an error. */
 function abandonEvents(id: string, blocks: readonly number[]): Fields[] {
-  const emptied = blocks.map((index) => ({
-    event: "content-block-finish",
-    index,
-    content: { type: "text", text: "" },
-  }));
-  return [...emptied, { ...abandoned, message_id: id }];
+  return [...emptyBlocks(blocks), { ...abandoned, message_id: id }];
+}
+
+function emptyBlocks(blocks: readonly number[]): Fields[] {
+  return blocks.map((index) => ({ event: "content-block-finish", index, content: { type: "text", text: "" } }));
 }
 
 function textsOf(message: FlatMessage): [type: string, text: string][] {

@@ -1,4 +1,5 @@
 /** Stream protocol v2: a subscription to a thread, which replays recent events and stays open across runs. */
+
 import { invalid } from "../../../errors.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import { isTerminal } from "../../../run/run-record.ts";
@@ -7,13 +8,10 @@ import { RequestFields } from "../../request/request-fields.ts";
 import { toPublicId } from "../../request/zone-prefixed-ids.ts";
 import type { FoundRun } from "../../runs/find-runs.ts";
 import { detailsOf } from "../../runs/run-views.ts";
-import { EarlierMessageReader } from "../earlier-message-reader.ts";
 import type { EventBatches, ServerSentEvent } from "../event-stream-response.ts";
-import { joinRun } from "../join-run.ts";
-import { allEventKinds } from "../stream-modes.ts";
-import { AbandonedMessageRemover } from "./abandoned-message-remover.ts";
 import { type SequencedEvent, V2EventEncoder } from "./event-encoder.ts";
-import { isLifecycleWatcher, isMessageView, selectMessageEnds } from "./missed-run-events.ts";
+import { isLifecycleWatcher, isMessageView, onlyAppendsText, selectMessageEnds } from "./missed-run-events.ts";
+import { encodeRun, keepTokenBoundaries, readInterruptedMessages } from "./run-stream.ts";
 
 export interface Subscription {
   readonly channels: readonly string[];
@@ -24,6 +22,7 @@ export interface Subscription {
 
 /** Finished runs are sent in few writes, because the SDK stops at a run's end unless more follows at once. */
 const maxBatchEvents = 200;
+const failureGraceMs = 1_000;
 
 export function readSubscription(fields: RequestFields): Subscription {
   const channels = fields.strings("channels");
@@ -36,6 +35,18 @@ export function readSubscription(fields: RequestFields): Subscription {
     depth: fields.integer("depth") ?? Number.POSITIVE_INFINITY,
     since: fields.integer("since"),
   };
+}
+
+/**
+ * `useStream` of SDK 1.11 takes the next end of any run for that of its own. A page that submits as it loads must not get the
+ * previous failure in between, so the replay of a failure waits this long for a new run.
+ */
+export function failureGraceOf(subscription: Subscription): number {
+  return isUseStream(subscription) ? failureGraceMs : 0;
+}
+
+function isUseStream({ channels, depth, since }: Subscription): boolean {
+  return since === undefined && (isLifecycleWatcher(channels) || isMessageView(channels, depth));
 }
 
 export async function* streamThreadV2(
@@ -63,11 +74,18 @@ export async function* streamThreadV2(
         for await (const events of encodeRun(call, run, { ordinal, showsMessages: false }, signal))
           unsent.push(...toWire(run, selectMessageEnds(events)));
       }
+      if (index === first - 1 && onlyAppendsText(channels))
+        unsent.push(...toWire(run, await readInterruptedMessages(call, run, ordinal, signal)));
       if (index < first) continue;
       const isFinished = isTerminal(run.status);
       const isHistory = isReplay && isFinished && index < runs.length - 1;
       const showsMessages = !isHistory && channels.includes("messages");
-      for await (const events of encodeRun(call, run, { ordinal, showsMessages }, signal)) {
+      const encoded = encodeRun(call, run, { ordinal, showsMessages }, signal);
+      for await (const events of onlyAppendsText(channels) ? keepTokenBoundaries(call, run, encoded) : encoded) {
+        if (isHistory && isUseStream(subscription) && events.at(-1)?.key === "end") {
+          const end = toWire(run, events.splice(-1));
+          if (isLifecycleWatcher(channels)) missedEnds.push(...end);
+        }
         // Clients ignore events that are older than the state they have loaded.
         const timestamp = isHistory ? run.createdAtMs : call.ports.clock.wallMs();
         unsent.push(...toWire(run, events, timestamp));
@@ -91,29 +109,6 @@ function firstToReplay(runs: readonly FoundRun[]): number {
   return first;
 }
 
-async function* encodeRun(
-  call: ApiCall,
-  run: FoundRun,
-  { ordinal, showsMessages }: { readonly ordinal: number; readonly showsMessages: boolean },
-  signal: AbortSignal,
-): AsyncGenerator<SequencedEvent[], void> {
-  const graph = call.graphs.get(run.graph.name);
-  const encoder = new V2EventEncoder(run, graph, ordinal);
-  const abandoned = showsMessages
-    ? new AbandonedMessageRemover(call, run.runId, graph?.plan.hosted === true)
-    : undefined;
-  await abandoned?.load();
-  const earlierMessages = new EarlierMessageReader(call, run);
-  // A queued run is not `running` until its first event.
-  const start = encoder.start();
-  // Clients drop repeated events by ID, so every replica must split the text in the same way.
-  for await (const frame of joinRun(call, run, { events: allEventKinds, output: false, mergeTokens: false }, signal)) {
-    encoder.skipMessages(await earlierMessages.readIds(frame));
-    const events = frame.type === "end" ? encoder.end(frame) : encoder.encode(frame);
-    yield [...start.splice(0), ...(abandoned?.amend(frame, events) ?? events)];
-  }
-}
-
 function matches(
   { channels, namespaces, depth, since = 0 }: Subscription,
   { method, namespace, data, seq }: SequencedEvent,
@@ -129,7 +124,7 @@ function matches(
 
 function toWireEvent(
   runId: string,
-  { key, seq, method, ...params }: SequencedEvent,
+  { key, seq, method, isFromStore: _isFromStore, ...params }: SequencedEvent,
   timestamp: number,
 ): ServerSentEvent {
   // The SDK reads the run's ID from event IDs of this form.

@@ -4,7 +4,7 @@ import type { Deployment } from "../deployment.ts";
 import type { InsertionName } from "../insertions.ts";
 import { answersIn } from "../stock-clients.ts";
 
-export type Feature = InsertionName | "hosted" | "webhook" | "cluster" | "staff-retry";
+export type Feature = InsertionName | "hosted" | "webhook" | "cluster";
 
 export interface Driver {
   /** Gives the reason for each feature that the entry point lacks. */

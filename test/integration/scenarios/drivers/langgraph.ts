@@ -40,7 +40,6 @@ export const langGraphV1: Driver = {
 export const langGraphV2: Driver = {
   cannot: {
     webhook: "the protocol's run.start has no such field",
-    "staff-retry": "a new page of SDK 1.11 can take the replayed failure for the end of its own run",
   },
   connect(deployment, user) {
     let page: Wire;
