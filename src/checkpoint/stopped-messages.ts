@@ -6,7 +6,7 @@
 import { decodeValue, encodeValue } from "./codec/state-codec.ts";
 import type { StoredCheckpoint, TaskWrites } from "./saver.ts";
 
-interface Identified {
+export interface StoppedMessage extends Values {
   readonly id: string;
 }
 
@@ -16,7 +16,11 @@ type Values = Readonly<Record<string, unknown>>;
 const path = "~stopped";
 
 /** The write has the format of a pending Command, which native graphs of every release apply when they load it. */
-export function buildStoppedWrite(checkpointId: string, runId: string, messages: readonly Identified[]): TaskWrites {
+export function buildStoppedWrite(
+  checkpointId: string,
+  runId: string,
+  messages: readonly StoppedMessage[],
+): TaskWrites {
   const data = encodeValue([[["messages", messages]], [], []], "messages");
   return { ns: "", checkpointId, taskId: `${checkpointId}||${stoppedCommandId(runId)}`, path, kind: "done", data };
 }
@@ -29,9 +33,9 @@ export function isStoppedWrite(write: TaskWrites): boolean {
   return write.path === path;
 }
 
-export function readStoppedMessages(writes: readonly TaskWrites[]): readonly Identified[] {
+export function readStoppedMessages(writes: readonly TaskWrites[]): readonly StoppedMessage[] {
   return writes.filter(isStoppedWrite).flatMap(({ data }) => {
-    const [updates] = decodeValue(data) as [[channel: string, messages: Identified[]][]];
+    const [updates] = decodeValue(data) as [[channel: string, messages: StoppedMessage[]][]];
     return updates.flatMap(([, messages]) => messages);
   });
 }

@@ -19,6 +19,7 @@ import {
 import type { RunHandle } from "../run/runner-interface.ts";
 import { createNotice, gapAffects, type NoticeData } from "./notices.ts";
 import { maxUnreadEvents, SubscriberEventBuffer, slowSubscriberError } from "./subscriber-event-buffer.ts";
+import { UncommittedTokens } from "./uncommitted-tokens.ts";
 
 /** What a catch-up has found. */
 export interface MissedEvents {
@@ -35,6 +36,8 @@ export interface MissedEvents {
 }
 
 export class RunEventStream {
+  /** Present if the run keeps stopped text. */
+  uncommitted: UncommittedTokens | undefined;
   readonly #runId: string;
   readonly #sendFlowControl: (open: boolean) => void;
   readonly #subscribers: Set<SubscriberEventBuffer> = new Set();
@@ -68,6 +71,10 @@ export class RunEventStream {
   constructor(runId: string, sendFlowControl: (open: boolean) => void) {
     this.#runId = runId;
     this.#sendFlowControl = sendFlowControl;
+  }
+
+  keepUncommitted(): void {
+    this.uncommitted ??= new UncommittedTokens();
   }
 
   /** The event kinds that have a subscriber. */
@@ -150,6 +157,7 @@ export class RunEventStream {
 
   /** Records that the subscribers will get a new attempt from its start. */
   markDispatched(isFirstAttempt: boolean): void {
+    this.uncommitted?.resume();
     for (const subscriber of this.#subscribers) {
       subscriber.needsReplay = false;
       subscriber.isLate &&= !isFirstAttempt;
@@ -158,6 +166,7 @@ export class RunEventStream {
 
   /** Records that the run executed while this coordinator was not receiving its events. */
   markDisconnected(): void {
+    this.uncommitted?.pause();
     for (const subscriber of this.#subscribers) subscriber.needsReplay = subscriber.takesProvisional;
   }
 
@@ -223,6 +232,7 @@ export class RunEventStream {
     // The run may have been handed off while its worker was being asked.
     const worker = answered && (answered.hasEnded || answered.attempt > this.#retractedAttempt) ? answered : undefined;
     const replayed = worker?.replayed ?? [];
+    if (worker?.replayed) this.uncommitted?.resume();
     for (const event of replayed) if (event.epoch >= this.#receivedEpoch) this.#trackEpoch(event);
     const held = mergeReplayed(this.#buffer.splice(0), replayed);
     this.#catchUp = undefined;
@@ -289,6 +299,7 @@ export class RunEventStream {
 
   close(error?: AgentmaticError): void {
     this.#closed = true;
+    this.uncommitted = undefined;
     this.#closeSubscribers(error);
   }
 
@@ -314,6 +325,7 @@ export class RunEventStream {
     // An older owner's commit is still valid. Raise its epoch so that subscribers do not discard it.
     const event = received.epoch === this.#deliveredEpoch ? received : { ...received, epoch: this.#deliveredEpoch };
     if (event.seq > 0 && !this.#recordCommitted(event)) return;
+    this.uncommitted?.add(event);
     if (isProvisional(event) || event.durable === false) this.#retractableKinds.add(event.kind);
     for (const subscriber of this.#subscribers) {
       if (!this.#isWanted(event, subscriber) || subscriber.push(event)) continue;

@@ -4,6 +4,7 @@ import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import { compareVersions } from "../graph/compiler/graph-version.ts";
 import { END, type Plan, START } from "../graph/execution-plan.ts";
+import { isMessagesChannel } from "../graph/state/messages-channel.ts";
 import type { Ids, Ports } from "../ports.ts";
 import { baseVersion, graphRefOf } from "../run/graph-version.ts";
 import {
@@ -79,6 +80,7 @@ function catalogEntryOf(root: Plan, pinned: boolean): CatalogEntry {
         hasContext: root.contextSchema !== undefined,
       },
     }),
+    ...(isMessagesChannel(root.channels.get("messages")) ? { messages: true } : {}),
     ...(root.cleanup ? { cleanup: true } : {}),
     ...(root.residency ? { residency: root.residency } : {}),
   };

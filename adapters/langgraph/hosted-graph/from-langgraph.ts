@@ -42,10 +42,12 @@ import { encodeCallConfig, encodeCallInput, type LangGraphConfig } from "./invoc
 import type { HostedStoreOptions } from "./invocation/server-environment.ts";
 import { LangGraphAttemptExecutor } from "./langgraph-attempt-executor.ts";
 import { importProtocolStreaming } from "./lazy-import-langgraph.ts";
+import { withStoppedText } from "./state/stopped-text.ts";
 import type { HostedUpdate } from "./state/update-hosted-state.ts";
 import { fromPlainData, fromWire, toWire, type WireValue } from "./state/wire-values.ts";
 import { type EventFilter, matchesFilter } from "./streaming/event-filter.ts";
 import { formatChunk, type LangGraphChunk } from "./streaming/stream-graph.ts";
+import { withRetractions } from "./streaming/with-retractions.ts";
 
 export type { LangGraphConfig };
 
@@ -170,11 +172,14 @@ export class LangGraphGraph {
     return { ...(typeof values === "object" && values), [INTERRUPT]: await Promise.all(pending) };
   }
 
-  /** Works like LangGraph's `stream`. Chunks arrive as they are produced, before they are persisted. */
+  /**
+   * Works like LangGraph's `stream`. Chunks arrive as they are produced, before they are persisted. After a retry or hand-off,
+   * an empty `messages` chunk with `response_metadata.retracted` withdraws the earlier chunks that have its ID.
+   */
   async *stream(input: unknown, config: LangGraphConfig = {}): AsyncGenerator<unknown, void> {
     const { modes, includesMode } = this.#streamModes(config);
     const { subgraphs = false } = config;
-    for await (const chunk of this.#chunks(input, config, { modes, subgraphs }))
+    for await (const chunk of withRetractions(this.#chunks(input, config, { modes, subgraphs, retracts: true })))
       yield formatChunk(chunk, subgraphs, includesMode);
   }
 
@@ -190,16 +195,17 @@ export class LangGraphGraph {
   async getState(config: StateConfig, options: { subgraphs?: boolean } = {}): Promise<StateSnapshot> {
     const { graph, configurable } = await this.#openReader("getState", config);
     const snapshot = await graph.getState({ configurable }, options);
-    // If reads refresh the TTL, also refresh the thread that holds the runs, so that both threads expire together.
-    if (snapshot.createdAt !== undefined)
-      await (await this.#requireStore("getState")).get(configurable.thread_id as string, "");
-    return snapshot;
+    return await this.#addStoppedText(graph, snapshot, config);
   }
 
   /** Works like LangGraph's `getStateHistory`. Pass a snapshot's `config` to `invoke` or `updateState` to fork there. */
   async *getStateHistory(config: StateConfig, options?: CheckpointListOptions): AsyncGenerator<StateSnapshot, void> {
     const { graph, configurable } = await this.#openReader("getStateHistory", config);
-    yield* graph.getStateHistory({ configurable }, options);
+    let isFirst = true;
+    for await (const snapshot of graph.getStateHistory({ configurable }, options)) {
+      yield isFirst ? await this.#addStoppedText(graph, snapshot, config) : snapshot;
+      isFirst = false;
+    }
   }
 
   /**
@@ -235,6 +241,17 @@ export class LangGraphGraph {
     const store = await this.#requireStore("deleteThread");
     const stopRuns = (id: string) => cancelClaims(store, id);
     await new ThreadDeletion(store, threadId, { includesCompanion: true, stopRuns }).run();
+  }
+
+  async #addStoppedText(
+    graph: CompiledLangGraph,
+    snapshot: StateSnapshot,
+    config: StateConfig,
+  ): Promise<StateSnapshot> {
+    if (snapshot.createdAt === undefined) return snapshot;
+    // If reads refresh the TTL, this also refreshes the thread that holds the runs, so that both threads expire together.
+    const stored = await (await this.#requireStore("getState")).get(requireThreadId(config), "");
+    return withStoppedText(graph, snapshot, stored?.writes ?? []);
   }
 
   async *#callbackEvents(input: unknown, config: EventsConfig, filter: EventFilter): AsyncGenerator<StreamEvent, void> {

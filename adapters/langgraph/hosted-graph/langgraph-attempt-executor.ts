@@ -1,7 +1,9 @@
 /** Executes one attempt of a run whose graph is a LangGraph.js graph. */
 
+import { mergeConfigs, type RunnableConfig } from "@langchain/core/runnables";
 import { AsyncLocalStorageProviderSingleton } from "@langchain/core/singletons";
 import type { PublishedDetails } from "../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+import { HostedTextRecorder } from "../../../src/checkpoint/langgraph/hosted-text-recorder.ts";
 import type { LoopResult } from "../../../src/engine/execution/graph-loop.ts";
 import type { GraphRuntime, RuntimeContext } from "../../../src/engine/execution/graph-runtime-interface.ts";
 import type { Values } from "../../../src/engine/state/apply-channel-writes.ts";
@@ -41,7 +43,7 @@ import { CompanionThreadSync } from "./persistence/companion-thread-sync.ts";
 import { toWrapperResult } from "./persistence/legacy-wrapper-threads.ts";
 import { parseCheckpointMap } from "./persistence/subgraph-checkpoint-map.ts";
 import { scopeCachesToRuns } from "./run-scoped-cache.ts";
-import { copyStoppedWrites, HostedTextRecorder, resolveStoppedText } from "./state/stopped-text.ts";
+import { buildStoppedWrites, copyStoppedWrites, resolveStoppedText } from "./state/stopped-text.ts";
 import { readUntrackedOutput, trackStructuredResponse } from "./state/untracked-output.ts";
 import { readClientUpdate, updateHostedState } from "./state/update-hosted-state.ts";
 import { emitChunk } from "./streaming/emit-chunk.ts";
@@ -69,7 +71,7 @@ const backoff: BackoffPolicy = { initialMs: 250, maxMs: 4_000 };
 export class LangGraphAttemptExecutor implements GraphRuntime {
   readonly #run: RuntimeContext;
   readonly #options: AttemptExecutorOptions;
-  readonly #text: HostedTextRecorder;
+  readonly #text: HostedTextRecorder | undefined;
   #opened: OpenedGraph | undefined;
   #modelCheck: ModelRegionCheck | undefined;
   #hasInvoked = false;
@@ -78,7 +80,8 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
   constructor(run: RuntimeContext, options: AttemptExecutorOptions) {
     this.#run = run;
     this.#options = options;
-    this.#text = new HostedTextRecorder(run.scope);
+    const { streamedText, settings } = run.scope;
+    this.#text = streamedText && new HostedTextRecorder(streamedText, settings.keepStoppedText === "all");
   }
 
   get snapshot(): Snapshot {
@@ -110,7 +113,8 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       await journal.finish({ ns: "", build: () => ({ finish: buildRunFinish(runId, status, this.snapshot, error) }) });
       return;
     }
-    const stopped = status === "cancelled" ? this.#text.toWrites(this.#opened!.graph, thread.snapshot) : [];
+    const stopped =
+      status === "cancelled" ? buildStoppedWrites(this.#run.scope, this.#opened!.graph, thread.snapshot) : [];
     // As in LangGraph, an interrupt whose task did not finish can be answered again.
     await thread.finish(status, await createLedger(interruptsOf(await thread.readTuple())), error, stopped);
   }
@@ -188,7 +192,7 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       if (prepared.input.kind === "look") {
         return await finish(thread, thread.ledger?.interrupts.length ? "interrupted" : "succeeded", thread.ledger);
       }
-      const result = await this.#invoke(opened, await resolveStoppedText(scope, thread, prepared));
+      const result = await this.#invoke(opened, await resolveStoppedText(scope, graph, thread, prepared));
       scope.cancellation.throwIfStopped();
       if (result.end === "failed") throw this.#graphError(result.thrown);
       if (result.end !== "drained") return await this.#complete(opened, result);
@@ -210,11 +214,14 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       ...(forkFrom && { checkpoint_id: forkFrom }),
       ...(checkpointMap && { checkpoint_map: checkpointMap }),
     };
+    const handlers = [
+      ...(scope.timeline ? [timelineCallbacks(scope.timeline)] : []),
+      ...retractionCallbacks(scope, settings),
+    ];
+    const { callbacks = [] } = settings.config as RunnableConfig;
     const config = {
-      ...(scope.timeline && {
-        callbacks: [timelineCallbacks(scope.timeline), ...retractionCallbacks(scope, settings)],
-      }),
       ...settings.config,
+      ...(handlers.length > 0 && { callbacks: mergeConfigs({ callbacks }, { callbacks: handlers }).callbacks }),
       configurable: { ...configurable, ...start },
       signal: scope.cancellation.signal,
     };
@@ -231,7 +238,8 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       stream: settings.stream,
       draining: () => scope.draining() || scope.control?.stopsHere() === true,
       onChunk: (chunk) => {
-        this.#text.record(chunk);
+        const [, mode, data] = chunk;
+        if (mode === "messages" && !scope.cancellation.stopped) this.#text?.record(mode, data);
         return emitChunk(scope, settings, chunk);
       },
       afterCheckpoint: async (superstep) => {

@@ -6,6 +6,7 @@ import type {
   LanguageModelV4ToolCallPart,
   LanguageModelV4ToolResultPart,
 } from "@ai-sdk/provider";
+import { stoppedNote } from "../../run/events/message-chunk-type.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { toWellFormed } from "../context/to-well-formed-unicode.ts";
 import { type AgentMessage, getToolCalls } from "../messages.ts";
@@ -13,7 +14,7 @@ import { type AgentMessage, getToolCalls } from "../messages.ts";
 type AssistantMessage = Extract<LanguageModelV4Message, { role: "assistant" }>;
 type ToolMessage = Extract<LanguageModelV4Message, { role: "tool" }>;
 
-const stoppedNote = { type: "text", text: "\n[This response was stopped before it was complete.]" } as const;
+const stoppedPart = { type: "text", text: stoppedNote } as const;
 
 /**
  * Returns the system prompt and the messages, repairing histories that providers would reject:
@@ -43,7 +44,7 @@ export function buildPrompt(system: string | undefined, messages: readonly Agent
     pendingCalls = [];
     const content =
       message.role === "assistant"
-        ? sanitizeContent(message.stopped ? [...message.content, stoppedNote] : message.content)
+        ? sanitizeContent(message.stopped ? [...message.content, stoppedPart] : message.content)
         : message.content.filter((part) => !isBlankText(part));
     // Models sometimes return empty messages, which some providers reject as input.
     if (content.length === 0) continue;

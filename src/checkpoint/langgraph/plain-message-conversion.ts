@@ -66,3 +66,14 @@ function toFlatMessage({ lc, id, kwargs }: Readonly<Record<string, unknown>>): o
   const { content_blocks: content = "", ...fields } = kwargs;
   return { content, additional_kwargs: {}, response_metadata: {}, ...fields, type };
 }
+
+export function toContentBlocks(content: unknown): Readonly<Record<string, unknown>>[] {
+  if (Array.isArray(content)) return content.filter(isObject);
+  return content ? [{ type: "text", text: content }] : [];
+}
+
+export function textOfContent(content: unknown, type = "text"): string {
+  return toContentBlocks(content)
+    .map((block) => (block.type === type ? block.text : ""))
+    .join("");
+}

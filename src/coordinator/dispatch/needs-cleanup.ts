@@ -3,7 +3,7 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import { currentGraph, type RunRecord } from "../../run/run-record.ts";
 import { storeOf } from "../../run/store/document-index.ts";
 import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
-import { indexOfVersion, readCatalog } from "../../run/store/graph-version-catalog.ts";
+import { type CatalogEntry, indexOfVersion, readCatalog } from "../../run/store/graph-version-catalog.ts";
 
 /** Whether any node may have executed for this run, or for the work that it resumes. */
 export function hasBegunWork({ spec, state }: RunRecord): boolean {
@@ -11,13 +11,16 @@ export function hasBegunWork({ spec, state }: RunRecord): boolean {
 }
 
 export async function needsCleanup(saver: Saver, record: RunRecord): Promise<boolean> {
-  if (!hasBegunWork(record)) return false;
+  return hasBegunWork(record) && (await readCatalogEntry(saver, record))?.cleanup === true;
+}
+
+export async function readCatalogEntry(saver: Saver, record: RunRecord): Promise<CatalogEntry | undefined> {
   const { name, version } = currentGraph(record);
   try {
     const catalog = await readCatalog(storeOf<Saver>(saver, record.spec.threadId), name);
-    return catalog[indexOfVersion(catalog, version)]?.cleanup === true;
+    return catalog[indexOfVersion(catalog, version)];
   } catch (thrown) {
-    if (isUnreadable(thrown)) return false;
+    if (isUnreadable(thrown)) return undefined;
     throw thrown;
   }
 }

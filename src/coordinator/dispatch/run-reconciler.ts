@@ -23,6 +23,7 @@ import { catchUp, waitForReconnection } from "./catch-up.ts";
 import { needsCleanup } from "./needs-cleanup.ts";
 import { Placer, type PlacerOptions, type UnplacedRunHandler } from "./placer.ts";
 import { placementBackoffMs, storeBackoff } from "./retry-delays.ts";
+import { saveStoppedText } from "./save-stopped-text.ts";
 import type { TrackedRun } from "./tracked-run.ts";
 import type { TrackedRunIndex } from "./tracked-run-index.ts";
 
@@ -133,7 +134,8 @@ export class RunReconciler implements UnplacedRunHandler {
     const sawWorkerFail = isOwner && reason !== "recovered";
     if (!sawWorkerFail && !sweepers.forRun(record.spec.runId).leaseExpired(record, readStartMs))
       return this.#waitForOwner(tracked);
-    await this.#handOff(tracked, record, reason);
+    const current = state.cancelRequested ? await saveStoppedText(saver, ports.ids, tracked, record) : record;
+    await this.#handOff(tracked, current, reason);
   }
 
   /** Leaves the run to another process until the next sweep, and replays its commits so far to subscribers. */

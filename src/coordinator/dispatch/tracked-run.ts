@@ -251,6 +251,7 @@ export class TrackedRun {
 
   #placeOn(link: WorkerLink): void {
     this.#enter("placed");
+    if ((this.settings.keepStoppedText ?? "none") !== "none") this.events.keepUncommitted();
     this.#link = link;
     this.#handoffSinceMs = undefined;
   }

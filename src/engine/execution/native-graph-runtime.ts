@@ -5,6 +5,7 @@ import { decodeBody } from "../../checkpoint/checkpoint-body.ts";
 import { openInterrupts, pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { buildStoppedWrite, isStoppedWrite } from "../../checkpoint/stopped-messages.ts";
+import { toStoppedMessage } from "../../checkpoint/streamed-text.ts";
 import { AgentmaticError, errorValue, fromErrorValue } from "../../errors.ts";
 import { isMessagesChannel } from "../../graph/state/messages-channel.ts";
 import { isAnswerRejection, isHeldRun } from "../../run/chain-links.ts";
@@ -110,9 +111,7 @@ export class NativeRuntime implements GraphRuntime {
   #stoppedWrites(): readonly TaskWrites[] {
     const { streamedText, runId } = this.#scope;
     if (!streamedText || !isMessagesChannel(this.#context.plan.channels.get("messages"))) return [];
-    const messages = streamedText
-      .draftsAfter(this.snapshot.values.messages)
-      .map(({ id, text }) => ({ id, role: "assistant", content: [{ type: "text", text }], stopped: true }));
+    const messages = streamedText.draftsAfter(this.snapshot.values.messages).map(toStoppedMessage);
     return messages.length > 0 ? [buildStoppedWrite(this.snapshot.checkpointId, runId, messages)] : [];
   }
 

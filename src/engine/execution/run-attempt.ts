@@ -4,6 +4,7 @@ import { encodeInterrupts, encodeOutcome } from "../../checkpoint/codec/event-pa
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { toOpenInterrupt } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Claim, Saver } from "../../checkpoint/saver.ts";
+import { StreamedText } from "../../checkpoint/streamed-text.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
@@ -27,7 +28,6 @@ import type { Mutable } from "../../util/mutable-type.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { findStaleAnswer } from "../../waits/chain/answer-binding.ts";
 import { submittedGraph, wakeInputOf } from "../../waits/wake-run-request.ts";
-import { StreamedText } from "../conversation/streamed-text.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { runAttributes, runIdAttributes } from "../events/tracing-span-attributes.ts";
 import { openJournal } from "../persistence/buffered-journals.ts";

@@ -2,6 +2,7 @@
 
 import type { FailureCount } from "../../checkpoint/checkpoint-body.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
+import type { StreamedText } from "../../checkpoint/streamed-text.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { Nestable, SubgraphState } from "../../graph/nodes/node-context.ts";
 import type { Documents } from "../../policy/rate-limit/shared-limit.ts";
@@ -15,7 +16,6 @@ import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
 import type { Metrics } from "../../telemetry/metrics/metrics-interface.ts";
 import type { ContentRecorder } from "../../telemetry/tracing/content-recorder.ts";
 import type { Spans } from "../../telemetry/tracing/tracing-interface.ts";
-import type { StreamedText } from "../conversation/streamed-text.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";
 import type { DurableWaitManager } from "../waits/durable-wait-manager.ts";

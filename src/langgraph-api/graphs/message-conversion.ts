@@ -1,5 +1,6 @@
 /** Converts between the AI SDK messages of native graphs and the flat messages of LangGraph clients. */
 
+import { textOfContent, toContentBlocks } from "../../checkpoint/langgraph/plain-message-conversion.ts";
 import { isOverwrite } from "../../graph/command.ts";
 import { isMessagesChannel, isRemoval, removeMessage } from "../../graph/state/messages-channel.ts";
 import { omitUndefined } from "../../http/request-body.ts";
@@ -63,17 +64,6 @@ export function findMessages(values: unknown): FlatMessage[] {
 export function isFlatMessage(value: unknown): value is FlatMessage {
   if (!isObject(value) || typeof value.id !== "string" || typeof value.type !== "string") return false;
   return messageTypePattern.test(value.type) && (typeof value.content === "string" || Array.isArray(value.content));
-}
-
-export function toContentBlocks(content: unknown): Fields[] {
-  if (Array.isArray(content)) return content.filter(isObject);
-  return content ? [{ type: "text", text: content }] : [];
-}
-
-export function textOfContent(content: unknown, type = "text"): string {
-  return toContentBlocks(content)
-    .map((block) => (block.type === type ? block.text : ""))
-    .join("");
 }
 
 function mapMessages(graph: ServedGraph | undefined, values: unknown, convert: (message: unknown) => unknown[]): Json {

@@ -1,6 +1,7 @@
 /** The message tracker for the flat messages of LangGraph clients. */
+import { textOfContent } from "../../checkpoint/langgraph/plain-message-conversion.ts";
 import { type MessageFormat, MessageTracker, type MessageUpdate } from "../../feed/message-tracker.ts";
-import { type FlatMessage, textOfContent } from "../graphs/message-conversion.ts";
+import type { FlatMessage } from "../graphs/message-conversion.ts";
 import { reasoningOf } from "./merge-message-chunks.ts";
 
 interface Draft {

@@ -1,5 +1,6 @@
+import { textOfContent, toContentBlocks } from "../../checkpoint/langgraph/plain-message-conversion.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import { type FlatMessage, type ToolCallChunk, textOfContent, toContentBlocks } from "../graphs/message-conversion.ts";
+import type { FlatMessage, ToolCallChunk } from "../graphs/message-conversion.ts";
 
 type Content = FlatMessage["content"];
 

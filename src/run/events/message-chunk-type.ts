@@ -24,3 +24,6 @@ export function isMessageChunk(value: unknown): value is MessageChunk {
   const { type, id } = (value ?? {}) as Partial<MessageChunk>;
   return typeof id === "string" && chunkTypes.includes(type);
 }
+
+/** What a model reads after the text of a message whose stream was stopped. */
+export const stoppedNote = "\n[This response was stopped before it was complete.]";

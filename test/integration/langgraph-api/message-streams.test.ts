@@ -1,9 +1,11 @@
 /** What clients receive when a native graph retracts, repeats or overwrites messages. */
+
 import { createRequire } from "node:module";
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from "vitest";
 import { ReplayBuffer } from "../../../src/feed/replay-buffer.ts";
 import { END, interrupt, MessagesAnnotation, Overwrite, START, StateGraph } from "../../../src/mod.ts";
 import { requirePackages } from "../../support/tools.ts";
+import { graphName, openStreamController, threadId as pageThreadId } from "../scenarios/stock-clients.ts";
 import {
   type Api,
   collect,
@@ -76,6 +78,14 @@ const gated = new StateGraph(MessagesAnnotation)
   .addEdge(START, "answer")
   .compile({ name: "gated" });
 
+const failing = new StateGraph(MessagesAnnotation)
+  .addNode("answer", ({ messages }) => {
+    if (JSON.stringify(messages.at(-1)).includes("Fail")) throw new Error("no answer");
+    return { messages: [answer(`Answer ${messages.length}`)] };
+  })
+  .addEdge(START, "answer")
+  .compile({ name: graphName });
+
 const tokensOf = (events: Wire[]) =>
   events.filter(({ event }) => event === "messages").map(({ data }) => data[0].content);
 const inputWithAnswer = { messages: [answer("Old"), { role: "user", content: "Hi" }] };
@@ -84,7 +94,7 @@ let cluster: TestCluster;
 let api: Api;
 
 beforeAll(async () => {
-  cluster = await startCluster([retried, repeating, overwriting, looping, parallel, gated]);
+  cluster = await startCluster([retried, repeating, overwriting, looping, parallel, gated, failing]);
   api = cluster.replica();
 });
 afterAll(() => cluster.close());
@@ -265,3 +275,26 @@ it.each(["@langchain/react", "@langchain/langgraph-sdk"])(
     }
   },
 );
+
+it.each([
+  ["Fail", "Hi"],
+  ["Hi", "Fail"],
+])("a new page shows its own run's outcome, not that of the run before (%s, %s)", async (earlier, own) => {
+  const { runs, threads } = api.client();
+  await runs.wait(pageThreadId, graphName, { input: userInput(earlier), ifNotExists: "create", raiseError: false });
+  const hasEnded = Promise.withResolvers<void>();
+  const page = await openStreamController(async (url, init) => {
+    if (String(url).endsWith("/events")) await hasEnded.promise;
+    const response = await api.fetch(url, init);
+    if (String(url).endsWith("/commands")) {
+      const { result }: Wire = await response.clone().json();
+      await runs.join(pageThreadId, result.run_id);
+      hasEnded.resolve();
+    }
+    return response;
+  });
+  await page.submit(userInput(own));
+  expect(page.rootStore.getSnapshot().error !== undefined).toBe(own === "Fail");
+  await page.dispose();
+  await threads.delete(pageThreadId);
+});

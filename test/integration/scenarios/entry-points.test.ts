@@ -45,3 +45,11 @@ for (const [row, plain] of rows.entries()) {
     test(seeds.map((seed) => [`seed ${seed}`, generateScenario(generator(seed * rows.length + row), driver, engine)]));
   });
 }
+
+it("staff retry from a newly loaded v2 page", () =>
+  checkScenario({
+    driver: "langGraphV1",
+    staffDriver: "langGraphV2",
+    engine: "native",
+    stages: [[["retry"]], [["approval"]]],
+  }));

@@ -1,27 +1,32 @@
 /** Each stock client is disconnected after every new event and reconnects to the next replica. */
 // @isolate It shortens the LangGraph SDK's reconnection delay, which has no option in protocol v1.
 import type { CallbackManagerForLLMRun } from "@langchain/core/callbacks/manager";
-import { AIMessageChunk } from "@langchain/core/messages";
+import { AIMessageChunk, type BaseMessage } from "@langchain/core/messages";
 import { ChatGenerationChunk } from "@langchain/core/outputs";
 import { FakeListChatModel } from "@langchain/core/utils/testing";
 import { MessagesAnnotation, START, StateGraph } from "@langchain/langgraph";
 import { Client } from "@langchain/langgraph-sdk";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { ClusterConfig, langGraphFetch } from "../../../adapters/cluster/mod.ts";
-import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
+import { type FromLangGraphOptions, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { chatHandler } from "../../../src/ai-sdk/mod.ts";
+import { RecordStore } from "../../../src/langgraph-api/record-store.ts";
 import { Agent, CompiledGraph, createReactAgent, MemorySaver, MemoryStore, type TextUpdate } from "../../../src/mod.ts";
+import { stoppedNote } from "../../../src/run/events/message-chunk-type.ts";
+import { requestCancel } from "../../../src/run/lifecycle/state-transitions.ts";
+import { updateRunRecord } from "../../../src/run/store/update-run-record.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { TestChat } from "../../unit/ai-sdk/test-chat.ts";
-import { collect, type Wire } from "../langgraph-api/test-cluster.ts";
+import { collect, userInput, type Wire } from "../langgraph-api/test-cluster.ts";
 import { startWorker } from "./loopback.ts";
 import { answersIn, clientOptions, graphName, type OpenChat, stockClients, threadId } from "./stock-clients.ts";
 
-type Fault = "no fault" | "a model retry" | "a lost worker";
+type Fault = "no fault" | "a model retry" | "a node retry" | "a lost worker";
 type Engine = "native" | "hosted";
 type Scene = Awaited<ReturnType<typeof setUp>>;
 
 const faults: readonly Fault[] = ["no fault", "a model retry", "a lost worker"];
+const hostedFaults: readonly Fault[] = [...faults, "a node retry"];
 const eventually = <T>(read: () => T) => expect.poll(read, { timeout: 20_000, interval: 10 });
 
 const realSetTimeout = setTimeout;
@@ -32,9 +37,17 @@ vi.stubGlobal("setTimeout", (run: () => void, ms = 0) =>
 /** A model whose words and failures the test supplies. */
 class Speaker {
   readonly calls: ReadableStreamDefaultController<string>[] = [];
+  /** Makes a hosted node throw once, after its model has answered. */
+  failsAfterCall = false;
+  hostedPrompt: string[] = [];
 
   open(): ReadableStream<string> {
     return new ReadableStream({ start: (controller) => void this.calls.push(controller) });
+  }
+
+  failNode(): void {
+    this.failsAfterCall = true;
+    this.calls.at(-1)!.close();
   }
 
   async say(call: number, ...words: string[]): Promise<void> {
@@ -55,9 +68,10 @@ function nativeGraph(speaker: Speaker) {
   return createReactAgent({ name: graphName, llm });
 }
 
-function hostedGraph(speaker: Speaker) {
+function hostedGraph(speaker: Speaker, options: FromLangGraphOptions = {}) {
   class Model extends FakeListChatModel {
-    override async *_streamResponseChunks(_messages: unknown, _options: unknown, run?: CallbackManagerForLLMRun) {
+    override async *_streamResponseChunks(messages: BaseMessage[], _options: unknown, run?: CallbackManagerForLLMRun) {
+      speaker.hostedPrompt = messages.map(({ text }) => text);
       for await (const text of speaker.open()) {
         const chunk = new ChatGenerationChunk({ text, message: new AIMessageChunk(text) });
         yield chunk;
@@ -66,12 +80,14 @@ function hostedGraph(speaker: Speaker) {
     }
   }
   const retryPolicy = { initialInterval: 1, jitter: false, logWarning: false };
-  const graph = new StateGraph(MessagesAnnotation)
-    .addNode("answer", async ({ messages }) => ({ messages: [await new Model({ responses: [] }).invoke(messages)] }), {
-      retryPolicy,
-    })
-    .addEdge(START, "answer");
-  return fromLangGraph(graph.compile(), { name: graphName });
+  const answer = async ({ messages }: typeof MessagesAnnotation.State) => {
+    const message = await new Model({ responses: [] }).invoke(messages);
+    if (!speaker.failsAfterCall) return { messages: [message] };
+    speaker.failsAfterCall = false;
+    throw new Error("invalid answer");
+  };
+  const graph = new StateGraph(MessagesAnnotation).addNode("answer", answer, { retryPolicy }).addEdge(START, "answer");
+  return fromLangGraph(graph.compile(), { name: graphName, ...options });
 }
 
 async function setUp(engine: Engine) {
@@ -93,14 +109,26 @@ async function setUp(engine: Engine) {
     const chat = chatHandler(agent, { authorize: () => true });
     const api = langGraphFetch(coordinator, { graphs, basePath: "/langgraph" });
     const handle = (request: Request) => (request.url.includes("/api/chat") ? chat : api)(request);
-    return { cluster, coordinator, agent, handle };
+    const hosted = () => hostedGraph(speaker, { checkpointer, cluster });
+    return { cluster, coordinator, agent, hosted, handle };
   }
   replicas.push(addReplica(), addReplica());
   const killOwner = () => {
     const busy = replicas.flatMap(({ coordinator }) => coordinator.workers()).find(({ active }) => active > 0);
     workers.find(({ address }) => address === busy!.address)!.kill();
   };
-  return { speaker, replicas, killOwner, addReplica: () => replicas.push(addReplica()) };
+  return {
+    speaker,
+    workers,
+    saver: new MemorySaver({ store }),
+    replicas,
+    killOwner,
+    addReplica: () => replicas.push(addReplica()),
+  };
+}
+
+function latestReplicaFetch({ replicas }: Scene): typeof fetch {
+  return (url, init) => replicas.at(-1)!.handle(new Request(url, init));
 }
 
 /** Sends each request to the next replica, and ends its stream after the first event that gets the client further. */
@@ -142,6 +170,7 @@ async function playAnswer(
   await speaker.say(1, "You ", "owe ", "12");
   await eventually(texts).toEqual(["You owe 12"]);
   if (fault === "a lost worker") killOwner();
+  if (fault === "a node retry") speaker.failNode();
   if (fault === "a model retry")
     speaker.calls[0]!.error(
       Object.assign(new Error("overloaded"), { statusCode: 503, responseHeaders: { "retry-after": "0" } }),
@@ -162,7 +191,8 @@ async function playAnswer(
 
 describe.each(["native", "hosted"] as const)("a %s graph", (engine) => {
   const names = Object.keys(stockClients).filter((name) => engine === "native" || name !== "useChat");
-  it.each(names.flatMap((name) => faults.map((fault) => [name as keyof typeof stockClients, fault] as const)))(
+  const ownFaults = engine === "hosted" ? hostedFaults : faults;
+  it.each(names.flatMap((name) => ownFaults.map((fault) => [name as keyof typeof stockClients, fault] as const)))(
     "%s ends with the stored message after %s",
     async (name, fault) => {
       const scene = await setUp(engine);
@@ -171,6 +201,68 @@ describe.each(["native", "hosted"] as const)("a %s graph", (engine) => {
       const { values } = await new Client(clientOptions(send)).threads.getState<Wire>(threadId);
       expect(answersIn(values.messages)).toEqual([text]);
       expect(cuts()).toBeGreaterThan(6);
+    },
+  );
+
+  it.each(["its tokens are gone", "another run has started"])("message.text completes although %s", async (cause) => {
+    const scene = await setUp(engine);
+    const { speaker, workers, addReplica } = scene;
+    const send = latestReplicaFetch(scene);
+    const [outage, restored] = [new AbortController(), Promise.withResolvers<void>()];
+    const unreliable: typeof fetch = async (...request) => {
+      if (outage.signal.aborted) return await restored.promise.then(() => send(...request));
+      const response = await send(...request);
+      return new Response(response.body?.pipeThrough(new TransformStream(), { signal: outage.signal }), response);
+    };
+    const saves = vi.spyOn(RecordStore.prototype, "update");
+    onTestFinished(() => saves.mockRestore());
+    const saved = (field: string) => saves.mock.settledResults.some(({ value }) => value?.[field]?.length > 0);
+    const { threads, runs } = new Client(clientOptions(send));
+    const thread = threads.stream(threadId, { assistantId: graphName, fetch: unreliable, reconnectDelayMs: () => 0 });
+    onTestFinished(() => thread.close());
+    const first = thread.messages[Symbol.asyncIterator]().next();
+    const { run_id: runId }: Wire = await thread.run.start({ input: userInput("Hi") });
+    await speaker.say(1, "You ", "owe ", "12");
+    const message: Wire = (await first).value;
+    await collect(message.text, (token) => token === "12");
+    outage.abort(new TypeError("network error"));
+    await eventually(() => saved("interruptedIds")).toBe(true);
+    await speaker.say(1, "0 eu", "ros.");
+    speaker.calls[0]!.close();
+    await runs.join(threadId, runId);
+    await eventually(() => saved("layouts")).toBe(true);
+    if (cause === "its tokens are gone") for (const { kill } of workers) kill();
+    else await runs.create(threadId, graphName, { input: userInput("More") });
+    addReplica();
+    restored.resolve();
+    expect(await message.text).toBe("You owe 120 euros.");
+    expect((await message.output).text).toBe("You owe 120 euros.");
+    expect(message.assembled.error).toBeUndefined();
+  });
+
+  it.each(names.filter((name) => name.startsWith("use")))(
+    "%s keeps its text if the worker dies at the stop",
+    async (name) => {
+      const scene = await setUp(engine);
+      const { speaker, saver } = scene;
+      const send = latestReplicaFetch(scene);
+      const { texts, ended } = await stockClients[name as keyof typeof stockClients](send);
+      await speaker.say(1, "You ", "owe ", "12");
+      await eventually(texts).toEqual(["You owe 12"]);
+      const [running] = await saver.listRuns({ statuses: ["running"], threadId, limit: 1 });
+      // The request is stored, but never reaches the worker.
+      await updateRunRecord(saver, running!.spec.runId, requestCancel);
+      scene.killOwner();
+      await ended;
+      const { threads, runs } = new Client(clientOptions(send));
+      expect(answersIn((await threads.getState<Wire>(threadId)).values.messages)).toEqual(["You owe 12"]);
+      const next = collect(
+        runs.stream(threadId, graphName, { input: userInput("Go on"), streamMode: "messages-tuple" }),
+      );
+      await speaker.say(2, "120.");
+      speaker.calls[1]!.close();
+      await next;
+      expect(answersIn((await threads.getState<Wire>(threadId)).values.messages)).toEqual(["You owe 12", "120."]);
     },
   );
 });
@@ -187,6 +279,47 @@ it.each(faults)("streamText shows only the current response after %s", async (fa
   });
   expect(updates.map(({ committed }) => committed).join("")).toBe(text);
 });
+
+it.each(hostedFaults)("a direct hosted stream retracts abandoned text after %s", async (fault) => {
+  const scene = await setUp("hosted");
+  const texts = new Map<string, string>();
+  const read = async () => {
+    const config = { threadId, streamMode: "messages" };
+    const chunks: AsyncIterable<Wire> = scene.replicas[0]!.hosted().stream(userInput("Hi"), config);
+    for await (const [{ id, text, response_metadata }] of chunks) {
+      if (response_metadata.retracted) texts.delete(id);
+      else texts.set(id, (texts.get(id) ?? "") + text);
+    }
+  };
+  await playAnswer(scene, fault, { ended: read(), texts: () => [...texts.values()] });
+});
+
+it.each(["useStream v1", "useStream v2"] as const)(
+  "a hosted graph and its model get the last draft that %s showed",
+  async (name) => {
+    const scene = await setUp("hosted");
+    const { speaker } = scene;
+    const send = latestReplicaFetch(scene);
+    const { texts, ended } = await stockClients[name](send);
+    await speaker.say(1, "Wrong");
+    speaker.failNode();
+    await speaker.say(2, "You ", "owe");
+    await eventually(() => texts().filter(Boolean)).toEqual(["You owe"]);
+    const { runs } = new Client(clientOptions(send));
+    await runs.cancel(threadId, (await runs.list(threadId))[0]!.run_id, true);
+    await ended;
+    const hosted = scene.replicas[0]!.hosted();
+    const [latest] = await collect(hosted.getStateHistory({ threadId }));
+    for (const { values } of [latest, await hosted.getState({ threadId })])
+      expect(answersIn(values.messages)).toEqual(["You owe"]);
+    const next = collect(hosted.stream(userInput("Go on"), { threadId, streamMode: "messages" }));
+    await speaker.say(3, "120.");
+    speaker.calls[2]!.close();
+    await next;
+    expect(speaker.hostedPrompt).toEqual(["What do I owe?", `You owe${stoppedNote}`, "Go on"]);
+    expect(answersIn((await hosted.getState({ threadId })).values.messages)).toEqual(["You owe", "120."]);
+  },
+);
 
 it("a single-mode stream gets a retract chunk after a hand-off", async () => {
   const scene = await setUp("native");

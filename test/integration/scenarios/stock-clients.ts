@@ -4,7 +4,7 @@ import { createRequire } from "node:module";
 import { Client, type Message } from "@langchain/langgraph-sdk";
 import { MessageTupleManager, StreamManager } from "@langchain/langgraph-sdk/ui";
 import { onTestFinished } from "vitest";
-import { textOfContent } from "../../../src/langgraph-api/graphs/message-conversion.ts";
+import { textOfContent } from "../../../src/checkpoint/langgraph/plain-message-conversion.ts";
 import { requirePackages } from "../../support/tools.ts";
 import { TestChat } from "../../unit/ai-sdk/test-chat.ts";
 import { userInput, type Wire } from "../langgraph-api/test-cluster.ts";

@@ -29,6 +29,8 @@ export interface StreamSettings {
   readonly modes?: readonly string[] | undefined;
   readonly subgraphs?: boolean | undefined;
   readonly omitCommitted?: boolean | undefined;
+  /** Set by a caller that understands chunks of the mode `retract`. */
+  readonly retracts?: true;
   /** Set by `LangGraphGraph.streamEvents`. Without `includesMode`, the graph's own chunks are not paired with their mode. */
   readonly events?: { readonly version: "v1" | "v2" | "v3"; readonly includesMode: boolean };
 }

@@ -101,7 +101,7 @@ async function applyUpdate(
   try {
     await copyGraph(graph, { checkpointer }).updateState(
       { configurable: { ...configurable, ...location } },
-      await withGoto(prependStoppedMessages(values, stopped), goto),
+      await withGoto(prependStoppedMessages(graph, values, stopped), goto),
       asNode,
     );
   } catch (cause) {

@@ -1,7 +1,8 @@
 /** The `messages` channel of protocol v2. Clients keep streamed text even if the state differs, so it must end up right. */
 
+import { textOfContent, toContentBlocks } from "../../../checkpoint/langgraph/plain-message-conversion.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
-import { type FlatMessage, textOfContent, toContentBlocks } from "../../graphs/message-conversion.ts";
+import type { FlatMessage } from "../../graphs/message-conversion.ts";
 import type { FlatUpdate } from "../flat-message-tracker.ts";
 import { isSameToolCall, mergeMessageChunks, reasoningOf } from "../merge-message-chunks.ts";
 

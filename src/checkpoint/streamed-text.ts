@@ -1,5 +1,7 @@
 /** Collects the assistant text that a run has streamed since its last root commit, in case the run is stopped. */
-import { isObject } from "../../run/request/field-validators.ts";
+
+import { isObject } from "../run/request/field-validators.ts";
+import type { StoppedMessage } from "./stopped-messages.ts";
 
 export interface TextDraft {
   readonly id: string;
@@ -52,6 +54,10 @@ export class StreamedText {
     const isStored = (id: string) => messages.some((message) => message?.id === id);
     return [...this.#drafts.values()].filter(({ id, text }) => text.trim() !== "" && !isStored(id));
   }
+}
+
+export function toStoppedMessage({ id, text }: TextDraft): StoppedMessage {
+  return { id, role: "assistant", content: [{ type: "text", text }], stopped: true };
 }
 
 /** Text that streams while tools run belongs to a sub-agent, and would separate the calls from their results. */

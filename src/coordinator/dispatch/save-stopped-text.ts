@@ -1,0 +1,63 @@
+/** Stores a cancelled run's text in place of a worker that died before it could. */
+import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { decodeChannelValues } from "../../checkpoint/decode-channel-values.ts";
+import { HostedTextRecorder, toHostedStoppedMessage } from "../../checkpoint/langgraph/hosted-text-recorder.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
+import { buildStoppedWrite } from "../../checkpoint/stopped-messages.ts";
+import { StreamedText, toStoppedMessage } from "../../checkpoint/streamed-text.ts";
+import type { Ids } from "../../ports.ts";
+import { isMessageChunk } from "../../run/events/message-chunk-type.ts";
+import { unpackTokens } from "../../run/events/packed-model-tokens.ts";
+import type { RunEvent } from "../../run/events/run-event.ts";
+import { isObject } from "../../run/request/field-validators.ts";
+import type { RunRecord } from "../../run/run-record.ts";
+import { langgraphDetails } from "../../run/store/langgraph-thread-ids.ts";
+import { readCatalogEntry } from "./needs-cleanup.ts";
+import type { TrackedRun } from "./tracked-run.ts";
+
+/** Claims the thread for the lost attempt, which fences out its worker. Returns the record after that claim. */
+export async function saveStoppedText(
+  saver: Saver,
+  ids: Ids,
+  tracked: TrackedRun,
+  record: RunRecord,
+): Promise<RunRecord> {
+  const { runId, threadId } = record.spec;
+  const { status, owner, attempt } = record.state;
+  const received = tracked.events.uncommitted?.events.filter((event) => event.attempt === attempt) ?? [];
+  const stored = status === "running" && received.length > 0 && (await saver.get(threadId, ""));
+  if (!stored || owner === null) return record;
+  const { checkpointId, seq } = stored.checkpoint;
+  const values = decodeChannelValues(stored.checkpoint);
+  const isHosted = Object.hasOwn(values, langgraphDetails);
+  if (!isHosted && !(await readCatalogEntry(saver, record))?.messages) return record;
+  const events = received.filter(({ stamp }) => stamp!.afterSeq >= seq);
+  const drafts = collectText(events, isHosted, tracked.settings.keepStoppedText === "all").draftsAfter(values.messages);
+  if (drafts.length === 0) return record;
+  const claim = await saver.claim({ threadId, runId, attempt, owner, nonce: ids.next() });
+  if (claim.head.checkpointId !== checkpointId) return claim.record;
+  const write = buildStoppedWrite(
+    checkpointId,
+    runId,
+    drafts.map(isHosted ? toHostedStoppedMessage : toStoppedMessage),
+  );
+  const [result] = await saver.putWrites([{ fence: claim.fence, writes: [write] }]);
+  // Text that the store refuses must not keep the run from ending.
+  if (!result!.ok && result!.error.retryable) throw result!.error;
+  return claim.record;
+}
+
+function collectText(events: readonly RunEvent[], isHosted: boolean, includesSubgraphs: boolean): StreamedText {
+  const text = new StreamedText();
+  const hosted = new HostedTextRecorder(text, includesSubgraphs);
+  for (const { kind, ns, taskId, data } of events.flatMap((event) => unpackTokens(event))) {
+    const value = decodeValue(data);
+    if (isHosted && isObject(value) && Array.isArray(value.langgraph))
+      hosted.record(value.langgraph[1], value.langgraph[2]);
+    if (kind !== "messages" || !Array.isArray(value)) continue;
+    if (isHosted) hosted.record(kind, value);
+    // Other values are not retracted when their node is retried.
+    else if (isMessageChunk(value[0]) && (ns === "" || includesSubgraphs)) text.applyChunk(value[0], taskId, 1);
+  }
+  return text;
+}
