@@ -1,12 +1,21 @@
 import { SymbolFlags } from "typescript/unstable/sync";
 import manifest from "../../deno.json" with { type: "json" };
-import { code, page, table } from "./markdown.ts";
+import { code, page } from "./markdown.ts";
+import { printDeclaration } from "./signatures.ts";
 import type { SourceTypes } from "./source-types.ts";
+
+/** The types that most programs use, which are shown with their members. */
+const expandedTypes = ["Entrypoint", "InvokeConfig", "NodeContext", "ToolOptions", "RunsApi", "Saver"];
+/** Exports whose members are declared by a type that is not exported, with that type's name and file. */
+const memberSources: Readonly<Record<string, readonly [name: string, file: string]>> = {
+  Annotation: ["AnnotationFunction", "src/graph/state/channels.ts"],
+  StateGraph: ["GraphBuilder", "src/graph/graph-builder.ts"],
+};
 
 export function apiPage(types: SourceTypes): string {
   return page(
     "API exports",
-    "The exports of each entry point. Your editor shows their full TSDoc, with options, defaults and errors.",
+    "The signatures of each entry point, without `readonly` and type constraints. Your editor shows the full TSDoc, with defaults and errors.",
     ...Object.entries(manifest.exports).flatMap(([entry, file]) => [
       `## agentmatic${entry.slice(1)}`,
       `Source: [${file.slice(2)}](../../${file.slice(2)})`,
@@ -16,13 +25,25 @@ export function apiPage(types: SourceTypes): string {
 }
 
 function listExports(types: SourceTypes, file: string): string[] {
-  const values: string[][] = [];
+  const saver = types.checker.getDeclaredTypeOfSymbol(types.exportsOf("src/mod.ts").get("Saver")!);
+  const saverMethods = types.checker.getPropertiesOfType(saver).map(({ name }) => name);
+  const declarations: string[] = [];
   const typeNames: string[] = [];
   for (const [name, symbol] of [...types.exportsOf(file)].sort(([a], [b]) => a.localeCompare(b, "en"))) {
-    if (symbol.flags & SymbolFlags.Value) values.push([code(name), firstSentence(types.documentation(symbol))]);
-    else typeNames.push(code(name));
+    if (symbol.flags & SymbolFlags.Value || expandedTypes.includes(name)) {
+      const declaration = printDeclaration(
+        name,
+        symbol,
+        (member) => name.endsWith("Saver") && saverMethods.includes(member),
+      );
+      const summary = firstSentence(types.documentation(symbol));
+      declarations.push(summary ? `// ${summary}\n${declaration}` : declaration);
+      const [source, sourceFile] = memberSources[name] ?? [];
+      if (source) declarations.push(printDeclaration(source, types.exportsOf(sourceFile!).get(source)!));
+    } else typeNames.push(code(name));
   }
-  return [table(["Export", "Summary"], values), ...(typeNames.length > 0 ? [`Types: ${typeNames.join(", ")}.`] : [])];
+  const block = ["```ts", ...declarations, "```"].join("\n");
+  return [block, ...(typeNames.length > 0 ? [`Types: ${typeNames.join(", ")}.`] : [])];
 }
 
 function firstSentence(text: string): string {
