@@ -46,9 +46,11 @@ import {
   type ReactAgentOptions,
   readContextSchema,
 } from "./react-agent.ts";
+import type { RetrievalChannels } from "./retrieval/retrieval-agent.ts";
 import { checkSharedLimit, type SharedModelLimit } from "./shared-rate-limit.ts";
 import { type TextUpdate, toTextUpdates } from "./stream-text.ts";
 import { type AgentToolOptions, createAgentTool } from "./supervisor/sub-agents.ts";
+import type { SupervisorChannels } from "./supervisor/supervisor.ts";
 import { findApprovals, type PendingApproval } from "./tools/approval.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
 import { checkRegionName, type Tool } from "./tools/tool.ts";
@@ -78,6 +80,11 @@ export type AgentResult<Output = undefined> = Result<AgentChannels<Output>> & {
   readonly sources?: AgentMessage["sources"];
 };
 
+/** A supervisor or retrieval agent is a graph, so its type becomes that of `graph`. */
+type ConnectedAgent<Deployed> = Deployed extends { readonly plan: object }
+  ? Omit<Agent, "graph"> & { readonly graph: Deployed }
+  : Deployed;
+
 /**
  * A tool-calling agent that runs in this process or on a cluster.
  *
@@ -91,8 +98,11 @@ export class Agent<Output = undefined, Context = Settings> {
   /** The underlying graph. Serve it from a worker, or use it to read a thread's state and history. */
   readonly graph: CompiledGraph<AgentChannels<Output>>;
 
-  constructor(graph: CompiledGraph<AgentChannels<Output>>) {
-    this.graph = graph;
+  /** Wraps the graph of `createReactAgent`, `createSupervisor` or `createRetrievalAgent`. */
+  constructor(
+    graph: CompiledGraph<AgentChannels<Output>> | CompiledGraph<SupervisorChannels> | CompiledGraph<RetrievalChannels>,
+  ) {
+    this.graph = graph as CompiledGraph<AgentChannels<Output>>;
   }
 
   /**
@@ -106,7 +116,7 @@ export class Agent<Output = undefined, Context = Settings> {
   }
 
   /**
-   * Returns an agent that workers already serve, without its model, keys or tools.
+   * Returns an agent, supervisor or retrieval agent that workers already serve, without its model, keys or tools.
    *
    * @throws `NotFound` if no worker has registered the agent in the store.
    * @example
@@ -115,11 +125,11 @@ export class Agent<Output = undefined, Context = Settings> {
    * const agent = await Agent.connect<typeof support>("support", { cluster });
    * ```
    */
-  static async connect<Deployed extends Pick<Agent, "name" | "asTool"> = Agent>(
+  static async connect<Deployed extends { readonly name: string } = Agent>(
     name: string,
     options: ConnectAgentOptions,
-  ): Promise<Deployed> {
-    return new Agent(await connectAgent(name, options)) as unknown as Deployed;
+  ): Promise<ConnectedAgent<Deployed>> {
+    return new Agent(await connectAgent(name, options)) as unknown as ConnectedAgent<Deployed>;
   }
 
   get name(): string {
@@ -270,7 +280,7 @@ export class AgentBuilder<Output = undefined, Context = Settings, ContextInput =
     return this;
   }
 
-  /** Validates each call's `context`, and gives it a type in `invoke` and in later `system` and `prepareStep` calls. */
+  /** Parses each run's `context`, and gives it a type in `invoke` and in later `system` and `prepareStep` calls. */
   context<Input, Value>(schema: StandardSchema<Input, Value>): AgentBuilder<Output, Value, Input> {
     readContextSchema(schema ?? null);
     this.#options.context = schema;

@@ -2,6 +2,7 @@
  * The shapes of the AI SDK's messages, which are validated at run time. Its own declarations do not compile with
  * `exactOptionalPropertyTypes`, so public types must not import them.
  */
+import type { ChannelSpec, UpdateFor } from "../graph/state/channels.ts";
 
 type Part = { readonly type: string };
 
@@ -11,6 +12,11 @@ export interface ModelMessage {
   readonly content: string | readonly (Part | (Part & Readonly<Record<string, unknown>>))[];
   readonly providerOptions?: object | undefined;
 }
+
+/** The input of a prebuilt agent's graph: a state update, or the AI SDK's messages. */
+export type AgentGraphInput<Channels extends ChannelSpec> =
+  | UpdateFor<Channels>
+  | { readonly messages: readonly ModelMessage[] };
 
 /** Base64 text, bytes, a URL or a provider's reference. */
 type FileData = string | object;

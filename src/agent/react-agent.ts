@@ -8,7 +8,7 @@ import { END, type Plan, START } from "../graph/execution-plan.ts";
 import { isStandardSchema, type JsonSchema, type StandardSchema } from "../graph/standard-schema.ts";
 import type { Channel, StateOf } from "../graph/state/channels.ts";
 import { ephemeral } from "../graph/state/specialized-channels.ts";
-import { hash } from "../util/string-hash.ts";
+import { describeAgent } from "./describe-agent.ts";
 import { type AgentMessage, createConversationChannel, type MessagesUpdate } from "./messages.ts";
 import {
   agentOptionHints,
@@ -19,6 +19,7 @@ import {
 } from "./model/model-settings.ts";
 import { type ModelTurn, runModelTurn } from "./model/model-turn.ts";
 import { createStructuredOutput } from "./model/response/structured-output.ts";
+import type { AgentGraphInput } from "./model-message-types.ts";
 import { attachToolManifest } from "./tools/attach-tool-manifest.ts";
 import { planToolCallTasks } from "./tools/plan-tool-call-tasks.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
@@ -38,7 +39,7 @@ export interface ReactAgentOptions<Output = undefined> extends StateGraphCompile
   output?: StandardSchema<unknown, Output>;
   /** The output schema as JSON Schema draft-07. Required if the schema library cannot generate it. */
   outputJsonSchema?: JsonSchema;
-  /** Validates the `context` of each call. */
+  /** Parses the `context` of each run, however it was started. */
   context?: StandardSchema;
 }
 
@@ -78,7 +79,7 @@ const names: OptionNames<ReactAgentOptions> = {
  */
 export function createReactAgent<Output = undefined>(
   options: ReactAgentOptions<Output>,
-): CompiledGraph<AgentChannels<Output>> {
+): CompiledGraph<AgentChannels<Output>, AgentGraphInput<AgentChannels<Output>>> {
   checkNames("", options, names, agentOptionHints);
   const { tools: rawTools = [], output, outputJsonSchema, budget } = options;
   const compile = pickCompileOptions(options);
@@ -95,20 +96,11 @@ export function createReactAgent<Output = undefined>(
     .addConditionalEdges("agent", ({ messages, usage }) => routeToolCalls(messages.at(-1), usage), ["tools", END])
     .addEdge("tools", "agent")
     .plan(compile);
-  const agent = hashModelSettings(options);
+  const agent = describeAgent("react", options, tools);
   return new CompiledGraph(
     { ...attachToolManifest(plan, tools), ...readContextSchema(options.context), agent },
     compile,
   );
-}
-
-/** The source of a function differs between bundlers, so all prompt functions count as equal. */
-function hashModelSettings(settings: ModelSettings): NonNullable<Plan["agent"]> {
-  const { llm, system, temperature, maxOutputTokens, reasoning } = settings;
-  return {
-    llm: hash(JSON.stringify([llm.provider, llm.modelId, temperature, maxOutputTokens, reasoning])),
-    system: hash(typeof system === "string" ? system : typeof system),
-  };
 }
 
 export function readContextSchema(schema: unknown): Pick<Plan, "contextSchema"> {

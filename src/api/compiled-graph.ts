@@ -83,6 +83,9 @@ import { buildStateUpdate, checkInput, encodeInput } from "./validate-input.ts";
 import type { WaitingRunResumer } from "./waiting-run-resumer.ts";
 import { warnAboutIgnoredSettings } from "./warn-about-ignored-settings.ts";
 
+/** How often, at most, a backend compares its agents with those of its workers. */
+const agentCheckIntervalMs = 60_000;
+
 /** Connects a graph to a cluster. `ClusterConfig` implements it. */
 export interface ClusterBinding extends Readonly<Pick<CompiledGraphOptions, "region" | "zones">> {
   /** The rule for all runs on the cluster, if it has one. */
@@ -134,6 +137,7 @@ export class CompiledGraph<
   /** The open calls of `stream`. Each starts its own wake runs, so that it receives their events. */
   readonly #streams: Set<{ readonly threadId: string | undefined }> = new Set();
   #runner: Runner | undefined;
+  #nextAgentCheckMs = 0;
   #waits: WaitingRunResumer | undefined;
 
   constructor(plan: Plan, options: CompiledGraphOptions = {}) {
@@ -475,7 +479,20 @@ export class CompiledGraph<
     const parent = ambientRun();
     const owned = parent ? withInheritedOwner(await parent.resolveOwner(), request) : request;
     // The runner's connections and timers serve later runs too.
-    return await outsideRun(async () => (this.#runner ?? (await this.#openRunner())).start(owned, signal, control));
+    return await outsideRun(async () => {
+      const runner = this.#runner ?? (await this.#openRunner());
+      if (this.#cluster && this.#ports.clock.monotonicMs() >= this.#nextAgentCheckMs) void this.#checkAgents();
+      return runner.start(owned, signal, control);
+    });
+  }
+
+  async #checkAgents(): Promise<void> {
+    const { clock, logger } = this.#ports;
+    this.#nextAgentCheckMs = Number.POSITIVE_INFINITY;
+    // The run itself reports a store that cannot be opened.
+    const saver = await this.#requireSaver().catch(() => undefined);
+    if (!saver || (await warnAboutIgnoredSettings(this.plan, saver, logger)))
+      this.#nextAgentCheckMs = clock.monotonicMs() + agentCheckIntervalMs;
   }
 
   /** A graph without a region learns it from the first run that calls it, since both are in the same process. */
@@ -643,9 +660,7 @@ export class CompiledGraph<
     if (this.#cluster) {
       const saver = checkpointer ?? (await this.#requireSaver());
       const graph = graphRefOf(plan);
-      const isFirst = !this.#runner;
       this.#runner ??= this.#cluster.runner({ saver, graph });
-      if (isFirst && plan.agent) void warnAboutIgnoredSettings(plan, saver, this.#ports.logger);
       return this.#runner;
     }
     // Cache the import, because each pass through the module loader costs more than a short run.

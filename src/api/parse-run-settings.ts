@@ -47,6 +47,9 @@ export function parseRunSettings(
   checkSettings(settings);
   checkBreakpointNodes(plan, settings);
   if (!plan.contextSchema) return settings;
+  // An agent parses its context where it executes, so this check only rejects the call early.
+  if (plan.agent)
+    return resumes && !mergedContext ? settings : validateContext(plan, settings, extraKeys).then(() => settings);
   return resumes && !mergedContext ? withDefaultContext(plan, settings) : validateContext(plan, settings, extraKeys);
 }
 

@@ -134,14 +134,24 @@ export interface ToolManifest {
   }[];
 }
 
+export interface AgentDescription {
+  readonly kind: "react" | "supervisor" | "retrieval";
+  /** A hash of the model and its call settings. */
+  readonly llm: string;
+  /** A hash of the system prompt. */
+  readonly system: string;
+  /** The agents that its tools call. */
+  readonly delegates: readonly Plan[];
+}
+
 /** The validated structure of a compiled graph, which the engine executes. */
 export interface Plan {
   readonly name: string;
   readonly version: string;
   /** Absent if the graph contains no agent. */
   readonly tools?: ToolManifest;
-  /** Set on a tool-calling agent. `llm` and `system` are hashes, which a backend compares with its workers'. */
-  readonly agent?: { readonly llm: string; readonly system: string };
+  /** Set on a prebuilt agent. */
+  readonly agent?: AgentDescription;
   readonly channels: ReadonlyMap<string, Channel<unknown, unknown>>;
   /** The ephemeral channels, which may reset after a superstep that does not write them. */
   readonly resting: readonly string[];

@@ -3,6 +3,7 @@
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import { compareVersions } from "../graph/compiler/graph-version.ts";
+import { listAgentSettings } from "../graph/compiler/list-agent-settings.ts";
 import { END, type Plan, START } from "../graph/execution-plan.ts";
 import { isMessagesChannel } from "../graph/state/messages-channel.ts";
 import type { Ids, Ports } from "../ports.ts";
@@ -59,6 +60,7 @@ function newerThan(plan: Plan): (version: string) => boolean {
 
 function catalogEntryOf(root: Plan, pinned: boolean): CatalogEntry {
   const graphs = [...withSubgraphs(root, "")];
+  const agentSettings = listAgentSettings(root);
   const subgraphs = (root.hostedSubgraphs?.() ?? graphs.slice(1)).map(({ plan, path }) => ({
     path: path.slice(0, -1),
     edges: outlineOf(plan).edges,
@@ -72,12 +74,13 @@ function catalogEntryOf(root: Plan, pinned: boolean): CatalogEntry {
     migrates: graphs.filter(({ plan }) => plan.migrate).map(({ path }) => path),
     pinned,
     ...(root.tools && JSON.stringify(root.tools).length <= maxManifestChars ? { tools: root.tools } : {}),
+    ...(agentSettings.length > 0 && { agentSettings }),
     ...(root.agent && {
       agent: {
-        ...root.agent,
+        kind: root.agent.kind,
+        nodes: [...root.nodes.keys()],
         maxSteps: root.maxSteps,
         hasOutput: root.channels.has("output"),
-        hasContext: root.contextSchema !== undefined,
       },
     }),
     ...(isMessagesChannel(root.channels.get("messages")) ? { messages: true } : {}),

@@ -65,6 +65,14 @@ describe.each([
   });
 });
 
+test("a thread continues on the Responses API, although the server stores no items", async () => {
+  const agent = builder().llm(openai("chat"), { temperature: 0, maxOutputTokens: 16 }).build();
+  const first = await agent.invoke(story, thread);
+  const { usage, messages } = await agent.invoke("Go on.", thread);
+  expect(usage.inputTokens).toBeGreaterThan(first.usage.inputTokens + first.usage.outputTokens);
+  expect(messages[3]?.promptEdits).toBeUndefined();
+});
+
 test("a forced tool runs with valid input before a structured answer", async () => {
   const onCall = vi.fn();
   const { output, messages } = await weatherAgent(server.url, onCall).output(City).build().invoke(weatherQuestion);

@@ -1,6 +1,6 @@
 /** The retrieval-augmented generation (RAG) graph: retrieve documents, rerank them, and answer with citations. */
 
-import type { CompiledGraph } from "../../api/compiled-graph.ts";
+import { CompiledGraph } from "../../api/compiled-graph.ts";
 import { StateGraph, type StateGraphCompileOptions } from "../../api/state-graph.ts";
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { END, START } from "../../graph/execution-plan.ts";
@@ -9,6 +9,8 @@ import type { BreakerPolicy } from "../../policy/circuit-breaker.ts";
 import type { RetryPolicy } from "../../policy/retry.ts";
 import type { TimeoutPolicy } from "../../policy/timeout.ts";
 import { checkCount } from "../../run/request/field-validators.ts";
+import { convertBuffers } from "../context/read-file-data.ts";
+import { describeAgent } from "../describe-agent.ts";
 import { type AgentMessage, addMessages, type MessagesUpdate, textOf } from "../messages.ts";
 import {
   agentOptionHints,
@@ -19,6 +21,7 @@ import {
   readModelSettings,
 } from "../model/model-settings.ts";
 import { runModelTurn } from "../model/model-turn.ts";
+import type { AgentGraphInput } from "../model-message-types.ts";
 import { checkRegionName } from "../tools/tool.ts";
 import { type Usage, usageChannel } from "../usage/token-usage.ts";
 import { type Citation, resolveCitations } from "./citations.ts";
@@ -108,7 +111,9 @@ const rerankCandidateFactor = 4;
  * const { citations } = await graph.invoke({ messages: [{ role: "user", content: "How long do refunds take?" }] });
  * ```
  */
-export function createRetrievalAgent(options: RetrievalAgentOptions): CompiledGraph<RetrievalChannels> {
+export function createRetrievalAgent(
+  options: RetrievalAgentOptions,
+): CompiledGraph<RetrievalChannels, AgentGraphInput<RetrievalChannels>> {
   checkOptions(options);
   const { retriever, reranker, topK = 5, documentCharsMax = 24_000, condense = true, system, ...others } = options;
   const { retrieval = {} } = options;
@@ -121,14 +126,7 @@ export function createRetrievalAgent(options: RetrievalAgentOptions): CompiledGr
   const condenseTurn = { ...turn, system: condensePrompt, prepareStep: undefined, quiet: true };
   const condenses = (messages: readonly AgentMessage[]) =>
     condense && messages.some(({ role }) => role === "assistant");
-  const graph = new StateGraph<RetrievalChannels>({
-    messages: Annotation<readonly AgentMessage[], MessagesUpdate>({ reducer: addMessages, default: () => [] }),
-    usage: usageChannel,
-    query: Annotation<string>(),
-    documents: Annotation<readonly RetrievedDocument[]>(),
-    citations: Annotation<readonly Citation[]>(),
-    unknownMarks: Annotation<readonly number[]>(),
-  })
+  const graph = new StateGraph(createRetrievalChannels())
     .addNode(
       "query",
       async ({ messages, usage }, context) => {
@@ -167,20 +165,34 @@ export function createRetrievalAgent(options: RetrievalAgentOptions): CompiledGr
     .addEdge(START, "query")
     .addEdge("query", "retrieve")
     .addEdge("answer", END);
-  if (!reranker) return graph.addEdge("retrieve", "answer").compile(compile);
-  return graph
-    .addNode(
-      "rerank",
-      async ({ query, documents }, { signal, checkRegion }) => {
-        if (region !== undefined) checkRegion(region, "the reranker");
-        const ranked = documents.length === 0 ? [] : await reranker(query, documents, { signal, limit: topK });
-        return { documents: truncateDocuments(readRanking(ranked, documents).slice(0, topK), documentCharsMax) };
-      },
-      retrievalPolicies,
-    )
-    .addEdge("retrieve", "rerank")
-    .addEdge("rerank", "answer")
-    .compile(compile);
+  if (!reranker) graph.addEdge("retrieve", "answer");
+  else
+    graph
+      .addNode(
+        "rerank",
+        async ({ query, documents }, { signal, checkRegion }) => {
+          if (region !== undefined) checkRegion(region, "the reranker");
+          const ranked = documents.length === 0 ? [] : await reranker(query, documents, { signal, limit: topK });
+          return { documents: truncateDocuments(readRanking(ranked, documents).slice(0, topK), documentCharsMax) };
+        },
+        retrievalPolicies,
+      )
+      .addEdge("retrieve", "rerank")
+      .addEdge("rerank", "answer");
+  const agent = describeAgent("retrieval", { ...others, system: system ?? "" });
+  return new CompiledGraph({ ...graph.compile(compile).plan, agent }, compile);
+}
+
+export function createRetrievalChannels(): RetrievalChannels {
+  const messages = Annotation<readonly AgentMessage[], MessagesUpdate>({ reducer: addMessages, default: () => [] });
+  return {
+    messages: { ...messages, toStorable: convertBuffers },
+    usage: usageChannel,
+    query: Annotation<string>(),
+    documents: Annotation<readonly RetrievedDocument[]>(),
+    citations: Annotation<readonly Citation[]>(),
+    unknownMarks: Annotation<readonly number[]>(),
+  };
 }
 
 function checkOptions(options: RetrievalAgentOptions): void {

@@ -117,6 +117,7 @@ function createHandOffTool(
   return {
     name,
     description,
+    agent: graph,
     jsonSchema: taskSchema,
     read: readTask,
     execute: async (task: string, { invoke }) => {
@@ -147,6 +148,7 @@ export function createAgentTool(graph: SupervisedGraph, options: AgentToolOption
     ...readPolicies(options, (option) => `asTool.${option}`),
     name,
     description,
+    agent: graph,
     jsonSchema: taskSchema,
     read: (input) => ({ task: readTask(input) }),
     execute: async ({ task }: { task: string }, { invoke }) => {

@@ -8,6 +8,7 @@ import { defaultMaxSteps, END, START } from "../../graph/execution-plan.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import type { Channel } from "../../graph/state/channels.ts";
 import { checkCount, checkOneOf } from "../../run/request/field-validators.ts";
+import { describeAgent } from "../describe-agent.ts";
 import { type AgentMessage, createConversationChannel, getToolCalls, type MessagesUpdate } from "../messages.ts";
 import {
   agentOptionHints,
@@ -17,6 +18,7 @@ import {
   readModelSettings,
 } from "../model/model-settings.ts";
 import { runModelTurn } from "../model/model-turn.ts";
+import type { AgentGraphInput } from "../model-message-types.ts";
 import { attachToolManifest } from "../tools/attach-tool-manifest.ts";
 import { planToolCallTasks } from "../tools/plan-tool-call-tasks.ts";
 import { readToolSet, type ToolSet } from "../tools/read-tool-set.ts";
@@ -82,7 +84,9 @@ const maxAllowedRounds = 10_000;
  * });
  * ```
  */
-export function createSupervisor(options: SupervisorOptions): CompiledGraph<SupervisorChannels> {
+export function createSupervisor(
+  options: SupervisorOptions,
+): CompiledGraph<SupervisorChannels, AgentGraphInput<SupervisorChannels>> {
   checkNames("", options, optionNames, { ...agentOptionHints, supervisorName: "name" });
   const { agents, tools: rawTools = [], outputMode = "last_message", maxDepth = defaultMaxDepth } = options;
   const { maxRounds = defaultMaxRounds, budget } = options;
@@ -124,7 +128,10 @@ export function createSupervisor(options: SupervisorOptions): CompiledGraph<Supe
       ["tools", END, ...names],
     )
     .plan({ ...compile, maxSteps });
-  return new CompiledGraph(attachToolManifest(plan, tools), compile);
+  return new CompiledGraph(
+    { ...attachToolManifest(plan, tools), agent: describeAgent("supervisor", options, tools) },
+    compile,
+  );
 }
 
 function checkSupervisorTools(rawTools: unknown, team: readonly TeamMember[]): readonly Tool[] {

@@ -119,6 +119,8 @@ export interface Tool extends ToolPolicies {
   /** Builds the definition for each model call. It takes precedence over `description` and `jsonSchema`. */
   readonly define?: (context: NodeContext) => Promise<ToolDefinition>;
   readonly approval?: Approval<never>;
+  /** @internal The graph of the agent that this tool calls. */
+  readonly agent?: { readonly plan: object };
   /**
    * Parses input for `execute`, possibly asynchronously. Throws `InvalidArgument` with the path of an invalid value.
    */

@@ -3,6 +3,7 @@ import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { type CleanupInfo, nodeIdentifiers, type Plan, START } from "../../graph/execution-plan.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
+import { needsAgentContext, withAgentContext } from "../execution/agent-context.ts";
 import { CancellationScope, runEndedError } from "../execution/cancellation-scope.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
@@ -36,7 +37,13 @@ export async function callCleanupHandler(plan: Plan, runScope: RunScope, call: C
     cancellation.stop(new AgentmaticError("DeadlineExceeded", `cleanup did not end within ${cleanupTimeoutMs} ms`)),
   );
   try {
-    await cancellation.race({ reject: undefined }, runAsTask(plan, scope, call));
+    // The handler must run even if an invalid context is what failed the run.
+    const task = needsAgentContext(scope, plan)
+      ? withAgentContext(scope, plan)
+          .catch(() => scope)
+          .then((parsed) => runAsTask(plan, parsed, call))
+      : runAsTask(plan, scope, call);
+    await cancellation.race({ reject: undefined }, task);
     return call.error;
   } catch (thrown) {
     if (thrown instanceof InfrastructureError) throw thrown;

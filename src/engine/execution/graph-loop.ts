@@ -33,6 +33,7 @@ import { createEntryTask } from "../subgraphs/namespaces.ts";
 import { planTasks, type Task } from "../tasks/plan-superstep-tasks.ts";
 import { runEntryEdges } from "../tasks/run-task.ts";
 import { emptyResult, type TaskOutcome, type TaskResult } from "../tasks/task-result.ts";
+import { needsAgentContext, withAgentContext } from "./agent-context.ts";
 import type { Waiter } from "./cancellation-scope.ts";
 import { EventLoopYielder } from "./event-loop-yielder.ts";
 import { InfrastructureError } from "./infrastructure-error.ts";
@@ -59,7 +60,7 @@ const noObjects: ReadonlySet<unknown> = new Set();
 const emptyEntry = { ns: "", build: (): CommitParts => ({}), finishes: false };
 
 export class GraphLoop implements Waiter {
-  readonly #scope: RunScope;
+  #scope: RunScope;
   readonly #plan: Plan;
   readonly #ns: string;
   readonly #trace: TraceContext | undefined;
@@ -176,6 +177,7 @@ export class GraphLoop implements Waiter {
    * completed in an interrupted superstep are applied first.
    */
   async acceptInput(input: unknown, keep = false): Promise<LoopResult | undefined> {
+    if (needsAgentContext(this.#scope, this.#plan)) await this.#parseAgentContext();
     const checked = validateInput(this.#plan, inputToUpdates(this.#plan, input));
     // Unless a schema must run first, reducers read the input before `invoke` returns, so the caller may reuse its arrays.
     const updates = checked instanceof Promise ? await checked : checked;
@@ -204,6 +206,10 @@ export class GraphLoop implements Waiter {
       "input",
       [],
     );
+  }
+
+  async #parseAgentContext(): Promise<void> {
+    this.#scope = await this.#scope.cancellation.race(this, withAgentContext(this.#scope, this.#plan));
   }
 
   /** Evaluates the conditional edges of START for an input. */
@@ -245,6 +251,7 @@ export class GraphLoop implements Waiter {
 
   /** Runs supersteps until the graph completes or is interrupted. */
   async run(steering?: SteeringInbox): Promise<LoopResult> {
+    if (needsAgentContext(this.#scope, this.#plan)) await this.#parseAgentContext();
     const scope = this.#scope;
     const yielder = new EventLoopYielder(scope.ports);
     for (;;) {

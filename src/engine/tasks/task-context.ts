@@ -17,7 +17,8 @@ import { noSpan, noSpans } from "../../telemetry/tracing/tracing-interface.ts";
 import { createEvent } from "../events/stream-events.ts";
 import { TokenEventPacker } from "../events/token-event-packer.ts";
 import { runIdAttributes } from "../events/tracing-span-attributes.ts";
-import { noContext, type RunScope, type TaskLocation } from "../execution/run-scope-types.ts";
+import { contextOf } from "../execution/agent-context.ts";
+import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import type { WorkerAccess } from "../execution/worker-access-for-adapters.ts";
 import { raceDurably } from "../waits/durable-race.ts";
 import { sleepDurably } from "../waits/durable-sleep.ts";
@@ -103,7 +104,7 @@ export class TaskContext implements NodeContext {
     return this.#options.scope.config;
   }
   get context(): Readonly<Record<string, unknown>> {
-    return this.#options.scope.settings.context ?? noContext;
+    return contextOf(this.#options.scope);
   }
   get configurable(): Readonly<Record<string, unknown>> {
     const checkpointKeys = { thread_id: this.threadId, checkpoint_id: this.checkpointId, checkpoint_ns: this.ns };

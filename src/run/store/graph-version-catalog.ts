@@ -61,13 +61,14 @@ export interface CatalogEntry {
   readonly residency?: ResidencyRule;
   /** The plan's `ToolManifest`, which only workers read. Absent if it is too large to record. */
   readonly tools?: object;
-  /** What a backend needs to call an agent without its code. `llm` and `system` are hashes. */
+  /** Hashes of the model and system prompt of each agent in the graph, which backends compare with their own. */
+  readonly agentSettings?: readonly { readonly path: string; readonly llm: string; readonly system: string }[];
+  /** What a backend needs to call an agent without its code. */
   readonly agent?: {
-    readonly llm: string;
-    readonly system: string;
+    readonly kind: string;
+    readonly nodes: readonly string[];
     readonly maxSteps: number;
     readonly hasOutput: boolean;
-    readonly hasContext: boolean;
   };
 }
 
