@@ -8,6 +8,7 @@ export type { WorkerView } from "../../src/placement/placement-input-types.ts";
 export type { LoadBalancing, Strategy } from "../../src/placement/strategies.ts";
 export type { Discovery } from "../../src/placement/worker-discovery-interface.ts";
 export { dataApiOf } from "../../src/run/api/data-api-of.ts";
+export type { ModelCall, ModelCallRequest } from "../../src/run/api/model-call.ts";
 export type * from "../../src/run/api/runs-api.ts";
 export type {
   CreateThreadRequest,

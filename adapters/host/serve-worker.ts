@@ -48,6 +48,7 @@ import { connectionQuota, type Listener, listen, type RpcListener } from "./serv
 import { yieldToIo } from "./server/yield-to-io.ts";
 import { withCommitMetrics } from "./telemetry/commit-metrics.ts";
 import { MetricsSampler } from "./telemetry/metrics-sampler.ts";
+import { resolveModelCallCapture } from "./telemetry/model-call-capture.ts";
 import { createTelemetry, type Telemetry } from "./telemetry/telemetry.ts";
 
 /** A listening worker, returned by `serveWorker`. */
@@ -170,6 +171,7 @@ class Server implements WorkerServer {
       packageVersion,
       metrics: telemetry.metrics,
       spans: telemetry.spans,
+      openModelCallSink: resolveModelCallCapture(options, runtime.env),
     });
     const isIdle = () => this.#worker.isIdle;
     this.#storeHealth = new StoreHealthMonitor(saver, ports, isIdle);

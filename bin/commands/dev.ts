@@ -58,6 +58,8 @@ async function runDev(project: ServedProject, flags: Flags, worker: WorkerComman
   await using listeners = new LangGraphListeners({ listen, rootListen, logger, hasLocalWorkers: true });
   await listeners.open();
   const store = flags.store || (await createDefaultSqliteStore("dev.db"));
+  // The workers inherit it.
+  process.env.AGENTMATIC_CAPTURE_MODEL_CALLS ||= "true";
   const cluster = await startLocalCluster({ ...flags, store }, { worker, module: path, logger });
   const { coordinator, localWorkers } = cluster;
 

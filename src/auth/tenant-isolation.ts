@@ -105,6 +105,7 @@ function tenantResults({ has, toTenantId, run, thread, schedule }: TenantNamespa
     }),
     fleet: () => ({ coordinatorId: "", workers: [], problems: [], queueDepth: 0 }),
     items: "keep",
+    modelCall: "keep",
     graphs: "keep",
     receipt: "keep",
     nothing: "keep",

@@ -3,6 +3,8 @@
 import { withAuthenticatedUser } from "../checkpoint/callers-for-erasure.ts";
 import { ownersOfItem, threadOfItem } from "../long-term-store/item-owners.ts";
 import { decodeItemRecord } from "../long-term-store/item-record.ts";
+import { decodeCallDocument, toReadableContent } from "../model-calls/call-documents.ts";
+import { deleteModelCalls } from "../model-calls/delete-model-calls.ts";
 import { decodeAuditRecord, readAttribution } from "../residency/audit/audit-record-store.ts";
 import type { ScheduleView } from "../run/api/runs-api.ts";
 import { type CollectionName, documentName } from "../run/store/collections.ts";
@@ -63,6 +65,17 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     expiry: "keep",
     export: { type: "residency-record", read: ({ key, value }) => decodeAuditRecord(documentName(key), value) },
     describe: ({ value }) => readAttribution(value),
+  },
+  modelcall: {
+    owner: "history",
+    deletion: "after-thread",
+    expiry: "with-owner",
+    export: { type: "model-call", read: toReadableContent },
+    describe: (document) => {
+      const { threadId, owners, residency, atMs } = decodeCallDocument(document);
+      return { threadId, owners, residency, usedAtMs: atMs };
+    },
+    deleteOfRuns: deleteModelCalls,
   },
   held: { owner: "thread", deletion: "after-thread", expiry: "with-owner", export: "omit", describe: () => ({}) },
   signal: {

@@ -1,4 +1,5 @@
 /** What a collection declares so that deletion, expiry, erasure and export can handle its documents. */
+import type { Saver } from "../checkpoint/saver.ts";
 import type { Owned } from "../run/owner.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
@@ -18,9 +19,10 @@ export interface IndexPolicy {
 export interface OwnedPolicy {
   /**
    * How a document leads to its owner. Its name is the ID of a `run` or `thread`, or starts with its `tenant`. With
-   * `reference`, the name says nothing, and `describe` returns the thread.
+   * `reference`, the name says nothing, and `describe` returns the thread. With `history`, it does so too, but the key starts
+   * with `threadKeyPrefix`: the thread's runs share many documents, which go with those runs.
    */
-  readonly owner: "run" | "thread" | "tenant" | "reference";
+  readonly owner: "run" | "thread" | "tenant" | "reference" | "history";
   /**
    * What deleting its thread does to a document. Use `before-thread` for anything that could start a run, and for the
    * documents of runs, whose IDs are unknown afterwards. Erasure also deletes the documents that are kept.
@@ -28,12 +30,14 @@ export interface OwnedPolicy {
   readonly deletion: "before-thread" | "after-thread" | "keep";
   /** Whether thread expiry deletes a document whose run or thread is gone, once its `usedAtMs` is older than the TTL. */
   readonly expiry: "with-owner" | "keep";
-  /** How a personal export shows a document. Use `omit` only if it holds nothing but IDs and times. */
+  /** How a personal export shows a document. Use `omit`, or read undefined, only if it holds nothing but IDs and times. */
   readonly export: "omit" | { readonly type: string; readonly read: (document: StoredDocument) => unknown };
   /** Throws `DataLoss` if the document is corrupt. */
   readonly describe: (document: StoredDocument) => DocumentFacts;
   /** For a document whose parts have different owners: returns its value with only the kept parts, if there are any. */
   readonly filter?: (document: StoredDocument, keeps: (owner: Owned) => boolean) => Uint8Array | undefined;
+  /** For `history`: deletes the documents that only these runs need. */
+  readonly deleteOfRuns?: (saver: Saver, threadId: string, runIds: readonly string[]) => Promise<void>;
 }
 
 /** What a document says about itself, beyond its name. */

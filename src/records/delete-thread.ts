@@ -14,8 +14,10 @@ import { type Ports, systemPorts } from "../ports.ts";
 import { AuditRecordStore } from "../residency/audit/audit-record-store.ts";
 import { checkId } from "../run/ids.ts";
 import { documentName, writeDocument } from "../run/store/collections.ts";
+import { threadKeyPrefix } from "../run/store/document-index.ts";
 import {
   deleteIfUnchanged,
+  eachDocument,
   readDocumentVersion,
   readVersionedDocument,
   retryOnConflict,
@@ -99,7 +101,7 @@ export class ThreadDeletion {
       await Promise.all(runIds.slice(start, start + concurrentRuns).map((runId) => deleteRunDocuments(saver, runId)));
     await this.#attributeAuditRecords();
     for (const id of threadIds) await this.#whenIdle(id, () => saver.deleteThread(id));
-    if (!marker) return;
+    if (!marker) return await deleteHistoryDocuments(saver, threadId, runIds);
     await deleteThreadDocuments(saver, threadId, "after-thread");
     await deleteIfUnchanged(saver, marker);
   }
@@ -194,6 +196,11 @@ export async function deleteRunDocuments(saver: Saver, runId: string): Promise<v
   }
 }
 
+/** Deletes what these runs recorded besides their checkpoints. Call it before deleting them, so that a retry finds them. */
+export async function deleteHistoryDocuments(saver: Saver, threadId: string, runIds: readonly string[]): Promise<void> {
+  for (const { deleteOfRuns } of ownedCollections()) await deleteOfRuns?.(saver, threadId, runIds);
+}
+
 /** Whether the store has a run or a checkpoint of the thread. */
 export async function hasRunsOrState(saver: Saver, threadId: string): Promise<boolean> {
   return Boolean(await saver.head(threadId)) || (await saver.listRuns({ threadId, limit: 1 })).length > 0;
@@ -208,12 +215,19 @@ export async function findThreadDocuments(
   const linked = await findLinkedDocuments(saver, threadId);
   const found = ownedCollections()
     .filter(selects)
-    .map(async ({ owner, prefix }) =>
-      owner === "thread"
-        ? ((await findDocument(saver, prefix + threadId)) ?? [])
-        : linked.filter(({ key }) => key.startsWith(prefix)),
-    );
+    .map(async ({ owner, prefix }) => {
+      if (owner === "thread") return (await findDocument(saver, prefix + threadId)) ?? [];
+      if (owner === "history") return await listWithoutValues(saver, threadKeyPrefix(prefix, threadId));
+      return linked.filter(({ key }) => key.startsWith(prefix));
+    });
   return (await Promise.all(found)).flat();
+}
+
+/** A history may not fit in memory, and must be deleted even if it cannot be decrypted. */
+async function listWithoutValues(saver: Saver, keyPrefix: string): Promise<StoredDocument[]> {
+  const documents: StoredDocument[] = [];
+  for await (const document of eachDocument(saver, keyPrefix, { omitValues: true })) documents.push(document);
+  return documents;
 }
 
 function deleteThreadDocuments(

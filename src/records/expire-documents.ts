@@ -34,12 +34,15 @@ export async function findThreadsWithPendingWork(saver: Saver): Promise<Set<stri
 export async function deleteOrphanedDocuments(saver: Saver, sweep: OrphanSweep): Promise<number> {
   let threadRecords = 0;
   for (const { owner, expiry, prefix, describe } of ownedCollections()) {
-    if (expiry === "keep" || (owner !== "run" && owner !== "thread")) continue;
+    if (expiry === "keep" || owner === "tenant" || owner === "reference") continue;
+    // A thread's history documents are adjacent, and need only one check.
+    let lastUsedId: string | undefined;
     await sweepDocuments(saver, prefix, async (document) => {
-      const id = documentName(document.key);
-      if ((describe(document).usedAtMs ?? 0) >= sweep.beforeMs) return;
-      if (await (owner === "run" ? saver.getRun(id) : isInUse(saver, id, sweep))) return;
-      if ((await removeDocument(saver, document)) && prefix === threadRecordPrefix) threadRecords++;
+      const { threadId, usedAtMs = 0 } = describe(document);
+      const id = owner === "history" ? threadId! : documentName(document.key);
+      if (usedAtMs >= sweep.beforeMs || id === lastUsedId) return;
+      if (await (owner === "run" ? saver.getRun(id) : isInUse(saver, id, sweep))) lastUsedId = id;
+      else if ((await removeDocument(saver, document)) && prefix === threadRecordPrefix) threadRecords++;
     });
   }
   // Following the links spares a scan of every memory.

@@ -13,7 +13,7 @@ import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import { isTerminal, type RunRecord } from "../run/run-record.ts";
 import { noHead } from "../run/store/thread-claim-types.ts";
 import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
-import { deleteRunDocuments } from "./delete-thread.ts";
+import { deleteHistoryDocuments, deleteRunDocuments } from "./delete-thread.ts";
 import { claimIdsOf, hasDeltaChannel, loadDeletableClaims } from "./hosted-graph-history.ts";
 
 /** Commits a copy of a checkpoint, provided that `ifCheckpointId` is still the current one. */
@@ -39,8 +39,10 @@ export class ThreadHistory {
     const companion = await findCompanionThread(saver, this.#threadId);
     const ifHead = (companion && (await saver.head(companion))) || noHead;
     if (companion && (await hasDeltaChannel(saver, companion))) return false;
+    const runs = await loadThreadRuns(saver, this.#threadId);
     await saver.prune({ threadId: this.#threadId });
     if (companion) await saver.prune({ threadId: companion, ifHead });
+    await deleteHistoryDocuments(saver, this.#threadId, idsOf(runs));
     return true;
   }
 
@@ -60,6 +62,7 @@ export class ThreadHistory {
       if (spec.residency) await new AuditRecordStore(saver, this.#ports).attribute(spec);
       await deleteRunDocuments(saver, spec.runId);
     }
+    await deleteHistoryDocuments(saver, this.#threadId, idsOf(own));
     if (isLatest) await this.#undo(own, restore);
     const claims = await loadDeletableClaims(saver, this.#threadId);
     for (const { spec } of own) for (const id of [...claimIdsOf(spec, claims), spec.runId]) await saver.deleteRun(id);
@@ -142,6 +145,10 @@ async function findCheckpointOfOthers(
     if (found || page.length < checkpointsPerPage) return found?.checkpoint.checkpointId;
     cursor = { before: page.at(-1)!.checkpoint.checkpointId };
   }
+}
+
+function idsOf(runs: readonly RunRecord[]): string[] {
+  return runs.map(({ spec }) => spec.runId);
 }
 
 function hasStarted({ state }: RunRecord): boolean {

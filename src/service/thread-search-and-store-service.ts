@@ -7,11 +7,13 @@ import type { ThreadHit } from "../checkpoint/search-index-interface.ts";
 import { runNotFound } from "../checkpoint/store-errors.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import { DocumentBackedStore, type ItemAccess } from "../long-term-store/document-backed-store.ts";
+import { readModelCall } from "../model-calls/read-model-call.ts";
 import type { Ports } from "../ports.ts";
 import { replaceDocument } from "../records/declared-documents.ts";
 import { deleteThread } from "../records/delete-thread.ts";
 import type { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
 import { allowsReader, intersectRules } from "../residency/rule.ts";
+import type { ModelCall, ModelCallRequest } from "../run/api/model-call.ts";
 import type { RunsPage, RunView } from "../run/api/run-response-types.ts";
 import type { ThreadListingRequest } from "../run/api/thread-listing.ts";
 import {
@@ -193,14 +195,24 @@ export class DataService implements DataApi {
   }
 
   async getTimeline(request: TimelineRequest): Promise<Timeline> {
-    const { runId, after = 0 } = request;
-    checkId("runId", runId);
+    const { after = 0 } = request;
     if (!Number.isSafeInteger(after) || after < 0)
       throw invalid("after", `must be the cursor from an earlier timeline response, got ${after}`);
+    return await readTimeline(this.#saver, await this.#requireReadableRun(request), after);
+  }
+
+  async getModelCall(request: ModelCallRequest): Promise<ModelCall> {
+    checkId("callId", request.callId);
+    return await readModelCall(this.#saver, (await this.#requireReadableRun(request)).spec, request.callId);
+  }
+
+  async #requireReadableRun(request: Pick<TimelineRequest, "runId" | "readerRegion">): Promise<RunRecord> {
+    const { runId } = request;
+    checkId("runId", runId);
     const record = await this.#saver.getRun(runId);
     if (!record) throw runNotFound(runId);
     const rule = intersectRules(record.spec.residency, await this.#enforcer.threadRule(record.spec.threadId));
-    if (this.#allows(request, rule)) return await readTimeline(this.#saver, record, after);
+    if (this.#allows(request, rule)) return record;
     const text = `The residency rule of run ${runId} excludes the caller's region. Send the request from an allowed region.`;
     throw new AgentmaticError("ResidencyViolation", text);
   }

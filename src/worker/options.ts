@@ -6,7 +6,9 @@ import type { Plan } from "../graph/execution-plan.ts";
 import type { Ports } from "../ports.ts";
 import type { EnforcementPoint } from "../residency/enforcement-points.ts";
 import type { Zones } from "../residency/zones.ts";
+import type { ModelCallSink } from "../run/api/model-call.ts";
 import { checkCount, checkMs } from "../run/request/field-validators.ts";
+import type { RunSpec } from "../run/run-record.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
 import type { Spans } from "../telemetry/tracing/tracing-interface.ts";
 import type { ResourceUsage } from "./slot-tuner.ts";
@@ -36,6 +38,8 @@ export interface WorkerOptions {
   readonly config?: Readonly<Record<string, unknown>>;
   readonly metrics?: Metrics;
   readonly spans?: Spans;
+  /** Called for each attempt. Default: model calls are not captured. */
+  readonly openModelCallSink?: ((saver: Saver, spec: RunSpec, ports: Ports) => ModelCallSink) | undefined;
   /** Maps zone names such as `eu` to regions. Default: the regions of the major cloud providers. */
   readonly zones?: Zones;
   /** For tests only: disables one residency enforcement point. */

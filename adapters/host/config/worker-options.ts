@@ -75,6 +75,11 @@ export interface ServeWorkerOptions extends CorsOptions {
   runTtlMs?: number;
   /** How much state, argument and message content spans may include. Default: the AGENTMATIC_TELEMETRY_* variables. */
   telemetry?: ContentOptions | undefined;
+  /**
+   * Stores each model call's prompt and response for the console, with the redactions of `telemetry`. Default:
+   * AGENTMATIC_CAPTURE_MODEL_CALLS, or false.
+   */
+  captureModelCalls?: boolean | undefined;
   /** Runs the worker as a peer, which also coordinates runs and serves the runs API on `listen`. */
   peer?: PeerOptions;
 }
@@ -112,6 +117,7 @@ const optionNames: OptionNames<ServeWorkerOptions> = {
   expireInterrupted: true,
   runTtlMs: true,
   telemetry: true,
+  captureModelCalls: true,
   peer: true,
 };
 

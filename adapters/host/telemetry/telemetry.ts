@@ -97,7 +97,7 @@ export function startTelemetry(content: ContentOptions = {}): Promise<Telemetry>
 }
 
 /** Reads the AGENTMATIC_TELEMETRY_* settings. Throws `InvalidArgument`, naming the variable. */
-function contentFrom(env: Env): ContentOptions {
+export function contentFrom(env: Env): ContentOptions {
   const split = (text: string) => text.split(",").map((part) => part.trim());
   const { AGENTMATIC_TELEMETRY_CONTENT: content, AGENTMATIC_TELEMETRY_REDACT: redact } = env;
   const { AGENTMATIC_TELEMETRY_REGIONS: regions } = env;

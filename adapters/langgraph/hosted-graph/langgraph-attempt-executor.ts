@@ -215,7 +215,7 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       ...(checkpointMap && { checkpoint_map: checkpointMap }),
     };
     const handlers = [
-      ...(scope.timeline ? [timelineCallbacks(scope.timeline)] : []),
+      ...(scope.timeline ? [timelineCallbacks(scope.timeline, this.#run.plan)] : []),
       ...retractionCallbacks(scope, settings),
     ];
     const { callbacks = [] } = settings.config as RunnableConfig;

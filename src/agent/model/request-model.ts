@@ -1,18 +1,11 @@
 /** Makes one model request from a node, with streaming, retries, rate limiting, tracing and usage accounting. */
 
-import type {
-  LanguageModelV4CallOptions,
-  LanguageModelV4GenerateResult,
-  LanguageModelV4Prompt,
-} from "@ai-sdk/provider";
-import { AgentmaticError } from "../../errors.ts";
-import type { CallSpan, NodeContext } from "../../graph/nodes/node-context.ts";
+import type { LanguageModelV4CallOptions, LanguageModelV4GenerateResult } from "@ai-sdk/provider";
+import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { type TimeoutPolicy, withTimeout } from "../../policy/timeout.ts";
 import { unwrapBlockedRequest } from "../../residency/outbound/check-request.ts";
 import { findClientEndpoint, findClientRegion } from "../../residency/outbound/client-endpoint.ts";
 import { describeHostDeclaration } from "../../residency/outbound/outbound-settings.ts";
-import { genAi, genAiProviderName } from "../../telemetry/tracing/gen-ai-attributes.ts";
-import { toGenAiMessages } from "../../telemetry/tracing/gen-ai-messages.ts";
 import { noSpan } from "../../telemetry/tracing/tracing-interface.ts";
 import { hasFiles } from "../context/message-files.ts";
 import { type Download, resolveFiles } from "../context/resolve-files.ts";
@@ -21,6 +14,7 @@ import { addUsage, type Price, type Usage, usageOfCall } from "../usage/token-us
 import { AdaptedRequest, type ModelRequest } from "./adapt-request.ts";
 import { callModel, type LanguageModel, normalizeResponse, openStream } from "./ai-sdk-version-adapter.ts";
 import type { CallSettings } from "./call-settings.ts";
+import { recordRequest, startModelSpan } from "./record-request.ts";
 import { assembleResponse } from "./response/assemble-response.ts";
 import type { AssistantMessageStream } from "./response/assistant-message-stream.ts";
 import { reportWarnings } from "./response/report-warnings.ts";
@@ -83,7 +77,9 @@ export async function requestModel(
     try {
       const permit = sharedLimit && (await acquirePermit(sharedLimit, context));
       const span = startModelSpan(model, streams, context);
-      const result = await (span === noSpan ? send() : traceRequest(span, target, adapted.options.prompt, send));
+      const result = await (span === noSpan
+        ? send()
+        : recordRequest(span, target, { ...settings, ...adapted.options }, context, send));
       // Yield so that runs whose responses arrived together continue as a batch. With hundreds of concurrent runs, this
       // takes a third less time than continuing them one at a time.
       const others = context.ports.timers.turn?.();
@@ -133,44 +129,6 @@ function checkRegion(model: LanguageModel, declared: string | undefined, context
   const alternative = url ? `, or ${describeHostDeclaration(url)}` : "";
   const hint = region === undefined ? ` (set its region with llmRegion, or llm(model, { region })${alternative})` : "";
   context.checkRegion(region, `model "${model.modelId}"${hint}`);
-}
-
-function startModelSpan({ modelId, provider }: LanguageModel, streams: boolean, context: NodeContext): CallSpan {
-  return context.callSpan("model", {
-    [genAi.provider]: genAiProviderName(String(provider)),
-    [genAi.requestModel]: modelId,
-    [genAi.requestStream]: streams,
-  });
-}
-
-/** Records one request in a span. Each retry gets its own span. */
-async function traceRequest(
-  span: CallSpan,
-  { omitSpanContent }: ModelRequestOptions,
-  prompt: LanguageModelV4Prompt,
-  request: () => Promise<LanguageModelV4GenerateResult>,
-): Promise<LanguageModelV4GenerateResult> {
-  if (!omitSpanContent) span.tell(genAi.inputMessages, () => prompt, ["messages"], true, toGenAiMessages);
-  try {
-    const result = await span.around(request);
-    const { usage, response, finishReason, content } = result;
-    span.set({
-      [genAi.inputTokens]: usage.inputTokens?.total ?? 0,
-      [genAi.outputTokens]: usage.outputTokens?.total ?? 0,
-      [genAi.finishReasons]: [finishReason.unified],
-      ...(response?.id ? { [genAi.responseId]: response.id } : {}),
-      ...(response?.modelId ? { [genAi.responseModel]: response.modelId } : {}),
-    });
-    const reshape = (messages: unknown) => toGenAiMessages(messages, finishReason.unified);
-    if (!omitSpanContent)
-      span.tell(genAi.outputMessages, () => [{ role: "assistant", content }], ["messages"], false, reshape);
-    return result;
-  } catch (thrown) {
-    span.fail(AgentmaticError.from(thrown));
-    throw thrown;
-  } finally {
-    span.end();
-  }
 }
 
 async function generateResponse(

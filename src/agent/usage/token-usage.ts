@@ -142,19 +142,22 @@ export function usageOfCall(
 ): Usage {
   const inputTokens = reported.inputTokens?.total ?? 0;
   const outputTokens = reported.outputTokens?.total ?? 0;
-  const cached = Math.min(reported.inputTokens?.cacheRead ?? 0, inputTokens);
-  const cost = price
-    ? ((inputTokens - cached) * price.inputPerMillion +
-        cached * cachedPrice(price) +
-        outputTokens * price.outputPerMillion) /
-      million
-    : 0;
+  const cost = costOfTokens(inputTokens, reported.inputTokens?.cacheRead ?? 0, outputTokens, price);
   const { threadId } = context;
   const initial = initialUsage(context);
   const counts = { runId: initial.runId, calls: 1, inputTokens, outputTokens, cost };
   const usage = withTotal({ ...counts, lastInputTokens: inputTokens }, addCounts(totalOf(initial), counts));
   const { host } = context as { readonly host?: Pick<WorkerAccess, "ticket"> };
   return host ? { ...usage, place: { threadId, ticket: host.ticket } } : usage;
+}
+
+/** `input` includes the tokens that were read from the cache. Returns 0 without a price. */
+export function costOfTokens(input: number, cacheRead: number, output: number, price: Price | undefined): number {
+  if (!price) return 0;
+  const cached = Math.min(cacheRead, input);
+  return (
+    ((input - cached) * price.inputPerMillion + cached * cachedPrice(price) + output * price.outputPerMillion) / million
+  );
 }
 
 /** Returns the increase in usage since `baseline`. */

@@ -1,4 +1,5 @@
 /** Collects the timing of a run attempt's nodes and calls until the next commit stores it. */
+
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import {
@@ -10,11 +11,28 @@ import {
 } from "../../checkpoint/stored-timing-spans.ts";
 import type { CallSpan } from "../../graph/nodes/node-context.ts";
 import type { Clock } from "../../ports.ts";
+import type { ModelCallSink, ObservedModelCall } from "../../run/api/model-call.ts";
 import type { TimelineAttempt, TimelineSpan, TimelineSpanKind } from "../../run/api/timeline-and-graph-api.ts";
 import { genAi } from "../../telemetry/tracing/gen-ai-attributes.ts";
 import type { Attributes } from "../../telemetry/tracing/tracing-interface.ts";
 
-export type EndSpan = (outcome: TimelineSpan["outcome"], inputTokens?: number, outputTokens?: number) => void;
+export type EndSpan = (
+  outcome: TimelineSpan["outcome"],
+  inputTokens?: number,
+  outputTokens?: number,
+  call?: ModelCallDetails,
+) => void;
+
+export interface ModelCallDetails {
+  readonly cost?: number;
+  /** Called only if model calls are captured. */
+  readonly observe: () => ObservedModelCall;
+}
+
+/** What `ctx.callSpan` returns on a worker. */
+export interface TimelineCallSpan extends CallSpan {
+  describe?(call: ModelCallDetails): void;
+}
 
 /** The graph in which a span runs. */
 export interface SpanLocation {
@@ -27,11 +45,13 @@ const maxNameLength = 100;
 
 export class TimelineRecorder {
   readonly #clock: Clock;
+  readonly #modelCalls: ModelCallSink | undefined;
   /** Cleared once a commit has stored it. */
   #attempt: TimelineAttempt | undefined;
   #spans: TimelineSpan[] = [];
 
-  constructor(clock: Clock, attempt: Omit<TimelineAttempt, "startMs">) {
+  constructor(clock: Clock, attempt: Omit<TimelineAttempt, "startMs">, modelCalls?: ModelCallSink) {
+    this.#modelCalls = modelCalls;
     this.#clock = clock;
     this.#attempt = { ...attempt, startMs: clock.wallMs() };
   }
@@ -40,18 +60,32 @@ export class TimelineRecorder {
   start(kind: TimelineSpanKind, name: string, location?: SpanLocation): EndSpan {
     const subgraph = location?.ns ? { ns: location.ns, graph: location.plan.name } : undefined;
     const startMs = this.#clock.wallMs();
-    return (outcome, inputTokens = 0, outputTokens = 0) => {
-      if (this.#spans.length >= maxSpansPerCommit) return;
+    return (outcome, inputTokens = 0, outputTokens = 0, call) => {
+      const isFull = this.#spans.length >= maxSpansPerCommit;
+      if (isFull && kind !== "model") return;
       const durationMs = Math.max(0, this.#clock.wallMs() - startMs);
-      this.#spans.push({ kind, name, startMs, durationMs, outcome, inputTokens, outputTokens, ...subgraph });
+      const span = { kind, name, startMs, durationMs, outcome, inputTokens, outputTokens, cost: call?.cost };
+      if (isFull) this.#spans[maxSpansPerCommit] = addToOverflow(this.#spans[maxSpansPerCommit], span);
+      else this.#spans.push({ ...span, ...subgraph, callId: call && this.#modelCalls?.capture(call.observe) });
     };
   }
 
+  /** Waits for the captured calls that the recorded spans refer to. */
+  flushModelCalls(): Promise<void> | undefined {
+    return this.#modelCalls?.flush();
+  }
+
   /** Records a model or tool call, and passes everything on to its tracing span. */
-  observeCall(kind: "model" | "tool", attributes: Attributes, traced: CallSpan, location: SpanLocation): CallSpan {
+  observeCall(
+    kind: "model" | "tool",
+    attributes: Attributes,
+    traced: CallSpan,
+    location: SpanLocation,
+  ): TimelineCallSpan {
     const end = this.start(kind, String(attributes[genAi.tool] ?? attributes[genAi.requestModel] ?? kind), location);
     let outcome: TimelineSpan["outcome"] = "ok";
     let results: Attributes = {};
+    let details: ModelCallDetails | undefined;
     return {
       tell: (...args) => traced.tell(...args),
       around: (body) => traced.around(body),
@@ -59,12 +93,15 @@ export class TimelineRecorder {
         results = { ...results, ...added };
         traced.set(added);
       },
+      describe(call) {
+        details = call;
+      },
       fail(error) {
         outcome = "failed";
         traced.fail(error);
       },
       end() {
-        end(outcome, Number(results[genAi.inputTokens]) || 0, Number(results[genAi.outputTokens]) || 0);
+        end(outcome, Number(results[genAi.inputTokens]) || 0, Number(results[genAi.outputTokens]) || 0, details);
         traced.end();
       },
     };
@@ -92,12 +129,26 @@ export class TimelineRecorder {
   }
 }
 
+/** Model calls beyond the limit share one span, so that the run's tokens and cost still add up. */
+function addToOverflow(sum: TimelineSpan | undefined, span: TimelineSpan): TimelineSpan {
+  if (!sum) return { ...span, name: "other model calls", outcome: "ok" };
+  return {
+    ...sum,
+    durationMs: span.startMs + span.durationMs - sum.startMs,
+    inputTokens: sum.inputTokens + span.inputTokens,
+    outputTokens: sum.outputTokens + span.outputTokens,
+    cost: (sum.cost ?? 0) + (span.cost ?? 0),
+  };
+}
+
 function toStoredSpan(span: TimelineSpan, atMs: number, commitNs: string): StoredSpan {
-  const { kind, name, startMs, durationMs, outcome, inputTokens, outputTokens, ns = "", graph } = span;
+  const { kind, name, startMs, durationMs, outcome, inputTokens, outputTokens, ns = "", graph, cost, callId } = span;
   const timing = [kind, name.slice(0, maxNameLength), atMs - startMs, durationMs] as const;
   const details: StoredSpanDetails = {
     ...(ns !== commitNs && { ns }),
     ...(graph && { graph: graph.slice(0, maxNameLength) }),
+    ...(cost ? { cost } : {}),
+    ...(callId && { callId }),
   };
   if (Object.keys(details).length > 0) return [...timing, outcome, inputTokens, outputTokens, details];
   return outcome === "ok" && kind !== "model" ? timing : [...timing, outcome, inputTokens, outputTokens];

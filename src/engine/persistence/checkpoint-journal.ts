@@ -161,6 +161,8 @@ export class StoreJournal implements Journal {
   async #write(build: (seq: number) => CommitParts, previous: Promise<unknown> | undefined): Promise<number> {
     if (previous) await waitForPreviousCommit(previous);
     const commit = this.#buildCommit(build);
+    const captured = this.options.timeline?.flushModelCalls();
+    if (captured) await captured;
     const span = this.#startSpan(commit);
     try {
       await commitDurably(this.#saver, commit, this.options.ports);

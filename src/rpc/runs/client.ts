@@ -53,6 +53,9 @@ export function runClient(transport: Transport, multiplex?: MultiplexOptions): R
     getTimeline: unaryMethod(async ({ runId, after = 0 }, options) => {
       return timelineFromWire(await client.getTimeline({ runId, after }, options));
     }),
+    getModelCall: unaryMethod(async ({ runId, callId }, options) => {
+      return JSON.parse((await client.getModelCall({ runId, callId }, options)).callJson);
+    }),
     listGraphs: unaryMethod(async (_request, options) => {
       return (await client.listGraphs({}, options)).graphs.map(graphDescriptionFromWire);
     }),

@@ -99,6 +99,9 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       return { runs: runs.map(runToWire), next };
     }),
     getTimeline: unary(async ({ runId, after }) => asMessageInit(await data.getTimeline({ runId, after }))),
+    getModelCall: unary(async ({ runId, callId }) => ({
+      callJson: JSON.stringify(await data.getModelCall({ runId, callId })),
+    })),
     listGraphs: unary(async () => ({ graphs: (await data.listGraphs({})).map(asMessageInit) })),
 
     submit: unary(submit),

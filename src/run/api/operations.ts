@@ -2,7 +2,9 @@
  * Declares each operation of the runs API once. Permissions, tenant isolation, redaction, gateways, failover and body
  * limits are all derived from this table, and a method of `RunsApi` without a complete row does not compile.
  */
+
 import type { SignalReceipt } from "../request/signal-request.ts";
+import type { ModelCall } from "./model-call.ts";
 import type {
   CheckpointRef,
   FleetStatus,
@@ -38,6 +40,7 @@ export interface Results {
   schedules: readonly ScheduleView[];
   items: StoreItem | null | readonly StoreItem[] | readonly (readonly string[])[];
   timeline: Timeline;
+  modelCall: ModelCall;
   graphs: readonly GraphDescription[];
   fleet: FleetStatus;
   receipt: SignalReceipt;
@@ -214,6 +217,10 @@ export const operations: OperationTable = {
   },
   getTimeline: {
     rpc: "GetTimeline", route: null, parameters: ["request", "signal"], returns: "timeline",
+    permission: "read", ids: ["runId"], content: "none", tenancy: "ids", residency: "service", retry: "safe",
+  },
+  getModelCall: {
+    rpc: "GetModelCall", route: null, parameters: ["request", "signal"], returns: "modelCall",
     permission: "read", ids: ["runId"], content: "none", tenancy: "ids", residency: "service", retry: "safe",
   },
   listGraphs: {

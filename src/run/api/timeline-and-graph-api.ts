@@ -1,4 +1,5 @@
 /** The part of the runs API that explains runs and graphs, as the web console shows them. */
+import type { ModelCall, ModelCallRequest } from "./model-call.ts";
 
 export interface TimelineRequest {
   readonly runId: string;
@@ -26,6 +27,10 @@ export interface TimelineSpan {
   readonly ns?: string | undefined;
   /** The name of that subgraph or sub-agent. */
   readonly graph?: string | undefined;
+  /** What a model call cost, in the currency of its price. Absent without a price. */
+  readonly cost?: number | undefined;
+  /** Identifies a captured model call for `getModelCall`. */
+  readonly callId?: string | undefined;
 }
 
 /** The start of a run attempt on a worker. */
@@ -51,7 +56,7 @@ export interface TimelineStep {
   readonly next: readonly string[];
   /** Set on the first step of each attempt. The steps that follow ran on the same worker. */
   readonly attempt?: TimelineAttempt | undefined;
-  /** At most 500. Empty if the run executed without a worker, or on one of release 0.1. */
+  /** At most 500, and one for further model calls. Empty if the run executed without a worker, or on one of release 0.1. */
   readonly spans: readonly TimelineSpan[];
 }
 
@@ -112,6 +117,12 @@ export interface InspectionApi {
    * @throws `NotFound` for an unknown run, or `ResidencyViolation` outside the run's regions.
    */
   getTimeline(request: TimelineRequest, signal?: AbortSignal): Promise<Timeline>;
+  /**
+   * Returns the prompt and response of a model call that a worker captured.
+   *
+   * @throws `NotFound` for an unknown run or call, or `ResidencyViolation` outside the run's regions.
+   */
+  getModelCall?(request: ModelCallRequest, signal?: AbortSignal): Promise<ModelCall>;
   /** Lists the graph versions that workers have recorded in the store. */
   listGraphs(request: object, signal?: AbortSignal): Promise<readonly GraphDescription[]>;
 }

@@ -20,6 +20,7 @@ export type CollectionName =
   | "itemsummary"
   | "limit"
   | "link"
+  | "modelcall"
   | "peers"
   | "queue"
   | "residency"
@@ -48,5 +49,5 @@ export function documentName(key: string): string {
 
 /** Whether a store may delete a document without a tombstone, because no write to it depends on compare-and-set. */
 export function needsNoTombstone(key: string): boolean {
-  return /^(?:deletion|due|itemsummary|link|threadsummary|timer)\//.test(key);
+  return /^(?:deletion|due|itemsummary|link|modelcall|threadsummary|timer)\//.test(key);
 }

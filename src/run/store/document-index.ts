@@ -6,7 +6,7 @@
  */
 
 import { AgentmaticError } from "../../errors.ts";
-import { zoneOf } from "../ids.ts";
+import { zoned, zoneOf } from "../ids.ts";
 import { hashJson } from "../request/metadata.ts";
 import { type DocumentKey, type DocumentWrite, documentName, writeDocument } from "./collections.ts";
 import {
@@ -116,6 +116,11 @@ export function decodeIndexEntry(entry: StoredDocument): IndexEntry {
 /** Each collection has its own key range, because not every process handles every collection. */
 export function dueKeyPrefix(documentKey: string): DocumentKey {
   return `${duePrefix}${documentKey.slice(0, documentKey.indexOf("/"))}/`;
+}
+
+/** Starts the keys of a collection that has many documents for each thread. A thread ID could fill a key by itself. */
+export function threadKeyPrefix(collectionPrefix: DocumentKey, threadId: string): DocumentKey {
+  return `${collectionPrefix}${zoned(zoneOf(threadId), hashJson(threadId, hashDigits))}/`;
 }
 
 /** Returns the store that holds a thread or run. */

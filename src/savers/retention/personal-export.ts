@@ -99,12 +99,9 @@ class PersonalExport {
         } = collection.describe(document);
         await this.#checkRule(residency, name);
         if (threadId !== undefined) await this.#checkThread(threadId);
-        yield toRecord(
-          collection.export.type,
-          threadId,
-          this.#includesOthers(owners, name),
-          collection.export.read(document),
-        );
+        const data = collection.export.read(document);
+        const isShared = this.#includesOthers(owners, collection.owner === "history" ? threadId! : name);
+        if (data !== undefined) yield toRecord(collection.export.type, threadId, isShared, data);
       }
     }
   }

@@ -3,7 +3,7 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { sleep } from "../../ports.ts";
 import { awaitsResume, loadThreadRuns } from "../../records/cleanup-eligibility.ts";
-import { deleteRunDocuments } from "../../records/delete-thread.ts";
+import { deleteHistoryDocuments, deleteRunDocuments } from "../../records/delete-thread.ts";
 import { claimIdsOf, loadDeletableClaims } from "../../records/hosted-graph-history.ts";
 import { AuditRecordStore } from "../../residency/audit/audit-record-store.ts";
 import { groupIntoChains, isHeldRun, linkKindOf, wakeRunId } from "../../run/chain-links.ts";
@@ -64,6 +64,8 @@ export class RunExpiry extends PeriodicSweep {
       const expired = await this.#findExpired(threadId, beforeMs);
       if (expired.length === 0) return 0;
       const claims = await loadDeletableClaims(this.#saver, threadId);
+      const runIds = expired.map(({ runId }) => runId);
+      await deleteHistoryDocuments(this.#saver, threadId, runIds);
       for (const spec of expired) {
         await this.#deleteRun(spec, claimIdsOf(spec, claims));
         deleted += 1;

@@ -34,7 +34,7 @@ export const maxContentChars = 8_192;
 const maxDepth = 32;
 /** Longer embedded JSON is redacted entirely, because parsing it would stall the run. */
 const maxParsedChars = 1_000_000;
-const redactedMarker = "[redacted]";
+export const redactedMarker = "[redacted]";
 const unreadableMarker = '"[unreadable]"';
 
 /** Returns a recorder, or undefined if content is `off`. Throws `InvalidArgument` for an invalid option. */
@@ -91,6 +91,19 @@ export class ContentRecorder {
     return budget.chars < 0 || text.length > maxContentChars ? `${text.slice(0, maxContentChars - 1)}…` : text;
   }
 
+  /** Like `text`, but never truncates: it returns undefined for a value of more than `maxChars`. */
+  wholeText(value: unknown, path: readonly string[], maxChars: number): string | undefined {
+    const parts: string[] = [];
+    const budget = { chars: maxChars };
+    this.#write(value, path, parts, budget);
+    return budget.chars < 0 ? undefined : parts.join("");
+  }
+
+  /** Whether any redaction is configured. */
+  get redacts(): boolean {
+    return this.#patterns.length > 0 || this.#redactWith !== undefined;
+  }
+
   /** Returns the error message to record, or undefined if it could leak a redacted value. */
   message(text: string): string | undefined {
     if (this.#hidesMessages) return undefined;
@@ -129,7 +142,7 @@ export class ContentRecorder {
     if (typeof value !== "object" || value === null) {
       put(
         typeof value === "string"
-          ? quoteTruncated(this.#redactEmbeddedJson(value, path), budget.chars)
+          ? quoteTruncated(this.#redactEmbeddedJson(value, path, budget.chars), budget.chars)
           : (JSON.stringify(value) ?? "null"),
       );
     } else if (path.length >= maxDepth) put('"…"');
@@ -164,11 +177,13 @@ export class ContentRecorder {
   }
 
   /** Applies redaction inside JSON strings, because models return tool arguments in that form. */
-  #redactEmbeddedJson(text: string, path: readonly string[]): string {
+  #redactEmbeddedJson(text: string, path: readonly string[], maxChars: number): string {
     if (this.#patterns.length === 0 || !/^\s*(\[\s*)*\{\s*["}]/.test(text)) return text;
     if (text.length > maxParsedChars) return redactedMarker;
     try {
-      return this.text(JSON.parse(text), path);
+      const parts: string[] = [];
+      this.#write(JSON.parse(text), path, parts, { chars: maxChars });
+      return parts.join("");
     } catch {
       return redactedMarker;
     }

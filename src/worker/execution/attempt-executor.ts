@@ -130,6 +130,7 @@ export class AttemptExecutor {
     const audited = residencyAuditedSaver(saver, claim, enforcer.auditWriter, id);
     const { config } = this.#options;
     const { workerId, name: workerName, region } = this.#worker.info;
+    const modelCalls = this.#options.openModelCallSink?.(saver, claim.record.spec, ports);
     publisher.log.start(claim.fence.epoch, claim.head.seq);
     return executeRun({
       plan,
@@ -144,7 +145,11 @@ export class AttemptExecutor {
       packsTokens: true,
       objectDeltas: this.#worker.objectDeltas && dispatch.objectDeltas,
       onCommit: (seq) => publisher.log.markCommit(seq),
-      timeline: new TimelineRecorder(ports.clock, { attempt: dispatch.attempt, workerId, workerName, region }),
+      timeline: new TimelineRecorder(
+        ports.clock,
+        { attempt: dispatch.attempt, workerId, workerName, region },
+        modelCalls,
+      ),
       omitOutput: dispatch.omitOutput,
       backpressure: () => publisher.waitForCapacity(),
       cancellation,

@@ -49,8 +49,17 @@ const hosted = new langgraph.StateGraph(langgraph.Annotation.Root({ text: langgr
 export async function storePersonalData(saver: Saver, people: readonly Person[]): Promise<string[][]> {
   await using stack = new AsyncDisposableStack();
   const local = notes.compile({ name: "notes", checkpointer: saver, region });
-  const graphs = [local, fromLangGraph(hosted, { name: "hosted" })];
-  const worker = await serveWorker({ listen: "127.0.0.1:0", graphs, region, store: saver });
+  // Only the captured call has this system prompt.
+  const prompt = (runId: string) => `SECRET-${runId.split("/")[1]}-END`;
+  const assistant = createReactAgent({
+    name: "assistant",
+    llm: scriptedModel(["ok"]),
+    llmRegion: region,
+    tools: [],
+    prepareStep: (_, { runId }) => ({ system: prompt(runId) }),
+  });
+  const graphs = [local, assistant, fromLangGraph(hosted, { name: "hosted" })];
+  const worker = await serveWorker({ listen: "127.0.0.1:0", graphs, region, store: saver, captureModelCalls: true });
   stack.defer(() => worker.close({ drainMs: 0 }));
   const origin = `http://${formatAddress(worker.address)}`;
   const cluster = new ClusterConfig({
@@ -114,6 +123,11 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
     await until(async () => (await saver.getRun(`${tenant}/${tag}-held`))?.state.status === "interrupted", {
       what: "the run to be held",
     });
+    await run(`${tag}-prompt`, `${tag}-agent`, {
+      graph: "assistant",
+      input: { messages: [{ role: "user", content: "hi" }] },
+    });
+    unique("prompt");
     await run(`${tag}-3`, `${tag}-deleted`, { input: { remember: unique("memory-node") } });
     await send("DELETE", `/threads/${tag}-deleted`);
     await send("PUT", "/store/items", {

@@ -40,6 +40,7 @@ const samples: Record<keyof Runs, Sample> = {
   list: [(runs) => runs.list(), "GET /runs"],
   searchRuns: [(runs) => runs.searchRuns({}), "POST /runs/search", {}],
   getTimeline: [(runs) => runs.getTimeline({ runId: "t" })],
+  getModelCall: [(runs) => runs.getModelCall({ runId: "t", callId: "none" })],
   listGraphs: [(runs) => runs.listGraphs({})],
   workers: [(runs) => runs.workers(), "GET /workers"],
   threads: [(runs) => runs.threads(), "GET /threads"],

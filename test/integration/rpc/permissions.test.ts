@@ -65,6 +65,7 @@ const rpcs: Record<Action, readonly string[]> = {
     "SearchThreads",
     "GetThread",
     "GetTimeline",
+    "GetModelCall",
     "ListGraphs",
     "GetItem",
     "SearchItems",

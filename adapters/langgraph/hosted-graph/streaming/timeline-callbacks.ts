@@ -1,10 +1,10 @@
-import type { AIMessage } from "@langchain/core/messages";
 import type { EndSpan, SpanLocation, TimelineRecorder } from "../../../../src/engine/events/timeline-recorder.ts";
 import { START } from "../../../../src/graph/execution-plan.ts";
 import { InlineCallbackHandler } from "./inline-callback-handler.ts";
+import { modelCallCallbacks } from "./model-call-callbacks.ts";
 
 /** Returns a LangChain callback handler that adds a hosted graph's model calls, tool calls and subgraph nodes to the run's timeline. */
-export function timelineCallbacks(timeline: TimelineRecorder): InlineCallbackHandler {
+export function timelineCallbacks(timeline: TimelineRecorder, plan: SpanLocation["plan"]): InlineCallbackHandler {
   const open = new Map<string, EndSpan>();
   const chainNames = new Map<string, string | undefined>();
   /** The running nodes of subgraphs, by their task's namespace. */
@@ -32,14 +32,7 @@ export function timelineCallbacks(timeline: TimelineRecorder): InlineCallbackHan
     },
     handleChainEnd: (_output, callId) => end(callId, "ok"),
     handleChainError: (error, callId) => end(callId, outcomeOf(error)),
-    handleChatModelStart(model, _messages, callId, _parentId, _params, _tags, metadata) {
-      open.set(callId, timeline.start("model", String(metadata?.ls_model_name ?? model.id.at(-1)), locate(metadata)));
-    },
-    handleLLMEnd({ generations }, callId) {
-      const usage = (generations[0]?.[0] as { message?: AIMessage } | undefined)?.message?.usage_metadata;
-      end(callId, "ok", usage?.input_tokens, usage?.output_tokens);
-    },
-    handleLLMError: (_error, callId) => end(callId, "failed"),
+    ...modelCallCallbacks(timeline, (metadata) => locate(metadata) ?? { ns: "", plan }),
     handleToolStart(_tool, _input, callId, _parentId, _tags, metadata, name) {
       open.set(callId, timeline.start("tool", name ?? "tool", locate(metadata)));
     },

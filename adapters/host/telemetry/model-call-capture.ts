@@ -1,0 +1,25 @@
+/** Decides whether a worker captures model calls. They are redacted by the same rules as traces. */
+import { invalid } from "../../../src/errors.ts";
+import { ModelCallWriter } from "../../../src/model-calls/model-call-writer.ts";
+import { createContentRecorder } from "../../../src/telemetry/tracing/content-recorder.ts";
+import type { WorkerOptions } from "../../../src/worker/options.ts";
+import type { Env } from "../config/environment.ts";
+import type { ServeWorkerOptions } from "../config/worker-options.ts";
+import { contentFrom } from "./telemetry.ts";
+
+/** Returns undefined if capture is off. Throws `InvalidArgument`. */
+export function resolveModelCallCapture(
+  options: Pick<ServeWorkerOptions, "captureModelCalls" | "telemetry">,
+  env: Env,
+): WorkerOptions["openModelCallSink"] {
+  const isOn = options.captureModelCalls ?? readVariable(env);
+  if (typeof isOn !== "boolean") throw invalid("captureModelCalls", "must be true or false");
+  if (!isOn) return undefined;
+  const redactor = createContentRecorder({ ...contentFrom(env), ...options.telemetry, content: "full" })!;
+  return (saver, spec, ports) => new ModelCallWriter(saver, spec, redactor, ports);
+}
+
+function readVariable({ AGENTMATIC_CAPTURE_MODEL_CALLS: text }: Env): boolean {
+  if (!text || text === "true" || text === "false") return text === "true";
+  throw invalid("AGENTMATIC_CAPTURE_MODEL_CALLS", 'must be "true" or "false"');
+}

@@ -1,0 +1,96 @@
+import type { CallbackHandlerMethods } from "@langchain/core/callbacks/base";
+import type { AIMessage, BaseMessage } from "@langchain/core/messages";
+import type { ChatGeneration, LLMResult } from "@langchain/core/outputs";
+import { costOfTokens, type Price } from "../../../../src/agent/usage/token-usage.ts";
+import type { EndSpan, SpanLocation, TimelineRecorder } from "../../../../src/engine/events/timeline-recorder.ts";
+import type { ObservedModelCall } from "../../../../src/run/api/model-call.ts";
+
+type Fields = Readonly<Record<string, unknown>>;
+
+interface OpenModelCall {
+  readonly end: EndSpan;
+  readonly price: Price | undefined;
+  readonly request: () => ObservedModelCall;
+}
+
+/** The key in a model's `metadata` that declares its price. */
+const priceKey = "agentmatic_price";
+
+/** Returns the callbacks that report LangChain's model calls to the timeline. `locate` finds a call's graph. */
+export function modelCallCallbacks(
+  timeline: TimelineRecorder,
+  locate: (metadata: Fields) => SpanLocation,
+): CallbackHandlerMethods {
+  const models = new Map<string, OpenModelCall>();
+  const startModel = (classPath: string[], prompt: () => unknown[], params: Fields = {}, metadata: Fields = {}) => {
+    const model = String(metadata.ls_model_name ?? classPath.at(-1));
+    const location = locate(metadata);
+    const names = {
+      model,
+      graph: location.plan.name,
+      provider: String(metadata.ls_provider ?? ""),
+      node: String(metadata.langgraph_node ?? ""),
+    };
+    return {
+      end: timeline.start("model", model, location),
+      price: metadata[priceKey] as Price | undefined,
+      request: () => ({ ...names, prompt: prompt(), ...readParameters(params) }),
+    };
+  };
+  return {
+    handleChatModelStart({ id }, [messages = []], callId, _parentId, params, _tags, metadata) {
+      const prompt = () => messages.map(toPlainMessage);
+      models.set(callId, startModel(id, prompt, params, metadata));
+    },
+    handleLLMStart({ id }, texts, callId, _parentId, params, _tags, metadata) {
+      const prompt = () => texts.map((content) => ({ type: "human", content }));
+      models.set(callId, startModel(id, prompt, params, metadata));
+    },
+    handleLLMEnd(result, callId) {
+      const call = take(models, callId);
+      if (call) endModelCall(call, result);
+    },
+    handleLLMError(thrown, callId) {
+      const call = take(models, callId);
+      call?.end("failed", 0, 0, { observe: () => ({ ...call.request(), thrown }) });
+    },
+  };
+}
+
+function endModelCall({ end, price, request }: OpenModelCall, { generations }: LLMResult): void {
+  const { message, text, generationInfo }: Partial<ChatGeneration> = generations[0]?.[0] ?? {};
+  const usage = (message as AIMessage | undefined)?.usage_metadata;
+  const { input_tokens: input = 0, output_tokens: output = 0, input_token_details: details } = usage ?? {};
+  const observe = () => {
+    const info: Fields = { ...generationInfo, ...message?.response_metadata };
+    const reason = info.finish_reason ?? info.stop_reason ?? info.finishReason ?? info.done_reason;
+    const response = message ? toPlainMessage(message) : { type: "ai", content: text };
+    return { ...request(), response, usage, finishReason: typeof reason === "string" ? reason : undefined };
+  };
+  end("ok", input, output, { cost: costOfTokens(input, details?.cache_read ?? 0, output, price), observe });
+}
+
+/** Of the call's options only the tools are read, because the others can include the run's whole config. */
+function readParameters({ invocation_params: sent, options }: Fields): Pick<ObservedModelCall, "tools" | "settings"> {
+  const { tools, ...settings } = (sent ?? {}) as Fields;
+  const offered = [tools ?? (options as Fields | undefined)?.tools ?? []].flat() as Fields[];
+  // The other fields of a tool instance are its own configuration, which no model sees.
+  const describe = (tool: Fields) => (tool.lc_namespace ? { name: tool.name, description: tool.description } : tool);
+  return { settings, tools: offered.map(describe) };
+}
+
+/** Keeps the fields that providers send to the model. IDs, artifacts and response metadata stay behind. */
+function toPlainMessage(message: BaseMessage): Fields {
+  const { role, name, content, tool_call_id, tool_calls, invalid_tool_calls, additional_kwargs } =
+    message as unknown as Fields;
+  const { __raw_response: _raw, tool_calls: _rawCalls, ...extra } = (additional_kwargs ?? {}) as Fields;
+  const optional = Object.entries({ tool_calls, invalid_tool_calls, additional_kwargs: extra });
+  const filled = optional.filter(([, value]) => Object.keys(value ?? {}).length > 0);
+  return { type: message.getType(), role, name, content, tool_call_id, ...Object.fromEntries(filled) };
+}
+
+function take<T>(open: Map<string, T>, callId: string): T | undefined {
+  const call = open.get(callId);
+  open.delete(callId);
+  return call;
+}
