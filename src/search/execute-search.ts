@@ -47,7 +47,7 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
       return subject.find(searchIndexOf(store), { ...query, tenantPrefix, after, limit }, store);
     });
     const hits = await mergeHits(pages, limit);
-    for await (const [hit, view] of loadHits(hits, (found) => subject.load(found, query))) {
+    for await (const [hit, view] of loadHits(hits, query.limit, (found) => subject.load(found, query))) {
       if (views.push(view) < query.limit) continue;
       return hit === hits.at(-1) && hits.length < limit ? { views } : { views, next: formatCursor(hit) };
     }
@@ -65,12 +65,15 @@ export async function indexesListItems({ searchIndex }: Saver): Promise<boolean>
   return !searchIndex || (await searchIndex.lister?.outdated("", 1))?.length === 0;
 }
 
+/** The hit after a small page is loaded only if an earlier one was withheld. */
 async function* loadHits<Hit, View>(
   hits: readonly Hit[],
+  pageSize: number,
   load: (hit: Hit) => Promise<View | undefined>,
 ): AsyncGenerator<[Hit, View], void> {
-  for (let start = 0; start < hits.length; start += loadConcurrency) {
-    const batch = hits.slice(start, start + loadConcurrency);
+  const batchSize = Math.min(loadConcurrency, pageSize);
+  for (let start = 0; start < hits.length; start += batchSize) {
+    const batch = hits.slice(start, start + batchSize);
     for (const [index, view] of (await Promise.all(batch.map(load))).entries()) if (view) yield [batch[index]!, view];
   }
 }

@@ -44,6 +44,7 @@ import { checkMetadata, definedEntries, metadataTerms } from "../run/request/met
 import { type CallerContext, normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
 import { type ResidencyRule, type RunRecord, runStatuses } from "../run/run-record.ts";
+import { cachedIdentity } from "../run/store/cached-identity.ts";
 import { retryOnConflict } from "../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
 import { langgraphPrefix, stateThreadOf, threadOf } from "../run/store/langgraph-thread-ids.ts";
@@ -142,7 +143,7 @@ export class DataService implements DataApi {
     checkMetadata(metadata);
     checkOneOf("ifExists", ifExists, ["reject", "return"]);
     const { residency, ...owner } = this.#resolveWriter(request.context);
-    const threadId = request.threadId ?? zoned((await this.#saver.identity()).zone, ids.next());
+    const threadId = request.threadId ?? zoned((await cachedIdentity(this.#saver)).zone, ids.next());
     await this.#checkAccess({ ...request, threadId });
     return await retryOnConflict(async () => {
       const existing = await this.#findThread(threadId);
@@ -275,7 +276,7 @@ export class DataService implements DataApi {
     checkId("threadId", threadId);
     if (threadOf(threadId) !== undefined)
       throw invalid("threadId", `must not start with the reserved prefix "${langgraphPrefix}"`);
-    checkZone((await this.#saver.identity(threadId)).zone, "threadId", threadId);
+    checkZone((await cachedIdentity(this.#saver, threadId)).zone, "threadId", threadId);
     if (this.#allows(request, await this.#enforcer.checkThread(threadId))) return;
     const text = `The residency rule of thread ${threadId} excludes the caller's region. Send the request from an allowed region.`;
     throw new AgentmaticError("ResidencyViolation", text);

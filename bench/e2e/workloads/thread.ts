@@ -6,6 +6,8 @@ import { runConcurrently } from "../harness/run-concurrently.ts";
 
 const turn: Turn = { script: { tokens: 8, tokenLength: 128, intervalMs: 0, callsTool: true }, messageLength: 1024 };
 const sampleSize = 4;
+/** A server reads a thread's latest runs, which must not include the artificially large input. */
+const settlingTurns = 4;
 
 /** Measures the traffic of a turn around the 20th and the 200th of one thread. The turns in between go in as one input. */
 export async function* thread(system: System, quick: boolean): AsyncGenerator<Row> {
@@ -16,8 +18,8 @@ export async function* thread(system: System, quick: boolean): AsyncGenerator<Ro
   client.disconnect();
   let taken = 0;
   for (const target of [20, 200]) {
-    await client.turn("long", { ...turn, earlierMessages: 2 * (target - taken - 2) });
-    await client.turn("long", turn);
+    await client.turn("long", { ...turn, earlierMessages: 2 * (target - taken - 1 - settlingTurns) });
+    await runConcurrently(settlingTurns, 1, () => client.turn("long", turn));
     proxies.store.bytes = proxies.workers.bytes = 0;
     const { results, cpu } = await measureCpu(deployment, () =>
       runConcurrently(sampleSize, 1, () => client.turn("long", turn)),

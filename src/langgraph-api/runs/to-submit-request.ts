@@ -130,7 +130,7 @@ function buildContext(
       ...ids,
     }),
     tags: config.strings("tags"),
-    omitCommitted: recordedModes.includes("protocol") || undefined,
+    compactProtocol: recordedModes.includes("protocol") || undefined,
     runName: config.string("run_name"),
     streamModes: toHostedModes(recordedModes, fields.boolean("stream_subgraphs") ?? false),
   });

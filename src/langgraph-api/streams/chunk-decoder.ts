@@ -10,7 +10,7 @@ import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 export interface DecodedChunk {
   /** The subgraph's path, empty for the root graph. */
   readonly path: readonly string[];
-  /** A LangGraph stream mode, `protocol`, `commit` for a stored checkpoint, or the notice `retract` or `gap`. */
+  /** A LangGraph stream mode, `protocol`, `protocol-token`, `commit` for a stored checkpoint, or the notice `retract` or `gap`. */
   readonly mode: string;
   readonly data: unknown;
 }

@@ -83,7 +83,8 @@ async function findNewRuns(
   const limit = isFirst ? maxReplayedRuns : overlapRuns;
   const found: RunView[] = [];
   let old = 0;
-  for await (const run of listRunRecords(call, { threadId, limit }, includes)) {
+  // There is usually one new run, which must not cost a second page.
+  for await (const run of listRunRecords(call, { threadId, limit: limit + 1 }, includes)) {
     const isSeen = seen.has(run.runId);
     if (!isSeen) found.push(run);
     seen.add(run.runId);

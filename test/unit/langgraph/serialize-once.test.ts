@@ -50,3 +50,19 @@ test("chunks are packed while only their text differs", async () => {
   for (const text of ["a", "b"])
     expect(await isPacked(text, { additional_kwargs: { reasoning_content: "r" } })).toBe(false);
 });
+
+test("text deltas of protocol v2 are packed within one content block", async () => {
+  const packer = new MessageChunkPacker();
+  const toEvent = async (chunk: LangGraphChunk) => ({ data: encodeValue(chunk) }) as RunEvent;
+  const isPacked = async (text: string, index = 0) => {
+    const params = { namespace: ["model:1"], data: { index, delta: { type: "text-delta", text }, run_id: "call" } };
+    const chunk = [[], "protocol-token", params] as const;
+    const event = await packer.packDelta(chunk, toEvent);
+    expect(unpackTokens(event)).toEqual([await toEvent(chunk)]);
+    return event.tokens !== undefined;
+  };
+  expect(await isPacked("first")).toBe(false);
+  for (const text of ['"\\\n', "", "😀"]) expect(await isPacked(text)).toBe(true);
+  expect(await isPacked("a", 1)).toBe(false);
+  expect(await isPacked("a".repeat(20_000), 1)).toBe(false);
+});

@@ -18,8 +18,8 @@ export interface LangGraphRunOptions {
    * `streamEvents` version 2, and `protocol` for version 3. Default: the event kinds of native graphs.
    */
   readonly streamModes?: readonly string[];
-  /** Leaves the root graph's values and updates out of the mode `protocol`, since commits stream them too. Default: false. */
-  readonly omitCommitted?: boolean;
+  /** @internal For the LangGraph API: the mode `protocol` packs its text, and omits the state that commits stream too. */
+  readonly compactProtocol?: boolean;
   /** The subgraph that a state update applies to. Default: the root graph. */
   readonly checkpointNs?: string;
 }
@@ -28,7 +28,7 @@ export interface StreamSettings {
   /** Undefined for the event kinds of native graphs. */
   readonly modes?: readonly string[] | undefined;
   readonly subgraphs?: boolean | undefined;
-  readonly omitCommitted?: boolean | undefined;
+  readonly compactProtocol?: boolean | undefined;
   /** Set by a caller that understands chunks of the mode `retract`. */
   readonly retracts?: true;
   /** Set by `LangGraphGraph.streamEvents`. Without `includesMode`, the graph's own chunks are not paired with their mode. */
@@ -109,7 +109,7 @@ async function readClientSettings(client: ClientSettings): Promise<HostedSetting
 function readPlainSettings({ scope: { settings }, claim }: RuntimeContext): HostedSettings {
   const { __langgraph__: options = {}, ...context } = settings.context ?? {};
   if (!isObject(options)) throw invalid("context.__langgraph__", "must be an object");
-  const { configurable, metadata, tags, runName, streamModes, omitCommitted, checkpointNs } =
+  const { configurable, metadata, tags, runName, streamModes, compactProtocol, checkpointNs } =
     options as LangGraphRunOptions;
   if (streamModes !== undefined && !Array.isArray(streamModes)) throw invalid("streamModes", "must be a list");
   const breakpoints = (names: readonly string[] | undefined) => (names?.includes("*") ? "*" : names);
@@ -123,5 +123,5 @@ function readPlainSettings({ scope: { settings }, claim }: RuntimeContext): Host
     tags,
     runName,
   } as const;
-  return { config, stream: { modes: streamModes, subgraphs: settings.subgraphs, omitCommitted }, checkpointNs };
+  return { config, stream: { modes: streamModes, subgraphs: settings.subgraphs, compactProtocol }, checkpointNs };
 }

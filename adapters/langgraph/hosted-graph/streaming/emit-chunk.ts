@@ -7,12 +7,12 @@ import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { redactAuthUser } from "../../../../src/run/request/reject-identity-keys.ts";
 import type { HostedSettings } from "../invocation/decode-run-settings.ts";
 import { toPlainData, toWire } from "../state/wire-values.ts";
-import { MessageChunkPacker } from "./message-chunk-packer.ts";
+import { isTextDelta, MessageChunkPacker } from "./message-chunk-packer.ts";
 import type { LangGraphChunk } from "./stream-graph.ts";
 
 interface ProtocolEvent {
   readonly method: string;
-  readonly params: { readonly namespace: readonly string[] };
+  readonly params: { readonly namespace: readonly string[]; readonly timestamp: number; readonly data: unknown };
 }
 
 const packers: WeakMap<RunScope, MessageChunkPacker> = new WeakMap();
@@ -34,15 +34,23 @@ async function emitVerbatim(
     ? stream.events.version === "v3" || mode === "events"
     : stream.modes?.includes(mode);
   if (!isRequested || !scope.wants("custom")) return;
-  if (mode === "protocol" && stream.omitCommitted && repeatsCommit(data as ProtocolEvent)) return;
-  const shown = modesWithConfig.has(mode) ? redactAuthUser(data) : data;
-  const isOperators = client && !scope.tenant && !scope.user;
-  const chunk = [path, mode, mode === "events" && !isOperators ? withoutErrorStack(shown) : shown] as const;
-  const toEvent = async ([, , payload]: LangGraphChunk) => {
+  const toEvent = async ([path, mode, payload]: LangGraphChunk) => {
     const isPlainToken = mode === "protocol" && (payload as ProtocolEvent).method === "messages" && isJson(payload);
     const converted = client ? await toWire(payload) : isPlainToken ? payload : await toPlainData(payload);
     return createEvent(scope, "", "custom", { data: { langgraph: [path, mode, converted] } });
   };
+  if (mode === "protocol" && stream.compactProtocol) {
+    const event = data as ProtocolEvent;
+    if (repeatsCommit(event)) return;
+    // Tokens can share a template only without their `seq` and timestamp. Older servers need both, so they must not
+    // recognize the mode: they show the text when its block finishes.
+    const { timestamp: _timestamp, ...params } = event.params;
+    if (scope.packsTokens && event.method === "messages" && isTextDelta(params))
+      return scope.emit(await packerOf(scope).packDelta([path, "protocol-token", params], toEvent));
+  }
+  const shown = modesWithConfig.has(mode) ? redactAuthUser(data) : data;
+  const isOperators = client && !scope.tenant && !scope.user;
+  const chunk = [path, mode, mode === "events" && !isOperators ? withoutErrorStack(shown) : shown] as const;
   // A client's chunk is JSON text within JSON, where a token would have to be escaped twice.
   const isPackable = mode === "messages" && scope.packsTokens && !client;
   scope.emit(await (isPackable ? packerOf(scope).pack(chunk, toEvent) : toEvent(chunk)));

@@ -1,11 +1,17 @@
 /** Turns a model's text chunks into packed events, so that a message's IDs and metadata are serialized only once. */
 import { findTokenOffset, maxTokenLength, packToken } from "../../../../src/run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../../../../src/run/events/run-event.ts";
+import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { type Fingerprint, fingerprintOf, isLangChainMessage, isSameFingerprint } from "../state/value-fingerprint.ts";
 import type { LangGraphChunk } from "./stream-graph.ts";
 
 type Message = Readonly<Record<string, unknown>>;
 type ToEvent = (chunk: LangGraphChunk) => Promise<RunEvent>;
+
+/** The `params` of a protocol event. */
+interface TextDelta {
+  readonly data: { readonly delta: { readonly text: string } };
+}
 
 interface Template {
   readonly event: RunEvent;
@@ -25,7 +31,27 @@ export class MessageChunkPacker {
     const [message, metadata] = data as readonly unknown[];
     if (!isTextChunk(message)) return await toEvent(chunk);
     const withText = (content: string): LangGraphChunk => [path, mode, [withContent(message, content), metadata]];
-    const fingerprint = fingerprintOf(withText(""));
+    return await this.#pack(chunk, message.content, withText, toEvent);
+  }
+
+  /** Like `pack`, for a chunk whose data is a text delta of stream protocol v2. */
+  packDelta(chunk: readonly [readonly string[], string, TextDelta], toEvent: ToEvent): Promise<RunEvent> {
+    const [path, mode, { data, ...source }] = chunk;
+    const withText = (text: string): LangGraphChunk => [
+      path,
+      mode,
+      { ...source, data: { ...data, delta: { ...data.delta, text } } },
+    ];
+    return this.#pack(chunk, data.delta.text, withText, toEvent);
+  }
+
+  async #pack(
+    chunk: LangGraphChunk,
+    text: string,
+    withText: (text: string) => LangGraphChunk,
+    toEvent: ToEvent,
+  ): Promise<RunEvent> {
+    const fingerprint = text.length <= maxTokenLength ? fingerprintOf(withText("")) : undefined;
     const last = this.#last;
     if (!fingerprint || !last || !isSameFingerprint(last.fingerprint, fingerprint)) {
       this.#last = fingerprint && { fingerprint };
@@ -36,18 +62,18 @@ export class MessageChunkPacker {
       last.template = { event, offset: findTokenOffset(event.data, probe.data) };
     }
     const { event, offset } = last.template;
-    return offset === undefined
-      ? await toEvent(chunk)
-      : { ...event, tokens: { offset, text: packToken(message.content) } };
+    return offset === undefined ? await toEvent(chunk) : { ...event, tokens: { offset, text: packToken(text) } };
   }
+}
+
+export function isTextDelta(params: { readonly data: unknown }): params is TextDelta {
+  const delta = isObject(params.data) && params.data.delta;
+  return isObject(delta) && delta.type === "text-delta" && typeof delta.text === "string";
 }
 
 function isTextChunk(message: unknown): message is Message & { readonly content: string } {
   if (!isLangChainMessage(message) || typeof message.content !== "string" || !message.tool_call_chunks) return false;
-  return (
-    message.content.length <= maxTokenLength &&
-    additiveFields.every((name) => Object.keys(message[name] ?? {}).length === 0)
-  );
+  return additiveFields.every((name) => Object.keys(message[name] ?? {}).length === 0);
 }
 
 function withContent(message: Message, content: string): Message {

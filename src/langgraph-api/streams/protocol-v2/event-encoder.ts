@@ -98,6 +98,8 @@ export class V2EventEncoder {
     if (mode === "protocol") return this.#forward(data as HostedEvent);
     const source = { key: this.#keyOf(event, mode), namespace };
     switch (mode) {
+      case "protocol-token":
+        return this.#messages.forward({ ...(data as HostedEvent["params"]), key: source.key, method: "messages" });
       case "retract": {
         const { messageId, callId } = data as { messageId?: string; callId?: string };
         const resets = this.#tracker.retract(messageId);
@@ -206,7 +208,8 @@ export class V2EventEncoder {
   }
 
   #keyOf({ id, seq, attempt, taskId, data }: JoinedEvent, mode: string): string {
-    const { buffered, last }: Partial<Cursor> = mode === "messages" && id !== "" ? readCursor("id", id) : {};
+    const isToken = mode === "messages" || mode === "protocol-token";
+    const { buffered, last }: Partial<Cursor> = isToken && id !== "" ? readCursor("id", id) : {};
     if (last) return `${last.epoch}.${last.index}`;
     // An older worker does not number its tokens, so a client that changes replica gets the message from a new start.
     if (buffered) return `${buffered.feed}.${buffered.number}`;

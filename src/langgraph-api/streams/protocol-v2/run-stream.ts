@@ -1,5 +1,6 @@
 /** One run's part of a v2 subscription. */
 
+import type { JoinOptions } from "../../../run/api/runs-api.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";
 import type { FoundRun } from "../../runs/find-runs.ts";
 import { EarlierMessageReader } from "../earlier-message-reader.ts";
@@ -10,6 +11,18 @@ import { type SequencedEvent, V2EventEncoder } from "./event-encoder.ts";
 import { continuationsOf } from "./missed-run-events.ts";
 import { TokenBoundaryLog } from "./token-boundary-log.ts";
 
+interface EncodeOptions {
+  readonly ordinal: number;
+  readonly showsMessages: boolean;
+  /** Set if the subscription discards state and tokens, which then need not all be decoded. */
+  readonly isLifecycleOnly?: boolean;
+}
+
+/** Clients drop repeated events by ID, so every replica must split the text in the same way. */
+const allEvents: JoinOptions = { events: allEventKinds, output: false, mergeTokens: false };
+/** Checkpoints advance the sequence numbers, and custom events carry the lifecycle of hosted subgraphs. */
+const lifecycleEvents: JoinOptions = { events: ["checkpoints", "custom"], output: false, mergeTokens: true };
+
 /** How long a run is followed after its client has disconnected. */
 const maxFollowMs = 600_000;
 const maxFollowedRuns = 1_000;
@@ -19,7 +32,7 @@ const followedRuns: WeakMap<ApiCall["graphs"], Set<string>> = new WeakMap();
 export async function* encodeRun(
   call: ApiCall,
   run: FoundRun,
-  { ordinal, showsMessages }: { readonly ordinal: number; readonly showsMessages: boolean },
+  { ordinal, showsMessages, isLifecycleOnly }: EncodeOptions,
   signal: AbortSignal,
 ): AsyncGenerator<SequencedEvent[], void> {
   const graph = call.graphs.get(run.graph.name);
@@ -31,8 +44,7 @@ export async function* encodeRun(
   const earlierMessages = new EarlierMessageReader(call, run);
   // A queued run is not `running` until its first event.
   const start = encoder.start();
-  // Clients drop repeated events by ID, so every replica must split the text in the same way.
-  for await (const frame of joinRun(call, run, { events: allEventKinds, output: false, mergeTokens: false }, signal)) {
+  for await (const frame of joinRun(call, run, isLifecycleOnly ? lifecycleEvents : allEvents, signal)) {
     encoder.skipMessages(await earlierMessages.readIds(frame));
     const events = frame.type === "end" ? encoder.end(frame) : encoder.encode(frame);
     yield [...start.splice(0), ...(abandoned?.amend(frame, events) ?? events)];

@@ -60,6 +60,7 @@ export async function* streamThreadV2(
     events
       .filter((event) => matches(subscription, event))
       .map((event) => toWireEvent(toPublicId(call, run.runId), event, timestamp));
+  const watchesLifecycle = subscription.since === undefined && isLifecycleWatcher(channels);
   let ordinal = 0;
   let isReplay = true;
   for await (const runs of batches) {
@@ -80,7 +81,9 @@ export async function* streamThreadV2(
       const isFinished = isTerminal(run.status);
       const isHistory = isReplay && isFinished && index < runs.length - 1;
       const showsMessages = !isHistory && channels.includes("messages");
-      const encoded = encodeRun(call, run, { ordinal, showsMessages }, signal);
+      // A resumed native run may have only tokens before its first commit, and would be `running` too late.
+      const isLifecycleOnly = watchesLifecycle && call.graphs.get(run.graph.name)?.plan.hosted === true;
+      const encoded = encodeRun(call, run, { ordinal, showsMessages, isLifecycleOnly }, signal);
       for await (const events of onlyAppendsText(channels) ? keepTokenBoundaries(call, run, encoded) : encoded) {
         if (isHistory && isUseStream(subscription) && events.at(-1)?.key === "end") {
           const end = toWire(run, events.splice(-1));
