@@ -1,6 +1,10 @@
 /** Runs graphs in this process: admits, claims and executes, with the same records and fences as a worker. */
 
-import { objectDeltasFromEnvironment } from "../checkpoint/deltas/object-delta-setting.ts";
+import {
+  createObjectDeltaGate,
+  type ObjectDeltaGate,
+  objectDeltasFromEnvironment,
+} from "../checkpoint/deltas/object-delta-setting.ts";
 import { loadRunResult } from "../checkpoint/load-run-result.ts";
 import { MemorySaver } from "../checkpoint/memory/memory-saver.ts";
 import { residencyAuditedSaver } from "../checkpoint/residency-audited-saver.ts";
@@ -67,7 +71,7 @@ export class LocalRunner implements Runner {
   readonly #options: LocalRunnerOptions & { readonly saver: Saver };
   readonly #leases: LeaseKeeper;
   readonly #leaseMs: number;
-  readonly #objectDeltas: boolean = objectDeltasFromEnvironment() ?? false;
+  readonly #objectDeltas: ObjectDeltaGate | undefined;
   readonly #incarnation: string;
   readonly #regionChecker: RegionChecker = createRegionChecker(installedMetrics);
   #enforcer: ResidencyEnforcer;
@@ -81,6 +85,7 @@ export class LocalRunner implements Runner {
     this.#incarnation = options.ports.ids.next();
     this.#poller = new ThreadPoller(saver, options.ports.timers);
     this.#enforcer = this.#createEnforcer(options);
+    if (objectDeltasFromEnvironment()) this.#objectDeltas = createObjectDeltaGate(saver, options.ports.ids, true);
   }
 
   /** Sets the region and zones, for a process that did not know them when it created the runner. */

@@ -1,6 +1,10 @@
 /** Manages a worker's execution slots: accepts or rejects dispatched runs, and drains them at shutdown. */
 
-import { enableObjectDeltasIfNew } from "../checkpoint/deltas/object-delta-setting.ts";
+import {
+  createObjectDeltaGate,
+  enableObjectDeltasIfNew,
+  type ObjectDeltaGate,
+} from "../checkpoint/deltas/object-delta-setting.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { CancellationScope } from "../engine/execution/cancellation-scope.ts";
 import { AgentmaticError } from "../errors.ts";
@@ -69,7 +73,7 @@ export class RunExecutionSlots {
   #store: StoreRef | undefined;
   #draining = false;
   #reserved = 0;
-  #objectDeltas = false;
+  #objectDeltas: ObjectDeltaGate | undefined;
 
   constructor(options: WorkerOptions) {
     checkWorkerOptions(options);
@@ -120,15 +124,16 @@ export class RunExecutionSlots {
     this.enforcer.warnAboutUnknownRegions(region);
     await registerGraphsInCatalog(saver, this.ports, this.#options.graphs, this.#options.pinVersions ?? false);
     const { objectDeltas = false } = this.#options;
-    this.#objectDeltas =
+    const writesDeltas =
       objectDeltas === "if-new-store"
         ? !saver.zones && (await enableObjectDeltasIfNew(saver, this.ports.ids))
         : objectDeltas;
+    if (writesDeltas) this.#objectDeltas = createObjectDeltaGate(saver, this.ports.ids, objectDeltas === true);
     this.#store = { id, kind: saver.kind, zone, region, shared: saver.shared };
     this.#notifyChange();
   }
 
-  get objectDeltas(): boolean {
+  get objectDeltas(): ObjectDeltaGate | undefined {
     return this.#objectDeltas;
   }
 

@@ -1,5 +1,6 @@
 /** Manages a coordinator's connections to its configured and discovered workers. */
 
+import { blockObjectDeltas } from "../../checkpoint/deltas/object-delta-setting.ts";
 import type { Saver, StoreIdentity } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { WorkerView } from "../../placement/placement-input-types.ts";
@@ -10,7 +11,7 @@ import { servesVersion } from "../../run/graph-version.ts";
 import { zoneOf } from "../../run/ids.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 import { type Capability, hasCapability } from "../../run/worker-capabilities.ts";
-import type { Dialer, GraphRef, StoreRef, ToCoordinator } from "../../run/worker-protocol-types.ts";
+import type { Dialer, GraphRef, StoreRef, ToCoordinator, WorkerInfo } from "../../run/worker-protocol-types.ts";
 import { DiscoveryPoller } from "./discovery-poller.ts";
 import { type ConnectionProblem, classifyConnectionError } from "./explain-connection-errors.ts";
 import { WorkerLink } from "./worker-link.ts";
@@ -302,6 +303,7 @@ export class Fleet {
       packageVersion,
       region: this.#options.region,
       waiting,
+      checkWorker: (info) => (hasCapability(info, "object-deltas") ? undefined : this.#admitOlderWorker(address, info)),
       listener: {
         up: (up, isSameProcess) => {
           this.#onConnected(up);
@@ -325,6 +327,14 @@ export class Fleet {
       },
     });
     this.#links.set(address, link);
+  }
+
+  /** Throws `FailedPrecondition` if the worker's store has data that it cannot read. */
+  async #admitOlderWorker(address: string, { store }: WorkerInfo): Promise<void> {
+    const { saver, ports } = this.#options;
+    if (!store.shared || (await blockObjectDeltas(saver.zones?.get(store.zone) ?? saver, ports.ids))) return;
+    const text = `Worker ${address} gets no runs: the store has object deltas, which agentmatic before 0.3 cannot read.`;
+    throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "outdated-worker" } });
   }
 
   /** Workers learn ahead of time whether they are the last of their version, so a drain needs no round trip. */

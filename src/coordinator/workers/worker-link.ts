@@ -42,6 +42,8 @@ export interface LinkOptions {
   readonly region?: string | undefined;
   /** Returns the number of runs waiting for a worker slot. */
   readonly waiting: () => number;
+  /** Called for each new worker process. A rejection fails the handshake. */
+  readonly checkWorker?: (info: WorkerInfo) => Promise<void> | undefined;
   readonly listener: LinkListener;
 }
 
@@ -306,8 +308,11 @@ export class WorkerLink {
         this.#lastReceivedMs = this.#options.ports.clock.monotonicMs();
         this.#liveness.stop();
         if (next.value.type === "welcome") {
+          const { worker } = next.value;
+          const check = worker.workerId !== this.#info?.workerId && this.#options.checkWorker?.(worker);
+          if (check) await raceAbort(connection.signal, check);
           welcomed = true;
-          this.#welcome(next.value.worker);
+          this.#welcome(worker);
         } else if (welcomed) {
           this.#receive(next.value);
         }

@@ -62,7 +62,7 @@ export interface RunAttemptOptions extends AmbientRunOptions {
   readonly wants: (kind: EventKind) => boolean;
   readonly emit: (event: RunEvent) => void;
   /** Whether objects may be stored as deltas, which releases before 0.3 cannot read. */
-  readonly objectDeltas?: boolean | undefined;
+  readonly objectDeltas?: (() => boolean) | undefined;
   /** Whether `emit` accepts packed tokens. */
   readonly packsTokens?: boolean;
   readonly onCommit?: (seq: number) => void;

@@ -15,6 +15,7 @@ import {
   type Splice,
   spliceBetween,
 } from "../../checkpoint/deltas/list-deltas.ts";
+import type { ObjectDeltaGate } from "../../checkpoint/deltas/object-delta-setting.ts";
 import { type Checkpoint, type NewCheckpoint, piecesMax } from "../../checkpoint/saver.ts";
 import { isOverwrite } from "../../graph/command.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
@@ -88,14 +89,14 @@ export class CheckpointBuilder {
    * This many deltas are merged into one. It is half the per-read limit, which leaves the other half for merged deltas.
    */
   readonly #mergeAt: number;
-  readonly #objectDeltas: boolean;
+  readonly #objectDeltas: ObjectDeltaGate | undefined;
   readonly #entries: Map<string, StoredChannel> = new Map();
   /** What new checkpoints record about the graph. Differs from the plan after loading another version's state. */
   #header: { version: string; output?: readonly string[] | undefined; preserved?: readonly string[] };
   #migrated: AdaptedSnapshot["migrated"];
 
   /** `deltasPerRead` is the store's preferred limit on deltas per value. Without `objectDeltas`, only lists get deltas. */
-  constructor(plan: Plan, deltasPerRead: number = piecesMax, objectDeltas = false) {
+  constructor(plan: Plan, deltasPerRead: number = piecesMax, objectDeltas?: ObjectDeltaGate) {
     this.#objectDeltas = objectDeltas;
     this.#plan = plan;
     this.#header = plan;
@@ -236,7 +237,7 @@ export class CheckpointBuilder {
       const deltaSeqs = [...before.deltaSeqs, seq];
       const deltaBytes = before.deltaBytes + delta.length;
       const readBytes = before.fullBytes + deltaBytes + deltaSeqs.length * deltaOverheadBytes;
-      if (delta.length * 2 <= encoded.length && readBytes <= encoded.length * 2) {
+      if (delta.length * 2 <= encoded.length && readBytes <= encoded.length * 2 && this.#objectDeltas?.()) {
         changes[name] = delta;
         this.#entries.set(name, { ...before, deltaSeqs, deltaBytes, encoded });
         return;

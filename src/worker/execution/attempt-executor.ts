@@ -35,7 +35,7 @@ export interface ExecutingWorker {
   readonly enforcer: ResidencyEnforcer;
   readonly info: WorkerInfo;
   readonly draining: boolean;
-  readonly objectDeltas: boolean;
+  readonly objectDeltas: (() => boolean) | undefined;
   readonly drainPolicy: DrainPolicy;
 }
 
@@ -143,7 +143,7 @@ export class AttemptExecutor {
       wants: (kind) => publisher.wants(kind),
       emit: (event) => publisher.emit(event),
       packsTokens: true,
-      objectDeltas: this.#worker.objectDeltas && dispatch.objectDeltas,
+      objectDeltas: dispatch.objectDeltas ? this.#worker.objectDeltas : undefined,
       onCommit: (seq) => publisher.log.markCommit(seq),
       timeline: new TimelineRecorder(
         ports.clock,

@@ -1,12 +1,17 @@
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { setImmediate } from "node:timers/promises";
 import { gunzipSync } from "node:zlib";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import { encodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
 import { decodeChannelValues } from "../../../../src/checkpoint/decode-channel-values.ts";
-import { enableObjectDeltasIfNew } from "../../../../src/checkpoint/deltas/object-delta-setting.ts";
+import {
+  blockObjectDeltas,
+  createObjectDeltaGate,
+  enableObjectDeltasIfNew,
+} from "../../../../src/checkpoint/deltas/object-delta-setting.ts";
 import { Annotation, MemorySaver, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
 import { compressed, encrypted, KeyRing } from "../../../../src/savers/mod.ts";
 import { buildGraph, makeFiles } from "../../../fixtures/object-deltas/graph.ts";
@@ -65,13 +70,39 @@ test.each([
     vi.spyOn(worker, "info", "get").mockReturnValue({ ...worker.info, capabilities: [] });
   if (situation === "an unreachable worker") cluster.addresses.push("c");
   const { coordinator } = cluster.addCoordinator();
-  for (const [index, files] of [makeFiles(0, 5), makeFiles(5)].entries()) {
+  for (const [index, files] of [makeFiles(0, 4), makeFiles(4), makeFiles(5)].entries()) {
     const request = cluster.request({ runId: `r${index}`, input: encodeValue({ files }) });
     await cluster.settle(coordinator.start(request).then(({ end }) => end));
   }
   const { checkpoint } = (await cluster.settle(coordinator.saver.get("t", "")))!;
   expect(checkpoint.pieces.files ?? []).toHaveLength(expected);
   expect(decodeChannelValues(checkpoint)).toEqual({ files: makeFiles(0, 6) });
+});
+
+test.each([0, 1, 2, 4, 8, 100])(
+  "of a first delta and an old worker %i microtasks later, only one is let in",
+  async (ticks) => {
+    const [saver, { ids }] = [new MemorySaver(), systemPorts];
+    await enableObjectDeltasIfNew(saver, ids);
+    const gate = createObjectDeltaGate(saver, ids, false);
+    expect(gate()).toBe(false);
+    for (let tick = 0; tick < ticks; tick++) await undefined;
+    const hasJoined = await blockObjectDeltas(saver, ids);
+    await setImmediate();
+    expect(gate()).toBe(!hasJoined);
+  },
+);
+
+test("after an old worker has joined, only the operator can turn deltas on", async () => {
+  const [saver, { ids }] = [new MemorySaver(), systemPorts];
+  expect(await blockObjectDeltas(saver, ids)).toBe(true);
+  expect(await enableObjectDeltasIfNew(saver, ids)).toBe(false);
+  for (const isForced of [false, true]) {
+    const gate = createObjectDeltaGate(saver, ids, isForced);
+    gate();
+    await setImmediate();
+    expect([gate(), await blockObjectDeltas(saver, ids)]).toEqual([isForced, !isForced]);
+  }
 });
 
 test("the stored sample opens, and without the setting its next change is stored whole", async () => {
