@@ -15,6 +15,19 @@ export function formatCount(count: number, noun: string): string {
   return `${count.toLocaleString()} ${noun}${count === 1 ? "" : "s"}`;
 }
 
+export function formatTokens(input: number, output: number): string {
+  return input + output > 0 ? `${input.toLocaleString()} in, ${output.toLocaleString()} out` : "";
+}
+
+/** Prices name no currency, and one call often costs a fraction of a cent. */
+export function formatCost(cost: number | undefined): string {
+  if (!cost) return "";
+  return cost.toLocaleString(
+    undefined,
+    cost < 1 ? { maximumSignificantDigits: 3 } : { minimumFractionDigits: 2, maximumFractionDigits: 2 },
+  );
+}
+
 /** Keeps both ends, because generated IDs often share a prefix. */
 export function shortId(id: string): string {
   return id.length > 24 ? `${id.slice(0, 10)}…${id.slice(-8)}` : id;

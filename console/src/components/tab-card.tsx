@@ -9,21 +9,26 @@ export function TabCard({ panels }: { panels: Readonly<Record<string, ReactNode>
   return (
     <Tabs.Root
       className="card"
-      value={names.find((name) => name === tab) ?? names[0]}
+      value={names.map(toId).find((id) => id === tab) ?? toId(names[0])}
       onValueChange={(name) => setParams({ tab: name })}
     >
       <Tabs.List className="tabs">
         {names.map((name) => (
-          <Tabs.Trigger key={name} value={name}>
+          <Tabs.Trigger key={name} value={toId(name)}>
             {name}
           </Tabs.Trigger>
         ))}
       </Tabs.List>
       {names.map((name) => (
-        <Tabs.Content key={name} value={name}>
+        <Tabs.Content key={name} value={toId(name)}>
           {panels[name]}
         </Tabs.Content>
       ))}
     </Tabs.Root>
   );
+}
+
+/** A tab's value becomes part of an element ID, which cannot contain spaces. */
+function toId(name = ""): string {
+  return name.replaceAll(" ", "-");
 }

@@ -1,4 +1,5 @@
 /** The console's tools for agent developers, in Chromium, against a coordinator and a worker in this process. */
+
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -15,6 +16,7 @@ import type { RunsApi, SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { openBrowser } from "../../support/browser.ts";
 import { ConsolePage, desktop } from "./console-page.ts";
+import { refunds } from "./refund-agent.ts";
 
 vi.setConfig({ testTimeout: 120_000, hookTimeout: 300_000 });
 
@@ -78,7 +80,15 @@ beforeAll(async () => {
   const saver = closing(SqliteSaver.fromUrl(`sqlite://${folder}/runs.db?region=${region}`));
   await saver.setup();
   const worker = closing(
-    await serveWorker({ listen, name: "dublin-1", region, store: saver, graphs: [editor, order], drainMs: 0 }),
+    await serveWorker({
+      listen,
+      name: "dublin-1",
+      region,
+      store: saver,
+      captureModelCalls: true,
+      graphs: [refunds, editor, order],
+      drainMs: 0,
+    }),
   );
   const config = new ClusterConfig({
     topology: "coordinator-worker",
@@ -118,6 +128,29 @@ it("names parallel and nested sub-agents, and draws the selected one", async () 
   await ui.see("agent×2", ".graph-node.good");
   await ui.see("It opened in 1889.", "ins");
   await ui.audit("sub-agents");
+});
+
+it("shows each model call's prompt, response and cost", async () => {
+  const messages = [{ role: "user", content: "Order A-1042 arrived <b>broken</b>. Can I get my money back?" }];
+  await execute({ graph: "refunds", runId: "refund-1042", input: { messages } });
+  await ui.open("runs?id=refund-1042");
+  await ui.see("0.00402", "dt:text('Cost') + dd");
+  await ui.page.click("[data-kind=model]:has-text('failed')");
+  await ui.see("The upstream server is restarting", ".model-call [role=alert]");
+  await ui.audit("model-call-failed");
+  await ui.press("Next");
+  await ui.see("Call find_order", "[aria-label=Response]");
+  await ui.press("Next");
+  await ui.see("**99.00 EUR**", "[aria-label=Response]");
+  for (const text of ["You handle refunds", "<b>broken</b>", "delivered"]) await ui.see(text, "[aria-label=Prompt]");
+  await ui.see("Finds an order", "[aria-label=Tools]");
+  await ui.see("temperature: 0.2", "[aria-label=Settings]");
+  await ui.see("topK", ".model-call [role=status]");
+  await ui.see("0.00201", ".model-call dt:text('Cost') + dd");
+  await ui.page.setViewportSize({ ...desktop, height: 1_600 });
+  await ui.audit("model-call");
+  await ui.press("Show JSON");
+  await ui.see('"x-api-key": "[redacted]"', ".model-call pre");
 });
 
 it("links a failed run and its retry", async () => {

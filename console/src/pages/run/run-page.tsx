@@ -6,6 +6,7 @@ import {
   type RunAnswer,
   RunStatus,
   runStatusName,
+  type TimelineSpan,
   type TimelineStep,
   toMs,
 } from "../../api/messages.ts";
@@ -19,9 +20,11 @@ import { RunActions } from "../../components/run-actions.tsx";
 import { FailureNotice, WaitNotice } from "../../components/run-notices.tsx";
 import { SignalDialog } from "../../components/signal-dialog.tsx";
 import { TabCard } from "../../components/tab-card.tsx";
-import { formatCount, formatDuration, formatTime, sumOf } from "../../format.ts";
+import { formatCost, formatCount, formatDuration, formatTime, formatTokens, sumOf } from "../../format.ts";
 import { href, setParams, useRoute } from "../../router.ts";
 import { ChainRuns, retryFacts } from "./chain-runs.tsx";
+import { ModelCallView, modelCallsOf } from "./model-call.tsx";
+import type { WaterfallRow } from "./nest-rows.ts";
 import { ResidencyRecord } from "./residency-record.tsx";
 import { RunGraph } from "./run-graph.tsx";
 import { StateDiff } from "./state-diff.tsx";
@@ -86,6 +89,13 @@ function RunHistory({
   const chosen = steps.find(({ checkpointId, ns }) => checkpointId === params.checkpoint && ns === (params.ns ?? ""));
   // Following the newest step of a live run would download its state every second.
   const step = chosen ?? (progress === "ended" ? steps.findLast(({ checkpointId }) => checkpointId) : steps[0]);
+  const calls = useMemo(() => chain.flatMap(modelCallsOf), [chain]);
+  const call = calls.find(({ key }) => key === params.call);
+  const select = (row: WaterfallRow) => {
+    const key = calls.find(({ span }) => span === row.span)?.key;
+    const place = { checkpoint: row.step?.checkpointId, ns: row.step?.ns, subgraph: row.ns };
+    setParams({ ...place, call: key, ...(key && { tab: "model-call" }) });
+  };
   const { threadId } = run;
   const stepCount = formatCount(steps.filter(({ ns, nodes }) => ns === "" && nodes.length > 0).length, "step");
   return (
@@ -115,17 +125,14 @@ function RunHistory({
           {rows.length === 0 ? (
             <Empty title="No steps">The run committed none, or they were pruned.</Empty>
           ) : (
-            <Waterfall
-              rows={rows}
-              selected={step}
-              onSelect={(row) => setParams({ checkpoint: row.step?.checkpointId, ns: row.step?.ns, subgraph: row.ns })}
-            />
+            <Waterfall rows={rows} selected={call?.span ?? step} onSelect={select} />
           )}
         </Card>
       </div>
-      {(step || residency || runs.length > 1) && (
+      {(step || call || residency || runs.length > 1) && (
         <TabCard
           panels={{
+            "model call": call && <ModelCallView calls={calls} selected={call} />,
             changes: step && <StateDiff threadId={threadId} step={step} />,
             state: step && <CheckpointState threadId={threadId} checkpointId={step.checkpointId} ns={step.ns} />,
             runs: runs.length > 1 && <ChainRuns runs={runs} />,
@@ -167,7 +174,8 @@ function RunFacts({
         Duration: durationMs > 0 && formatDuration(durationMs),
         Attempts: run.attempt,
         Regions: [...new Set(steps.flatMap(({ attempt }) => attempt?.region || []))].join(", "),
-        Tokens: input + output > 0 && `${input.toLocaleString()} in, ${output.toLocaleString()} out`,
+        Tokens: formatTokens(input, output),
+        Cost: describeCost(spans),
         Caller: run.caller !== run.user && run.caller,
         User: run.user,
         Answered: [...answers].join("; "),
@@ -175,6 +183,12 @@ function RunFacts({
       }}
     />
   );
+}
+
+function describeCost(spans: readonly TimelineSpan[]): string {
+  const total = formatCost(sumOf(spans, ({ cost = 0 }) => cost));
+  const unpriced = spans.filter(({ cost, inputTokens }) => inputTokens > 0 && !cost).length;
+  return total && unpriced > 0 ? `${total}, and ${formatCount(unpriced, "call")} without a price` : total;
 }
 
 function describeAnswer({ subject, user, caller, at }: RunAnswer): string {

@@ -12,13 +12,13 @@ import {
   Wrench,
 } from "lucide-react";
 import { type CSSProperties, type ReactNode, useMemo, useRef } from "react";
-import type { TimelineStep } from "../../api/messages.ts";
+import type { TimelineSpan, TimelineStep } from "../../api/messages.ts";
 import { formatDuration } from "../../format.ts";
 import type { WaterfallRow } from "./nest-rows.ts";
 
 interface Props {
   readonly rows: readonly WaterfallRow[];
-  readonly selected: TimelineStep | undefined;
+  readonly selected: TimelineStep | TimelineSpan | undefined;
   readonly onSelect: (row: WaterfallRow) => void;
 }
 
@@ -64,7 +64,7 @@ export function Waterfall({ rows, selected, onSelect }: Props): ReactNode {
       <div className="waterfall" ref={scroller}>
         <div style={{ height: list.getTotalSize() }}>
           {list.getVirtualItems().map(({ index, key, start }) => {
-            const { kind, label, note, tone, startMs, endMs, step, ns, depth = 0 } = rows[index]!;
+            const { kind, label, note, tone, startMs, endMs, step, span, ns, depth = 0 } = rows[index]!;
             const Icon = icons[kind] ?? Clock;
             return (
               <button
@@ -73,8 +73,8 @@ export function Waterfall({ rows, selected, onSelect }: Props): ReactNode {
                 className={`waterfall-row ${tone}`}
                 data-kind={kind}
                 style={{ top: start, height: rowHeight, "--depth": depth } as CSSProperties}
-                disabled={!step?.checkpointId && !ns}
-                aria-current={step !== undefined && step === selected}
+                disabled={!step?.checkpointId && !ns && kind !== "model"}
+                aria-current={selected !== undefined && (step === selected || span === selected)}
                 onClick={() => onSelect(rows[index]!)}
               >
                 <span className="waterfall-label" title={`${label} ${note ?? ""}`}>
