@@ -573,7 +573,6 @@ export class RunsService implements RunsApi {
     const handle = await this.#coordinator.start(request);
     if (previous?.spec.webhook && previous.state.status !== "succeeded" && handle.created)
       void this.#reportIfReplaced(previous.spec.runId, handle.end);
-    handle.end.catch(() => undefined);
     const { record } = handle;
     if (request.events.length > 0) {
       if (handle.created) this.#feeds.record(record.spec, request, handle);

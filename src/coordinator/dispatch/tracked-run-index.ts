@@ -7,8 +7,8 @@ const maxQueuedRechecks = 500;
 
 export class TrackedRunIndex {
   readonly #runs: Map<string, TrackedRun> = new Map();
-  /** Lets a finished run find its thread's next run without scanning all runs. */
-  readonly #threads: Map<string, Set<TrackedRun>> = new Map();
+  /** Lets a finished run find its thread's next run without scanning all runs. Most threads have one, for which a set is too large. */
+  readonly #threads: Map<string, TrackedRun[]> = new Map();
 
   has(runId: string): boolean {
     return this.#runs.has(runId);
@@ -30,15 +30,16 @@ export class TrackedRunIndex {
     this.#runs.set(tracked.runId, tracked);
     const { threadId } = tracked.record.spec;
     const others = this.#threads.get(threadId);
-    if (others) others.add(tracked);
-    else this.#threads.set(threadId, new Set([tracked]));
+    if (others) others.push(tracked);
+    else this.#threads.set(threadId, [tracked]);
   }
 
   delete(tracked: TrackedRun): void {
     this.#runs.delete(tracked.runId);
     const { threadId } = tracked.record.spec;
     const others = this.#threads.get(threadId);
-    if (others?.delete(tracked) && others.size === 0) this.#threads.delete(threadId);
+    if (others?.includes(tracked)) others.splice(others.indexOf(tracked), 1);
+    if (others?.length === 0) this.#threads.delete(threadId);
   }
 
   clear(): void {
@@ -68,7 +69,7 @@ export class TrackedRunIndex {
   /** Returns the thread's first waiting run, or an empty list. */
   nextOnThread(threadId: string): TrackedRun[] {
     const all = this.#threads.get(threadId);
-    return all ? firstPerThread([...all].filter(({ phase }) => phase === "waiting")) : [];
+    return all ? firstPerThread(all.filter(({ phase }) => phase === "waiting")) : [];
   }
 }
 

@@ -29,6 +29,9 @@ const backlogPhases: ReadonlySet<TrackedPhase> = new Set(["waiting", "queued", "
 /** In these phases, no worker can be asked for earlier events. */
 const workerlessPhases: ReadonlySet<TrackedPhase> = new Set(["waiting", "queued", "proposed"]);
 
+/** Serves the subscriptions to no kind, which end at once. */
+const noEvents = new RunEventStream("", () => {});
+
 export interface DispatchLatency {
   readonly queuedMs: number;
   /** The time since the previous attempt stopped, if this dispatch completes a hand-off. */
@@ -36,10 +39,11 @@ export interface DispatchLatency {
 }
 
 export class TrackedRun {
-  readonly events: RunEventStream;
   readonly #backlog: BacklogStats;
   readonly #result: PromiseWithResolvers<RunEnd> = Promise.withResolvers();
-  readonly #avoidedWorkers: Set<string> = new Set();
+  // These two are created on first use, because nobody follows most runs of a large backlog.
+  #events: RunEventStream | undefined;
+  #avoidedWorkers: Set<string> | undefined;
   #phase: TrackedPhase = "checking";
   #record: RunRecord;
   #link: WorkerLink | undefined;
@@ -61,10 +65,12 @@ export class TrackedRun {
     this.hadEnded = isTerminal(record.state.status);
     this.#record = record;
     this.#backlog = backlog;
-    this.events = new RunEventStream(this.runId, (open) => this.#link?.sendFlowControl(this.runId, open));
     backlog.enter(this.key);
-    // An adopted run has no local caller, so its rejection would be unhandled.
-    this.end.catch(() => undefined);
+  }
+
+  get events(): RunEventStream {
+    this.#events ??= new RunEventStream(this.runId, (open) => this.#link?.sendFlowControl(this.runId, open));
+    return this.#events;
   }
 
   get phase(): TrackedPhase {
@@ -107,7 +113,7 @@ export class TrackedRun {
     return this.#placementFailures;
   }
 
-  get avoidedWorkers(): ReadonlySet<string> {
+  get avoidedWorkers(): ReadonlySet<string> | undefined {
     return this.#avoidedWorkers;
   }
 
@@ -135,8 +141,8 @@ export class TrackedRun {
 
   subscribe(kinds: readonly EventKind[], options: SubscriptionOptions = {}): RunHandle {
     this.#wantsOutput ||= options.output ?? true;
-    const subscription = this.events.subscribe(kinds, options);
-    if (workerlessPhases.has(this.#phase)) this.events.endBacklog();
+    const subscription = (kinds.length > 0 ? this.events : noEvents).subscribe(kinds, options);
+    if (workerlessPhases.has(this.#phase)) this.#events?.endBacklog();
     return { runId: this.runId, ...subscription, end: this.end };
   }
 
@@ -153,7 +159,7 @@ export class TrackedRun {
   /** Enters `checking` to read the record again. Leaving `placed` starts the measurement of hand-off latency. */
   startReconciling(nowMs: number): void {
     if (this.#phase === "placed") this.#handoffSinceMs = nowMs;
-    this.events.markDisconnected();
+    this.#events?.markDisconnected();
     this.#enter("checking");
     this.#dispatchSpan?.end();
   }
@@ -211,7 +217,7 @@ export class TrackedRun {
 
   recordPlacementFailure(workerToAvoid?: string): void {
     this.#placementFailures++;
-    if (workerToAvoid !== undefined) this.#avoidedWorkers.add(workerToAvoid);
+    if (workerToAvoid !== undefined) this.#avoidedWorkers = new Set(this.#avoidedWorkers).add(workerToAvoid);
   }
 
   recordProposalFailure(): void {
@@ -221,7 +227,7 @@ export class TrackedRun {
 
   recordAttemptFailure(code: string | undefined, workerToAvoid: string | undefined): void {
     // An avoided worker is chosen only when no other is left, so the others get another chance.
-    if (workerToAvoid !== undefined && this.#avoidedWorkers.has(workerToAvoid)) this.#avoidedWorkers.clear();
+    if (workerToAvoid !== undefined && this.#avoidedWorkers?.has(workerToAvoid)) this.#avoidedWorkers.clear();
     this.#lastErrorCode = code;
     this.recordPlacementFailure(workerToAvoid);
   }
@@ -239,6 +245,8 @@ export class TrackedRun {
 
   /** Enters `ended` because this process can no longer observe the run, which may continue elsewhere. */
   fail(error: AgentmaticError): void {
+    // An adopted run has no local caller, so its rejection would be unhandled.
+    this.end.catch(() => undefined);
     this.#result.reject(error);
     this.#close(error);
   }
@@ -263,7 +271,7 @@ export class TrackedRun {
     if (wasInBacklog && !isInBacklog) this.#backlog.leave(this.key);
     if (isInBacklog && !wasInBacklog) this.#backlog.enter(this.key);
     this.#phase = phase;
-    if (workerlessPhases.has(phase)) this.events.endBacklog();
+    if (workerlessPhases.has(phase)) this.#events?.endBacklog();
   }
 }
 
