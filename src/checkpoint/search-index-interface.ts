@@ -52,6 +52,8 @@ export interface ThreadFilter extends Pick<SearchQuery<ThreadStatus>, "statuses"
   readonly excludedTerms: readonly string[];
   /** Leaves out IDs with a slash or a zone separator after the zone and tenant. */
   readonly plainIdsOnly: boolean;
+  /** Awaited first if a record is outdated. If it resolves with false, the listing or count resolves with undefined. */
+  readonly reindex: () => Promise<boolean>;
 }
 
 export interface ListedHit extends ThreadHit {
@@ -63,8 +65,8 @@ export interface ListedHit extends ThreadHit {
 
 /** Sorts, counts and pages threads in the store. Its results are complete only while no record is outdated. */
 export interface ThreadLister {
-  list(filter: ThreadFilter, range: ThreadRange): Promise<readonly ListedHit[]>;
-  count(filter: ThreadFilter): Promise<number>;
+  list(filter: ThreadFilter, range: ThreadRange): Promise<readonly ListedHit[] | undefined>;
+  count(filter: ThreadFilter): Promise<number | undefined>;
   /** Lists, in ID order, the threads whose record was indexed without its lists and update time, as 0.2 does. */
   outdated(after: string, limit: number): Promise<readonly string[]>;
 }

@@ -39,6 +39,8 @@ export interface SearchDialect {
   readonly thread: {
     /** Selects the `id` of every thread that has had a run. */
     readonly all: string;
+    /** Selects the `id` of the thread of each run whose status is in a list parameter (never "succeeded"). */
+    byRunStatus(list: string): string;
     firstRun(threadId: string): string;
     lastRun(threadId: string): string;
     /** The last run that is neither a state update nor input that was cancelled before it started. */

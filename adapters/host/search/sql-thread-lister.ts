@@ -4,7 +4,7 @@
  */
 import type { ListedHit, ThreadFilter, ThreadLister } from "../../../src/checkpoint/search-index-interface.ts";
 import type { ThreadOrder, ThreadRange } from "../../../src/run/api/thread-listing.ts";
-import type { ThreadStatus } from "../../../src/run/api/thread-search-and-store-api.ts";
+import { type ThreadStatus, threadStatuses } from "../../../src/run/api/thread-search-and-store-api.ts";
 import { zoned } from "../../../src/run/ids.ts";
 import { importGraph, invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
 import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
@@ -18,18 +18,20 @@ import {
 } from "./sql-conditions.ts";
 import type { SearchDialect, SearchParameters } from "./sql-dialect-interface.ts";
 
-/** A filter with fewer matches than this has them sorted. */
-const maxCandidates = 1_000;
+/** The search for the oldest updates first considers this many records beyond the page. */
+const extraOldestRecords = 200;
 /** Each number of terms is another prepared statement, so only the first few are considered as the source. */
 const maxProbedTerms = 4;
 
 /** Selects a superset of the matching IDs, possibly with duplicates. */
 interface Source {
   readonly sql: string;
-  readonly size: number;
+  readonly isSmall: boolean;
 }
 
 export class SqlThreadLister implements ThreadLister {
+  /** A filter with fewer matches than this has them sorted. */
+  maxCandidates = 5_000;
   readonly #sql: SearchDialect;
   readonly #zone: () => Promise<string>;
 
@@ -38,14 +40,14 @@ export class SqlThreadLister implements ThreadLister {
     this.#zone = zone;
   }
 
-  async list(filter: ThreadFilter, { order, offset, limit }: ThreadRange): Promise<ListedHit[]> {
+  async list(filter: ThreadFilter, { order, offset, limit }: ThreadRange): Promise<ListedHit[] | undefined> {
     const { spec, run, thread } = this.#sql;
     const parameters = { ...(await this.#parameters(filter)), offset, limit, end: offset + limit };
     const source = await this.#smallestSource(filter, parameters);
-    const ids =
-      source.size >= maxCandidates && hasIndex(order)
-        ? this.#leadingThreads(filter, order)
-        : `SELECT x.id FROM (SELECT DISTINCT id FROM (${source.sql}) u LIMIT (SELECT @unlimited)) x WHERE ${this.#matchesOne(filter)}`;
+    if (!source) return undefined;
+    const ids = !source.isSmall
+      ? this.#leadingThreads(filter, order)
+      : `SELECT x.id FROM (SELECT DISTINCT id FROM (${source.sql}) u LIMIT (SELECT @unlimited)) x WHERE ${this.#matchesOne(filter)}`;
     const keys = this.#sortKeys("x.id");
     const page = `SELECT x.id, ${keys[order.by]} AS sort_key FROM (${ids}) x ${orderBy(order)} LIMIT @limit OFFSET @offset`;
     const heads = `SELECT count(*) FROM (${thread.all}) h WHERE h.id IN (x.id, @companionPrefix || substr(x.id, length(@zonePrefix) + 1))`;
@@ -55,10 +57,11 @@ export class SqlThreadLister implements ThreadLister {
     return (await this.#sql.query(statement, parameters)).map((row) => this.#toHit(row));
   }
 
-  async count(filter: ThreadFilter): Promise<number> {
+  async count(filter: ThreadFilter): Promise<number | undefined> {
     const { record, thread } = this.#sql;
     const parameters = await this.#parameters(filter);
-    const { sql } = await this.#smallestSource(filter, parameters);
+    const sql = (await this.#smallestSource(filter, parameters))?.sql;
+    if (!sql) return undefined;
     // Set operations are cheaper than a lookup for each of very many threads.
     const deleted = `SELECT u.id FROM (${inScope(thread.all, filter)} EXCEPT ${inScope(record.all, filter)}) u WHERE ${thread.firstRun("u.id")} IS NULL`;
     const ids = `SELECT id FROM (${sql}) u EXCEPT ${record.byAnyTerm("@excludedTerms")} ${sql === this.#allThreads(filter) ? `EXCEPT ${deleted}` : ""}`;
@@ -72,52 +75,105 @@ export class SqlThreadLister implements ThreadLister {
     return (await this.#sql.query(statement, { after, limit })).flat().map(String);
   }
 
-  async #smallestSource(filter: ThreadFilter, parameters: SearchParameters): Promise<Source> {
-    const { record, run } = this.#sql;
+  /** Resolves with undefined while records are being reindexed. */
+  async #smallestSource(filter: ThreadFilter, parameters: SearchParameters): Promise<Source | undefined> {
+    const { record, thread } = this.#sql;
     const options = probedTerms(filter).map((_, index) => record.byAnyTerm(`@term${index}`));
-    if (filter.statuses && !filter.statuses.includes("idle"))
-      options.push(`SELECT ${run.lookup("m.id", run.threadId)} AS id FROM (${run.byStatus}) m`);
+    if (filter.statuses && !filter.statuses.includes("idle")) options.push(thread.byRunStatus("@runStatuses"));
     if (options.length === 0 || filter.tenantPrefix !== undefined) options.push(this.#allThreads(filter));
     const counts = options.map(
-      (sql, index) => `(SELECT count(*) FROM (SELECT 1 FROM (${sql}) o LIMIT ${maxCandidates}) n) AS n${index}`,
+      (sql, index) => `(SELECT count(*) FROM (SELECT 1 FROM (${sql}) o LIMIT ${this.maxCandidates}) n) AS n${index}`,
     );
-    const [row] = await this.#sql.query(`SELECT ${counts.join()}`, parameters);
-    return options
+    const outdated = `(SELECT min(id) FROM (${record.outdated}) o) AS outdated`;
+    const [row] = await this.#sql.query(`SELECT ${counts.join()}, ${outdated}`, parameters);
+    if (row!.at(-1) !== null && !(await filter.reindex())) return undefined;
+    const { sql, size } = options
       .map((sql, index) => ({ sql, size: Number(row![index]) }))
       .reduce((a, b) => (b.size < a.size ? b : a));
+    return { sql, isSmall: size < this.maxCandidates };
   }
 
   #allThreads(filter: ThreadFilter): string {
     return `${inScope(this.#sql.record.all, filter)} UNION ALL ${inScope(this.#sql.thread.all, filter)}`;
   }
 
-  /**
-   * Selects a superset of the first `@end` matches. A thread's position comes from its record or from one of its runs, so
-   * this takes that many from each. Runs beyond the last of those records cannot be needed.
-   */
+  /** Selects a superset of the first `@end` matches. */
   #leadingThreads(filter: ThreadFilter, order: ThreadOrder): string {
-    const { record, run, spec, thread } = this.#sql;
-    const leading = (source: string, condition?: string) => `SELECT x.id, x.sort_key
-      FROM (SELECT * FROM (${source}) o ${orderBy(order)} LIMIT (SELECT @unlimited)) x
-      WHERE ${allOf(condition, this.#matchesOne(filter))} LIMIT @end`;
-    const withKey = (source: string, key: string) => `SELECT id, ${key} AS sort_key FROM (${source}) m`;
-    if (order.by === "id") {
-      const sources = hasTerms(filter) ? [record.all] : [record.all, thread.all];
-      return sources.map((ids) => `SELECT id FROM (${leading(withKey(inScope(ids, filter), "id"))}) l`).join(" UNION ");
-    }
+    if (order.by === "id") return this.#leadingById(filter, order);
+    if (order.by === "status") return this.#leadingByStatus(filter, order);
+    if (order.by === "updatedAt" && order.isAscending) return this.#leastRecentlyUpdated(filter, order);
+    return this.#leadingByTime(filter, order);
+  }
+
+  #leadingById(filter: ThreadFilter, order: ThreadOrder, condition?: string): string {
+    const { record, thread } = this.#sql;
+    return (hasTerms(filter) ? [record.all] : [record.all, thread.all])
+      .map(
+        (ids) =>
+          `SELECT id FROM (${this.#inOrder(withKey(inScope(ids, filter), "id"), filter, order, condition)} LIMIT @end) l`,
+      )
+      .join(" UNION ");
+  }
+
+  /** Reads one status after another until the page is full. Most threads are idle, and the rest are found by their runs. */
+  #leadingByStatus(filter: ThreadFilter, order: ThreadOrder): string {
+    const statuses = [...new Set(filter.statuses ?? threadStatuses)].sort();
+    const parts = (order.isAscending ? statuses : statuses.reverse()).map((status) => {
+      const hasStatus = `${threadStatusOf(this.#sql, "x.id")} = '${status}'`;
+      const ids =
+        status === "idle"
+          ? this.#leadingById(filter, order, hasStatus)
+          : `SELECT DISTINCT id FROM (${this.#sql.thread.byRunStatus(`@${status}`)}) u`;
+      return `SELECT id FROM (${this.#inOrder(withKey(ids, "id"), filter, order, hasStatus)} LIMIT @end) l`;
+    });
+    return `${parts.join(" UNION ALL ")} LIMIT @end`;
+  }
+
+  /**
+   * A thread's position comes from its record or from one of its runs, so this takes `@end` from each. Runs beyond the last
+   * of those records cannot be needed.
+   */
+  #leadingByTime(filter: ThreadFilter, order: ThreadOrder): string {
+    const { record, thread } = this.#sql;
     const isByUpdate = order.by === "updatedAt";
-    const records = leading(isByUpdate ? withKey(record.byUpdate, "updated_at") : withKey(record.all, "created_at"));
+    const source = isByUpdate ? withKey(record.byUpdate, "updated_at") : withKey(record.all, "created_at");
+    const records = `${this.#inOrder(source, filter, order)} LIMIT @end`;
     if (!isByUpdate && hasTerms(filter)) return records;
-    const inTenant = filter.tenantPrefix !== undefined && `${spec.tenantPrefix} = @tenantPrefix`;
-    const time = inTenant ? spec.groupedCreatedAt : spec.createdAt;
-    const [operator, last, unbounded] = order.isAscending ? ["<=", "max", "@unlimited"] : [">=", "min", "0"];
-    const bound = `(SELECT CASE WHEN count(*) = @end THEN ${last}(sort_key) ELSE ${unbounded} END FROM records)`;
-    const runs = `SELECT ${run.lookup("m.run_id", run.threadId)} AS id, m.run_id, m.sort_key FROM (
-      SELECT ${spec.runId} AS run_id, ${time} AS sort_key FROM ${spec.table} WHERE ${allOf(inTenant, `${time} ${operator} ${bound}`)}) m`;
     const setsPosition = isByUpdate
       ? `x.run_id = ${thread.lastRun("x.id")}`
       : `${record.createdAt("x.id")} IS NULL AND x.run_id = ${thread.firstRun("x.id")}`;
-    return `WITH records AS MATERIALIZED (${records}) SELECT id FROM records UNION SELECT id FROM (${leading(runs, setsPosition)}) l`;
+    return `WITH records AS MATERIALIZED (${records}) SELECT id FROM records UNION ${this.#leadingByRun(filter, order, setsPosition)}`;
+  }
+
+  /**
+   * A thread was updated no earlier than its record. The real update times of the oldest records therefore give a time
+   * after which no record can be on the page.
+   */
+  #leastRecentlyUpdated(filter: ThreadFilter, order: ThreadOrder): string {
+    const { record, thread } = this.#sql;
+    const source = withKey(record.byUpdate, "updated_at");
+    const oldest = `${this.#inOrder(source, filter, order)} LIMIT @end + ${extraOldestRecords}`;
+    const records = `SELECT x.id, ${this.#sortKeys("x.id").updatedAt} AS sort_key FROM (${oldest}) x ${orderBy(order)} LIMIT @end`;
+    const recorded = this.#inOrder(`${source} WHERE ${isWithinRecords("updated_at", order)}`, filter, order);
+    const setsPosition = `${record.createdAt("x.id")} IS NULL AND x.run_id = ${thread.lastRun("x.id")}`;
+    const unrecorded = hasTerms(filter) ? "" : `UNION ${this.#leadingByRun(filter, order, setsPosition)}`;
+    return `WITH records AS MATERIALIZED (${records}) SELECT id FROM (${recorded}) l ${unrecorded}`;
+  }
+
+  /** Selects the threads of the first `@end` runs that meet the condition. */
+  #leadingByRun(filter: ThreadFilter, order: ThreadOrder, condition: string): string {
+    const { run, spec } = this.#sql;
+    const inTenant = filter.tenantPrefix !== undefined && `${spec.tenantPrefix} = @tenantPrefix`;
+    const time = inTenant ? spec.groupedCreatedAt : spec.createdAt;
+    const runs = `SELECT ${run.lookup("m.run_id", run.threadId)} AS id, m.run_id, m.sort_key FROM (
+      SELECT ${spec.runId} AS run_id, ${time} AS sort_key FROM ${spec.table} WHERE ${allOf(inTenant, isWithinRecords(time, order))}) m`;
+    return `SELECT id FROM (${this.#inOrder(runs, filter, order, condition)} LIMIT @end) l`;
+  }
+
+  /** Selects a source's matches by their `sort_key`, testing only as many rows as are read. */
+  #inOrder(source: string, filter: ThreadFilter, order: ThreadOrder, condition?: string): string {
+    return `SELECT x.id, x.sort_key FROM (SELECT * FROM (${source}) o ${orderBy(order)} LIMIT (SELECT @unlimited)) x
+      WHERE ${allOf(condition, this.#matchesOne(filter))}`;
   }
 
   #sortKeys(id: string): Record<ThreadOrder["by"], string> {
@@ -159,6 +215,7 @@ export class SqlThreadLister implements ThreadLister {
     return {
       ...Object.fromEntries(termSets.map((terms, index) => [`terms${index}`, terms])),
       ...Object.fromEntries(probedTerms(filter).map((variants, index) => [`term${index}`, variants])),
+      ...runStatusesOf,
       excludedTerms,
       statuses,
       runStatuses: statuses?.flatMap((status) => runStatusesOf[status]),
@@ -185,9 +242,14 @@ export class SqlThreadLister implements ThreadLister {
   }
 }
 
-/** An update time is the later of two indexed times, so only the latest updates can be read in order. */
-function hasIndex({ by, isAscending }: ThreadOrder): boolean {
-  return by === "updatedAt" ? !isAscending : by !== "status";
+function withKey(source: string, key: string): string {
+  return `SELECT id, ${key} AS sort_key FROM (${source}) m`;
+}
+
+/** Tests that a time is not beyond the table `records`, if that fills the page. */
+function isWithinRecords(time: string, { isAscending }: ThreadOrder): string {
+  const [operator, last, unbounded] = isAscending ? ["<=", "max", "@unlimited"] : [">=", "min", "0"];
+  return `${time} ${operator} (SELECT CASE WHEN count(*) = @end THEN ${last}(sort_key) ELSE ${unbounded} END FROM records)`;
 }
 
 function orderBy({ isAscending }: ThreadOrder): string {

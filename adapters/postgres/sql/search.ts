@@ -92,6 +92,7 @@ export function searchDialect(schema: string): Omit<SearchDialect, "query"> {
     },
     thread: {
       all: `SELECT thread_id AS id FROM ${schema}.threads`,
+      byRunStatus: (list) => `SELECT thread_id AS id FROM ${schema}.runs WHERE status = ANY (${list})`,
       firstRun: (id) => `coalesce(${creatingRun(id)}, ${laterRun(id, "ASC")})`,
       lastRun: (id) => `coalesce(${laterRun(id, "DESC")}, ${creatingRun(id)})`,
       lastInvocation: (id) => `coalesce(${laterRun(id, "DESC", isInvocation)}, ${creatingRun(id, isInvocation)})`,

@@ -62,6 +62,10 @@ const isWithdrawn = `e.status = 'cancelled' AND json_type(e.state, '$.base') IS 
 const isInvocation = `(SELECT ${specField("kind")} <> 'update' AND NOT (${isWithdrawn}) FROM agentmatic_specs p WHERE p.id = e.id)`;
 const hasTerms = (rows: string, list = "@terms") =>
   `(SELECT count(*) FROM ${rows} AND ${isIn("k.term", list)}) = json_array_length(${list})`;
+const runsWithStatus = (id: string, list: string) =>
+  ["live = 1", isUnsuccessful]
+    .map((index) => `SELECT ${id} AS id FROM agentmatic_runs e WHERE ${index} AND ${isIn("status", list)}`)
+    .join(" UNION ALL ");
 
 export const searchDialect: Omit<SearchDialect, "query"> = {
   isIn,
@@ -85,12 +89,11 @@ export const searchDialect: Omit<SearchDialect, "query"> = {
     byThread: `SELECT e.run AS id FROM ${runsOf("@threadId")}`,
     byTerm:
       "SELECT e.run AS id FROM agentmatic_run_terms k JOIN agentmatic_runs e ON e.id = k.run WHERE k.term = @term",
-    byStatus: ["live = 1", isUnsuccessful]
-      .map((index) => `SELECT run AS id FROM agentmatic_runs WHERE ${index} AND ${isIn("status", "@runStatuses")}`)
-      .join(" UNION ALL "),
+    byStatus: runsWithStatus("run", "@runStatuses"),
   },
   thread: {
     all: "SELECT thread AS id FROM agentmatic_threads",
+    byRunStatus: (list) => runsWithStatus("(SELECT t.thread FROM agentmatic_threads t WHERE t.id = e.thread)", list),
     firstRun: (id) => `(SELECT e.run FROM ${runsOf(id)} AND e.live IN (0, 1) ORDER BY e.ticket LIMIT 1)`,
     lastRun: (id) => `(SELECT e.run FROM ${runsOf(id)} AND e.live IN (0, 1) ORDER BY e.ticket DESC LIMIT 1)`,
     lastInvocation: (id) =>

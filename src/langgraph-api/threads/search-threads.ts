@@ -7,7 +7,7 @@ import { pageResponse, readPage } from "../request/paging.ts";
 import type { RequestFields } from "../request/request-fields.ts";
 import { readExtractor } from "./extract-paths.ts";
 import { newestFirst, ThreadQuery } from "./thread-query.ts";
-import { toThreadSummary, toWireThread } from "./thread-views.ts";
+import { toThreadSummary, toWireThread, withClientStatus } from "./thread-views.ts";
 
 const sortKeys: ReadonlyMap<string, ThreadOrder["by"]> = new Map([
   ["created_at", "createdAt"],
@@ -16,7 +16,8 @@ const sortKeys: ReadonlyMap<string, ThreadOrder["by"]> = new Map([
   ["thread_id", "id"],
   ["status", "status"],
 ]);
-const stateReadConcurrency = 4;
+/** Postgres combines concurrent reads into one statement. */
+const stateReadConcurrency = 20;
 
 export async function searchThreads(call: ApiCall, fields: RequestFields): Promise<Response> {
   const extract = readExtractor(fields);
@@ -29,7 +30,7 @@ export async function searchThreads(call: ApiCall, fields: RequestFields): Promi
     const wire =
       (needsState || extract) && !thread.isEmpty
         ? await toWireThread(call, thread)
-        : { ...toThreadSummary(call, thread), values: {}, interrupts: {} };
+        : { ...toThreadSummary(call, await withClientStatus(call, thread)), values: {}, interrupts: {} };
     return { ...wire, extracted: extract?.(wire) };
   };
   const page: object[] = [];

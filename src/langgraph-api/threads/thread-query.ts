@@ -72,6 +72,7 @@ export class ThreadQuery {
     return query.#keepMatches(query.#scan(scanPageSize, Number.POSITIVE_INFINITY));
   }
 
+  /** Pass each thread through `withClientStatus` before showing it. */
   async page({ order, offset, limit }: ThreadRange): Promise<ListedThread[]> {
     const { status, values } = this.#conditions;
     const end = offset + limit;
@@ -79,7 +80,7 @@ export class ThreadQuery {
       const { threads, listed } = await this.#list({ order, offset, limit });
       if (!listed) return (await this.#sortHere(order, end)).slice(offset);
       const isComplete = !listed.mayWithhold || (offset === 0 && threads.length === listed.count);
-      if (isComplete) return await take(this.#keepMatches(threads));
+      if (isComplete) return threads.filter((thread) => this.#matchesMetadata(thread));
     }
     const statuses = status === "error" ? [status] : status && [status, ...uncertainStatuses];
     const sorted = await this.#scanInOrder(order, end, statuses);
@@ -166,18 +167,22 @@ export class ThreadQuery {
     threads: AsyncIterable<ListedThread> | Iterable<ListedThread>,
   ): AsyncGenerator<ListedThread, void> {
     const call = this.#call;
-    const { status, metadata, values, includesTemporary } = this.#conditions;
+    const { status, values } = this.#conditions;
     const seen = new Set<string>();
     for await (const thread of threads) {
       if (seen.has(thread.threadId)) continue;
       seen.add(thread.threadId);
-      if (thread.metadata[temporaryKey] === true && !includesTemporary) continue;
-      if (!mayAddress(call, toPublicId(call, thread.threadId))) continue;
-      if (!matchesFilter(thread.metadata, this.#filter) || !hasEntries(thread.metadata, metadata)) continue;
+      if (!this.#matchesMetadata(thread)) continue;
       const shown = await withClientStatus(call, thread);
       if (status && shown.status !== status) continue;
       if (!values || hasEntries((await readWireState(call, thread)).values, values)) yield shown;
     }
+  }
+
+  #matchesMetadata({ threadId, metadata }: ListedThread): boolean {
+    if (metadata[temporaryKey] === true && !this.#conditions.includesTemporary) return false;
+    if (!mayAddress(this.#call, toPublicId(this.#call, threadId))) return false;
+    return matchesFilter(metadata, this.#filter) && hasEntries(metadata, this.#conditions.metadata);
   }
 }
 

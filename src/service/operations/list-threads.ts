@@ -1,4 +1,5 @@
 /** Executes a `ThreadListing` in the store of each zone, and merges the results. */
+
 import { compareCodePoints } from "../../checkpoint/code-point-order.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { ListedHit, ThreadFilter, ThreadLister } from "../../checkpoint/search-index-interface.ts";
@@ -15,6 +16,7 @@ import type {
 import { zoned } from "../../run/ids.ts";
 import { metadataTerms } from "../../run/request/metadata.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
+import { cachedIdentity } from "../../run/store/cached-identity.ts";
 import { loadThreadRecord, temporaryKey } from "../../run/store/thread-record.ts";
 import { reindexThreadRecords } from "./reindex-thread-records.ts";
 
@@ -56,10 +58,12 @@ export async function listThreads(
   const { range } = listing;
   if (range === "count") {
     const counts = await Promise.all(zones.map(({ lister, filter }) => lister.count(filter)));
+    if (!counts.every((count) => count !== undefined)) return { threads: [] };
     return { threads: [], listed: { count: counts.reduce((a, b) => a + b, 0), mayWithhold } };
   }
   if (zones.length > 1 && range.offset + range.limit > maxMergedHits) return { threads: [] };
   const hits = await findHits(zones, range);
+  if (!hits) return { threads: [] };
   const threads: (ListedThread | undefined)[] = [];
   for (let start = 0; start < hits.length; start += loadConcurrency)
     threads.push(
@@ -68,7 +72,7 @@ export async function listThreads(
   return { threads: threads.filter((thread) => thread !== undefined), listed: { count: hits.length, mayWithhold } };
 }
 
-/** Resolves with undefined if some zone's store cannot list threads, or not yet. */
+/** Resolves with undefined if some zone's store cannot list threads. */
 async function prepareZones(
   dependencies: ListingDependencies,
   { terms, statuses, endUserZone }: ThreadListing,
@@ -82,21 +86,24 @@ async function prepareZones(
     plainIdsOnly: endUserZone !== undefined,
   };
   const zones: ZoneListing[] = [];
-  for (const [zone, store] of saver.zones ?? [[(await saver.identity()).zone, saver] as const]) {
+  for (const [zone, store] of saver.zones ?? [[(await cachedIdentity(saver)).zone, saver] as const]) {
     if (zone !== (endUserZone ?? zone)) continue;
     const lister = store.searchIndex?.lister;
-    if (!lister || !(await reindexThreadRecords(store, lister, dependencies))) return undefined;
-    const filter = { ...conditions, tenantPrefix: tenant && zoned(zone, `${tenant}/`) };
-    zones.push({ lister, filter, region: (await store.identity()).region });
+    if (!lister) return undefined;
+    const reindex = () => reindexThreadRecords(store, lister, dependencies);
+    const filter = { ...conditions, reindex, tenantPrefix: tenant && zoned(zone, `${tenant}/`) };
+    zones.push({ lister, filter, region: (await cachedIdentity(store)).region });
   }
   return zones;
 }
 
-async function findHits(zones: readonly ZoneListing[], range: ThreadRange): Promise<readonly ListedHit[]> {
+async function findHits(zones: readonly ZoneListing[], range: ThreadRange): Promise<readonly ListedHit[] | undefined> {
   if (zones.length === 1) return await zones[0]!.lister.list(zones[0]!.filter, range);
   const { order, offset, limit } = range;
   const pages = zones.map(({ lister, filter }) => lister.list(filter, { order, offset: 0, limit: offset + limit }));
-  const hits = (await Promise.all(pages)).flat().sort((a, b) => comparators[order.by](a, b) || comparators.id(a, b));
+  const hits = (await Promise.all(pages)).flat();
+  if (!hits.every((hit) => hit !== undefined)) return undefined;
+  hits.sort((a, b) => comparators[order.by](a, b) || comparators.id(a, b));
   return (order.isAscending ? hits : hits.reverse()).slice(offset, offset + limit);
 }
 

@@ -28,7 +28,6 @@ export async function reindexThreadRecords(
   lister: ThreadLister,
   dependencies: Dependencies,
 ): Promise<boolean> {
-  if ((await lister.outdated("", 1)).length === 0) return true;
   const running = passes.get(store);
   if (running) return await running;
   const { timers, logger } = dependencies.ports;

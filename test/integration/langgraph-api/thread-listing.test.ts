@@ -59,6 +59,8 @@ describe.each([sqlite, postgres])("$name", (harness) => {
 
   test("agrees with a scan, and loads only the page", async () => {
     const [saver, reference] = [await openSaver(), new MemorySaver()];
+    // Ada's threads are sorted, and the other users' are read in order.
+    Object.assign(saver.searchIndex!.lister!, { maxCandidates: 1_000 });
     for (const store of [saver, reference])
       await Promise.all(Array.from({ length: 1_100 }, (_, n) => seedThread(store, n)));
     const [as, scanAs] = [serve(saver), serve(reference)];
