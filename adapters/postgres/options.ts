@@ -27,7 +27,10 @@ export interface PostgresSaverOptions {
   shareConnections?: boolean;
   /** The schema that holds the tables. Defaults to `agentmatic`. */
   schema?: string;
-  /** The maximum pool size, plus one connection for LISTEN and one for deleting large threads. Defaults to 6. */
+  /**
+   * The maximum pool size, plus one connection for LISTEN and one for deleting large threads. Defaults to 6, or to 3
+   * if the cluster already uses a fifth of the server's connections.
+   */
   connections?: number;
   /** The maximum number of concurrent commit statements. Defaults to 4, or `connections - 1` if that is lower. */
   commitConcurrency?: number;

@@ -38,7 +38,6 @@ import type { Admission, Admitted, Member, OwnedRunsQuery, RunQuery } from "../.
 import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
-import { DocumentReader } from "./batching/document-reader.ts";
 import { BatchedCommit, checkClaimer, checkWrite } from "./batching/statement-parameters.ts";
 import { createWriteBatchers, failedCommit, maxQueued, type WriteBatchers } from "./batching/write-batchers.ts";
 import { driverOptions } from "./connection/driver-options.ts";
@@ -62,8 +61,6 @@ const defaultSchema = "agentmatic";
 const defaultConnections = 6;
 const defaultCommitConcurrency = 4;
 const defaultStatementTimeoutMs = 2_000;
-/** The small documents that a search reads for each result. */
-const batchedDocuments = /^(thread|residency)\//;
 const poolerResponseTimeoutMs = 10_000;
 
 /**
@@ -83,7 +80,6 @@ export class PostgresSaver implements Saver {
   readonly #store: StoreContext;
   readonly #batchers: WriteBatchers;
   readonly #commitCache: CommitCache = new CommitCache();
-  readonly #documentReader: DocumentReader;
   /** Undefined behind a pooler, because LISTEN needs a dedicated session. */
   readonly #listener: NotificationListener | undefined;
 
@@ -98,8 +94,6 @@ export class PostgresSaver implements Saver {
     const location = options.url === undefined ? undefined : parseUrl(options.url);
     const connections =
       options.connections ?? Math.min(defaultConnections, location?.connectionLimit ?? defaultConnections);
-    const commitConcurrency =
-      options.commitConcurrency ?? options.lanes ?? Math.max(1, Math.min(defaultCommitConcurrency, connections - 1));
     const pooler = options.pooler ?? location?.pooler ?? false;
     const statementTimeoutMs = options.statementTimeoutMs ?? (pooler ? 0 : defaultStatementTimeoutMs);
     const schema = options.schema ?? location?.schema ?? defaultSchema;
@@ -111,6 +105,7 @@ export class PostgresSaver implements Saver {
       sql,
       isShared: options.shareConnections === true,
       connections,
+      adaptsPoolSize: (options.connections ?? location?.connectionLimit) === undefined && hasPlannerSettings,
       maxQueued,
       prepare: options.prepare ?? !pooler,
       hasPlannerSettings,
@@ -130,11 +125,15 @@ export class PostgresSaver implements Saver {
       pooler: pooler || options.prepare === false,
       ids: ports.ids,
     });
-    this.#documentReader = new DocumentReader(this.#store);
     this.searchIndex = createSearchIndex(this.#store, schema);
     // Unless told otherwise, assume that prepared statements were disabled because of a pooler.
     const mayBePooled = options.pooler ?? location?.pooler ?? options.prepare === false;
     this.#listener = mayBePooled ? undefined : client.listener(schema);
+    // One connection stays free for lease renewals.
+    const commitConcurrency = () =>
+      options.commitConcurrency ??
+      options.lanes ??
+      Math.max(1, Math.min(defaultCommitConcurrency, client.maxConnections - 1));
     this.#batchers = createWriteBatchers(this.#store, commitConcurrency, hasPlannerSettings);
     // biome-ignore lint/correctness/noConstructorReturn: hot reloads must share connections without changes to user code
     if (new.target === PostgresSaver) return reuseAcrossReloads("PostgresSaver", this, options);
@@ -221,7 +220,7 @@ export class PostgresSaver implements Saver {
   }
 
   getDocument(key: string): Promise<StoredDocument | undefined> {
-    return batchedDocuments.test(key) ? this.#documentReader.get(key) : getDocument(this.#store, key);
+    return getDocument(this.#store, key);
   }
 
   putDocument(put: DocumentPut): Promise<void> {

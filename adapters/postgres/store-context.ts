@@ -5,6 +5,7 @@ import { checkStoredRegion } from "../../src/checkpoint/store-identity-region.ts
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ids, Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
+import { ReadBatcher } from "./batching/read-batcher.ts";
 import { toSaverError } from "./connection/errors.ts";
 import type { Parameter, RetryingClient, StatementOptions } from "./connection/retrying-client.ts";
 import { setupSearch } from "./operations/search-setup.ts";
@@ -41,6 +42,7 @@ export interface StoreConnection {
 export class StoreContext {
   readonly client: StoreConnection;
   readonly statements: Statements;
+  readonly reads: Readonly<Record<"document" | "head" | "run" | "currentCheckpoint", ReadBatcher>>;
   readonly #options: StoreContextOptions;
   #pendingIdentity: Promise<StoreIdentity> | undefined;
   #verifiedIdentity: StoreIdentity | undefined;
@@ -59,6 +61,15 @@ export class StoreContext {
     };
     client.verifyStore = (query) => this.#verifyStore(query);
     this.statements = statements(options.schema, options.unfenced);
+    const { getDocument, head, getRun, getCurrentSince } = this.statements;
+    const batched = (statement: string, rowBytes?: string) =>
+      new ReadBatcher((text, parameters) => this.client.run(text, parameters), statement, rowBytes);
+    this.reads = {
+      document: batched(getDocument, "length(value)"),
+      head: batched(head),
+      run: batched(getRun, "length(spec) + length(input)"),
+      currentCheckpoint: batched(getCurrentSince, "length(written) + coalesce(length(body), 0)"),
+    };
   }
 
   async setup(): Promise<void> {

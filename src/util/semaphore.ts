@@ -27,10 +27,14 @@ export class Semaphore {
     try {
       return await work();
     } finally {
-      const next = this.#urgent.shift() ?? this.#normal.shift();
-      if (next) next.resolve();
-      else this.#available += 1;
+      this.addPermit();
     }
+  }
+
+  addPermit(): void {
+    const next = this.#urgent.shift() ?? this.#normal.shift();
+    if (next) next.resolve();
+    else this.#available += 1;
   }
 
   /** Rejects every waiting caller. Work that already holds a permit continues. */

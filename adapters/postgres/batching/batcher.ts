@@ -11,7 +11,7 @@ const maxResends = 64;
 
 export interface BatchOptions<Entry, Result> {
   /** The maximum number of statements in flight. */
-  readonly concurrency: number;
+  concurrency(): number;
   readonly maxEntries: number;
   /** A batch ends with the entry that exceeds this size, so a single large entry is still sent. */
   readonly maxBytes: number;
@@ -82,7 +82,7 @@ export class Batcher<Entry, Result> {
     this.#flushScheduled = true;
     void yieldToIo().then(() => {
       this.#flushScheduled = false;
-      while (this.#inFlight < this.#options.concurrency && this.#ready.length > 0) void this.#sendNextBatch();
+      while (this.#inFlight < this.#options.concurrency() && this.#ready.length > 0) void this.#sendNextBatch();
     });
   }
 

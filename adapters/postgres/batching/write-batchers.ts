@@ -57,10 +57,10 @@ export interface WriteBatchers {
  */
 export function createWriteBatchers(
   store: StoreContext,
-  concurrency: number,
+  concurrency: () => number,
   hasPlannerSettings: boolean,
 ): WriteBatchers {
-  const admissionConcurrency = Math.min(concurrency, maxAdmissionConcurrency);
+  const admissionConcurrency = () => Math.min(concurrency(), maxAdmissionConcurrency);
   return {
     commits: commitBatcher(store, concurrency, hasPlannerSettings),
     writes: writesBatcher(store, concurrency),
@@ -74,7 +74,7 @@ export function createWriteBatchers(
 
 function commitBatcher(
   store: StoreContext,
-  concurrency: number,
+  concurrency: () => number,
   hasPlannerSettings: boolean,
 ): Batcher<BatchedCommit, readonly WriteResult[]> {
   return new Batcher<BatchedCommit, readonly WriteResult[]>({
@@ -134,7 +134,7 @@ function toCommitResult(commit: Commit, verdict: unknown): readonly WriteResult[
   return [fencedOutResult(commit.fence)];
 }
 
-function writesBatcher(store: StoreContext, concurrency: number): Batcher<TaskWritesRequest, WriteResult> {
+function writesBatcher(store: StoreContext, concurrency: () => number): Batcher<TaskWritesRequest, WriteResult> {
   return new Batcher<TaskWritesRequest, WriteResult>({
     ...commonOptions(concurrency),
     threadId: ({ fence }) => fence.threadId,
@@ -151,7 +151,7 @@ function writesBatcher(store: StoreContext, concurrency: number): Batcher<TaskWr
   });
 }
 
-function claimBatcher(store: StoreContext, concurrency: number): Batcher<ClaimRequest, Claim> {
+function claimBatcher(store: StoreContext, concurrency: () => number): Batcher<ClaimRequest, Claim> {
   return new Batcher<ClaimRequest, Claim>({
     ...commonOptions(concurrency),
     threadId: ({ threadId }) => threadId,
@@ -178,7 +178,7 @@ function toClaim(
   return { ...toTaken(request.threadId, request.nonce, row), record: toRecord(row) };
 }
 
-function admitBatcher(store: StoreContext, concurrency: number, whenBusy: Admission["whenBusy"]): AdmitBatcher {
+function admitBatcher(store: StoreContext, concurrency: () => number, whenBusy: Admission["whenBusy"]): AdmitBatcher {
   return new Batcher<AdmitEntry, AdmitResult>({
     ...commonOptions(concurrency),
     threadId: ({ spec }) => spec.threadId,
@@ -217,7 +217,7 @@ function byOrdinal<R extends NamedRow<"ordinal">>(rows: readonly R[]): Map<numbe
   return new Map(rows.map((row) => [Number(row.ordinal), row]));
 }
 
-function commonOptions(concurrency: number) {
+function commonOptions(concurrency: () => number) {
   return {
     concurrency,
     maxEntries: maxBatchEntries,

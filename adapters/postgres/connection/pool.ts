@@ -33,6 +33,10 @@ export class Pool {
     this.#options = options;
   }
 
+  get openConnections(): number {
+    return this.#all.size - this.#opening.size;
+  }
+
   /** Returns an idle connection, if any. The caller must release it, and limits how many are in use. */
   take(): Session | undefined {
     const nowMs = this.#options.ports.clock.monotonicMs();

@@ -14,6 +14,7 @@ import { connectionError, isConnectionError, isConnectTimeout, isContention, toS
 import { NotificationListener } from "./notification-listener.ts";
 import type { SocketSettings } from "./open-socket.ts";
 import { Pool } from "./pool.ts";
+import { baseConnections, hasSpareConnectionsQuery } from "./pool-size.ts";
 import { sessionSettings } from "./session-settings.ts";
 import { connectTimeoutMs, type Session } from "./single-connection-session.ts";
 import { StatementWatchdog } from "./statement-watchdog.ts";
@@ -39,6 +40,8 @@ export interface RetryingClientOptions {
   /** Whether to use the connections of `sql`, instead of opening new ones with its settings. */
   readonly isShared: boolean;
   readonly connections: number;
+  /** Whether to stay at `baseConnections` in a large fleet. */
+  readonly adaptsPoolSize: boolean;
   /** The maximum number of statements waiting for a connection. */
   readonly maxQueued: number;
   readonly prepare: boolean;
@@ -83,14 +86,18 @@ export class RetryingClient {
   readonly #pool: Pool;
   /** Set after a connection failure, because the application's pool may now point to a different server. */
   #needsVerification = false;
+  #needsPoolSize: boolean;
+  #maxConnections: number;
   /** Throws if a new connection reaches a different store from the one first seen. */
   verifyStore: (query: (statement: string) => Promise<Rows>) => Promise<void> = async () => {};
 
   constructor(options: RetryingClientOptions) {
     const { sql, url, responseTimeoutMs, ports } = options;
     this.#options = options;
+    this.#needsPoolSize = options.adaptsPoolSize;
+    this.#maxConnections = options.connections;
     this.#slots = new Semaphore({
-      permits: options.connections,
+      permits: options.adaptsPoolSize ? baseConnections : options.connections,
       maxWaiting: options.maxQueued,
       resource: "a Postgres connection",
     });
@@ -165,6 +172,10 @@ export class RetryingClient {
     }
   }
 
+  get maxConnections(): number {
+    return this.#maxConnections;
+  }
+
   get clock(): Ports["clock"] {
     return this.#options.ports.clock;
   }
@@ -201,9 +212,21 @@ export class RetryingClient {
     const sql = this.#options.isShared ? this.#options.sql : undefined;
     const session = sql ? undefined : this.#pool.take();
     if (session) return this.#execute(session.sql, session, limitMs, statement, parameters);
-    if (!sql) return this.#open().then((fresh) => this.#execute(fresh.sql, fresh, limitMs, statement, parameters));
+    if (!sql) return this.#sendOnNewConnection(limitMs, statement, parameters);
     const send = () => this.#execute(sql, undefined, limitMs, statement, parameters);
     return this.#needsVerification ? this.#verifySharedPool(sql).then(send) : send();
+  }
+
+  async #sendOnNewConnection(limitMs: number, statement: string, parameters: readonly Parameter[]): Promise<Rows> {
+    const session = await this.#open();
+    if (!this.#needsPoolSize || this.#pool.openConnections < baseConnections)
+      return await this.#execute(session.sql, session, limitMs, statement, parameters);
+    this.#needsPoolSize = false;
+    // A server that hides its statistics gets the full pool.
+    const [row] = await this.#execute(session.sql, session, limitMs, hasSpareConnectionsQuery, []).catch(() => []);
+    if (row?.[0] === false) this.#maxConnections = baseConnections;
+    for (let permits = baseConnections; permits < this.#maxConnections; permits++) this.#slots.addPermit();
+    return await this.#send(limitMs, statement, parameters);
   }
 
   /** Never uses the application's pool, where the driver would pipeline other queries behind this one. */

@@ -22,7 +22,7 @@ import type { CommitCache } from "./commit-cache.ts";
 
 export async function head(store: StoreContext, threadId: string): Promise<ThreadHead | undefined> {
   await store.checkIds({ threadId });
-  const [row] = await store.client.run(store.statements.head, [threadId]);
+  const [row] = await store.reads.head.read(threadId);
   return row && toHead(nameRow(headFields, row));
 }
 
@@ -45,13 +45,10 @@ export async function get(
       await client.run(named ? statements.getNamed : statements.getLatest, parameters),
     )[0];
   const cached = cache.get(threadId);
-  const rows = await (cached
-    ? client.run(named ? statements.getNamedSince : statements.getCurrentSince, [
-        ...parameters,
-        cached.seq,
-        cached.rowVersion,
-      ])
-    : client.run(named ? statements.getNamed : statements.getCurrent, parameters));
+  const since = [...parameters, String(cached?.seq ?? 0), cached?.rowVersion ?? ""];
+  const rows = await (named
+    ? client.run(statements.getNamedSince, since)
+    : store.reads.currentCheckpoint.read(...since));
   cache.delete(threadId);
   const commits = toCachedCommits(rows, cached);
   if (!commits) return undefined;

@@ -66,7 +66,7 @@ function existingAdmission({ spec, claimer }: Admission, values: Row): Admitted 
 
 export async function getRun(store: StoreContext, runId: string): Promise<RunRecord | undefined> {
   await store.checkIds({ runId });
-  const [row] = await store.client.run(store.statements.getRun, [runId]);
+  const [row] = await store.reads.run.read(runId);
   return row && toRecord(nameRecordRow(row));
 }
 

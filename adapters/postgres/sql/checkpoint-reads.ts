@@ -10,7 +10,6 @@ import type { CachedCommits } from "../operations/commit-cache.ts";
 import { bytes, json, nameRow, nameRows, type Row, text, toCommitTime } from "./rows.ts";
 
 export interface CheckpointStatements {
-  readonly getCurrent: string;
   readonly getNamed: string;
   /** These take two more parameters, the `seq` and row version of a cached checkpoint, and omit the commits behind it. */
   readonly getCurrentSince: string;
@@ -67,7 +66,6 @@ export function checkpointStatements(schema: string): CheckpointStatements {
       AND k.ns = $2 AND k.checkpoint_id = h.checkpoint_id AND NOT k.hollow WHERE h.thread_id = $1 ORDER BY k.seq DESC LIMIT 1`;
   const named = `${rows} AND k.checkpoint_id = $3 ORDER BY k.seq DESC LIMIT 1`;
   return {
-    getCurrent: read(current),
     getNamed: read(named),
     getCurrentSince: read(current, cachedAt(3)),
     getNamedSince: read(named, cachedAt(4)),

@@ -4,7 +4,6 @@ import { bytes, nameRow, type Row } from "./rows.ts";
 
 export interface DocumentStatements {
   readonly getDocument: string;
-  readonly getDocuments: string;
   readonly insertDocument: string;
   readonly updateDocument: string;
   /** These also set the search columns. Other documents avoid them, so that they work before the columns exist. */
@@ -18,7 +17,6 @@ export interface DocumentStatements {
 export function documentStatements(schema: string): DocumentStatements {
   return {
     getDocument: `SELECT key, version, value FROM ${schema}.documents WHERE key = $1`,
-    getDocuments: `SELECT key, version, value FROM ${schema}.documents WHERE key = ANY ($1::text::text[])`,
     insertDocument: `INSERT INTO ${schema}.documents AS d (key, version, value) VALUES ($1, $2, $3::text::bytea)
       ON CONFLICT (key) DO UPDATE SET version = d.version WHERE d.version = excluded.version RETURNING d.key`,
     updateDocument: `UPDATE ${schema}.documents SET version = $2, value = $3::text::bytea

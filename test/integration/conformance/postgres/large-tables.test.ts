@@ -70,7 +70,7 @@ const queries: readonly (readonly [
   readonly string[],
   number,
 ])[] = [
-  ["get the current checkpoint", (all) => all.getCurrent, ["t77", ""], 30],
+  ["get the current checkpoint", (all) => all.getCurrentSince, ["t77", "", "0", ""], 40],
   ["get what follows a cached checkpoint", (all) => all.getCurrentSince, ["t77", "", "3", "version"], 40],
   ["get a checkpoint by ID", (all) => all.getNamed, ["t77", "", "c7"], 30],
   ["get a subgraph's latest checkpoint", (all) => all.getLatest, ["t77", "sub:c5/0"], 40],

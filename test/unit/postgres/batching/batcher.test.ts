@@ -6,7 +6,7 @@ import { again, Batcher, type BatchOptions } from "../../../../adapters/postgres
 function batcher(options: Partial<BatchOptions<number, number>> = {}) {
   const sent: number[][] = [];
   const entries = new Batcher<number, number>({
-    concurrency: 2,
+    concurrency: () => 2,
     maxEntries: 100,
     maxBytes: 1_000,
     maxQueued: 1_000,
@@ -53,7 +53,7 @@ test("an entry waiting to be resent stays ahead of later entries of its thread",
   const sent: number[] = [];
   let later: Promise<number> | undefined;
   const { entries } = batcher({
-    concurrency: 1,
+    concurrency: () => 1,
     threadId: (entry) => (entry === 9 ? "other" : "one"),
     maxEntries: 1,
     async send(batch) {

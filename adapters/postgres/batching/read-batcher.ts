@@ -1,0 +1,59 @@
+/** Combines the reads that are requested together, as for a page of search results, into one statement. */
+import type { Parameter } from "../connection/retrying-client.ts";
+import { textArray } from "../sql/array-literals.ts";
+import type { Row } from "../sql/rows.ts";
+
+type Run = (statement: string, parameters: readonly Parameter[]) => Promise<readonly Row[]>;
+
+const maxReads = 32;
+/** A larger result is read by itself, so that no batch comes near the statement timeout. */
+const maxResultBytes = 256 * 1024;
+
+export class ReadBatcher {
+  readonly #run: Run;
+  readonly #single: string;
+  readonly #batched: string;
+  /** The batch that has not been sent yet. Joining one in flight could miss a write that the caller has seen. */
+  #open: { readonly reads: (readonly string[])[]; readonly rows: Promise<readonly Row[]> } | undefined;
+
+  /**
+   * @param statement One read, whose parameters are text or are cast.
+   * @param rowBytes An expression for the size of one of its rows, if they can be large.
+   */
+  constructor(run: Run, statement: string, rowBytes = "0") {
+    this.#run = run;
+    this.#single = statement;
+    this.#batched = toBatchStatement(statement, rowBytes);
+  }
+
+  async read(...parameters: readonly string[]): Promise<readonly Row[]> {
+    if (!this.#open || this.#open.reads.length === maxReads) {
+      const reads: string[][] = [];
+      this.#open = { reads, rows: Promise.resolve().then(() => this.#send(reads)) };
+    }
+    const batch = this.#open;
+    const position = batch.reads.push(parameters);
+    const rows = await batch.rows;
+    if (batch.reads.length === 1) return rows;
+    const own = rows.filter(([at]) => Number(at) === position);
+    if (own.some(([, isLarge]) => isLarge)) return await this.#run(this.#single, parameters);
+    return own.map((row) => row.slice(2));
+  }
+
+  #send(reads: readonly (readonly string[])[]): Promise<readonly Row[]> {
+    if (this.#open?.reads === reads) this.#open = undefined;
+    if (reads.length === 1) return this.#run(this.#single, reads[0]!);
+    const columns = reads[0]!.map((_, column) => textArray(reads.map((read) => read[column]!)));
+    return this.#run(this.#batched, columns);
+  }
+}
+
+/** Each row starts with its read's position, and with whether it only stands for a result that is too large. */
+function toBatchStatement(statement: string, rowBytes: string): string {
+  const numbers = Array.from(new Set(statement.match(/\$\d+/g)), (_, index) => index + 1);
+  return `SELECT batch.position, result.* FROM unnest(${numbers.map((n) => `$${n}::text::text[]`)})
+    WITH ORDINALITY AS batch (${numbers.map((n) => `p${n}`)}, position) CROSS JOIN LATERAL (
+      WITH found AS MATERIALIZED (${statement.replaceAll(/\$(\d+)/g, "batch.p$1")})
+      SELECT * FROM (SELECT sum(${rowBytes}) > ${maxResultBytes} AS is_large FROM found HAVING count(*) > 0) size
+      LEFT JOIN found ON size.is_large IS NOT TRUE) result`;
+}

@@ -1,0 +1,76 @@
+/** Concurrent reads share statements, and processes share the server's connections. */
+import { AsyncLocalStorage } from "node:async_hooks";
+import postgres from "postgres";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { ClusterConfig, langGraphFetch } from "../../../../adapters/cluster/mod.ts";
+import { RetryingClient } from "../../../../adapters/postgres/connection/retrying-client.ts";
+import { Annotation, type Saver, START, StateGraph } from "../../../../src/mod.ts";
+import { createDatabase } from "../../../support/postgres.ts";
+import { refusingAddress } from "../../../support/unreachable.ts";
+import { connect } from "../../langgraph-api/test-cluster.ts";
+import { contextAt, harness } from "../postgres.ts";
+
+async function storeThreads(texts: readonly string[]): Promise<Saver> {
+  const context = await harness.create();
+  onTestFinished(() => context.dispose());
+  const graph = new StateGraph({ text: Annotation<string>() })
+    .addNode("work", () => ({}))
+    .addEdge(START, "work")
+    .compile({ checkpointer: await context.open() });
+  await Promise.all(texts.map((text, n) => graph.invoke({ text }, { threadId: `t${n}`, runId: `t${n}` })));
+  return await context.open();
+}
+
+test("batched reads equal single ones, for small, cached, large, repeated and missing rows", async () => {
+  const saver = await storeThreads([1, 20_000, 300_000].map((length) => "x".repeat(length)));
+  const ids = ["t0", 'missing "{,}\\', "t1", "t2", "t0"];
+  const read = (id: string) => Promise.all([saver.get(id, ""), saver.head(id), saver.getRun(id)]);
+  const toText = (results: unknown) =>
+    JSON.stringify(results, (_, item) => (item instanceof Uint8Array ? Buffer.from(item).toString("hex") : item));
+  const uncached = await Promise.all(ids.map(read));
+  const single = [];
+  for (const id of ids) single.push(await read(id));
+  expect(single.map((results) => results.filter(Boolean).length)).toEqual([3, 0, 3, 3, 3]);
+  expect(toText(uncached)).toBe(toText(single));
+  expect(toText(await Promise.all(ids.map(read)))).toBe(toText(single));
+});
+
+test("a page of 20 threads with their state takes four statements", async () => {
+  const texts = Array.from({ length: 20 }, (_, n) => `t${n}`);
+  const saver = await storeThreads(texts);
+  await using cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [refusingAddress] });
+  const handler = langGraphFetch(cluster.coordinator(saver), { graphs: [], basePath: "/api" });
+  const { threads } = connect("http://localhost/api", (url, init) => handler(new Request(url, init))).client();
+  await threads.search({ limit: 1 });
+  // Background jobs run statements too, but outside the request's context.
+  const request = new AsyncLocalStorage<string[]>();
+  const { run } = RetryingClient.prototype;
+  using _spy = vi.spyOn(RetryingClient.prototype, "run").mockImplementation(function (this: RetryingClient, ...args) {
+    request.getStore()?.push(args[0]);
+    return run.apply(this, args);
+  });
+  const statements: string[] = [];
+  const page = await request.run(statements, () =>
+    threads.search({ limit: 20, sortBy: "thread_id", sortOrder: "asc" }),
+  );
+  expect(page.map(({ values }) => values)).toEqual(texts.sort().map((text) => ({ text })));
+  expect(statements).toHaveLength(4);
+});
+
+test("processes that join a large fleet stay at three connections", async () => {
+  const url = await createDatabase();
+  const [context, sql] = [contextAt(url), postgres(url, { max: 1 })];
+  onTestFinished(() => context.dispose().finally(() => sql.end()));
+  await sql`ALTER DATABASE ${sql(new URL(url).pathname.slice(1))} CONNECTION LIMIT 30`;
+  const countAfterBurst = async (saver: Saver) => {
+    await Promise.all(Array.from({ length: 20 }, () => saver.members()));
+    return (
+      await sql`SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'agentmatic'`
+    ).length;
+  };
+  for (const expected of [6, 9]) {
+    const saver = await context.open();
+    await countAfterBurst(saver);
+    expect(await countAfterBurst(saver)).toBe(expected);
+  }
+});
