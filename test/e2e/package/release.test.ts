@@ -24,5 +24,5 @@ it.each<[string, Parameters<typeof findReleaseProblems>, string]>([
 
 it("counts a stage that could not run as skipped", async () => {
   const work = async () => ({ ok: false, skipped: true, output: "the registry is unreachable" });
-  expect(await runStages([{ name: "an audit", work }])).toEqual({ passed: 0, failed: 0, skipped: 1 });
+  expect(await runStages([{ name: "an audit", work }])).toEqual({ passed: 0, failed: 0, skipped: 1, failures: [] });
 });
