@@ -86,8 +86,10 @@ export {
   START,
   type StoredState,
 } from "./graph/execution-plan.ts";
+export { type ChildHandle, type ChildOptions, type ChildRunContext, childRuns } from "./graph/nodes/child-runs.ts";
 export type { TaskOptions } from "./graph/nodes/durable-task-options.ts";
 export type { EntrypointFinal } from "./graph/nodes/entrypoint-result.ts";
+export type { NodeRunContext } from "./graph/nodes/function-types.ts";
 export {
   type Budget,
   durableSleep,

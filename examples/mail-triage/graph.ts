@@ -1,4 +1,4 @@
-import { Annotation, END, type NodeContext, START, StateGraph, type StateOf, type UpdateFor } from "agentmatic";
+import { Annotation, END, type NodeRunContext, START, StateGraph, type StateOf, type UpdateFor } from "agentmatic";
 import { classify, loadModel, type Model, type Verdict } from "./classifier.ts";
 import { type Draft, draftAnswer } from "./draft.ts";
 import { type TrailEntry, withExecutionLog } from "./execution-log.ts";
@@ -33,7 +33,7 @@ export type TriageChannels = typeof channels;
 export type TriageState = StateOf<TriageChannels>;
 type Update = UpdateFor<TriageChannels>;
 
-const node = (run: (state: TriageState, context: NodeContext) => Update | Promise<Update>) => withExecutionLog(run);
+const node = (run: (state: TriageState, context: NodeRunContext) => Update | Promise<Update>) => withExecutionLog(run);
 
 /**
  * parse → (features, entities, classify) → route → quarantine, or draft → ticket. The three analysis nodes run in

@@ -41,6 +41,7 @@ import { forkThreadRecord } from "../run/store/thread-record.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
 import { installedSpans } from "../telemetry/tracing/tracing-interface.ts";
 import type { Mutable } from "../util/mutable-type.ts";
+import { registerPlan } from "./compiled-graph-registry.ts";
 import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
 import {
   type HistoryOptions,
@@ -60,6 +61,7 @@ import {
   throwIfFailed,
   toInvokeResult,
 } from "./invoke-result.ts";
+import type { LocalChildHost } from "./local-child-host.ts";
 import { checkNoSelfDeadlock, findParentContext, withCallOverrides } from "./nested-invoke-config.ts";
 import { encodeSettings, parseRunSettings } from "./parse-run-settings.ts";
 import { buildRunContext, type ProcessResidency, resolveLocalResidency } from "./resolve-run-residency.ts";
@@ -137,6 +139,7 @@ export class CompiledGraph<
   /** The open calls of `stream`. Each starts its own wake runs, so that it receives their events. */
   readonly #streams: Set<{ readonly threadId: string | undefined }> = new Set();
   #runner: Runner | undefined;
+  #children: LocalChildHost | undefined;
   #nextAgentCheckMs = 0;
   #waits: WaitingRunResumer | undefined;
 
@@ -167,6 +170,7 @@ export class CompiledGraph<
     if (options.cluster && !this.checkpointer && (checkpointer === false || !options.cluster.defaultSaver)) {
       throw invalid("checkpointer", "is required with `cluster`; pass a saver for the store that the workers use");
     }
+    registerPlan(plan);
     options.cluster?.onCompiled?.(this.checkpointer);
   }
 
@@ -570,6 +574,7 @@ export class CompiledGraph<
       spans: installedSpans(),
       region: this.#location.region,
       owner: ownerOf(config),
+      openChildRuns,
     };
     if (config.signal) options.cancel = config.signal;
     if (config.control) options.control = config.control;
@@ -648,6 +653,7 @@ export class CompiledGraph<
       runner,
       ports: this.#ports,
       isInProcess: !this.#cluster,
+      checkChildren: async (parent) => (await this.#children?.fire(parent)) ?? false,
       isStreamed: (threadId) => [...this.#streams].some((stream) => stream.threadId === threadId),
       checkThread: (threadId) => this.#saverForReading(threadId),
     });
@@ -664,13 +670,17 @@ export class CompiledGraph<
       return this.#runner;
     }
     // Cache the import, because each pass through the module loader costs more than a short run.
-    runnerModule ??= import("../local/local-runner.ts").catch(clearFailedImport);
-    const { LocalRunner } = await runnerModule;
+    runnerModule ??= Promise.all([import("../local/local-runner.ts"), import("./local-child-host.ts")]).catch(
+      clearFailedImport,
+    );
+    const [{ LocalRunner }, { LocalChildHost }] = await runnerModule;
     const { region, zones } = this.#location;
     const local = { plan, ports: this.#ports, region, ...(zones ? { zones } : {}) };
     if (!checkpointer) return new LocalRunner(local);
     // Concurrent first calls must share one runner.
-    this.#runner ??= new LocalRunner({ ...local, saver: checkpointer });
+    const openRoot = async () => ({ waits: await this.#openWaits(), runner: this.#runner as LocalRunner });
+    this.#children ??= new LocalChildHost({ ...local, saver: checkpointer, openRoot });
+    this.#runner ??= new LocalRunner({ ...local, saver: checkpointer, children: this.#children });
     return this.#runner;
   }
 }
@@ -691,9 +701,14 @@ export interface EphemeralRunHandle {
 
 const historyPageSize = 100;
 
-let runnerModule: Promise<typeof import("../local/local-runner.ts")> | undefined;
+let runnerModule:
+  | Promise<[typeof import("../local/local-runner.ts"), typeof import("./local-child-host.ts")]>
+  | undefined;
 
 /** Clears a failed import so that the next run retries it, for example after a network error in a browser. */
+const openChildRuns: NonNullable<EphemeralRunOptions["openChildRuns"]> = async (scope, region) =>
+  (await import("./local-child-host.ts")).openEphemeralChildren(scope, region);
+
 function clearFailedImport(thrown: unknown): never {
   runnerModule = undefined;
   throw thrown;

@@ -1,6 +1,6 @@
 /** Continues a compiled graph's waiting runs: for a caller of `invoke` or `stream`, or in the background. */
 
-import { endInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
+import { endInterrupts, type OpenInterrupt } from "../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
@@ -17,11 +17,11 @@ import { HeldRunScheduler } from "../waits/held/held-run-scheduler.ts";
 import { earliestDueMs } from "../waits/pending-waits.ts";
 import { readWaitStatus, type WaitStatus } from "../waits/read-wait-status.ts";
 import { type OutgoingSignal, sendSignal } from "../waits/send-signal.ts";
-import { TimerScheduler } from "../waits/timer-scheduler.ts";
+import { TimerScheduler, type TimerSchedulerOptions } from "../waits/timer-scheduler.ts";
 import { buildWakeRequest, wakeInputOf } from "../waits/wake-run-request.ts";
 import type { InvokeConfig } from "./invoke-config.ts";
 
-export interface WaitingRunResumerOptions {
+export interface WaitingRunResumerOptions extends Pick<TimerSchedulerOptions, "checkChildren"> {
   readonly graph: GraphRef;
   readonly saver: Saver;
   readonly runner: Runner;
@@ -41,7 +41,7 @@ export class WaitingRunResumer {
   readonly #options: WaitingRunResumerOptions;
   readonly chain: RunChain;
   /** The waiting runs whose wake runs are executing for a timer or signal. */
-  readonly #waking: Map<string, Promise<void>> = new Map();
+  readonly #waking: Map<string, Promise<RunEnd | undefined>> = new Map();
   #scheduler: TimerScheduler | undefined;
   #held: HeldRunScheduler | undefined;
   #wakesAllVersions = false;
@@ -114,6 +114,19 @@ export class WaitingRunResumer {
     if (this.#options.isInProcess) this.#pollTimers(false);
   }
 
+  /** Like `onTimersSet`, for a run that no caller is following. */
+  onPaused(interrupts: readonly OpenInterrupt[]): void {
+    const dueMs = earliestDueMs(interrupts);
+    if (Number.isFinite(dueMs)) this.#lastWakeMs = Math.max(this.#lastWakeMs, dueMs);
+    if (Number.isFinite(dueMs) || interrupts.some(({ wait }) => wait?.kind === "signal")) this.onTimersSet();
+  }
+
+  /** Wakes a run without a timer, or lets its follower do so. */
+  async wakeIfDue({ runId, threadId }: Timer): Promise<void> {
+    await this.#fire({ runId, threadId }, true);
+    void this.#waking.get(runId)?.then((end) => end && this.onPaused(endInterrupts(end)));
+  }
+
   /** Implements `CompiledGraph.signal`. */
   async signal(signal: OutgoingSignal): Promise<SignalReceipt> {
     const { saver, ports } = this.#options;
@@ -174,7 +187,15 @@ export class WaitingRunResumer {
       if (!keepAlive && this.#waking.size === 0 && untilMs > this.#lastWakeMs) void this.#stopScheduler();
     };
     const isInRegion = (threadId: string) => checkThread(threadId).then(() => true);
-    this.#scheduler ??= new TimerScheduler({ saver, ports, keepAlive, isInRegion, fire, onIdle });
+    this.#scheduler ??= new TimerScheduler({
+      saver,
+      ports,
+      keepAlive,
+      isInRegion,
+      fire,
+      onIdle,
+      checkChildren: this.#options.checkChildren,
+    });
     this.#scheduler.pollNow();
   }
 
@@ -204,11 +225,12 @@ export class WaitingRunResumer {
   }
 
   /** Logs a failure, since no caller is there to see it. */
-  async #watchWakeRun(runId: string, threadId: string, starting: Promise<RunHandle>): Promise<void> {
+  async #watchWakeRun(runId: string, threadId: string, starting: Promise<RunHandle>): Promise<RunEnd | undefined> {
+    let end: RunEnd | undefined;
     const warn = (code: string) =>
       this.#options.ports.logger.log("warn", "A wake run did not succeed", { runId, code });
     try {
-      const end = await (await starting).end;
+      end = await (await starting).end;
       this.#noteWaits(end);
       // The scheduler may have stopped while this run was held.
       if (this.#held && end.status === "interrupted") this.onTimersSet();
@@ -219,6 +241,7 @@ export class WaitingRunResumer {
     }
     this.#waking.delete(runId);
     this.#scheduler?.pollNow();
+    return end;
   }
 }
 

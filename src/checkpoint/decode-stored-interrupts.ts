@@ -7,9 +7,9 @@ import { decodeValue } from "./codec/state-codec.ts";
 import { isDone } from "./commit-types.ts";
 import type { StoredCheckpoint, TaskWrites } from "./saver.ts";
 
-/** What ends an interrupt without an answer: `ctx.sleep`, `ctx.waitForSignal`, or the interrupt's own timeout. */
+/** What ends an interrupt without an answer: `ctx.sleep`, `ctx.waitForSignal`, child runs, or the interrupt's own timeout. */
 export interface Wait {
-  readonly kind: "sleep" | "signal" | "deadline";
+  readonly kind: "sleep" | "signal" | "deadline" | "child";
   /** When the wait ends at the latest, in Unix milliseconds. */
   readonly untilMs?: number;
   /** The name of the awaited signal. */
@@ -18,6 +18,17 @@ export interface Wait {
   readonly race?: string;
   /** When `chainLimits.timeoutMs` fails the work if it is still waiting, in Unix milliseconds. */
   readonly expiresAtMs?: number;
+  /** Stored with a `child` wait, and not shown to callers. */
+  readonly children?: readonly AwaitedChildren[];
+}
+
+/** The unfinished children of one log that a task is waiting for. */
+export interface AwaitedChildren {
+  readonly parentRunId: string;
+  readonly indexes: readonly number[];
+  /** How much of the log the task had seen, and when. */
+  readonly position: number;
+  readonly atMs: number;
 }
 
 /** An interrupt that has not been resumed yet. */
@@ -88,7 +99,9 @@ export function pendingInterrupts(stored: StoredCheckpoint): OpenInterrupt[] {
 
 /** Selects the fields of an interrupt that callers see. */
 export function toOpenInterrupt({ id, value, wait }: OpenInterrupt): OpenInterrupt {
-  return wait ? { id, value, wait } : { id, value };
+  if (!wait) return { id, value };
+  const { children: _stored, ...shown } = wait;
+  return { id, value, wait: shown };
 }
 
 /** False for sleeps and signal waits, which need no resume value. */

@@ -23,7 +23,15 @@ import { admitRun } from "../run/lifecycle/multitask-strategies.ts";
 import { end as endState, requestCancel } from "../run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import { checkContext, checkMs } from "../run/request/field-validators.ts";
-import { anyone, isTerminal, keyOf, logNames, type RunRecord, type RunSpec } from "../run/run-record.ts";
+import {
+  anyone,
+  isTerminal,
+  keyOf,
+  logNames,
+  type ParentRef,
+  type RunRecord,
+  type RunSpec,
+} from "../run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-interface.ts";
 import type { GraphCatalog } from "../run/store/graph-version-catalog.ts";
 import type { Admitted } from "../run/store/run-store-interface.ts";
@@ -64,6 +72,7 @@ export class CoordinatorCore implements Runner {
   readonly #consensus: ConsensusClient | undefined;
   readonly #listeners: Set<(event: CoordinatorEvent) => void> = new Set();
   readonly #endListeners: Set<(end: RunEnd, spec: RunSpec) => void> = new Set();
+  readonly #childLogListeners: Set<(parent: ParentRef) => void> = new Set();
   #starting: Promise<void> | undefined;
   readonly #queue: QueueOptions;
   readonly #spans: Spans;
@@ -111,7 +120,10 @@ export class CoordinatorCore implements Runner {
       listener: {
         up: (link, isSameProcess) => this.#onWorkerUp(link, isSameProcess),
         down: (link, reason) => this.#onWorkerDown(link, reason),
-        frame: (link, frame) => this.#dispatcher.receive(link, frame),
+        frame: (link, frame) =>
+          frame.type === "accepted" && frame.childrenOf
+            ? this.#reportChildLog(frame.runId, frame.childrenOf)
+            : this.#dispatcher.receive(link, frame),
         changed: () => this.#dispatcher.placer.placeQueued(),
         blocked: (link) => this.#dispatcher.workerBlocked(link),
         misconfigured: () => this.#dispatcher.failJustAccepted(),
@@ -233,6 +245,26 @@ export class CoordinatorCore implements Runner {
   /** @internal Calls `listener` whenever a run that this coordinator follows ends. */
   onEnded(listener: (end: RunEnd, spec: RunSpec) => void): void {
     this.#endListeners.add(listener);
+  }
+
+  /** @internal Calls `listener` whenever a run that this coordinator follows has asked for something in a child log. */
+  onChildLogChanged(listener: (parent: ParentRef) => void): void {
+    this.#childLogListeners.add(listener);
+  }
+
+  #reportChildLog(runId: string, parentRunId: string): void {
+    const threadId = this.#dispatcher.find(runId)?.record.spec.threadId;
+    if (threadId !== undefined)
+      for (const listener of this.#childLogListeners) listener({ threadId, runId: parentRunId });
+  }
+
+  /** @internal Returns how many runs of a queue key are waiting, and how many may. */
+  queueUsage(key: string): { readonly waiting: number; readonly limit: number } {
+    const { max = defaultMaxQueued } = this.#queue;
+    return {
+      waiting: this.#dispatcher.backlog.waitingFor(key),
+      limit: Math.min(max, limitsForKey(this.#queue, key).waiting ?? max),
+    };
   }
 
   observe(listener: (event: CoordinatorEvent) => void): () => void {

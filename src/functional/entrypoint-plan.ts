@@ -17,6 +17,7 @@ import {
   START,
 } from "../graph/execution-plan.ts";
 import { finalWrites } from "../graph/nodes/entrypoint-result.ts";
+import type { NodeRunContext } from "../graph/nodes/function-types.ts";
 import type { NodeContext } from "../graph/nodes/node-context.ts";
 import { draftNode, type NodeOptions } from "../graph/nodes/node-options.ts";
 import { ephemeral } from "../graph/state/specialized-channels.ts";
@@ -38,7 +39,7 @@ export interface FunctionalOptions
   cleanup?: CleanupHandler;
 }
 
-export type EntrypointFunction = (input: never, context: NodeContext) => unknown;
+export type EntrypointFunction = (input: never, context: NodeRunContext) => unknown;
 
 /** Throws `InvalidArgument` or `InvalidGraph` if an option is invalid. */
 export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointFunction): Plan {
@@ -53,7 +54,7 @@ export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointF
   if (cleanup !== undefined && typeof cleanup !== "function") throw invalid("cleanup", "must be a function");
   checkFunction("entrypoint", name, run);
   const perform = async (state: Readonly<Record<string, unknown>>, context: NodeContext) =>
-    finalWrites(await run(state[START] as never, context));
+    finalWrites(await run(state[START] as never, context as NodeRunContext));
   const node = draftNode(name, perform, policies);
   const draft: Draft = {
     spec: { [START]: ephemeral(), [END]: { kind: "last" }, [PREVIOUS]: { kind: "last" } },

@@ -8,6 +8,7 @@ import type { Saver } from "../checkpoint/saver.ts";
 import { invalid } from "../errors.ts";
 import type { Command } from "../graph/command.ts";
 import type { EntrypointFinal } from "../graph/nodes/entrypoint-result.ts";
+import type { NodeRunContext } from "../graph/nodes/function-types.ts";
 import type { NodeContext } from "../graph/nodes/node-context.ts";
 import type { ChannelSpec } from "../graph/state/channels.ts";
 import type { Ports } from "../ports.ts";
@@ -63,7 +64,7 @@ export interface EntrypointGraph<Input, Output> extends Omit<CompiledGraph, Over
 export interface Entrypoint {
   <Input, Returned>(
     nameOrOptions: string | EntrypointOptions,
-    run: (input: Input, context: NodeContext) => Returned | Promise<Returned>,
+    run: (input: Input, context: NodeRunContext) => Returned | Promise<Returned>,
   ): EntrypointGraph<Input, ValueOf<Returned>>;
   /** Returns `value` to the caller and saves `save` as `ctx.previous` for the thread's next run. */
   final<Value = undefined, Save = undefined>(result: { value?: Value; save?: Save }): EntrypointFinal<Value, Save>;
@@ -71,7 +72,7 @@ export interface Entrypoint {
 
 function createEntrypoint<Input, Returned>(
   nameOrOptions: string | EntrypointOptions,
-  run: (input: Input, context: NodeContext) => Returned | Promise<Returned>,
+  run: (input: Input, context: NodeRunContext) => Returned | Promise<Returned>,
 ): EntrypointGraph<Input, ValueOf<Returned>> {
   const options = typeof nameOrOptions === "string" ? { name: nameOrOptions } : nameOrOptions;
   if (typeof options !== "object" || options === null)

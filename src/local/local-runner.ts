@@ -9,6 +9,7 @@ import { loadRunResult } from "../checkpoint/load-run-result.ts";
 import { MemorySaver } from "../checkpoint/memory/memory-saver.ts";
 import { residencyAuditedSaver } from "../checkpoint/residency-audited-saver.ts";
 import type { Claim, Saver } from "../checkpoint/saver.ts";
+import type { ChildRunListener } from "../engine/children/child-log-writer.ts";
 import { CancellationScope } from "../engine/execution/cancellation-scope.ts";
 import { executeRun } from "../engine/execution/run-attempt.ts";
 import { LeaseKeeper } from "../engine/persistence/lease-keeper.ts";
@@ -28,7 +29,14 @@ import { StallDetector } from "../run/lifecycle/heartbeat-stall-detector.ts";
 import { admitRun, listRunsToCancel } from "../run/lifecycle/multitask-strategies.ts";
 import { deadState, end as endState, handOff, isPoison, requestCancel } from "../run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../run/request/build-run-spec.ts";
-import { currentGraph, isTerminal, type ResidencyRule, type RunRecord, type RunState } from "../run/run-record.ts";
+import {
+  currentGraph,
+  isTerminal,
+  type ResidencyRule,
+  type RunRecord,
+  type RunSpec,
+  type RunState,
+} from "../run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../run/runner-interface.ts";
 import type { Admitted } from "../run/store/run-store-interface.ts";
 import { registerWebhook } from "../run/store/webhook-documents.ts";
@@ -50,6 +58,13 @@ export interface LocalRunnerOptions {
   readonly region?: string;
   readonly zones?: ZoneTable | undefined;
   readonly config?: Readonly<Record<string, unknown>>;
+  readonly children?: LocalChildListener;
+}
+
+/** Learns of every run that the runner executes or waits for. `end` is undefined if it could no longer be observed. */
+export interface LocalChildListener extends ChildRunListener {
+  onRunStarted(spec: RunSpec): void;
+  onRunEnded(spec: RunSpec, end: RunEnd | undefined): void;
 }
 
 type Location = Pick<LocalRunnerOptions, "region" | "zones">;
@@ -136,7 +151,7 @@ export class LocalRunner implements Runner {
         throw annotateAcceptedError(thrown, spec.runId);
       },
     );
-    return createHandle(spec.runId, end, buffer);
+    return createHandle(spec.runId, this.#report(spec, end), buffer);
   }
 
   /** Waits for a run, and takes it over if its process has died. Only then are there any events. */
@@ -144,7 +159,27 @@ export class LocalRunner implements Runner {
     const admitted = { record: await this.#read(runId), created: false };
     const buffer = events.length > 0 ? new EventBuffer() : undefined;
     const nowMs = this.#options.ports.clock.monotonicMs();
-    return createHandle(runId, this.#runToCompletion(admitted, nowMs, { events }, buffer), buffer);
+    return createHandle(
+      runId,
+      this.#report(admitted.record.spec, this.#runToCompletion(admitted, nowMs, { events }, buffer)),
+      buffer,
+    );
+  }
+
+  /** Throws `ResidencyViolation` if this process may not handle the thread. */
+  async checkThread(threadId: string): Promise<void> {
+    await this.#enforcer.checkThread(threadId);
+  }
+
+  #report(spec: RunSpec, ending: Promise<RunEnd>): Promise<RunEnd> {
+    const { children, plan } = this.#options;
+    children?.onRunStarted(spec);
+    ending.then(
+      // A live result includes untracked channels, so a parent must get the stored one.
+      (end) => children?.onRunEnded(spec, spec.parent && plan.untracked ? undefined : end),
+      () => children?.onRunEnded(spec, undefined),
+    );
+    return ending;
   }
 
   /** Executes the run, after first completing any earlier runs on the thread that a dead process left behind. */
@@ -299,6 +334,7 @@ export class LocalRunner implements Runner {
         plan,
         saver: residencyAuditedSaver(saver, claim, auditWriter, this.#incarnation),
         documents: saver,
+        children: this.#options.children,
         objectDeltas: this.#objectDeltas,
         claim,
         lease,

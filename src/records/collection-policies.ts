@@ -14,6 +14,7 @@ import { decodeThreadRecord, pendingTtlOf } from "../run/store/thread-record.ts"
 import { decodeTimer } from "../run/store/timer-documents.ts";
 import { type Webhook, webhookIndexFields } from "../run/store/webhook-documents.ts";
 import { decodeApprover, ownersOfApprover } from "../waits/chain/approver-documents.ts";
+import { decodeChildDocument } from "../waits/children/child-documents.ts";
 import { decodeInbox, filterInbox } from "../waits/signal-inbox.ts";
 import type { CollectionPolicy, DocumentFacts } from "./collection-policy.ts";
 
@@ -116,6 +117,14 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     expiry: "keep",
     export: { type: "residency-rule", read: (document) => ({ regions: readDocument(document).regions }) },
     describe: () => ({}),
+  },
+  // A thread has many of these, and they lead to its descendants, so `deleteChildRuns` deletes them.
+  child: {
+    owner: "reference",
+    deletion: "after-thread",
+    expiry: "with-owner",
+    export: { type: "child-runs", read: (document) => new TextDecoder().decode(decodeChildDocument(document).body) },
+    describe: (document) => ({ threadId: decodeChildDocument(document).parent.threadId }),
   },
   // A timer whose run is gone deletes itself when it fires.
   timer: { owner: "reference", deletion: "keep", expiry: "keep", export: "omit", describe: decodeTimer },

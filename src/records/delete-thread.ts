@@ -13,6 +13,7 @@ import { AgentmaticError } from "../errors.ts";
 import { type Ports, systemPorts } from "../ports.ts";
 import { AuditRecordStore } from "../residency/audit/audit-record-store.ts";
 import { checkId } from "../run/ids.ts";
+import { end } from "../run/lifecycle/state-transitions.ts";
 import { documentName, writeDocument } from "../run/store/collections.ts";
 import { threadKeyPrefix } from "../run/store/document-index.ts";
 import {
@@ -25,7 +26,9 @@ import {
 } from "../run/store/document-scans-and-updates.ts";
 import { documentConflict, type StoredDocument } from "../run/store/document-store-interface.ts";
 import { stateThreadOf } from "../run/store/langgraph-thread-ids.ts";
-import { eachRun } from "../run/store/run-store-interface.ts";
+import { eachRun, liveRuns } from "../run/store/run-store-interface.ts";
+import { updateRunRecord } from "../run/store/update-run-record.ts";
+import { deleteChildLogs } from "./child-logs.ts";
 import type { OwnedPolicy } from "./collection-policy.ts";
 import {
   factsOf,
@@ -61,7 +64,7 @@ const maxStopAttempts = 10;
 const concurrentRuns = 16;
 
 /**
- * Deletes a thread with its runs, checkpoints, metadata, signals, schedules and undelivered webhooks. Its residency rule and
+ * Deletes a thread with its runs, checkpoints, metadata, signals, schedules, child runs and undelivered webhooks. Its residency rule and
  * audit records are kept. After an error, call it again.
  *
  * @throws `ThreadBusy` if the thread has an unfinished run.
@@ -101,6 +104,7 @@ export class ThreadDeletion {
       await Promise.all(runIds.slice(start, start + concurrentRuns).map((runId) => deleteRunDocuments(saver, runId)));
     await this.#attributeAuditRecords();
     for (const id of threadIds) await this.#whenIdle(id, () => saver.deleteThread(id));
+    await deleteChildRuns(saver, { threadId }, this.#ports);
     if (!marker) return await deleteHistoryDocuments(saver, threadId, runIds);
     await deleteThreadDocuments(saver, threadId, "after-thread");
     await deleteIfUnchanged(saver, marker);
@@ -158,6 +162,28 @@ export class ThreadDeletion {
   }
 }
 
+/** Deletes the descendants of one run, or of all the thread's. Those that are unfinished are stopped. */
+export function deleteChildRuns(
+  saver: Saver,
+  parent: Parameters<typeof deleteChildLogs>[1],
+  ports: Pick<Ports, "clock" | "ids"> = systemPorts,
+): Promise<void> {
+  return deleteChildLogs(saver, parent, (childId) => deleteChildThread(saver, childId, ports));
+}
+
+export async function deleteChildThread(
+  saver: Saver,
+  childId: string,
+  ports: Pick<Ports, "clock" | "ids">,
+): Promise<void> {
+  const error = { code: "Cancelled", message: "The run was cancelled because its parent was deleted." } as const;
+  const stopRuns = async (threadId: string) => {
+    for await (const { spec } of liveRuns(saver, threadId))
+      await updateRunRecord(saver, spec.runId, (current) => end(current, "cancelled", { checkpointId: null, error }));
+  };
+  await new ThreadDeletion(saver, childId, { ports, stopRuns }).run();
+}
+
 /** Finishes the deletions that a crash cut short after their commit point. Whatever was written since is kept. */
 export async function finishThreadDeletions(saver: Saver, nowMs: number): Promise<void> {
   await expireUnscheduledMarkers(saver, nowMs);
@@ -183,6 +209,7 @@ export async function finishThreadDeletions(saver: Saver, nowMs: number): Promis
 /** Deletes what a thread that is gone has left behind, unless it was used since `beforeMs` or is about to run again. */
 export async function deleteUnusedThreadDocuments(saver: Saver, threadId: string, beforeMs: number): Promise<void> {
   const documents = await findThreadDocuments(saver, threadId, ({ expiry }) => expiry === "with-owner");
+  if (!(await hasRunsOrState(saver, threadId))) await deleteChildRuns(saver, { threadId });
   if (documents.some(isPendingWork)) return;
   for (const document of documents)
     if ((factsOf(document).usedAtMs ?? 0) < beforeMs) await removeDocument(saver, document);

@@ -6,8 +6,10 @@ import { sweepDocuments } from "../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
 import { stateThreadOf } from "../run/store/langgraph-thread-ids.ts";
 import { loadThreadRecord, threadRecordPrefix } from "../run/store/thread-record.ts";
+import { decodeTimer, timerPrefix } from "../run/store/timer-documents.ts";
+import { eachParent, hasPendingChildren } from "./child-logs.ts";
 import { factsOf, isPendingWork, ownedCollections, removeDocument } from "./declared-documents.ts";
-import { hasRunsOrState } from "./delete-thread.ts";
+import { deleteChildRuns, hasRunsOrState } from "./delete-thread.ts";
 
 export interface OrphanSweep {
   readonly nowMs: number;
@@ -27,6 +29,17 @@ export async function findThreadsWithPendingWork(saver: Saver): Promise<Set<stri
       if (threadId !== undefined && isPendingWork(document)) threadIds.add(threadId);
     });
   }
+  // Every parent with pending children has a timer, which spares reading the logs of the others.
+  await sweepDocuments(saver, timerPrefix, async (document) => {
+    const timer = decodeTimer(document);
+    const { threadId } = timer;
+    if (
+      timer.runId === undefined &&
+      timer.childrenOf &&
+      (await hasPendingChildren(saver, { threadId, runId: timer.childrenOf }))
+    )
+      threadIds.add(threadId);
+  });
   return threadIds;
 }
 
@@ -45,6 +58,9 @@ export async function deleteOrphanedDocuments(saver: Saver, sweep: OrphanSweep):
       else if ((await removeDocument(saver, document)) && prefix === threadRecordPrefix) threadRecords++;
     });
   }
+  for (const store of zoneStores(saver))
+    for await (const { threadId } of eachParent(store))
+      if (!(await hasRunsOrState(saver, threadId))) await deleteChildRuns(saver, { threadId });
   // Following the links spares a scan of every memory.
   for (const store of zoneStores(saver))
     await sweepDocuments(store, linkPrefix, (link) => expireLinked(store, link, sweep));

@@ -81,6 +81,17 @@ export interface ChainLink {
   readonly busyTicket?: number;
 }
 
+/** Names the work that started child runs: its thread, and the first run of its chain. */
+export interface ParentRef {
+  readonly threadId: string;
+  readonly runId: string;
+}
+
+export interface RunParent extends ParentRef {
+  /** 1 for the children of a run that has no parent. */
+  readonly depth: number;
+}
+
 export interface RunSpec extends Owner {
   readonly runId: string;
   readonly threadId: string;
@@ -120,6 +131,8 @@ export interface RunSpec extends Owner {
   readonly webhook?: string;
   /** Absent for the first run of a chain, and in records of releases before 0.3. */
   readonly chain?: ChainLink;
+  /** Set in every run of a child's chain. */
+  readonly parent?: RunParent;
   /** The wall-clock time of admission, from which the deadline is measured. */
   readonly createdAtMs: number;
 }
@@ -227,7 +240,7 @@ export function movedVersion({ history }: RunState): string | undefined {
 }
 
 /** Returns the run's queue key, or "" if it has neither a key nor an owner. */
-export function keyOf({ key, caller, tenant, user = "" }: RunSpec): string {
+export function keyOf({ key, caller, tenant, user = "" }: Owner & Pick<RunSpec, "key">): string {
   return key ?? caller ?? (tenant || user);
 }
 

@@ -20,6 +20,7 @@ interface CapabilityDefinition {
 /** The names are sent between releases, so never rename or remove one. */
 export type Capability =
   | "chain-limits"
+  | "child-runs"
   | "event-replay"
   | "object-deltas"
   | "steering"
@@ -28,6 +29,8 @@ export type Capability =
 
 const definitions: Record<Capability, CapabilityDefinition> = {
   "chain-limits": { isNeededBy: (_spec, settings) => settings.chainLimits !== undefined },
+  /** An older worker could neither start a child's own children nor enforce the limits that it inherits. */
+  "child-runs": { isNeededBy: (spec) => spec.parent !== undefined },
   /** Answers `replay` frames. Without it, a subscriber that missed provisional events gets a `gap`. */
   "event-replay": {},
   /** Reads objects that are stored as deltas. No worker writes them until all have this. */

@@ -183,7 +183,8 @@ export type ToCoordinator =
   | { readonly type: "welcome"; readonly worker: WorkerInfo }
   /** Allows `free` more dispatches beyond the `seen` dispatches that the worker has received. */
   | { readonly type: "permits"; readonly seen: number; readonly free: number }
-  | { readonly type: "accepted"; readonly runId: string; readonly attempt: number }
+  /** Repeated with `childrenOf` when the attempt changes that run's child log. Older coordinators reject new frame types. */
+  | { readonly type: "accepted"; readonly runId: string; readonly attempt: number; readonly childrenOf?: string }
   /** The worker rejected the run without changing its record, so it must be placed again. */
   | { readonly type: "refusal"; readonly runId: string; readonly attempt: number; readonly error: ErrorValue }
   | { readonly type: "events"; readonly events: readonly RunEvent[] }

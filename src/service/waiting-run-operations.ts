@@ -13,11 +13,13 @@ import { activeRun } from "../run/store/run-store-interface.ts";
 import type { Timer } from "../run/store/timer-documents.ts";
 import { readNextRun } from "../waits/chain/read-chain.ts";
 import { RunChain } from "../waits/chain/run-chain.ts";
+import { ChildSupervisor } from "../waits/children/child-supervisor.ts";
 import { HeldRunScheduler } from "../waits/held/held-run-scheduler.ts";
 import { readWaitStatus } from "../waits/read-wait-status.ts";
 import { sendSignal } from "../waits/send-signal.ts";
 import { TimerScheduler } from "../waits/timer-scheduler.ts";
 import type { CallerRule } from "./bind-caller-residency-rule.ts";
+import { createChildHost } from "./coordinator-child-host.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
 import type { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
 
@@ -25,6 +27,7 @@ export class WaitingRuns {
   readonly #coordinator: CoordinatorCore;
   readonly #scheduler: TimerScheduler;
   readonly #held: HeldRunScheduler;
+  readonly #children: ChildSupervisor;
   readonly #webhooks: ChainWebhooks;
   readonly chain: RunChain;
 
@@ -63,9 +66,19 @@ export class WaitingRuns {
     });
     const isInRegion = (threadId: string) => this.#isInRegion(threadId);
     const fire = (timer: Timer) => this.#fire(timer);
-    this.#scheduler = new TimerScheduler({ saver, ports, keepAlive: false, isInRegion, fire });
+    this.#children = new ChildSupervisor(createChildHost(coordinator, this.chain, accept));
+    coordinator.onChildLogChanged((parent) => void this.#children.sync(parent, "log"));
+    this.#scheduler = new TimerScheduler({
+      saver,
+      ports,
+      keepAlive: false,
+      isInRegion,
+      fire,
+      checkChildren: (parent) => this.#children.sync(parent, "all"),
+    });
     this.#held = new HeldRunScheduler({ saver, ports, isInRegion, fire });
     coordinator.onEnded((end, spec) => {
+      this.#children.onRunEnded(spec, end);
       const mayFreeThread =
         endedAsHeld(end) || linkKindOf(spec) || spec.displaces || this.#held.holdsRuns(spec.threadId);
       if (mayFreeThread) void this.#held.check(spec.threadId);
@@ -86,6 +99,7 @@ export class WaitingRuns {
   }
 
   async close(): Promise<void> {
+    this.#children.close();
     await Promise.all([this.#scheduler.close(), this.#held.close()]);
   }
 
@@ -110,11 +124,13 @@ export class WaitingRuns {
     return { duplicate };
   }
 
-  /** A run that no coordinator follows reports no end, so the held runs behind it are checked here. */
+  /** A run that no coordinator follows reports no end, so its children and the held runs behind it are checked here. */
   async #cancelRun(runId: string): Promise<void> {
     await this.#coordinator.cancel(runId);
     const run = await this.#coordinator.get(runId);
-    if (run) void this.#held.check(run.spec.threadId);
+    if (!run) return;
+    void this.#held.check(run.spec.threadId);
+    if (run.state.status === "cancelled") this.#children.onRunEnded(run.spec);
   }
 
   /** No worker ended the run, so a wake run calls the graph's cleanup handler. It executes no node. */

@@ -180,6 +180,7 @@ async function preloadLazyModules(): Promise<void> {
   await Promise.all([
     import("../local/local-runner.ts"),
     import("../api/waiting-run-resumer.ts"),
+    import("../api/local-child-host.ts"),
     import("../policy/rate-limit/limit-registry.ts"),
   ]);
   await yieldToEventLoop();

@@ -4,6 +4,7 @@ import type { Ports } from "../ports.ts";
 import { isHeldRun, wakeRunId } from "../run/chain-links.ts";
 import { isTerminal, type RunRecord, type RunSpec } from "../run/run-record.ts";
 import { activeRun, type RunStore } from "../run/store/run-store-interface.ts";
+import { readChildWaitDueMs } from "./children/child-wait-due.ts";
 import { HeldRunQueue, isAbandoned } from "./held/held-run-queue.ts";
 import {
   awaitsSignal,
@@ -17,7 +18,7 @@ import { SignalInbox } from "./signal-inbox.ts";
 
 export type WaitStatus =
   /** `due` means that the wake run should start now. A held run has no waits of its own. */
-  | { readonly kind: "waiting" | "due"; readonly waits: readonly WaitInterrupt[] }
+  | { readonly kind: "waiting" | "due"; readonly waits: readonly WaitInterrupt[]; readonly childrenDueMs?: number }
   | { readonly kind: "woken"; readonly wakeRun: RunRecord }
   /** A run is executing, and the thread may or may not be waiting when it ends. */
   | { readonly kind: "undecided" }
@@ -44,10 +45,13 @@ async function readThread(saver: Saver, { spec, state }: RunRecord, ports: Ports
   }
   if (waits.length === 0) return { kind: "none" };
   const signals = awaitsSignal(waits) ? await new SignalInbox(saver, threadId, ports).list() : [];
+  const childrenDueMs = await readChildWaitDueMs(saver, threadId, waits, ports);
   const nowMs = ports.clock.wallMs();
   const isDue =
-    state.cancelRequested || earliestDueMs(waits) <= nowMs || selectEndedWaits(waits, signals, nowMs).length > 0;
-  return { kind: isDue ? "due" : "waiting", waits };
+    state.cancelRequested ||
+    Math.min(earliestDueMs(waits), childrenDueMs) <= nowMs ||
+    selectEndedWaits(waits, signals, nowMs).length > 0;
+  return { kind: isDue ? "due" : "waiting", waits, ...(Number.isFinite(childrenDueMs) && { childrenDueMs }) };
 }
 
 /** A held run is due when it is first in line, and its thread is neither running nor waiting. */

@@ -1,6 +1,7 @@
 /** Fires stored timers. Any number of processes may run it, because firing a timer twice starts the same wake run. */
 import type { Saver } from "../checkpoint/saver.ts";
 import type { Ports, Timers } from "../ports.ts";
+import type { ParentRef } from "../run/run-record.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
 import { DueTimePoller } from "../run/store/due-time-poller.ts";
 import { decodeTimer, type Timer, timerPrefix } from "../run/store/timer-documents.ts";
@@ -13,6 +14,8 @@ export interface TimerSchedulerOptions {
   readonly isInRegion: (threadId: string) => Promise<boolean>;
   /** Wakes the run if it is due. Resolves with false to keep the timer and be called again later. */
   readonly fire: (timer: Timer) => Promise<boolean>;
+  /** Like `fire`, for the timer of a run's children. */
+  readonly checkChildren?: ((parent: ParentRef) => Promise<boolean>) | undefined;
   /** Whether the scheduler keeps the process alive. */
   readonly keepAlive: boolean;
   /** Called when there is nothing to do before `untilMs`, which is infinity if no timer is stored. */
@@ -57,10 +60,12 @@ export class TimerScheduler {
   }
 
   async #fire(document: StoredDocument): Promise<boolean> {
-    const { saver, ports, isInRegion, fire } = this.#options;
+    const { saver, ports, isInRegion, fire, checkChildren } = this.#options;
     const timer = decodeTimer(document);
     if (!(await isInRegion(timer.threadId))) return false;
     if (timer.runId !== undefined) return await fire(timer);
+    if (timer.childrenOf !== undefined)
+      return (await checkChildren?.({ threadId: timer.threadId, runId: timer.childrenOf })) ?? false;
     if (await setSignalTimer(saver, timer.threadId, ports)) this.pollNow();
     return true;
   }

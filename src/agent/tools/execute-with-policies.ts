@@ -26,8 +26,16 @@ export function executeWithPolicies(
   const { timeoutMs, retryPolicy, sharedLimit } = tool;
   const isPlain = timeoutMs === undefined && retryPolicy === undefined && !sharedLimit;
   const run = () =>
-    isPlain ? tool.execute(input as never, toolContext) : executeWithRetries(tool, input, toolContext, context);
+    isPlain
+      ? runSuspendable(context, () => tool.execute(input as never, toolContext))
+      : executeWithRetries(tool, input, toolContext, context);
   return traceToolCall(span, input, run);
+}
+
+/** Makes a wait for child runs end the tool's span and timeout. The engine may be of a release without child runs. */
+function runSuspendable(context: NodeContext, run: () => unknown): unknown {
+  const attempt = (context as Partial<TaskContext>).taskAttempt;
+  return attempt?.runSuspendable ? attempt.runSuspendable(run) : run();
 }
 
 async function traceToolCall(span: CallSpan, input: unknown, run: () => unknown): Promise<unknown> {
@@ -55,7 +63,7 @@ function executeWithRetries(
   const runAttempt = async (attempt: number): Promise<unknown> => {
     if (sharedLimit) await acquirePermit(sharedLimit, context);
     const part = (context as TaskContext).part(attempt);
-    const run = async () => tool.execute(input as never, toolContext.forAttempt(part));
+    const run = async () => runSuspendable(part, () => tool.execute(input as never, toolContext.forAttempt(part)));
     const work = () => asyncContext()?.run(part, run) ?? run();
     try {
       if (timeoutMs === undefined) return await work();

@@ -80,6 +80,21 @@ export class ToolCallContext implements ToolRunContext {
   get waitForSignal(): ToolRunContext["waitForSignal"] {
     return this.#node.waitForSignal;
   }
+  get runChild(): TaskContext["runChild"] {
+    return (this.#node as TaskContext).runChild;
+  }
+  get startChild(): TaskContext["startChild"] {
+    return (this.#node as TaskContext).startChild;
+  }
+  get waitForChild(): TaskContext["waitForChild"] {
+    return (this.#node as TaskContext).waitForChild;
+  }
+  get signalChild(): TaskContext["signalChild"] {
+    return (this.#node as TaskContext).signalChild;
+  }
+  get cancelChild(): TaskContext["cancelChild"] {
+    return (this.#node as TaskContext).cancelChild;
+  }
   get race(): TaskContext["race"] {
     return (this.#node as TaskContext).race;
   }

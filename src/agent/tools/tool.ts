@@ -1,6 +1,7 @@
 /** Defines and validates the tools that a model can call. */
 import type { JSONSchema7, LanguageModelV4FunctionTool, LanguageModelV4ProviderTool } from "@ai-sdk/provider";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
+import type { ChildRunContext } from "../../graph/nodes/child-runs.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import {
   isStandardSchema,
@@ -54,11 +55,12 @@ export interface ToolContext
 export interface ToolRunContext extends ToolContext, Pick<NodeContext, "sleep" | "waitForSignal" | "store"> {}
 
 /** What `tool()` passes to `execute`. Annotate the parameter with it to give the run's `context` a type. */
-export type AgentToolContext<Context = ToolContext["context"]> = ToolRunContext & {
-  readonly context: Context;
-  /** `idempotencyKey` as a UUID, which fits any header and hides the thread ID. */
-  readonly idempotencyUuid: string;
-};
+export type AgentToolContext<Context = ToolContext["context"]> = ToolRunContext &
+  ChildRunContext & {
+    readonly context: Context;
+    /** `idempotencyKey` as a UUID, which fits any header and hides the thread ID. */
+    readonly idempotencyUuid: string;
+  };
 
 /** Whether a call needs human approval. A function's decision is stored and reused if the call runs again. */
 export type Approval<Input = unknown, Context = ToolContext> =

@@ -208,7 +208,7 @@ class DurableCall {
         attempt.timeout = timeout;
         const async = asyncContext();
         try {
-          return await (async ? async.run(attempt.context, work) : work());
+          return await attempt.runSuspendable(async ? () => async.run(attempt.context, work) : work);
         } catch (thrown) {
           await (isControlFlowException(thrown) ? attempt.failures.persisting : attempt.failures.retract(thrown));
           throw thrown;

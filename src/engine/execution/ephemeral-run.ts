@@ -24,7 +24,7 @@ import { CancellationScope, runEndedError, stopOnAbort } from "./cancellation-sc
 import { type AmbientRunOptions, enterAmbientRun } from "./enter-ambient-run.ts";
 import { GraphLoop } from "./graph-loop.ts";
 import { deadlineError } from "./run-limit-errors.ts";
-import type { RunScope } from "./run-scope-types.ts";
+import type { ChildRunAccess, RunScope } from "./run-scope-types.ts";
 
 export interface EphemeralRunOptions extends AmbientRunOptions {
   readonly owner?: Owner;
@@ -47,6 +47,12 @@ export interface EphemeralRunOptions extends AmbientRunOptions {
   readonly trace?: TraceContext;
   readonly residency?: ResidencyRule;
   readonly zones?: Zones;
+  readonly openChildRuns?: (scope: RunScope, region: string) => Promise<EphemeralChildRuns>;
+}
+
+export interface EphemeralChildRuns extends ChildRunAccess {
+  /** Cancels the attached children. */
+  cancel(): Promise<void>;
 }
 
 export interface EphemeralRunResult {
@@ -72,7 +78,17 @@ export async function runEphemeral(options: EphemeralRunOptions): Promise<Epheme
   const timeouts = [options.deadlineMs, options.settings.chainLimits?.timeoutMs].filter((ms) => ms !== undefined);
   const deadline = timeouts.length > 0 ? Math.min(...timeouts) : undefined;
   const cancellation = new CancellationScope();
+  const { openChildRuns } = options;
+  let children: Promise<EphemeralChildRuns> | undefined;
   const scope: RunScope = {
+    childRuns: openChildRuns && {
+      call(...args) {
+        children ??= openChildRuns(scope, options.region ?? "");
+        const result = children.then((opened) => opened.call(...args));
+        result.catch(noop);
+        return result;
+      },
+    },
     ...identity,
     ...options.owner,
     zones: options.zones,
@@ -112,6 +128,7 @@ export async function runEphemeral(options: EphemeralRunOptions): Promise<Epheme
   } catch (thrown) {
     const error = toRunError(plan, cancellation.stopped ? cancellation.reason : thrown);
     span.fail(error);
+    await children?.then((opened) => opened.cancel()).catch(noop);
     const { snapshot } = loop;
     if (!plan.cleanup || snapshot.checkpointId === "") throw error;
     const status = cancellation.stopped && error.code === "Cancelled" ? "cancelled" : "failed";

@@ -223,7 +223,7 @@ export class NativeRuntime implements GraphRuntime {
         "input: the thread has no checkpoint to resume from; start it with an input first",
       );
     }
-    if (this.#waits.isObsoleteWake(stored, request.wake)) {
+    if (this.#waits.isObsoleteWake(stored, request.wake, this.#scope.attempt)) {
       if (this.#cleanup && request.wake) await this.#failIfDeadLetter(request.wake.after);
       this.#isOvertaken = true;
       this.#scope.cancellation.cancel();

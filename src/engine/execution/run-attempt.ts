@@ -8,7 +8,6 @@ import { StreamedText } from "../../checkpoint/streamed-text.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
-import type { Documents } from "../../policy/rate-limit/shared-limit.ts";
 import type { Ports } from "../../ports.ts";
 import { exemptFromGuard, installOutboundGuard } from "../../residency/outbound/outbound-guard.ts";
 import type { Zones } from "../../residency/zones.ts";
@@ -20,6 +19,7 @@ import { ownerOf } from "../../run/owner.ts";
 import { chainExpiryMs } from "../../run/request/chain-limits.ts";
 import { type RunSettings, readSettings } from "../../run/request/run-settings.ts";
 import { isTerminal, type ResidencyRule, type TraceContext } from "../../run/run-record.ts";
+import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
 import { type Metrics, noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-id-attributes.ts";
@@ -28,6 +28,8 @@ import type { Mutable } from "../../util/mutable-type.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { findStaleAnswer } from "../../waits/chain/answer-binding.ts";
 import { submittedGraph, wakeInputOf } from "../../waits/wake-run-request.ts";
+import { createChildRunAccess } from "../children/child-calls.ts";
+import { ChildLogWriter, type ChildRunListener } from "../children/child-log-writer.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { runAttributes, runIdAttributes } from "../events/tracing-span-attributes.ts";
 import { openJournal } from "../persistence/buffered-journals.ts";
@@ -54,7 +56,9 @@ export interface RunAttemptOptions extends AmbientRunOptions {
    * The store for data shared between runs. Pass the same object for all runs in a process, because it is compared by
    * identity.
    */
-  readonly documents: Documents;
+  readonly documents: DocumentStore;
+  /** Absent if no process could run the children. */
+  readonly children?: ChildRunListener | undefined;
   readonly claim: Claim;
   readonly lease: HeldLease;
   readonly ports: Ports;
@@ -128,7 +132,7 @@ class RunAttempt {
   #interrupts: readonly Interrupt[] = [];
 
   constructor(options: RunAttemptOptions) {
-    const { claim, plan, spans: tracer = noSpans, ports, lease, cancellation } = options;
+    const { claim, plan, spans: tracer = noSpans, ports, lease, cancellation, children: listener } = options;
     const { spec, state } = claim.record;
     this.#options = options;
     this.#cancellation = cancellation;
@@ -168,6 +172,11 @@ class RunAttempt {
       saver: options.saver,
       waits: new DurableWaitManager(options.saver, spec, this.#journal, ports, chainExpiryMs(spec, this.#settings)),
       documents: options.documents,
+      childRuns:
+        listener &&
+        createChildRunAccess(
+          () => new ChildLogWriter({ scope: this.#scope, store: options.documents, spec, listener }),
+        ),
       residency,
       zones: options.zones,
       control: options.control,

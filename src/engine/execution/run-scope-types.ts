@@ -4,7 +4,8 @@ import type { FailureCount } from "../../checkpoint/checkpoint-body.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { StreamedText } from "../../checkpoint/streamed-text.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import type { Nestable, SubgraphState } from "../../graph/nodes/node-context.ts";
+import type { ChildRunContext } from "../../graph/nodes/child-runs.ts";
+import type { Interrupt, Nestable, SubgraphState } from "../../graph/nodes/node-context.ts";
 import type { Documents } from "../../policy/rate-limit/shared-limit.ts";
 import type { Ports } from "../../ports.ts";
 import type { Zones } from "../../residency/zones.ts";
@@ -49,6 +50,8 @@ export interface RunScope extends Owned {
   readonly saver?: Saver;
   /** Absent if the graph has no checkpointer. */
   readonly waits?: DurableWaitManager;
+  /** Absent if no process could run the children. */
+  readonly childRuns?: ChildRunAccess | undefined;
   /** The run's position in its thread's admission order, or 0 without a checkpointer. */
   readonly ticket: number;
   /** The store for data shared between runs, such as rate limits. */
@@ -86,6 +89,13 @@ export interface RunScope extends Owned {
   readonly parentTask?: ActivityListener;
   /** In a subgraph, the parent task's context. */
   readonly parentContext?: object;
+}
+
+/** Implemented in `src/engine/children`, which only stored runs load at once. `attempt` is a `TaskAttempt`. */
+export interface ChildRunAccess {
+  call(attempt: object, method: keyof ChildRunContext, args: readonly unknown[]): Promise<unknown>;
+  /** See `ChildWaiter.defer`. */
+  defer?(attempt: object, interrupts: readonly Interrupt[]): Promise<never>;
 }
 
 export const noContext: Readonly<Record<string, unknown>> = Object.freeze({});

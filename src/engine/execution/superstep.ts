@@ -62,10 +62,10 @@ const graceMs = 1_000;
 export class Superstep implements DurableCalls {
   readonly #options: SuperstepOptions;
   #outcomes: CompletedTask[] = [];
-  #interruptWrites: readonly TaskWrites[] = [];
+  readonly #interruptWrites: TaskWrites[] = [];
   /** The errors of failed tasks, stored so that `getState` can show them. */
   #errors: readonly TaskWrites[] = [];
-  #interruptsByTask: readonly TaskInterrupts[] = [];
+  readonly #interruptsByTask: TaskInterrupts[] = [];
   #isPaused = false;
   #unsaved: TaskWrites[] = [];
   #saving: readonly TaskWrites[] = [];
@@ -348,8 +348,8 @@ export class Superstep implements DurableCalls {
         });
       }
       if (interrupts.length === 0) return;
-      this.#interruptWrites = [...this.#interruptWrites, this.#encodeInterrupts(task, interrupts)];
-      this.#interruptsByTask = [...this.#interruptsByTask, { path: task.path, interrupts }];
+      this.#interruptWrites.push(this.#encodeInterrupts(task, interrupts));
+      this.#interruptsByTask.push({ path: task.path, interrupts });
     } finally {
       span.end();
     }

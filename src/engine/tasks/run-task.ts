@@ -97,7 +97,7 @@ export async function callUserCode(
   const scope = asyncContext();
   try {
     const call = () => (scope ? scope.run(context, () => run(input, context)) : run(input, context));
-    return await (context.residency ? checkLangChainCalls(call) : call());
+    return await attempt.runSuspendable(context.residency ? () => checkLangChainCalls(call) : call);
   } catch (thrown) {
     return await handleThrown(plan, node, thrown, attempt);
   }

@@ -1,7 +1,13 @@
 /** One attempt of a task. It numbers and tracks the interrupts, durable calls and subgraphs that the node starts. */
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { CallOptions } from "../../graph/nodes/durable-task-options.ts";
-import type { InterruptOptions, Nestable, NodeContext } from "../../graph/nodes/node-context.ts";
+import {
+  asyncContext,
+  type InterruptOptions,
+  isGraphInterrupt,
+  type Nestable,
+  type NodeContext,
+} from "../../graph/nodes/node-context.ts";
 import type { TimeoutScope } from "../../policy/timeout.ts";
 import type { TraceContext } from "../../run/run-record.ts";
 import { FailureLog, FailureReplay } from "../durable-calls/failure-replay.ts";
@@ -55,6 +61,9 @@ export interface TaskAttemptOptions {
   readonly state?: Readonly<Record<string, unknown>>;
 }
 
+/** The attempt whose function is executing synchronously. */
+let executing: TaskAttempt | undefined;
+
 export class TaskAttempt<Context extends NodeContext = NodeContext> {
   readonly options: TaskAttemptOptions;
   /** The `ctx` argument that user code receives. */
@@ -66,6 +75,13 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   timeout: TimeoutScope | undefined;
   /** Set if the attempt has streamed tokens that must be withdrawn when it is abandoned. */
   retractMessages: (() => void) | undefined;
+  /** Set once the attempt uses child runs. Its function's result or error is passed on when this resolves. */
+  beforeSettling: ((failure: { readonly thrown: unknown } | undefined) => Promise<void>) | undefined;
+  onChildSettled: (() => void) | undefined;
+  /** How many of `children` have not settled. */
+  runningChildren = 0;
+  /** Rejects the innermost call of `runSuspendable`. */
+  #reject: ((thrown: unknown) => void) | undefined;
   // Interrupts, subgraphs and durable calls are identified by their order within the attempt.
   #interruptCount = 0;
   #subgraphCount = 0;
@@ -266,8 +282,71 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   trackChild<T>(work: Promise<T>): Promise<T> {
     this.#children ??= [];
     this.#children.push(work);
-    work.catch(() => undefined);
+    this.runningChildren++;
+    const onSettled = () => {
+      this.runningChildren--;
+      this.onChildSettled?.();
+    };
+    work.then(onSettled, onSettled);
     return work;
+  }
+
+  /** Like `trackChild`, but work that stops to wait for child runs stays pending, and suspends this attempt as well. */
+  trackSuspendable<T>(work: Promise<T>): Promise<T> {
+    const { childRuns } = this.options.scope;
+    const { caller } = this;
+    if (caller !== this) void caller.trackChild(work);
+    const result = this.trackChild(work).catch((thrown: unknown) => {
+      const waitsForChildren = isGraphInterrupt(thrown) && thrown.interrupts.some(({ wait }) => wait?.kind === "child");
+      if (!waitsForChildren || !childRuns?.defer) throw thrown;
+      return childRuns.defer(caller, thrown.interrupts);
+    });
+    result.catch(() => undefined);
+    return result;
+  }
+
+  /** Calls user code in such a way that `suspend` can end the call from outside. */
+  runSuspendable(run: () => unknown): unknown {
+    const outer = executing;
+    let result: unknown;
+    executing = this;
+    try {
+      result = run();
+    } finally {
+      executing = outer;
+    }
+    if (!(result instanceof Promise) && !this.beforeSettling) return result;
+    return new Promise((resolve, reject) => {
+      const enclosing = this.#reject;
+      const settle = (pass: (value: unknown) => void, value: unknown) => {
+        const finish = () => {
+          if (this.#reject === reject) this.#reject = enclosing;
+          pass(value);
+        };
+        if (this.beforeSettling)
+          this.beforeSettling(pass === reject ? { thrown: value } : undefined).then(finish, reject);
+        else finish();
+      };
+      this.#reject = reject;
+      Promise.resolve(result).then(
+        (value) => settle(resolve, value),
+        (thrown: unknown) => settle(reject, thrown),
+      );
+    });
+  }
+
+  /** Makes the attempt's function appear to have thrown. Code of it that is still running can start no more work. */
+  suspend(thrown: unknown): void {
+    this.#abandoned = true;
+    this.#reject?.(thrown);
+  }
+
+  /** The durable call from within which this attempt's `ctx` is being used, or else this attempt. */
+  get caller(): TaskAttempt {
+    const current =
+      executing ?? (asyncContext()?.get() as { readonly taskAttempt?: TaskAttempt } | undefined)?.taskAttempt;
+    for (let attempt = current; attempt; attempt = attempt.parent) if (attempt === this) return current!;
+    return this;
   }
 
   /**

@@ -2,6 +2,7 @@
 
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
+import type { ChildRunContext } from "../../graph/nodes/child-runs.ts";
 import { parseTaskOptions } from "../../graph/nodes/durable-task-options.ts";
 import { type Budget, type Nestable, type NodeContext, originalContext } from "../../graph/nodes/node-context.ts";
 import type { RacingContext } from "../../graph/nodes/race-waits.ts";
@@ -33,7 +34,7 @@ export function startAttempt(options: TaskAttemptOptions): TaskAttempt {
 }
 
 /** Members are getters, so that `graph.invoke(input, { ...ctx })` does not receive them as options. */
-export class TaskContext implements NodeContext {
+export class TaskContext implements NodeContext, ChildRunContext {
   readonly #attempt: TaskAttempt;
   readonly #options: TaskAttemptOptions;
   #store: NodeContext["store"] | undefined;
@@ -173,13 +174,28 @@ export class TaskContext implements NodeContext {
     return createCallSpanStarter(scope, location, this.node, trace);
   }
   get invoke(): NodeContext["invoke"] {
-    return (graph, input) => this.#attempt.trackChild(this.#invoke(graph, input));
+    return (graph, input) => this.#attempt.trackSuspendable(this.#invoke(graph, input));
   }
   get task(): NodeContext["task"] {
     return (nameOrOptions, run, ...args) => {
       const work = this.#attempt.runDurableCall(parseTaskOptions(nameOrOptions), args, () => run(...args));
-      return this.#attempt.trackChild(work) as Promise<Awaited<ReturnType<typeof run>>>;
+      return this.#attempt.trackSuspendable(work) as Promise<Awaited<ReturnType<typeof run>>>;
     };
+  }
+  get runChild(): ChildRunContext["runChild"] {
+    return this.#childRunMethod("runChild");
+  }
+  get startChild(): ChildRunContext["startChild"] {
+    return this.#childRunMethod("startChild");
+  }
+  get waitForChild(): ChildRunContext["waitForChild"] {
+    return this.#childRunMethod("waitForChild");
+  }
+  get signalChild(): ChildRunContext["signalChild"] {
+    return this.#childRunMethod("signalChild");
+  }
+  get cancelChild(): ChildRunContext["cancelChild"] {
+    return this.#childRunMethod("cancelChild");
   }
 
   // The next members are for agents and adapters, and are not part of `NodeContext`. Keep their names: a graph module may
@@ -211,6 +227,15 @@ export class TaskContext implements NodeContext {
   /** See `TaskAttempt.startPart`. */
   part(attempt: number): PartContext {
     return this.#attempt.startPart(attempt, (part) => new PartContext(part)).context;
+  }
+
+  #childRunMethod(method: keyof ChildRunContext): (...args: unknown[]) => Promise<never> {
+    return (...args) => {
+      const { childRuns } = this.#options.scope;
+      if (childRuns) return childRuns.call(this.#attempt.caller, method, args) as Promise<never>;
+      const text = `${method}: this run cannot have children. On a cluster, give the workers and coordinators a shared store.`;
+      return Promise.reject(new AgentmaticError("Unsupported", text));
+    };
   }
 
   #invoke(graph: Nestable, input: unknown): Promise<unknown> {

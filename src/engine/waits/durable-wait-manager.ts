@@ -80,11 +80,14 @@ export class DurableWaitManager {
   }
 
   /** Whether this is a wake run that must not continue the graph: a cancellation, or one that another run overtook. */
-  isObsoleteWake(head: StoredCheckpoint, wake: WakeInput | undefined): boolean {
+  isObsoleteWake(head: StoredCheckpoint, wake: WakeInput | undefined, attempt: number): boolean {
     const { runId } = this.#spec;
     // The retry of a wake run has the same input but another ID, and is an ordinary resume.
     if (typeof wake?.after !== "string" || wakeRunId(wake.after) !== runId) return false;
     if (wake.cancel) return true;
+    // A wait for children gets no resume value, so an earlier attempt may have finished its task and left no other trace.
+    if (attempt > 1 && raisedWaits(head).some(({ owner, wait }) => owner === wake.after && wait.kind === "child"))
+      return false;
     const hasStarted = resumeValuesIn(head.writes).some((value) => value.runId === runId);
     return !hasStarted && !pendingWaits(head).some(({ owner }) => owner === wake.after);
   }

@@ -1,11 +1,16 @@
 /** The signatures of node functions and routing functions. */
 import type { Command, Send } from "../command.ts";
+import type { ChildRunContext } from "./child-runs.ts";
 import type { NodeContext } from "./node-context.ts";
 
 /** The type of a run's `context` if the graph has no context schema. */
 export type Settings = Readonly<Record<string, unknown>>;
 
 export type ContextWith<Context> = NodeContext & { readonly context: Context };
+
+/** What the engine passes to nodes and entrypoints. Annotate `ctx` with it to use child runs, or to give `context` a type. */
+export type NodeRunContext<Context = Settings> = ContextWith<Context> &
+  ChildRunContext & { readonly idempotencyUuid: string };
 
 export type NodeResult<Update> =
   | Update

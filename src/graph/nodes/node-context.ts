@@ -219,7 +219,7 @@ export interface Interrupt {
   readonly alias?: string;
   /** Present if the thread resumes automatically, at `untilMs` or on the named signal. */
   readonly wait?: {
-    readonly kind: "sleep" | "signal" | "deadline";
+    readonly kind: "sleep" | "signal" | "deadline" | "child";
     readonly untilMs?: number;
     readonly signal?: string;
     /** Shared by the waits of one `raceWaits` call. */

@@ -11,18 +11,17 @@ import { graphError, type NodeDraft, nodeDefinitionError, type PolicyDraft } fro
 import { END, type ErrorHandler, type NodeFunction, type Plan, START } from "../execution-plan.ts";
 import type { ChannelSpec, StateOf, UpdateFor } from "../state/channels.ts";
 import { type PartInit, parseStateSubset } from "../state/parse-state-definition.ts";
-import type { ContextWith, NodeCall, NodeResult, PathCall, Settings } from "./function-types.ts";
+import type { ContextWith, NodeResult, NodeRunContext, PathCall, Settings } from "./function-types.ts";
 import type { Nestable } from "./node-context.ts";
 
 /** The values that a node may return. */
 export type NodeReturn<S extends ChannelSpec> = NodeResult<UpdateFor<S>>;
 
 /** A node function, which receives the state and a context and returns an update, a `Command` or a `Send`. */
-export type Node<S extends ChannelSpec, Input = StateOf<S>, Context = Settings> = NodeCall<
-  Input,
-  UpdateFor<S>,
-  Context
->;
+export type Node<S extends ChannelSpec, Input = StateOf<S>, Context = Settings> = (
+  state: Input,
+  context: NodeRunContext<Context>,
+) => NodeReturn<S> | Promise<NodeReturn<S>>;
 
 /** The routing function of a conditional edge. */
 export type Path<S extends ChannelSpec, Context = Settings> = PathCall<StateOf<S>, Context>;

@@ -159,7 +159,10 @@ function linkResponseFrame(
     case "permits":
       return { case: "permits", value: { seen: BigInt(frame.seen), free: frame.free } };
     case "accepted":
-      return { case: "accepted", value: { runId: frame.runId, attempt: frame.attempt } };
+      return {
+        case: "accepted",
+        value: { runId: frame.runId, attempt: frame.attempt, childrenOf: frame.childrenOf ?? "" },
+      };
     case "refusal":
       return {
         case: "refusal",
@@ -199,7 +202,12 @@ export function decodeLinkResponse(
     case "permits":
       return { type: "permits", seen: toSafeInteger("permits.seen", frame.value.seen), free: frame.value.free };
     case "accepted":
-      return { type: "accepted", runId: frame.value.runId, attempt: frame.value.attempt };
+      return {
+        type: "accepted",
+        runId: frame.value.runId,
+        attempt: frame.value.attempt,
+        ...(frame.value.childrenOf && { childrenOf: frame.value.childrenOf }),
+      };
     case "refusal": {
       const { runId, attempt, error } = frame.value;
       return { type: "refusal", runId, attempt, error: errorFromWire(requireField("refusal.error", error)) };

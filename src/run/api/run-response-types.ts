@@ -50,6 +50,7 @@ export interface RunView {
  * - `consensus`: the answering peer has no quorum.
  * - `dispatch`: a worker is available and has not claimed the run yet.
  * - `sleep`, `signal`, `deadline`: the run stopped at `ctx.sleep`, `ctx.waitForSignal` or an interrupt with a timeout.
+ * - `child`: the run is waiting for its child runs.
  */
 export type WaitReason =
   | "thread"
@@ -63,6 +64,7 @@ export type WaitReason =
   | "dispatch"
   | "sleep"
   | "signal"
+  | "child"
   | "deadline";
 
 export interface RunWait {

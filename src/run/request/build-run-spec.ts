@@ -6,7 +6,14 @@ import type { Mutable } from "../../util/mutable-type.ts";
 import { type EventKind, provisionalKinds } from "../events/run-event.ts";
 import { checkId, newRunId, zoneOf } from "../ids.ts";
 import { ownerOf, tenantOf } from "../owner.ts";
-import { type ChainLink, type Priority, priorities, type RunKind, type RunSpec } from "../run-record.ts";
+import {
+  type ChainLink,
+  type Priority,
+  priorities,
+  type RunKind,
+  type RunParent,
+  type RunSpec,
+} from "../run-record.ts";
 import type { GraphRef, RunContext } from "../worker-protocol-types.ts";
 import { checkContext, checkCount, checkLength, checkOneOf } from "./field-validators.ts";
 import { hashRunInput } from "./hash-run-input.ts";
@@ -39,6 +46,7 @@ export interface SpecFields {
   /** The kinds that earlier runs of the chain emitted, and its readers still expect. */
   readonly streams?: readonly EventKind[];
   readonly chain?: ChainLink;
+  readonly parent?: RunParent;
 }
 
 /** Settings are limited in size because every claim reads them. */
@@ -106,6 +114,7 @@ export function buildRunSpec(fields: SpecFields, ports: Ports): RunSpec {
   if (streams.length > 0) spec.streams = [...new Set(streams)];
   if (fields.webhook !== undefined) spec.webhook = fields.webhook;
   if (fields.chain) spec.chain = fields.chain;
+  if (fields.parent) spec.parent = fields.parent;
   if (trace) spec.trace = trace;
   if (fields.metadata !== undefined) {
     checkMetadata(fields.metadata);

@@ -27,6 +27,7 @@ export type RunOptions = Omit<
   | "context"
   | "settings"
   | "chain"
+  | "parent"
   | "events"
   | "streams"
 >;

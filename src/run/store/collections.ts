@@ -9,6 +9,7 @@ export type CollectionName =
   | "cache"
   | "deletion"
   | "chatload"
+  | "child"
   | "due"
   | "erasure"
   | "evidence"

@@ -1,9 +1,11 @@
 /**
  * A timer is a document that asks for a waiting run to be checked at a given time. Keys sort by that time, so finding
- * the due timers reads one page however many there are. A timer is written once and never updated.
+ * the due timers reads one page however many there are.
  */
 import type { Ids } from "../../ports.ts";
 import { zoned, zoneOf } from "../ids.ts";
+import { hashJson } from "../request/metadata.ts";
+import type { ParentRef } from "../run-record.ts";
 import type { DocumentWrite } from "./collections.ts";
 import { damagedDocument, readDocument, type StoredDocument } from "./document-store-interface.ts";
 
@@ -22,6 +24,8 @@ export interface Timer {
 export interface ThreadTimer {
   readonly runId?: undefined;
   readonly threadId: string;
+  /** Asks instead for a check of the children of this run. */
+  readonly childrenOf?: string;
 }
 
 export function encodeTimer(
@@ -34,9 +38,21 @@ export function encodeTimer(
   return { key: `${timerPrefix}${zoned(zoneOf(timer.threadId), name)}`, version: id, expected: null, value };
 }
 
+/** Releases before 0.3 cannot decode this timer, and so leave it to a newer process instead of deleting it. */
+export function encodeChildTimer(parent: ParentRef, dueMs: number): Pick<DocumentWrite, "key" | "value"> {
+  const name = `${sortableTime(dueMs)}.${hashJson([parent.threadId, parent.runId], 32)}`;
+  const fields = { format: 1, parentThreadId: parent.threadId, childrenOf: parent.runId };
+  return {
+    key: `${timerPrefix}${zoned(zoneOf(parent.threadId), name)}`,
+    value: new TextEncoder().encode(JSON.stringify(fields)),
+  };
+}
+
 /** Throws `DataLoss` if the document is corrupt. */
 export function decodeTimer(document: StoredDocument): Timer | ThreadTimer {
-  const { runId, threadId, cancel } = readDocument(document);
+  const { runId, threadId, cancel, parentThreadId, childrenOf } = readDocument(document);
+  if (typeof parentThreadId === "string" && typeof childrenOf === "string")
+    return { threadId: parentThreadId, childrenOf };
   if (typeof threadId === "string") {
     if (runId === undefined) return { threadId };
     if (typeof runId === "string") return { runId, threadId, cancel: cancel === true };

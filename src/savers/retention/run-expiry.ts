@@ -2,8 +2,9 @@ import { ownersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { sleep } from "../../ports.ts";
+import { hasPendingChildren } from "../../records/child-logs.ts";
 import { awaitsResume, loadThreadRuns } from "../../records/cleanup-eligibility.ts";
-import { deleteHistoryDocuments, deleteRunDocuments } from "../../records/delete-thread.ts";
+import { deleteChildRuns, deleteHistoryDocuments, deleteRunDocuments } from "../../records/delete-thread.ts";
 import { claimIdsOf, loadDeletableClaims } from "../../records/hosted-graph-history.ts";
 import { AuditRecordStore } from "../../residency/audit/audit-record-store.ts";
 import { groupIntoChains, isHeldRun, linkKindOf, wakeRunId } from "../../run/chain-links.ts";
@@ -23,7 +24,7 @@ const maxBusyRetries = 40;
 const maxDeletionsPerSweep = 10_000;
 
 /**
- * Deletes runs that finished more than `ttlMs` ago, with their input and checkpoints. The thread's current state is
+ * Deletes runs that finished more than `ttlMs` ago, with their input, checkpoints and children. The thread's current state is
  * unchanged.
  *
  * These runs are kept: each owner's newest run on a thread (`erase` finds a person's threads by it), dead-lettered
@@ -108,6 +109,7 @@ export class RunExpiry extends PeriodicSweep {
   /** The run record goes last, so that the next sweep finds the rest after a crash. */
   async #deleteRun(spec: RunSpec, claimIds: readonly string[]): Promise<void> {
     if (spec.residency) await new AuditRecordStore(this.#saver, this.ports).attribute(spec);
+    if (!spec.chain) await deleteChildRuns(this.#saver, spec, this.ports);
     await deleteRunDocuments(this.#saver, spec.runId);
     for (const id of [...claimIds, spec.runId]) await this.#deleteWhenIdle(id);
   }
@@ -129,6 +131,9 @@ export class RunExpiry extends PeriodicSweep {
     // A run record has no end time, so the time of its last checkpoint is used.
     const [last] = await this.#saver.list({ threadId: spec.threadId, runId: spec.runId, limit: 1 });
     if ((last?.checkpoint.atMs ?? 0) >= beforeMs) return false;
+    if (!spec.chain && (await hasPendingChildren(this.#saver, spec))) return false;
+    // A parent finds its child by the first run.
+    if (spec.parent && !spec.chain && (await hasPendingChildren(this.#saver, spec.parent))) return false;
     return (await this.#saver.getDocument(`webhook/${spec.runId}`)) === undefined;
   }
 }

@@ -15,7 +15,7 @@ import { type ResumeSettings, type RunSettings, readSettings } from "../../run/r
 import type { ChainLink, LinkKind, RunSpec } from "../../run/run-record.ts";
 import { inheritContext, omitIdentity, omitStepLimit } from "./inherit-context.ts";
 
-type Options = RunOptions & Pick<SpecFields, "context" | "settings" | "streams">;
+type Options = RunOptions & Pick<SpecFields, "context" | "settings" | "streams" | "parent">;
 
 /** Returns the options of the run that continues `previous`. Those in `own` win, except for the owner. */
 export function inheritOptions(
@@ -32,6 +32,7 @@ export function inheritOptions(
     ...inherited,
     ...pickRunOptions(own),
     ...(previous.streams && { streams: previous.streams }),
+    ...(previous.parent && { parent: previous.parent }),
     ...(metadata && { metadata }),
     ...(settings && { settings }),
     context: { correlationId: own.context?.correlationId || previous.correlationId, ...ownerOf(previous) },

@@ -119,7 +119,7 @@ async function continueFork(saver: Saver, spec: RunSpec, request: LinkRequest): 
   const stored = await saver.get(spec.threadId, "", spec.fromCheckpointId);
   const paused = stored && (await saver.getRun(stored.checkpoint.runId));
   if (paused?.spec.threadId !== spec.threadId || !isSameOwner(paused.spec, spec)) return undefined;
-  const { webhook: _reported, ...previous } = paused.spec;
+  const { webhook: _reported, parent: _parent, ...previous } = paused.spec;
   const { chain: _chain, ...options } = inheritOptions(previous, "continue", request);
   return options;
 }

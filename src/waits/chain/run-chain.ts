@@ -186,7 +186,12 @@ function describeWaits(waits: readonly WaitInterrupt[]): RunWait {
   const earliestMs = earliestWakeMs(waits);
   const { wait, node } = waits.find((candidate) => candidate.wait.untilMs === earliestMs) ?? waits[0]!;
   const { kind, signal, untilMs } = wait;
-  const activity = { sleep: "sleeps", signal: `waits for signal "${signal}"`, deadline: "waits for an answer" }[kind];
+  const activity = {
+    sleep: "sleeps",
+    signal: `waits for signal "${signal}"`,
+    deadline: "waits for an answer",
+    child: "waits for child runs",
+  }[kind];
   const until = untilMs === undefined ? "" : ` until ${new Date(untilMs).toISOString()}`;
   const others = waits.length > 1 ? ` (first of ${waits.length} waits)` : "";
   const message = `Node "${node}" ${activity}${until}${others}.`;

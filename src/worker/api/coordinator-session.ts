@@ -220,7 +220,12 @@ export class CoordinatorSession {
         this.#pausedRuns.get(runId)?.promise,
         waitForBoth(this.#pendingSend, this.#backlog.waitForCapacity()),
       );
-    return { event: (event) => this.#tokenBatcher.add(event), end: (end) => this.#sendEnd(end), waitForCapacity };
+    return {
+      event: (event) => this.#tokenBatcher.add(event),
+      end: (end) => this.#sendEnd(end),
+      waitForCapacity,
+      childLogChanged: (attempt, childrenOf) => this.#send({ type: "accepted", runId, attempt, childrenOf }),
+    };
   }
 
   #track(active: ActiveRun, subscriber: RunSubscriber): void {

@@ -143,6 +143,11 @@ export class AttemptExecutor {
       wants: (kind) => publisher.wants(kind),
       emit: (event) => publisher.emit(event),
       packsTokens: true,
+      // A record that was built from the dispatch is in a store that no coordinator can read.
+      children:
+        saver.shared || claim.record.state.coordinator !== null
+          ? { onLogChanged: ({ runId }) => publisher.childLogChanged(dispatch.attempt, runId) }
+          : undefined,
       objectDeltas: dispatch.objectDeltas ? this.#worker.objectDeltas : undefined,
       onCommit: (seq) => publisher.log.markCommit(seq),
       timeline: new TimelineRecorder(

@@ -7,6 +7,7 @@ import type { AttemptEventLog } from "./attempt-event-log.ts";
 export interface RunSubscriber {
   event(event: RunEvent): void;
   end(end: RunEnd): void;
+  childLogChanged?(attempt: number, parentRunId: string): void;
   /** Returns a promise that resolves once the subscriber has room, or undefined if it has room now. */
   waitForCapacity(): Promise<void> | undefined;
 }
@@ -45,6 +46,10 @@ export class RunEventPublisher {
   emit(emitted: RunEvent): void {
     const event = emitted.seq === 0 && this.isLogging ? this.log.append(emitted) : emitted;
     for (const [subscriber, kinds] of this.#subscribers) if (kinds.has(event.kind)) subscriber.event(event);
+  }
+
+  childLogChanged(attempt: number, parentRunId: string): void {
+    for (const subscriber of this.#subscribers.keys()) subscriber.childLogChanged?.(attempt, parentRunId);
   }
 
   /** Applies the backpressure of the slowest subscriber. */

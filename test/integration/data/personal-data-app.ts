@@ -6,7 +6,16 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { chatHandler } from "../../../src/ai-sdk/mod.ts";
-import { Annotation, Command, createReactAgent, type Saver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import {
+  Annotation,
+  Command,
+  createReactAgent,
+  entrypoint,
+  type Saver,
+  START,
+  StateGraph,
+  systemPorts,
+} from "../../../src/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { copyThread } from "../../../src/transfer/mod.ts";
 import { until } from "../../support/wait.ts";
@@ -176,6 +185,12 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
       { text: unique("invoke"), remember: unique("memory-private") },
       { threadId: `${tag}-local`, tenant, user, memoryScope: "user" },
     );
+    const childText = unique("child");
+    const parent = entrypoint(
+      { name: "parent", checkpointer: saver, region },
+      async (_: unknown, ctx) => void (await ctx.runChild(local, { text: childText })),
+    );
+    await parent.invoke({}, { threadId: `${tag}-parent`, tenant, user });
     await local.invoke({ asks: true }, { threadId: `${tag}-asked`, tenant, user });
     await local.invoke(new Command({ resume: true }), { threadId: `${tag}-asked`, tenant, user: unique("approver") });
     await local.updateState({ threadId: `${tag}-local` }, { text: unique("update") });

@@ -2,6 +2,7 @@
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
+import type { QueueOptions } from "../../../src/coordinator/queue/limits.ts";
 import type { Plan } from "../../../src/graph/execution-plan.ts";
 import {
   type ChannelSpec,
@@ -28,6 +29,7 @@ import { Worker, type WorkerOptions } from "../../../src/worker/worker.ts";
 
 export interface InProcessClusterOptions {
   readonly workers?: number;
+  readonly queue?: QueueOptions;
   readonly worker?: Partial<WorkerOptions>;
   /** Opens a saver for the coordinator or a worker. Defaults to a shared memory store. */
   readonly saver?: () => Saver;
@@ -46,7 +48,7 @@ export class InProcessCluster {
   readonly #linkControllers: Map<string, AbortController> = new Map();
   #service: RunsService | undefined;
 
-  private constructor(saver: Saver, ports: Ports, count: number) {
+  private constructor(saver: Saver, ports: Ports, count: number, { queue = {}, worker }: InProcessClusterOptions) {
     this.saver = saver;
     this.coordinator = new CoordinatorCore({
       saver,
@@ -54,6 +56,8 @@ export class InProcessCluster {
       workers: Array.from({ length: count }, (_, index) => `w${index}`),
       ports,
       takeoverMs: 300,
+      queue,
+      region: worker?.region ?? "",
     });
   }
 
@@ -61,7 +65,7 @@ export class InProcessCluster {
     const { workers = 2, worker = {}, privateStores = false } = options;
     const store = new MemoryStore();
     const open = options.saver ?? (() => new MemorySaver({ store }));
-    const cluster = new InProcessCluster(open(), systemPorts, workers);
+    const cluster = new InProcessCluster(open(), systemPorts, workers, options);
     for (let i = 0; i < workers; i++) {
       const saver = privateStores ? new MemorySaver() : open();
       const instance = new Worker({ graphs: plans, saver, ports: systemPorts, slots: 8, ...worker });

@@ -1,19 +1,15 @@
 /** Sleeps, deadlines and signals on a simulated cluster whose processes crash and freeze and whose store fails. */
 import { expect, test } from "vitest";
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { Annotation, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import { threadState } from "../../../src/service/response-views.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
 import { SignalInbox } from "../../../src/waits/signal-inbox.ts";
-import { Worker } from "../../../src/worker/worker.ts";
 import { generator, givenSeed, isLong } from "../../support/seed.ts";
-import { leaseMs, SimCluster, SimProcess, Simulator } from "./simulated-cluster.ts";
+import { ChaoticCluster } from "./chaotic-cluster.ts";
+import { Simulator } from "./simulated-cluster.ts";
 
-const addresses = ["w0", "w1"];
 const threadIds = ["a", "b", "c", "d"];
 const payloads = [1, 2, 3];
 const waitMs = 3_000;
-const chaosMs = 30_000;
 
 const plan = new StateGraph({
   startedMs: Annotation<number>(),
@@ -53,83 +49,12 @@ const jobs = new StateGraph({
   .addEdge("open", "close")
   .plan({ name: "jobs" });
 
-class ChaoticCluster {
-  readonly world: SimCluster;
-  readonly #sim: Simulator;
-  readonly #processes = new Map<string, SimProcess>();
-  readonly #services = new Map<string, RunsService>();
-
-  constructor(sim: Simulator) {
-    this.#sim = sim;
-    this.world = new SimCluster(sim);
-  }
-
-  /** Crashes and freezes processes at random store calls, and restarts all of them halfway. */
-  async runChaos(): Promise<void> {
-    const sim = this.#sim;
-    this.world.faultRate = 0.03;
-    this.world.onCall = (proc) => {
-      if (!proc.alive || !sim.chance(0.01)) return;
-      if (sim.chance(0.5)) return this.#restart(proc.name.split("#")[0]!);
-      proc.pause();
-      sim.after(sim.between(0, 2 * waitMs), () => proc.resume());
-    };
-    for (let half = 0; half < 2; half++) {
-      for (const name of [...addresses, "c0", "c1"]) this.#restart(name);
-      await sim.sleep(chaosMs / 2);
-    }
-    this.world.faultRate = 0;
-    this.world.onCall = () => {};
-  }
-
-  /** Repeats a call on random coordinators until one acknowledges it. */
-  call(request: (api: RunsService["api"]) => Promise<unknown>): Promise<void> {
-    return this.#retry(() => request(this.#sim.pick([...this.#services.values()]).api));
-  }
-
-  #restart(name: string): void {
-    this.#processes.get(name)?.kill();
-    const proc = new SimProcess(this.#sim, `${name}#${this.#sim.id()}`);
-    this.#processes.set(name, proc);
-    const shared = { saver: this.world.saver(proc), ports: proc.ports };
-    if (addresses.includes(name)) {
-      const worker = new Worker({ ...shared, graphs: [plan, jobs], heartbeatMs: 500, leaseMs });
-      void this.#retry(async () => {
-        if (proc.alive) await worker.start();
-        if (proc.alive) this.world.endpoints.set(name, { endpoint: worker.endpoint, proc });
-      });
-      return;
-    }
-    const dialer = this.world.dialer(proc);
-    const coordinator = new CoordinatorCore({
-      ...shared,
-      dialer,
-      workers: addresses,
-      silentMs: 1_500,
-      takeoverMs: 3_000,
-    });
-    const service = new RunsService(coordinator);
-    this.#services.set(name, service);
-    void this.#retry(async () => proc.alive && (await coordinator.connect().then(() => service.startTimers())));
-  }
-
-  async #retry(call: () => Promise<unknown>): Promise<void> {
-    const attempt = () =>
-      call().then(
-        () => true,
-        () => false,
-      );
-    do await this.#sim.sleep(100);
-    while (!(await Promise.race([attempt(), this.#sim.sleep(2_000)])));
-  }
-}
-
 const replayed = givenSeed();
 const seeds = replayed === undefined ? Array.from({ length: isLong ? 100 : 10 }, (_, index) => index + 1) : [replayed];
 
 test.each(seeds)("every wait ends, and no signal is lost, repeated or reordered (seed %i)", async (seed) => {
   const sim = new Simulator(generator(seed));
-  const cluster = new ChaoticCluster(sim);
+  const cluster = new ChaoticCluster(sim, { graphs: [plan, jobs] });
   const clients = threadIds.map(async (threadId) => {
     await cluster.call((api) => api.submit({ graph: "waits", runId: threadId, maxAttempts: 100 }));
     for (const payload of payloads) {
@@ -165,7 +90,7 @@ test.each(seeds)("every wait ends, and no signal is lost, repeated or reordered 
 
 test.each(seeds)("every run behind a sleep gets its turn, once and in order (seed %i)", async (seed) => {
   const sim = new Simulator(generator(seed));
-  const cluster = new ChaoticCluster(sim);
+  const cluster = new ChaoticCluster(sim, { graphs: [plan, jobs] });
   const [threads, numbers] = [threadIds.slice(0, 2), [1, 2, 3, 4, 5]];
   const clients = threads.map(async (threadId) => {
     for (const job of numbers) {

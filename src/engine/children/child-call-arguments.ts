@@ -1,0 +1,129 @@
+/** Validates the arguments of `ctx.runChild` and its relatives. */
+import { stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
+import { checkNames, invalid, type OptionNames } from "../../errors.ts";
+import type { Plan } from "../../graph/execution-plan.ts";
+import type { ChildHandle, ChildOptions } from "../../graph/nodes/child-runs.ts";
+import type { Budget } from "../../graph/nodes/node-context.ts";
+import { expandRule, narrowRule } from "../../residency/rule.ts";
+import { Zones } from "../../residency/zones.ts";
+import { checkId, checkName } from "../../run/ids.ts";
+import { checkRunOptions } from "../../run/request/build-run-spec.ts";
+import { checkRunBudget } from "../../run/request/chain-limits.ts";
+import { checkCount, checkObject } from "../../run/request/field-validators.ts";
+import { checkMetadata } from "../../run/request/metadata.ts";
+import { readProperty } from "../../util/read-property.ts";
+import { omitIdentity } from "../../waits/chain/inherit-context.ts";
+import type { ChildUsage } from "../../waits/children/child-log-entries.ts";
+import type { RunScope } from "../execution/run-scope-types.ts";
+
+/** The options through which agents account for their children. */
+export interface UsageOptions {
+  /** What is left of the calling agent's budget. */
+  readonly remainingBudget?: Budget | undefined;
+  /** Called with the total of the child's chain whenever its result or error is delivered. */
+  readonly onUsage?: (usage: ChildUsage) => void;
+}
+
+/** A call with its values already encoded, so that the caller may change them afterwards. */
+export interface ChildCall {
+  readonly graph: string;
+  readonly plan: Plan | undefined;
+  readonly input: string;
+  readonly extras: string | undefined;
+  readonly followUp: string | undefined;
+  readonly options: ChildOptions & UsageOptions;
+}
+
+export const maxChildDepth = 8;
+export const maxChildren = 20_000;
+const maxTimeoutMs = 1e13;
+
+const optionNames: OptionNames<ChildOptions> = {
+  id: true,
+  concurrency: true,
+  detached: true,
+  timeout: true,
+  priority: true,
+  residency: true,
+  context: true,
+  metadata: true,
+  budget: true,
+  maxSteps: true,
+  followUp: true,
+};
+
+/** Throws `InvalidArgument`, `StateNotSerializable`, or `ResidencyViolation` for a rule that is wider than the parent's. */
+export function parseChildCall(
+  scope: RunScope,
+  graph: unknown,
+  input: unknown,
+  options: ChildCall["options"] = {},
+): ChildCall {
+  checkOptions(options);
+  const plan = typeof graph === "string" ? undefined : planOf(graph, scope);
+  const name = plan?.name ?? (graph as string);
+  if (name === "") throw invalid("graph", "must not be empty");
+  checkName("graph", name);
+  const { context, metadata, budget, timeout, maxSteps, followUp } = options;
+  const zones = scope.zones ?? new Zones();
+  const residency =
+    options.residency === undefined
+      ? undefined
+      : narrowRule(scope.residency, expandRule(options.residency, zones), "the parent run", undefined, zones);
+  const extras = Object.entries({
+    context: context && omitIdentity(context),
+    metadata,
+    budget,
+    timeout,
+    maxSteps,
+    residency,
+  }).filter(([, value]) => value !== undefined);
+  return {
+    graph: name,
+    plan,
+    input: stringifyTagged(input, "input"),
+    extras: extras.length > 0 ? stringifyTagged(Object.fromEntries(extras), "options") : undefined,
+    followUp: followUp === undefined ? undefined : stringifyTagged(followUp, "followUp"),
+    options: { ...options },
+  };
+}
+
+export function checkHandle(handle: ChildHandle): void {
+  if (typeof handle?.runId !== "string" || typeof handle.parentRunId !== "string")
+    throw invalid("child", "must be a handle from `await ctx.startChild()`");
+  checkId("child.parentRunId", handle.parentRunId);
+}
+
+function planOf(graph: unknown, scope: RunScope): Plan {
+  const plan = readProperty(graph, "plan") as Plan | undefined;
+  if (typeof plan?.name !== "string")
+    throw invalid("graph", "must be a compiled graph, an entrypoint, an agent's `graph`, or the name of one");
+  // Workers find graphs by name, so this call would run another graph, or the parent itself.
+  const { name, version } = scope.maxStepsPlan;
+  if (plan.name === name ? plan.version !== version : plan.name === "graph")
+    throw invalid(
+      "graph",
+      `needs a name of its own to run as a child, but is called "${plan.name}"; use compile({ name })`,
+    );
+  return plan;
+}
+
+function checkOptions(options: ChildCall["options"]): void {
+  checkObject("options", options);
+  const { remainingBudget: _budget, onUsage: _listener, ...documented } = options;
+  checkNames("", documented, optionNames, {
+    timeoutMs: "timeout",
+    maxConcurrency: "concurrency",
+    key: "id",
+    runId: "id",
+  });
+  const { id, concurrency, detached = false, timeout, context, metadata, budget } = options;
+  if (id !== undefined && (typeof id !== "string" || id === "")) throw invalid("id", "must be a non-empty string");
+  if (typeof detached !== "boolean") throw invalid("detached", "must be true or false");
+  if (concurrency !== undefined) checkCount("concurrency", concurrency, 1, maxChildren);
+  if (timeout !== undefined) checkCount("timeout", timeout, 1, maxTimeoutMs);
+  if (context !== undefined) checkObject("context", context);
+  if (metadata !== undefined) checkMetadata(metadata);
+  if (budget !== undefined) checkRunBudget("budget", budget);
+  checkRunOptions(options);
+}

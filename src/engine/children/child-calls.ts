@@ -1,0 +1,171 @@
+/**
+ * Implements the child run methods for one task attempt. A call is identified by its content instead of its position, because
+ * concurrent branches of a task may reach their calls in a different order in each replay.
+ */
+import { stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
+import { AgentmaticError, invalid } from "../../errors.ts";
+import type { ChildHandle } from "../../graph/nodes/child-runs.ts";
+import { hashJson } from "../../run/request/metadata.ts";
+import { checkSignalName } from "../../run/request/signal-request.ts";
+import { orTimeout } from "../../util/stream-keepalive.ts";
+import type { ChildLog } from "../../waits/children/child-log.ts";
+import { type Child, currentTry } from "../../waits/children/child-log-state.ts";
+import { maxPendingBytes } from "../../waits/signal-inbox.ts";
+import type { ChildRunAccess } from "../execution/run-scope-types.ts";
+import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import { type ChildCall, checkHandle, parseChildCall, type UsageOptions } from "./child-call-arguments.ts";
+import type { ChildLogWriter } from "./child-log-writer.ts";
+import type { FoundChild } from "./child-results.ts";
+import { ChildWaiter } from "./child-waiter.ts";
+
+/** The children that earlier executions started at one site, and that this one has not asked for yet. */
+interface Unrepeated {
+  readonly children: Set<Child>;
+  readonly emptied: PromiseWithResolvers<true>;
+  checked?: Promise<void>;
+}
+
+/** How long a replay may make no progress towards its earlier calls before it counts as nondeterministic. */
+const replayGraceMs = 3_000;
+
+/** `openWriter` is called on first use, because most runs have no children. */
+export function createChildRunAccess(openWriter: () => ChildLogWriter): ChildRunAccess {
+  let writer: ChildLogWriter | undefined;
+  let byAttempt: WeakMap<object, ChildCalls> | undefined;
+  const callsOf = (attempt: object) => {
+    writer ??= openWriter();
+    byAttempt ??= new WeakMap();
+    if (!byAttempt.has(attempt)) byAttempt.set(attempt, new ChildCalls(attempt as TaskAttempt, writer));
+    return byAttempt.get(attempt)!;
+  };
+  return {
+    call: (attempt, method, args) => Reflect.apply(ChildCalls.prototype[method], callsOf(attempt), args),
+    defer: (attempt, interrupts) => callsOf(attempt).waiter.defer(interrupts),
+  };
+}
+
+class ChildCalls {
+  readonly waiter: ChildWaiter;
+  readonly #attempt: TaskAttempt;
+  readonly #writer: ChildLogWriter;
+  readonly #taskKey: string;
+  readonly #occurrences: Map<string, number> = new Map();
+  readonly #unrepeated: Map<string, Unrepeated> = new Map();
+
+  constructor(attempt: TaskAttempt, writer: ChildLogWriter) {
+    this.#attempt = attempt;
+    this.#writer = writer;
+    this.#taskKey = hashJson([attempt.firstTaskId, attempt.options.task.isErrorHandler === true], 16);
+    this.waiter = new ChildWaiter(attempt, writer);
+  }
+
+  runChild(graph: unknown, input: unknown, options?: ChildCall["options"]): Promise<unknown> {
+    return this.waiter.wait(() => this.#start(graph, input, options), options);
+  }
+
+  startChild(graph: unknown, input: unknown, options?: ChildCall["options"]): Promise<ChildHandle> {
+    return this.waiter.track(async () => {
+      const { log, child } = await this.#retryIfNeeded(await this.#start(graph, input, options), options);
+      const runId = log.idOf(child);
+      return { runId, threadId: runId, graph: child.start.graph, parentRunId: log.parent.runId };
+    });
+  }
+
+  waitForChild(handle: ChildHandle, options?: UsageOptions): Promise<unknown> {
+    return this.waiter.wait(() => this.#find(handle), options);
+  }
+
+  signalChild(handle: ChildHandle, name: string, payload: unknown = null): Promise<void> {
+    return this.waiter.track(async () => {
+      checkHandle(handle);
+      checkSignalName(name);
+      const json = stringifyTagged(payload, "payload");
+      if (new TextEncoder().encode(json).length >= maxPendingBytes)
+        throw invalid("payload", `exceeds the limit of ${maxPendingBytes} bytes; send a reference`);
+      const key = this.#nextKey("signal", handle.runId, name);
+      const { log, child } = await this.#retryIfNeeded(await this.#find(handle));
+      if (child.end || log.state.commandKeys.has(key)) return;
+      const value = await this.#writer.writePayload(log, json);
+      await this.#writer.append(log, [{ type: "signal", ...currentTry(child), key, name, value }]);
+    });
+  }
+
+  cancelChild(handle: ChildHandle): Promise<void> {
+    return this.waiter.track(async () => {
+      const { log, child } = await this.#find(handle);
+      if (!child.end && child.cancelled !== "call")
+        await this.#writer.append(log, [{ type: "cancel", ...currentTry(child), cause: "call" }]);
+    });
+  }
+
+  async #start(graph: unknown, input: unknown, options: ChildCall["options"] | undefined): Promise<FoundChild> {
+    const { scope, trace } = this.#attempt.options;
+    const call = parseChildCall(scope, graph, input, options);
+    const { id, context } = call.options;
+    const key =
+      id === undefined
+        ? this.#nextKey("start", call.graph, call.input, context ? stringifyTagged(context, "context") : "")
+        : hashJson([this.#taskKey, call.graph, id], 24);
+    const site = `${this.#taskKey}${call.graph}`;
+    // Without an async context, the call may come from inside a durable call, which a replay skips.
+    const mustRepeat = id === undefined && !this.waiter.hasOtherWork;
+    if (call.plan) this.#writer.listener.onGraph?.(call.plan);
+    const log = await this.#writer.open();
+    const unrepeated = this.#unrepeatedAt(log, site);
+    const known = log.state.byKey.get(key);
+    if (known) {
+      if (unrepeated.children.delete(known) && unrepeated.children.size === 0) unrepeated.emptied.resolve(true);
+      return { log, child: known };
+    }
+    if (id === undefined && unrepeated.children.size > 0) {
+      unrepeated.checked ??= this.#checkReplay(unrepeated, call.graph);
+      await unrepeated.checked;
+    }
+    scope.cancellation.throwIfStopped();
+    return { log, child: await this.#writer.start(scope, call, { key, trace, site: mustRepeat ? site : undefined }) };
+  }
+
+  /** A child that failed the task, or has been retried, may lead the replay along another path. */
+  #unrepeatedAt(log: ChildLog, site: string): Unrepeated {
+    if (!this.#unrepeated.has(site)) {
+      const earlier = log.state.bySite.get(site) ?? [];
+      const mayDiverge = earlier.some(({ retries, uncaughtTicket }) => retries > 0 || uncaughtTicket !== undefined);
+      this.#unrepeated.set(site, { children: new Set(mayDiverge ? [] : earlier), emptied: Promise.withResolvers() });
+    }
+    return this.#unrepeated.get(site)!;
+  }
+
+  /** Holds back new children until the earlier ones have been asked for. A changing input would otherwise start one per replay. */
+  async #checkReplay({ children, emptied }: Unrepeated, graph: string): Promise<void> {
+    const { timers } = this.#attempt.options.scope.ports;
+    for (let before = Number.POSITIVE_INFINITY; children.size < before; ) {
+      before = children.size;
+      if (await orTimeout(emptied.promise, timers, replayGraceMs)) return;
+    }
+    const text = `Nondeterministic replay: a child run of graph "${graph}" was given a different input than in the previous execution. Compute the input in ctx.task(), or pass an id.`;
+    throw new AgentmaticError("FailedPrecondition", text);
+  }
+
+  async #find(handle: ChildHandle): Promise<FoundChild> {
+    checkHandle(handle);
+    const log = await this.#writer.open(handle.parentRunId);
+    const child = log.find(handle.runId);
+    if (child) return { log, child };
+    const text = `Child run ${handle.runId} was not found. A handle works only on the thread that started the child, until the parent run expires.`;
+    throw new AgentmaticError("NotFound", text);
+  }
+
+  async #retryIfNeeded(found: FoundChild, options: UsageOptions = {}): Promise<FoundChild> {
+    const { log, child } = found;
+    if (this.#writer.needsRetry(log, child)) await this.#writer.retry(this.#attempt.options.scope, log, child, options);
+    return found;
+  }
+
+  /** Equal calls are interchangeable, so numbering them does not depend on their order. */
+  #nextKey(...content: string[]): string {
+    const hash = hashJson([this.#taskKey, ...content], 24);
+    const occurrence = this.#occurrences.get(hash) ?? 0;
+    this.#occurrences.set(hash, occurrence + 1);
+    return `${hash}.${occurrence}`;
+  }
+}

@@ -1,0 +1,231 @@
+/** The store side of child runs during one run attempt. Its tasks share it, so that their requests share writes. */
+import { encodeJson, stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
+import { AgentmaticError, invalid } from "../../errors.ts";
+import type { Plan } from "../../graph/execution-plan.ts";
+import { graphRefOf } from "../../run/graph-version.ts";
+import { ownerOf } from "../../run/owner.ts";
+import { hashJson } from "../../run/request/metadata.ts";
+import { type ParentRef, priorities, type RunSpec } from "../../run/run-record.ts";
+import type { ZonedDocuments } from "../../run/store/document-index.ts";
+import { ChildLog } from "../../waits/children/child-log.ts";
+import type { InheritedLimits, LogEntry, Payload, StartEntry } from "../../waits/children/child-log-entries.ts";
+import { type Child, currentTry } from "../../waits/children/child-log-state.ts";
+import { lowestBudget } from "../../waits/children/child-run-request.ts";
+import { InfrastructureError } from "../execution/infrastructure-error.ts";
+import type { RunScope } from "../execution/run-scope-types.ts";
+import { retryStoreCall } from "../persistence/store-retry.ts";
+import { type ChildCall, maxChildDepth, maxChildren, type UsageOptions } from "./child-call-arguments.ts";
+
+/** Connects an attempt to the process that supervises its children. */
+export interface ChildRunListener {
+  /** Reports that the log needs attention. A timer does so too, but later. */
+  onLogChanged(parent: ParentRef): void;
+  /** Offers the code of a child's graph, for running it in this process. */
+  onGraph?(plan: Plan): void;
+}
+
+export interface ChildLogWriterOptions {
+  /** The scope of the root graph. */
+  readonly scope: RunScope;
+  readonly store: ZonedDocuments;
+  /** Absent if the graph has no checkpointer. */
+  readonly spec?: RunSpec;
+  readonly listener: ChildRunListener;
+}
+
+export class ChildLogWriter {
+  readonly #options: ChildLogWriterOptions;
+  readonly #logs: Map<string, Promise<ChildLog>> = new Map();
+  readonly #timers: Map<ChildLog, Promise<void>> = new Map();
+  readonly #notifiedAt: Map<ChildLog, number> = new Map();
+  readonly #origins: Map<object | undefined, Promise<string>> = new Map();
+  /** The keys of the children that this attempt has added. */
+  readonly #started: Set<string> = new Set();
+  #earlierCount: number | undefined;
+
+  constructor(options: ChildLogWriterOptions) {
+    this.#options = options;
+  }
+
+  get listener(): ChildRunListener {
+    return this.#options.listener;
+  }
+
+  /** Opens the log of this run's chain, or of an earlier one on its thread. */
+  open(parentRunId?: string): Promise<ChildLog> {
+    const { store, scope } = this.#options;
+    const runId = parentRunId ?? scope.submittedRunId ?? scope.runId;
+    if (!this.#logs.has(runId))
+      this.#logs.set(
+        runId,
+        this.callStore(() => ChildLog.open(store, { threadId: scope.threadId, runId }, scope.ports)),
+      );
+    return this.#logs.get(runId)!;
+  }
+
+  /** Stores the request for a child. Throws `ResourceExhausted` beyond the limits. */
+  async start(scope: RunScope, call: ChildCall, identity: Pick<StartEntry, "key" | "site" | "trace">): Promise<Child> {
+    const log = await this.open();
+    const { concurrency, detached, priority = this.#options.spec?.priority } = call.options;
+    this.#checkLimits(log, call, identity.key);
+    const [origin, input, extras, followUp] = await Promise.all([
+      this.#storeOrigin(log, scope),
+      this.writePayload(log, call.input),
+      call.extras && this.writePayload(log, call.extras),
+      call.followUp && this.writePayload(log, call.followUp),
+    ]);
+    const graph = { graph: call.graph, version: call.plan && graphRefOf(call.plan).version };
+    const limits = inheritLimits(scope, log, call.options);
+    const atMs = scope.ports.clock.wallMs();
+    await this.append(log, [
+      {
+        type: "start",
+        ...identity,
+        ...graph,
+        ...limits,
+        origin,
+        atMs,
+        input,
+        extras,
+        followUp,
+        concurrency,
+        detached,
+        priority,
+      },
+    ]);
+    return log.state.byKey.get(identity.key)!;
+  }
+
+  /** Whether the child ended only because this chain did, or made it fail, and the chain has been retried since. */
+  needsRetry(log: ChildLog, { end, cancelled, uncaughtTicket }: Child): boolean {
+    const { spec, scope } = this.#options;
+    if (!end || end.status === "succeeded" || cancelled === "call" || log.parent.runId !== scope.submittedRunId)
+      return false;
+    const isRetry = spec?.chain?.link === "retry" || spec?.chain?.link === "continue";
+    return cancelled === "cascade" || (isRetry && uncaughtTicket !== undefined && uncaughtTicket < scope.ticket);
+  }
+
+  retry(scope: RunScope, log: ChildLog, child: Child, { remainingBudget }: UsageOptions): Promise<void> {
+    const limits = inheritLimits(scope, log, { remainingBudget, detached: child.start.detached === true });
+    return this.append(log, [{ type: "retry", ...currentTry(child), ...limits }]);
+  }
+
+  async append(log: ChildLog, entries: readonly LogEntry[]): Promise<void> {
+    await this.#appendSilently(log, entries);
+    this.#notify(log);
+  }
+
+  /** Call this before the run ends to wait for children of this log. */
+  async watch(log: ChildLog): Promise<void> {
+    await this.#setTimer(log);
+    this.#notify(log);
+  }
+
+  async writePayload(log: ChildLog, json: string): Promise<Payload> {
+    // A value that is too large is the caller's error, and not the store's.
+    if (json.length > 1_000_000) encodeJson(json, "input");
+    return await this.callStore(() => log.writePayload(json));
+  }
+
+  /** A store error ends the run attempt, even if the node catches it. */
+  async callStore<T>(call: () => Promise<T>): Promise<T> {
+    const { ports, cancellation } = this.#options.scope;
+    try {
+      return await retryStoreCall(ports, call);
+    } catch (thrown) {
+      const error = new InfrastructureError(thrown);
+      cancellation.stop(error);
+      throw error;
+    }
+  }
+
+  /** The timer is stored first: one without an entry is harmless, but an entry without one could stay unnoticed. */
+  async #appendSilently(log: ChildLog, entries: readonly LogEntry[]): Promise<void> {
+    await this.#setTimer(log);
+    await this.#options.scope.checkLease();
+    await this.callStore(() => log.append(entries));
+  }
+
+  #setTimer(log: ChildLog): Promise<void> {
+    if (!this.#timers.has(log))
+      this.#timers.set(
+        log,
+        this.callStore(() => log.setTimer()),
+      );
+    return this.#timers.get(log)!;
+  }
+
+  #notify(log: ChildLog): void {
+    if (this.#notifiedAt.get(log) === log.state.position) return;
+    this.#notifiedAt.set(log, log.state.position);
+    this.listener.onLogChanged(log.parent);
+  }
+
+  get #depth(): number {
+    return (this.#options.spec?.parent?.depth ?? 0) + 1;
+  }
+
+  #checkLimits(log: ChildLog, { graph, options }: ChildCall, key: string): void {
+    const { priority = "normal" } = this.#options.spec ?? {};
+    if (priorities.indexOf(options.priority ?? priority) < priorities.indexOf(priority))
+      throw invalid("priority", `must not be higher than the parent's, which is ${priority}`);
+    if (options.followUp !== undefined && !this.#options.spec)
+      throw invalid("checkpointer", "is required by followUp; use compile({ checkpointer })");
+    const exceeded = (limit: string, text: string) =>
+      new AgentmaticError("ResourceExhausted", `Cannot start a child run of graph "${graph}": ${text}`, {
+        details: { limit },
+      });
+    if (this.#depth > maxChildDepth)
+      throw exceeded(
+        "child-depth",
+        `child runs nest to a depth of at most ${maxChildDepth}. Check for endless recursion.`,
+      );
+    this.#earlierCount ??= log.state.children.length;
+    if (!this.#started.has(key) && this.#earlierCount + this.#started.size >= maxChildren)
+      throw exceeded(
+        "children",
+        `a run has at most ${maxChildren} children. Give each more work, or let children start their own.`,
+      );
+    this.#started.add(key);
+  }
+
+  /** A subgraph call may have its own context. */
+  #storeOrigin(log: ChildLog, scope: RunScope): Promise<string> {
+    const { context } = scope.settings;
+    if (!this.#origins.has(context)) this.#origins.set(context, this.#appendOrigin(log, scope));
+    return this.#origins.get(context)!;
+  }
+
+  async #appendOrigin(log: ChildLog, scope: RunScope): Promise<string> {
+    const { key: queueKey, maxAttempts } = this.#options.spec ?? {};
+    const { correlationId, residency, settings } = scope;
+    const fields = {
+      owner: ownerOf(this.#options.scope),
+      correlationId,
+      depth: this.#depth,
+      queueKey,
+      maxAttempts,
+      residency,
+    };
+    const json = settings.context && stringifyTagged(settings.context, "context");
+    const key = hashJson(JSON.stringify([fields, json]), 16);
+    if (log.state.origins.has(key)) return key;
+    const context = json && (await this.writePayload(log, json));
+    await this.#appendSilently(log, [{ type: "origin", key, ...fields, context }]);
+    return key;
+  }
+}
+
+function inheritLimits(
+  { settings, deadlineMs, ports: { clock } }: RunScope,
+  { state }: ChildLog,
+  { remainingBudget, detached }: ChildCall["options"],
+): InheritedLimits {
+  const sharedBudget = lowestBudget((kind) => [
+    settings.budget?.[kind],
+    settings.chainLimits?.budget?.[kind],
+    (remainingBudget?.[kind] ?? Number.POSITIVE_INFINITY) + state.spent[kind],
+  ]);
+  if (detached || deadlineMs === undefined) return { sharedBudget };
+  return { sharedBudget, expiresAtMs: Math.ceil(clock.wallMs() + deadlineMs - clock.monotonicMs()) };
+}

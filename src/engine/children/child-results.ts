@@ -1,0 +1,99 @@
+/** Converts what a log says about a task's children into outputs, errors and interrupts, and its answers into entries. */
+import { stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
+import type { Wait } from "../../checkpoint/decode-stored-interrupts.ts";
+import type { ErrorValue } from "../../errors.ts";
+import { END } from "../../graph/execution-plan.ts";
+import type { Interrupt } from "../../graph/nodes/node-context.ts";
+import { fromRunErrorValue } from "../../run/errors/serialize-error-cause.ts";
+import type { ChildLog } from "../../waits/children/child-log.ts";
+import type { ChildQuestion } from "../../waits/children/child-log-entries.ts";
+import { type Child, currentTry } from "../../waits/children/child-log-state.ts";
+import { interruptId } from "../interrupts/resume-values.ts";
+import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import { tagSubgraphError } from "../tasks/wrap-node-errors.ts";
+import type { ChildLogWriter } from "./child-log-writer.ts";
+
+export interface FoundChild {
+  readonly log: ChildLog;
+  readonly child: Child;
+}
+
+export type ChildResult = { readonly output: unknown } | { readonly error: unknown };
+
+export async function readChildResult({ log, child }: FoundChild, writer: ChildLogWriter): Promise<ChildResult> {
+  const { status, result } = child.end!;
+  const value = await writer.callStore(() => log.readPayload<Record<string, unknown>>(result));
+  if (status === "succeeded") return { output: END in value ? value[END] : value };
+  const stored = value as unknown as ErrorValue;
+  const { graph } = child.start;
+  const message = stored.message.includes(`"${graph}"`)
+    ? stored.message
+    : `child run of graph "${graph}": ${stored.message}`;
+  // A `field` would make the parent's failure look like a rejection of its own input or answer.
+  const { field: _field, ...details } = stored.details ?? {};
+  return {
+    error: tagSubgraphError(
+      fromRunErrorValue({ ...stored, message, details: { ...details, childRunId: log.idOf(child) } }),
+    ),
+  };
+}
+
+/** Returns the task's wait for these unfinished children, and their questions. It reads the logs before its first await. */
+export async function buildChildInterrupts(
+  attempt: TaskAttempt,
+  awaited: readonly FoundChild[],
+  writer: ChildLogWriter,
+): Promise<Interrupt[]> {
+  if (awaited.length === 0) return [];
+  const { scope, task } = attempt.options;
+  const node = task.node.name;
+  const byLog = Map.groupBy(awaited, ({ log }) => log);
+  const children = [...byLog].map(([{ parent, state }, found]) => ({
+    parentRunId: parent.runId,
+    indexes: found.map(({ child }) => child.index),
+    position: state.position,
+    atMs: scope.ports.clock.wallMs(),
+  }));
+  const questions = await Promise.all(
+    awaited.flatMap(({ log, child }) =>
+      child.questions.map(async (question) => ({
+        id: questionId(attempt, question),
+        node,
+        value: await writer.callStore(() => log.readPayload(question.value)),
+      })),
+    ),
+  );
+  for (const log of byLog.keys()) await writer.watch(log);
+  // A caller may have resumed the wait by its ID, which closes that ID for good.
+  let index = 0;
+  const waitId = () => interruptId(`${attempt.taskId}/children`, index);
+  while (scope.resumeValues.has(waitId())) index++;
+  const wait: Wait = { kind: "child", children };
+  return [...questions, { id: waitId(), node, value: { type: "children", count: awaited.length }, wait }];
+}
+
+/** Returns the child's open questions that the parent has been given an answer to. */
+export function answeredQuestions(attempt: TaskAttempt, { questions }: Child): ChildQuestion[] {
+  return questions.filter((question) => attempt.options.scope.resumeValues.has(questionId(attempt, question)));
+}
+
+export async function forwardAnswers(
+  attempt: TaskAttempt,
+  { log, child }: FoundChild,
+  writer: ChildLogWriter,
+): Promise<void> {
+  const { resumeValues, runId } = attempt.options.scope;
+  const answered = answeredQuestions(attempt, child);
+  const values = Object.fromEntries(
+    answered.map((question) => [question.id, resumeValues.get(questionId(attempt, question))]),
+  );
+  const questions = answered.map(({ key }) => key);
+  const value = await writer.writePayload(log, stringifyTagged(values, "resume"));
+  await writer.append(log, [
+    { type: "answer", ...currentTry(child), key: questions[0]!, questions, value, answeredIn: runId },
+  ]);
+}
+
+function questionId(attempt: TaskAttempt, { key }: ChildQuestion): string {
+  return interruptId(`${attempt.firstTaskId}/child-${key}`, 0);
+}

@@ -1,0 +1,241 @@
+/**
+ * Delivers children's results to one task attempt, and suspends the task once it can do nothing else. The promise of an
+ * unfinished child stays pending, because `Promise.allSettled` or a `catch` would swallow a thrown interrupt.
+ */
+import { AgentmaticError } from "../../errors.ts";
+import { GraphInterrupt, type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
+import { readProperty } from "../../util/read-property.ts";
+import { orTimeout } from "../../util/stream-keepalive.ts";
+import type { ChildLog } from "../../waits/children/child-log.ts";
+import { currentTry } from "../../waits/children/child-log-state.ts";
+import { attemptEndedError } from "../execution/cancellation-scope.ts";
+import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
+import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import type { UsageOptions } from "./child-call-arguments.ts";
+import type { ChildLogWriter } from "./child-log-writer.ts";
+import {
+  answeredQuestions,
+  buildChildInterrupts,
+  type ChildResult,
+  type FoundChild,
+  forwardAnswers,
+  readChildResult,
+} from "./child-results.ts";
+import { ObservedPromise } from "./observed-promise.ts";
+
+interface Waiting extends FoundChild {
+  readonly promise: ObservedPromise<unknown>;
+  readonly options: UsageOptions;
+}
+
+interface Ready extends Waiting {
+  readonly position: number;
+  readonly result: Promise<ChildResult>;
+}
+
+/** Lets a result pass through several async functions before the next one is delivered. */
+const microtasksPerDelivery = 32;
+/** Lets code that the engine does not track, such as a file read, make its calls before the task is suspended. */
+const quietMs = 2;
+/** A task that cannot be suspended looks for results at intervals that grow to this. */
+const maxPollMs = 500;
+
+export class ChildWaiter {
+  readonly #attempt: TaskAttempt;
+  readonly #writer: ChildLogWriter;
+  readonly #waiting: Set<Waiting> = new Set();
+  /** Sorted by position in the log, last first. Every replay therefore delivers results in the same order. */
+  #ready: Ready[] = [];
+  #isSorted = true;
+  /** The position up to which each log has been searched for results. */
+  readonly #searched: Map<ChildLog, number> = new Map();
+  readonly #operations: Set<Promise<unknown>> = new Set();
+  readonly #failures: Map<unknown, FoundChild> = new Map();
+  #deferred: Interrupt[] = [];
+  /** Whether the task's function has thrown an interrupt, which may list none at a breakpoint. */
+  #isInterrupted = false;
+  #activity = 0;
+  #onActivity: ((value: true) => void) | undefined;
+  #isRunning = false;
+
+  constructor(attempt: TaskAttempt, writer: ChildLogWriter) {
+    this.#attempt = attempt;
+    this.#writer = writer;
+    attempt.beforeSettling = (failure) => this.#beforeSettling(failure);
+  }
+
+  /** Whether a durable call or subgraph of the task is in progress. */
+  get hasOtherWork(): boolean {
+    return this.#attempt.runningChildren > 0;
+  }
+
+  /** Runs a call that must finish before the task ends or is suspended. */
+  track<T>(operation: () => Promise<T>): Promise<T> {
+    const work = this.#isOver ? Promise.reject(attemptEndedError()) : operation();
+    const done = () => {
+      this.#operations.delete(work);
+      this.#wake();
+    };
+    this.#operations.add(work);
+    this.#attempt.progress();
+    work.then(done, done);
+    return work;
+  }
+
+  wait(find: () => Promise<FoundChild>, options: UsageOptions = {}): Promise<unknown> {
+    const promise = ObservedPromise.create<unknown>(() => this.#wake());
+    this.track(async () => this.#classify({ ...(await find()), promise, options })).catch(promise.reject);
+    return promise;
+  }
+
+  /** Takes over the interrupts of a durable call or subgraph that is waiting for children. Never settles. */
+  defer(interrupts: readonly Interrupt[]): Promise<never> {
+    for (const interrupt of interrupts) this.#deferred.push(interrupt);
+    this.#wake();
+    return new Promise(() => undefined);
+  }
+
+  get #isOver(): boolean {
+    return this.#attempt.isAbandoned || this.#attempt.options.scope.cancellation.stopped;
+  }
+
+  #classify(waiting: Waiting): void {
+    const { log, child, options, promise } = waiting;
+    const { scope } = this.#attempt.options;
+    const after = (step: () => Promise<void>) =>
+      void this.track(() => step().then(() => this.#classify(waiting))).catch(promise.reject);
+    if (!this.#searched.has(log)) this.#searched.set(log, log.state.position);
+    this.#waiting.delete(waiting);
+    if (this.#writer.needsRetry(log, child)) after(() => this.#writer.retry(scope, log, child, options));
+    else if (child.end) {
+      const result = readChildResult(waiting, this.#writer).catch((error: unknown) => ({ error }));
+      this.#ready.push({ ...waiting, position: child.end.position, result });
+      this.#isSorted = false;
+    } else if (answeredQuestions(this.#attempt, child).length > 0)
+      after(() => forwardAnswers(this.#attempt, waiting, this.#writer));
+    else if (child.questions.length > 0 && !scope.waits) promise.reject(unanswerableError(child.start.graph));
+    else this.#waiting.add(waiting);
+  }
+
+  #wake(): void {
+    this.#activity++;
+    this.#onActivity?.(true);
+    if (this.#isRunning) return;
+    this.#isRunning = true;
+    this.#run().catch((thrown: unknown) => this.#attempt.suspend(thrown));
+  }
+
+  async #run(): Promise<void> {
+    const { waits, ports } = this.#attempt.options.scope;
+    for (let pollMs = quietMs, quietAt = -1; !this.#isOver; ) {
+      await this.#drainMicrotasks();
+      this.#findResults();
+      if (this.#ready.length > 0) {
+        await this.#deliverNext();
+        continue;
+      }
+      if (this.#operations.size > 0) break;
+      const awaited = [...this.#waiting].filter(({ promise }) => promise.isAwaited);
+      if (awaited.length === 0 && this.#deferred.length === 0 && !this.#isInterrupted) break;
+      if (!waits && this.#isInterrupted) return await this.#suspend([]);
+      if (this.hasOtherWork || !waits) {
+        pollMs = Math.min(maxPollMs, Math.ceil(pollMs * 1.2));
+        await this.#poll(waits ? maxPollMs : pollMs);
+      } else if (quietAt === this.#activity || ports.timers.virtual) return await this.#suspend(awaited);
+      else {
+        quietAt = this.#activity;
+        await this.#pause(quietMs);
+      }
+    }
+    this.#isRunning = false;
+  }
+
+  async #drainMicrotasks(): Promise<void> {
+    for (let seen = -1; seen !== this.#activity; ) {
+      seen = this.#activity;
+      for (let tick = 0; tick < microtasksPerDelivery; tick++) await undefined;
+    }
+  }
+
+  #findResults(): void {
+    for (const [log, position] of this.#searched) {
+      if (position === log.state.position) continue;
+      this.#searched.set(log, log.state.position);
+      for (const waiting of [...this.#waiting])
+        if (waiting.child.end || waiting.child.questions.length > 0) this.#classify(waiting);
+    }
+  }
+
+  async #deliverNext(): Promise<void> {
+    if (!this.#isSorted) this.#ready.sort((a, b) => b.position - a.position);
+    this.#isSorted = true;
+    const ready = this.#ready.pop()!;
+    const result = await ready.result;
+    const usage = ready.child.end?.usage;
+    if (usage) ready.options.onUsage?.(usage);
+    this.#activity++;
+    if ("output" in result) return ready.promise.resolve(result.output);
+    this.#failures.set(result.error, ready);
+    ready.promise.reject(result.error);
+  }
+
+  /** The other work may itself depend on a child, so results are delivered while it runs. */
+  async #poll(intervalMs: number): Promise<void> {
+    this.#attempt.onChildSettled = () => this.#wake();
+    if (await this.#pause(intervalMs)) return;
+    for (const log of this.#searched.keys()) if (!this.#isOver) await this.#writer.callStore(() => log.refresh());
+  }
+
+  /** Resolves early, with true, if the task does something. */
+  #pause(delayMs: number): Promise<true | undefined> {
+    const { promise, resolve } = Promise.withResolvers<true>();
+    this.#onActivity = resolve;
+    return orTimeout(promise, this.#attempt.options.scope.ports.timers, delayMs);
+  }
+
+  async #suspend(awaited: readonly Waiting[]): Promise<void> {
+    const activity = this.#activity;
+    const own = await buildChildInterrupts(this.#attempt, awaited, this.#writer);
+    const hasMovedOn = activity !== this.#activity || this.#operations.size > 0 || this.hasOtherWork;
+    if (hasMovedOn && awaited.length > 0) return await this.#run();
+    this.#attempt.suspend(new GraphInterrupt([...this.#deferred, ...own]));
+  }
+
+  /** Completes the calls that the task did not await. An interrupt is held back, and raised together with the children's. */
+  async #beforeSettling(failure: { readonly thrown: unknown } | undefined): Promise<void> {
+    if (this.#isOver) return;
+    if (isGraphInterrupt(failure?.thrown)) {
+      this.#isInterrupted = true;
+      return await this.defer(failure.thrown.interrupts);
+    }
+    this.#stopWaiting();
+    await Promise.allSettled(this.#operations);
+    this.#stopWaiting();
+    if (failure && !isControlFlowException(failure.thrown)) await this.#recordUncaught(failure.thrown);
+  }
+
+  #stopWaiting(): void {
+    this.#waiting.clear();
+    this.#ready = [];
+    this.#deferred = [];
+    this.#wake();
+  }
+
+  /** Marks the children that a retry of the run should retry. Errors that the task handled before this one stay as they are. */
+  async #recordUncaught(thrown: unknown): Promise<void> {
+    const { ticket } = this.#attempt.options.scope;
+    const cause = this.#failures.get(thrown) ?? this.#failures.get(readProperty(thrown, "cause"));
+    const failures = [...this.#failures.values()];
+    const uncaught = failures
+      .slice(cause ? failures.indexOf(cause) : 0)
+      .filter(({ child }) => child.uncaughtTicket === undefined);
+    await Promise.all(
+      uncaught.map(({ log, child }) => this.#writer.append(log, [{ type: "uncaught", ...currentTry(child), ticket }])),
+    );
+  }
+}
+
+function unanswerableError(graph: string): AgentmaticError {
+  const text = `A child run of graph "${graph}" called interrupt(), but its parent cannot be resumed; use compile({ checkpointer })`;
+  return new AgentmaticError("FailedPrecondition", text);
+}

@@ -1,0 +1,85 @@
+/** Carries out a log's signals, answers and follow-ups. Each has a derived ID, so repeating it has no effect. */
+import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { needsAnswer, pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
+import { AgentmaticError } from "../../errors.ts";
+import { deriveRunId } from "../../run/derive-run-id.ts";
+import { currentGraph } from "../../run/run-record.ts";
+import { activeRun } from "../../run/store/run-store-interface.ts";
+import { readAnswer } from "../chain/approver-documents.ts";
+import { inheritOptions } from "../chain/inherit-options.ts";
+import { readLatestRun } from "../chain/read-chain.ts";
+import { readWaitStatus } from "../read-wait-status.ts";
+import { sendSignal } from "../send-signal.ts";
+import type { ChildHost } from "./child-host.ts";
+import type { ChildLog } from "./child-log.ts";
+import type { CommandEntry } from "./child-log-entries.ts";
+
+type Command<Type> = Extract<CommandEntry, { readonly type: Type }>;
+
+/** Returns false if the command must be tried again later. */
+export async function executeCommand(host: ChildHost, log: ChildLog, command: CommandEntry): Promise<boolean> {
+  if (command.type === "follow-up") return await startFollowUp(host, log, command);
+  if (log.state.children[command.index]!.end) return true;
+  if (!(await host.isInRegion(log.idOf(command)))) return false;
+  await (command.type === "signal" ? forwardSignal(host, log, command) : forwardAnswer(host, log, command));
+  return true;
+}
+
+async function forwardSignal(host: ChildHost, log: ChildLog, command: Command<"signal">): Promise<void> {
+  const { saver, ports } = host;
+  const { owner } = log.state.origins.get(log.state.children[command.index]!.start.origin)!;
+  const { memoryScope: _scope, ...sender } = owner;
+  const options = { idempotencyKey: command.key, ...sender };
+  const payload = await log.readPayload(command.value);
+  const { runId } = await sendSignal(
+    saver,
+    { threadId: log.idOf(command), name: command.name, payload, options },
+    ports,
+  );
+  const waiting = runId !== undefined && (await saver.getRun(runId));
+  if (waiting && (await readWaitStatus(saver, waiting, ports)).kind === "due") await host.wake(waiting);
+}
+
+async function forwardAnswer(host: ChildHost, log: ChildLog, command: Command<"answer">): Promise<void> {
+  const { saver } = host;
+  const threadId = log.idOf(command);
+  const [first, answering] = await Promise.all([saver.getRun(threadId), saver.getRun(command.answeredIn)]);
+  if (!first) return;
+  const { name, version } = currentGraph(await readLatestRun(saver, first));
+  const approver = answering && (await readAnswer(saver, answering.spec));
+  const subject = approver?.subject ?? approver?.user ?? approver?.caller;
+  try {
+    await host.start({
+      runId: deriveRunId(threadId, `~answer-${command.key}`),
+      threadId,
+      graph: await host.resolveGraph(name, threadId, version),
+      kind: "resume",
+      input: encodeValue({ kind: "byId", values: await log.readPayload(command.value) }),
+      events: [],
+      ...(subject && { subject }),
+    });
+  } catch (thrown) {
+    const isCancelled = AgentmaticError.is(thrown, "FailedPrecondition") && thrown.details.reason === "cancelled";
+    if (!isCancelled) throw thrown;
+  }
+}
+
+/** New input would replace an open question, so the follow-up waits for a thread that is idle and has none. */
+async function startFollowUp(host: ChildHost, log: ChildLog, command: Command<"follow-up">): Promise<boolean> {
+  const { saver } = host;
+  const { threadId } = log.parent;
+  const runId = deriveRunId(log.idOf(command), `~follow-up${command.key}`);
+  const parent = await saver.getRun(log.parent.runId);
+  if (parent?.spec.threadId !== threadId || (await saver.getRun(runId))) return true;
+  if (await activeRun(saver, threadId)) return false;
+  const head = await saver.get(threadId, "");
+  if (head && pendingInterrupts(head).some(needsAnswer)) {
+    const asking = await saver.getRun(head.checkpoint.runId);
+    if (asking && (await readLatestRun(saver, asking)).state.status === "interrupted") return false;
+  }
+  const { chain: _chain, webhook: _webhook, parent: _parent, ...options } = inheritOptions(parent.spec, "retry");
+  const graph = await host.resolveGraph(parent.spec.graph.name, threadId, undefined);
+  const input = await log.readEncoded(command.value);
+  await host.start({ ...options, runId, threadId, graph, kind: "input", input, events: [], whenBusy: "hold" });
+  return true;
+}

@@ -1,0 +1,122 @@
+/** The stored entries of a child log. Applying one twice has no effect, so a write with an unknown outcome can be repeated. */
+import type { Owner } from "../../run/owner.ts";
+import type { JsonObject } from "../../run/request/json-types.ts";
+import type { Priority, ResidencyRule, TraceContext } from "../../run/run-record.ts";
+
+/** A value as the state codec's JSON text, or a reference to the documents that hold a larger one. */
+export type Payload = string | { readonly id: string; readonly parts: number };
+
+export interface Spend {
+  readonly tokens: number;
+  readonly cost: number;
+}
+
+/** What children inherit from their parent. Many children share one. */
+export interface OriginEntry {
+  readonly type: "origin";
+  readonly key: string;
+  readonly owner: Owner;
+  readonly correlationId: string;
+  readonly depth: number;
+  readonly queueKey?: string | undefined;
+  readonly maxAttempts?: number | undefined;
+  readonly residency?: ResidencyRule | undefined;
+  readonly context?: Payload | undefined;
+}
+
+/** The parent's limits at the time of a call. */
+export interface InheritedLimits {
+  readonly expiresAtMs?: number | undefined;
+  /** The most that all children in the log may have used together. */
+  readonly sharedBudget?: Partial<Spend> | undefined;
+}
+
+export interface StartEntry extends InheritedLimits {
+  readonly type: "start";
+  /** Identifies the call in every replay. */
+  readonly key: string;
+  /** Identifies the calling task and the graph, if every replay of that task must repeat the call. */
+  readonly site?: string | undefined;
+  readonly origin: string;
+  readonly atMs: number;
+  readonly graph: string;
+  readonly version?: string | undefined;
+  readonly input: Payload;
+  /** Holds the rarely used `ChildExtras`. */
+  readonly extras?: Payload | undefined;
+  readonly followUp?: Payload | undefined;
+  readonly concurrency?: number | undefined;
+  readonly detached?: boolean | undefined;
+  readonly priority?: Priority | undefined;
+  readonly trace?: TraceContext | undefined;
+}
+
+export interface ChildExtras {
+  readonly context?: Readonly<Record<string, unknown>>;
+  readonly metadata?: JsonObject;
+  readonly residency?: ResidencyRule;
+  readonly budget?: Partial<Spend>;
+  readonly timeout?: number;
+  readonly maxSteps?: number;
+}
+
+/** Names a child by its position, and one of its tries. An entry for an earlier try is ignored. */
+export interface ChildTry {
+  readonly index: number;
+  readonly retries: number;
+}
+
+export interface EndEntry extends ChildTry {
+  readonly type: "end";
+  readonly status: "succeeded" | "failed" | "cancelled";
+  /** The last run of the child's chain. Absent if it was never admitted. */
+  readonly runId?: string | undefined;
+  /** The output channels, or the `ErrorValue`. */
+  readonly result: Payload;
+  readonly usage?: ChildUsage | undefined;
+}
+
+export interface ChildUsage {
+  readonly calls: number;
+  readonly inputTokens: number;
+  readonly outputTokens: number;
+  readonly cost: number;
+}
+
+export interface ChildQuestion {
+  /** The interrupt's ID in the child. */
+  readonly id: string;
+  /** Changes if the child rejects an answer, so that the parent asks again. */
+  readonly key: string;
+  readonly value: Payload;
+}
+
+/** Work for the supervisor, which it confirms with a `handled` entry. */
+export type CommandEntry = ChildTry & { readonly key: string; readonly value: Payload } & (
+    | { readonly type: "signal"; readonly name: string }
+    | { readonly type: "answer"; readonly questions: readonly string[]; readonly answeredIn: string }
+    | { readonly type: "follow-up" }
+  );
+
+export type ChildEntry =
+  | EndEntry
+  | CommandEntry
+  | (ChildTry & { readonly type: "admitted" })
+  | (ChildTry & { readonly type: "cancel"; readonly cause: "call" | "cascade" })
+  /** The child's error failed a task of the parent's run with this ticket. */
+  | (ChildTry & { readonly type: "uncaught"; readonly ticket: number })
+  | (ChildTry & InheritedLimits & { readonly type: "retry" })
+  | (ChildTry & {
+      readonly type: "questions";
+      readonly revision: number;
+      readonly atMs: number;
+      readonly questions: readonly ChildQuestion[];
+    });
+
+export type LogEntry =
+  | OriginEntry
+  | StartEntry
+  | ChildEntry
+  | { readonly type: "handled"; readonly key: string }
+  /** The log is being deleted, so nothing more may be admitted. */
+  | { readonly type: "close" };

@@ -1,0 +1,169 @@
+/** The state of a parent's children, as a pure function of its log. Every process that has read the same entries agrees on it. */
+import type {
+  ChildEntry,
+  ChildQuestion,
+  ChildTry,
+  ChildUsage,
+  CommandEntry,
+  EndEntry,
+  InheritedLimits,
+  LogEntry,
+  OriginEntry,
+  Spend,
+  StartEntry,
+} from "./child-log-entries.ts";
+
+export interface Child {
+  readonly index: number;
+  readonly start: StartEntry;
+  limits: InheritedLimits;
+  retries: number;
+  /** The unsuccessful run that the current try continues. */
+  retryOf?: string | undefined;
+  isAdmitted?: boolean;
+  cancelled?: "call" | "cascade" | undefined;
+  uncaughtTicket?: number | undefined;
+  /** `position` is the entry's place in the log, which is the order of delivery. */
+  end?: (EndEntry & { readonly position: number }) | undefined;
+  questions: readonly ChildQuestion[];
+  asked?: { readonly position: number; readonly atMs: number };
+  /** Counts the changes to `questions`, so that an outdated observation cannot reopen one. */
+  revision: number;
+}
+
+export class ChildLogState {
+  /** The number of entries applied. */
+  position = 0;
+  isClosed = false;
+  usage: ChildUsage = { calls: 0, inputTokens: 0, outputTokens: 0, cost: 0 };
+  readonly children: Child[] = [];
+  readonly byKey: Map<string, Child> = new Map();
+  readonly bySite: Map<string, Child[]> = new Map();
+  readonly origins: Map<string, OriginEntry> = new Map();
+  readonly counts: Record<"unfinished" | EndEntry["status"], number> = {
+    unfinished: 0,
+    succeeded: 0,
+    failed: 0,
+    cancelled: 0,
+  };
+  /** The unfinished children that share a graph and a concurrency limit, in order. Only the first ones may run. */
+  readonly groups: Map<string, Set<Child>> = new Map();
+  readonly cancelling: Set<Child> = new Set();
+  /** The commands that have not been handled, in order. */
+  readonly commands: Map<string, CommandEntry> = new Map();
+  readonly commandKeys: Set<string> = new Set();
+
+  get isSettled(): boolean {
+    return this.isClosed || this.counts.unfinished + this.commands.size === 0;
+  }
+
+  get spent(): Spend {
+    return { tokens: this.usage.inputTokens + this.usage.outputTokens, cost: this.usage.cost };
+  }
+
+  apply(entry: LogEntry): void {
+    this.position++;
+    if (entry.type === "origin") this.origins.set(entry.key, entry);
+    else if (entry.type === "start") this.#start(entry);
+    else if (entry.type === "handled") this.commands.delete(entry.key);
+    else if (entry.type === "close") this.isClosed = true;
+    else {
+      const child = this.children[entry.index];
+      if (child?.retries !== entry.retries) return;
+      if (child.end) this.#applyToEnded(child, entry);
+      else this.#applyToUnfinished(child, entry);
+    }
+  }
+
+  #start(start: StartEntry): void {
+    if (this.byKey.has(start.key)) return;
+    const child: Child = { index: this.children.length, start, limits: start, retries: 0, questions: [], revision: 0 };
+    this.children.push(child);
+    this.byKey.set(start.key, child);
+    this.#open(child);
+    if (start.site === undefined) return;
+    if (!this.bySite.has(start.site)) this.bySite.set(start.site, []);
+    this.bySite.get(start.site)!.push(child);
+  }
+
+  #open(child: Child): void {
+    const group = groupOf(child);
+    this.groups.set(group, (this.groups.get(group) ?? new Set<Child>()).add(child));
+    this.counts.unfinished++;
+  }
+
+  #applyToUnfinished(child: Child, entry: ChildEntry): void {
+    if (entry.type === "admitted") child.isAdmitted = true;
+    else if (entry.type === "end") this.#end(child, entry);
+    else if (entry.type === "signal") this.#addCommand(entry);
+    else if (entry.type === "cancel") {
+      if (child.cancelled !== "call") child.cancelled = entry.cause;
+      this.cancelling.add(child);
+    } else if (entry.type === "answer") {
+      this.#addCommand(entry);
+      child.questions = child.questions.filter(({ key }) => !entry.questions.includes(key));
+      child.revision++;
+    } else if (entry.type === "questions" && entry.revision === child.revision) {
+      if (entry.questions.some(({ key }) => !child.questions.some((known) => known.key === key))) this.#followUp(child);
+      child.questions = entry.questions;
+      child.asked = { position: this.position, atMs: entry.atMs };
+      child.revision++;
+    }
+  }
+
+  #applyToEnded(child: Child, entry: ChildEntry): void {
+    if (entry.type === "uncaught") child.uncaughtTicket ??= entry.ticket;
+    if (entry.type !== "retry") return;
+    const { status, usage, runId } = child.end!;
+    this.counts[status]--;
+    // The next outcome reports the usage of the child's whole chain again.
+    this.#addUsage(usage, -1);
+    child.retries++;
+    child.retryOf = runId;
+    child.isAdmitted = false;
+    child.limits = entry;
+    child.end = child.cancelled = child.uncaughtTicket = undefined;
+    this.#open(child);
+  }
+
+  #end(child: Child, entry: EndEntry): void {
+    child.end = { ...entry, position: this.position };
+    child.questions = [];
+    this.counts.unfinished--;
+    this.counts[entry.status]++;
+    this.groups.get(groupOf(child))!.delete(child);
+    this.cancelling.delete(child);
+    this.#addUsage(entry.usage, 1);
+    this.#followUp(child);
+  }
+
+  #followUp(child: Child): void {
+    const value = child.start.followUp;
+    if (value !== undefined && !child.cancelled)
+      this.#addCommand({ type: "follow-up", ...currentTry(child), key: String(this.position), value });
+  }
+
+  #addCommand(command: CommandEntry): void {
+    if (!this.commandKeys.has(command.key)) this.commands.set(command.key, command);
+    this.commandKeys.add(command.key);
+  }
+
+  #addUsage(usage: ChildUsage | undefined, sign: 1 | -1): void {
+    if (!usage) return;
+    const sum = (name: keyof ChildUsage) => this.usage[name] + sign * usage[name];
+    this.usage = {
+      calls: sum("calls"),
+      inputTokens: sum("inputTokens"),
+      outputTokens: sum("outputTokens"),
+      cost: sum("cost"),
+    };
+  }
+}
+
+export function currentTry({ index, retries }: Child): ChildTry {
+  return { index, retries };
+}
+
+function groupOf({ start }: Child): string {
+  return `${start.concurrency ?? ""}:${start.graph}`;
+}

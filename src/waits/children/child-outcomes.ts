@@ -1,0 +1,85 @@
+/** Turns a child's result or questions into log entries, so that the parent never has to read the child's thread. */
+import { decodeValue, stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
+import { needsAnswer, pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
+import { AgentmaticError, type ErrorValue, errorValue } from "../../errors.ts";
+import { hashJson } from "../../run/request/metadata.ts";
+import type { RunEnd } from "../../run/worker-protocol-types.ts";
+import { readProperty } from "../../util/read-property.ts";
+import type { ChildHost } from "./child-host.ts";
+import { ChildLog } from "./child-log.ts";
+import type { ChildTry, ChildUsage, EndEntry, LogEntry } from "./child-log-entries.ts";
+import { type Child, currentTry } from "./child-log-state.ts";
+
+/** Keeps an entry within one document. The parent asks the others once these are answered. */
+const maxQuestions = 20;
+const maxInlineQuestionChars = 400;
+
+export async function buildEndEntry(host: ChildHost, log: ChildLog, child: ChildTry, end: RunEnd): Promise<EndEntry> {
+  const { runId, status } = end;
+  const values = end.live?.values ?? (end.values ? decodeValue(end.values) : {});
+  const fields = { runId, usage: readUsage(values) ?? (await readUsageOfChildren(host, log.idOf(child), end)) };
+  if (status !== "succeeded") {
+    const error = end.error ?? { code: "Internal", message: `The run ended as ${status} without an error.` };
+    return {
+      ...(await buildFailureEntry(log, child, error)),
+      ...fields,
+      status: status === "cancelled" ? status : "failed",
+    };
+  }
+  try {
+    return {
+      type: "end",
+      ...child,
+      ...fields,
+      status,
+      result: await log.writePayload(stringifyTagged(values, "output")),
+    };
+  } catch (thrown) {
+    if (!AgentmaticError.is(thrown, "StateNotSerializable")) throw thrown;
+    return { ...(await buildFailureEntry(log, child, errorValue(thrown))), ...fields };
+  }
+}
+
+export async function buildFailureEntry(log: ChildLog, child: ChildTry, error: ErrorValue): Promise<EndEntry> {
+  const status = error.code === "Cancelled" ? "cancelled" : "failed";
+  return { type: "end", ...child, status, result: await log.writePayload(stringifyTagged(error, "error")) };
+}
+
+/** Returns no entry if the log already has the paused child's questions. `child` is a copy from before its run was read. */
+export async function buildQuestionEntries(
+  { saver, ports }: ChildHost,
+  log: ChildLog,
+  child: Child,
+): Promise<LogEntry[]> {
+  const { revision, questions: known } = child;
+  const head = await saver.get(log.idOf(child), "");
+  const open = head ? pendingInterrupts(head).filter(needsAnswer).slice(0, maxQuestions) : [];
+  const findKnown = (id: string) => known.find((question) => question.id === id);
+  if (open.length === known.length && open.every(({ id }) => findKnown(id))) return [];
+  const describe = async ({ id, value }: (typeof open)[number]) => ({
+    id,
+    key: hashJson([log.idOf(child), id, revision], 16),
+    value: await log.writePayload(stringifyTagged(value, "interrupt"), maxInlineQuestionChars),
+  });
+  const questions = await Promise.all(open.map((question) => findKnown(question.id) ?? describe(question)));
+  return [{ type: "questions", ...currentTry(child), revision, atMs: ports.clock.wallMs(), questions }];
+}
+
+/** Reads an agent's `usage` channel, which includes the children of its tools. */
+function readUsage(values: unknown): ChildUsage | undefined {
+  const channel = readProperty(values, "usage");
+  const { calls, inputTokens, outputTokens, cost } = (readProperty(channel, "total") ?? channel ?? {}) as ChildUsage;
+  const usage = { calls, inputTokens, outputTokens, cost };
+  return Object.values(usage).every(Number.isFinite) ? usage : undefined;
+}
+
+/** A child that ended in its first run has not waited for children of its own. */
+async function readUsageOfChildren(
+  { saver, ports }: ChildHost,
+  childId: string,
+  { runId, attempt }: RunEnd,
+): Promise<ChildUsage | undefined> {
+  if (runId === childId && attempt === 1) return undefined;
+  const { usage } = (await ChildLog.read(saver, { threadId: childId, runId: childId }, ports)).state;
+  return usage.calls > 0 ? usage : undefined;
+}

@@ -1,0 +1,220 @@
+/** Runs the passes for one parent, one at a time: it cascades the parent's end, reconciles its children and wakes it. */
+import { AgentmaticError } from "../../errors.ts";
+import { canRetry } from "../../run/chain-links.ts";
+import type { ParentRef } from "../../run/run-record.ts";
+import { deleteIfUnchanged } from "../../run/store/document-scans-and-updates.ts";
+import { activeRun } from "../../run/store/run-store-interface.ts";
+import type { RunEnd } from "../../run/worker-protocol-types.ts";
+import { readLatestRun } from "../chain/read-chain.ts";
+import { pendingWaits } from "../pending-waits.ts";
+import { readWaitStatus } from "../read-wait-status.ts";
+import { virtualPollIntervalMs } from "../timer-scheduler.ts";
+import type { ChildHost } from "./child-host.ts";
+import { ChildLog, minCheckIntervalMs } from "./child-log.ts";
+import { currentTry } from "./child-log-state.ts";
+import { ChildReconciler } from "./child-reconciler.ts";
+import type { InFlightChildren } from "./in-flight-children.ts";
+
+export interface SupervisionListener {
+  /** Reports after each pass whether children are waiting for room in the queue. */
+  onPass(isBlocked: boolean): void;
+  /** Reports that this process need not keep the parent in memory. */
+  onReleased(): void;
+}
+
+/** What may have changed: only the log or the queue, also the parent's runs, or anything. */
+export type Change = "log" | "parent" | "all";
+
+const maxCheckIntervalMs = 40_000;
+const retryMs = 250;
+/** Reading a parent's waits takes longer the more children it awaits, so it is done less often. */
+const waitReadIntervalPerChildMs = 0.2;
+
+export class SupervisedParent {
+  readonly #host: ChildHost;
+  readonly #parent: ParentRef;
+  readonly #inFlight: InFlightChildren;
+  readonly #listener: SupervisionListener;
+  #opened: { readonly log: ChildLog; readonly reconciler: ChildReconciler } | undefined;
+  #changes: Set<Change> = new Set();
+  #ended: Map<string, RunEnd | undefined> = new Map();
+  #isRunning = false;
+  #isReleased = false;
+  /** Resolves after the next pass, with whether it succeeded. */
+  #nextPass: PromiseWithResolvers<boolean> | undefined;
+  #cancelTimer: (() => void) | undefined;
+  #failures = 0;
+  #checkAllAtMs: number;
+  #readWaitsAtMs = 0;
+
+  constructor(host: ChildHost, parent: ParentRef, inFlight: InFlightChildren, listener: SupervisionListener) {
+    this.#host = host;
+    this.#parent = parent;
+    this.#inFlight = inFlight;
+    this.#listener = listener;
+    this.#checkAllAtMs = host.ports.clock.wallMs() + minCheckIntervalMs;
+  }
+
+  onChildEnded(childId: string, end: RunEnd | undefined): void {
+    this.#ended.set(childId, end);
+    void this.sync("log");
+  }
+
+  /** Never rejects. After `all`, true means that a later timer is stored or none is needed. */
+  sync(change: Change): Promise<boolean> {
+    this.#changes.add(change);
+    this.#nextPass ??= Promise.withResolvers();
+    const { promise } = this.#nextPass;
+    if (!this.#isRunning) void this.#runPasses();
+    return promise;
+  }
+
+  release(): void {
+    this.#isReleased = true;
+    this.#cancelTimer?.();
+    const log = this.#opened?.log;
+    if (log?.state.isSettled) for (const child of log.state.children) this.#inFlight.delete(log.idOf(child));
+    this.#listener.onReleased();
+  }
+
+  async #runPasses(): Promise<void> {
+    this.#isRunning = true;
+    this.#cancelTimer?.();
+    let delayMs: number | undefined;
+    for (let pass = this.#nextPass; pass; pass = this.#nextPass) {
+      const changes = this.#changes;
+      this.#changes = new Set();
+      this.#nextPass = undefined;
+      try {
+        const mayRun = !this.#isReleased && (await this.#host.isInRegion(this.#parent.threadId));
+        delayMs = mayRun ? await this.#pass(changes) : undefined;
+        this.#failures = 0;
+        pass.resolve(mayRun);
+      } catch (thrown) {
+        for (const change of changes) this.#changes.add(change);
+        delayMs = this.#backOff(thrown);
+        pass.resolve(false);
+      }
+    }
+    this.#isRunning = false;
+    if (delayMs === undefined || this.#isReleased) this.release();
+    else this.#schedule(delayMs);
+  }
+
+  /** Returns when the next pass is needed without an event, or undefined if the work is over. */
+  async #pass(changes: ReadonlySet<Change>): Promise<number | undefined> {
+    const { saver, ports } = this.#host;
+    const checksAll = changes.has("all");
+    const checksParent = checksAll || changes.has("parent") || !this.#opened;
+    const { log, reconciler } = await this.#open(checksParent);
+    if (!log.exists && !checksAll) return undefined;
+    // A run sets a timer before it appends or waits. So timers are noted first, then the run is read, and then its effects.
+    const timers = [...log.timers];
+    const active = checksParent && (await activeRun(saver, this.#parent.threadId));
+    await log.refresh();
+    if (checksAll) reconciler.forgetChecks();
+    if (checksAll && active) await this.#host.recover(active);
+    if (checksParent && !log.state.isSettled) await this.#cascade(log);
+
+    const ended = this.#ended;
+    this.#ended = new Map();
+    const errors = await reconciler.reconcile(ended);
+    this.#listener.onPass(reconciler.isBlocked);
+    if (errors.length === 0 && reconciler.mayHaveMore) void this.sync("log");
+    const wakeDelayMs = await this.#wakeIfDue(checksParent || log.state.isSettled);
+
+    const isOver = checksParent && !active && log.state.isSettled && wakeDelayMs === undefined;
+    if (checksAll && !isOver) {
+      const intervalMs = this.#checkIntervalMs(log);
+      await log.setTimer(intervalMs);
+      this.#checkAllAtMs = ports.clock.wallMs() + intervalMs;
+    }
+    if (checksAll || isOver) await this.#deleteTimers(log, timers);
+    if (errors.length > 0) throw errors[0];
+    if (isOver) return undefined;
+    return Math.min(wakeDelayMs ?? Number.POSITIVE_INFINITY, reconciler.isBlocked ? retryMs : Number.POSITIVE_INFINITY);
+  }
+
+  async #open(checksDeletion: boolean): Promise<{ readonly log: ChildLog; readonly reconciler: ChildReconciler }> {
+    const opened = this.#opened;
+    if (opened && !opened.log.state.isClosed && !(checksDeletion && (await opened.log.isDeleted()))) return opened;
+    const log = await ChildLog.open(this.#host.saver, this.#parent, this.#host.ports);
+    this.#opened = { log, reconciler: new ChildReconciler(this.#host, log, this.#inFlight) };
+    return this.#opened;
+  }
+
+  async #cascade(log: ChildLog): Promise<void> {
+    const { saver } = this.#host;
+    const attached = [...log.state.groups.values()]
+      .flatMap((group) => [...group])
+      .filter(({ start, cancelled }) => !start.detached && !cancelled)
+      .map(currentTry);
+    const first = attached.length > 0 && (await saver.getRun(this.#parent.runId));
+    if (first && canRetry((await readLatestRun(saver, first)).state.status))
+      await log.append(attached.map((child) => ({ type: "cancel", ...child, cause: "cascade" })));
+  }
+
+  /** Returns when to look again, or undefined if the thread is not waiting for these children. */
+  async #wakeIfDue(isUrgent: boolean): Promise<number | undefined> {
+    const { saver, ports } = this.#host;
+    const { threadId, runId } = this.#parent;
+    const earlyMs = this.#readWaitsAtMs - ports.clock.monotonicMs();
+    if (earlyMs > 0 && !isUrgent) return earlyMs;
+    const waits = pendingWaits(await saver.get(threadId, "")).filter(
+      ({ owner, wait }) => owner && wait.children?.some(({ parentRunId }) => parentRunId === runId),
+    );
+    const count = waits.flatMap(({ wait }) => wait.children!).reduce((sum, { indexes }) => sum + indexes.length, 0);
+    this.#readWaitsAtMs = ports.clock.monotonicMs() + count * waitReadIntervalPerChildMs;
+    const run = waits[0] && (await saver.getRun(waits[0].owner!));
+    if (run?.spec.threadId !== threadId) return undefined;
+    const status = await readWaitStatus(saver, run, ports);
+    if (status.kind === "none" || (status.kind === "woken" && canRetry(status.wakeRun.state.status))) return undefined;
+    if (status.kind === "due") await this.#host.wake(run);
+    return (
+      (status.kind === "waiting" ? (status.childrenDueMs ?? Number.POSITIVE_INFINITY) : Number.POSITIVE_INFINITY) -
+      ports.clock.wallMs()
+    );
+  }
+
+  /** Grows with the age of the last child, in powers of two so that processes agree on the due times. */
+  #checkIntervalMs({ state }: ChildLog): number {
+    const { clock, timers } = this.#host.ports;
+    const ageMs = clock.wallMs() - (state.children.at(-1)?.start.atMs ?? clock.wallMs());
+    const doublings = Math.floor(Math.log2(Math.max(1, ageMs / 8 / minCheckIntervalMs)));
+    return Math.min(minCheckIntervalMs * 2 ** doublings, timers.virtual ? virtualPollIntervalMs : maxCheckIntervalMs);
+  }
+
+  /** Timers that are polled delete themselves. */
+  async #deleteTimers(log: ChildLog, timers: readonly (readonly [string, string])[]): Promise<void> {
+    for (const [key, version] of timers) {
+      if (log.timers.get(key) !== version) continue;
+      log.timers.delete(key);
+      if (!this.#host.firesTimers) await deleteIfUnchanged(this.#host.saver, { key, version });
+    }
+  }
+
+  #schedule(delayMs: number): void {
+    const { ports, firesTimers } = this.#host;
+    const isIdle = delayMs > maxCheckIntervalMs;
+    const untilCheckMs = firesTimers
+      ? maxCheckIntervalMs
+      : Math.max(retryMs, this.#checkAllAtMs - ports.clock.wallMs());
+    const fire = () => {
+      if (firesTimers && isIdle) this.release();
+      else void this.sync(!firesTimers && ports.clock.wallMs() >= this.#checkAllAtMs ? "all" : "log");
+    };
+    const waitMs = this.#failures > 0 ? delayMs : Math.min(delayMs, untilCheckMs);
+    this.#cancelTimer = ports.timers.after(Math.max(1, Math.ceil(waitMs)), fire, { keepAlive: false });
+  }
+
+  /** The first failures are not logged, because they are usual while a process closes its store. */
+  #backOff(thrown: unknown): number {
+    const { code } = AgentmaticError.from(thrown);
+    if (++this.#failures > 2 && !this.#isReleased)
+      this.#host.ports.logger.log("warn", "Failed to advance child runs; will retry", {
+        runId: this.#parent.runId,
+        code,
+      });
+    return Math.min(retryMs * 2 ** (this.#failures - 1), this.#failures > 10 ? maxCheckIntervalMs : minCheckIntervalMs);
+  }
+}

@@ -1,0 +1,443 @@
+import { describe, expect, expectTypeOf, test } from "vitest";
+import { z } from "zod";
+import type { Plan } from "../../../src/graph/execution-plan.ts";
+import {
+  type AgentmaticError,
+  Annotation,
+  type ChildHandle,
+  Command,
+  CompiledGraph,
+  createReactAgent,
+  entrypoint,
+  type InvokeConfig,
+  MemorySaver,
+  MemoryStore,
+  type NodeRunContext,
+  Send,
+  START,
+  StateGraph,
+  systemPorts,
+  tool,
+} from "../../../src/mod.ts";
+import { deleteThread } from "../../../src/records/delete-thread.ts";
+import { RunExpiry } from "../../../src/savers/retention/run-expiry.ts";
+import { ThreadExpiry } from "../../../src/savers/retention/thread-expiry.ts";
+import { RunsService } from "../../../src/service/runs-service.ts";
+import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
+import { listChildren } from "../../../src/waits/children/list-children.ts";
+import { until } from "../../support/wait.ts";
+import { InProcessCluster, type InProcessClusterOptions } from "./in-process-cluster.ts";
+
+type Graph = { readonly plan: Plan };
+
+const region = "eu-west-1";
+const range = (length: number) => Array.from({ length }, (_, index) => index);
+const parentOf = (run: (ctx: NodeRunContext, input: unknown) => unknown) =>
+  entrypoint("parent", (input: unknown, ctx) => run(ctx, input));
+const codeOf = (work: Promise<unknown>) => work.catch(({ code }: AgentmaticError) => code);
+const double = entrypoint("double", (n: number) => {
+  if (n < 0) throw new RangeError("negative");
+  return 2 * n;
+});
+const echo = entrypoint("echo", (value: unknown) => value);
+const listener = entrypoint("listener", (_: unknown, ctx) => ctx.waitForSignal<string>("go"));
+const middle = entrypoint("middle", (_: unknown, ctx) => ctx.runChild(listener, 0));
+const asker = entrypoint("asker", (topic: string, ctx) => ctx.interrupt(topic, { schema: z.number() }));
+
+/** The cluster has one worker with one slot. */
+async function deploy(
+  mode: string,
+  parent: Graph,
+  others: readonly Graph[] = [],
+  queue: InProcessClusterOptions["queue"] = {},
+) {
+  const store = new MemoryStore();
+  const open = () => new MemorySaver({ store, region });
+  const plans = [parent, double, echo, listener, middle, asker, ...others].map(({ plan }) => plan);
+  const cluster =
+    mode === "cluster"
+      ? await InProcessCluster.start(plans, { workers: 1, worker: { slots: 1, region }, saver: open, queue })
+      : undefined;
+  const service = cluster && new RunsService(cluster.coordinator);
+  const saver = open();
+  const graph = new CompiledGraph(parent.plan, {
+    checkpointer: saver,
+    region,
+    ...(cluster && { cluster: { runner: () => cluster.coordinator } }),
+  });
+  const children = async (runId = "r") =>
+    listChildren(saver, (await saver.getRun(runId))!.spec, { limit: 100 }, systemPorts);
+  const invoke = (input: unknown, config: InvokeConfig = {}): Promise<unknown> =>
+    graph.invoke(input as never, { threadId: "t", ...config });
+  return {
+    saver,
+    children,
+    invoke,
+    start: (config: InvokeConfig = {}) => invoke({}, { runId: "r", ...config }),
+    cancel: async () =>
+      service?.cancel("r") ?? (await graph.openThread("t")).waits.chain.cancel((await saver.getRun("r"))!),
+    untilChildren: (statuses: readonly string[], runId?: string) =>
+      until(async () => (await children(runId)).children.map(({ status }) => status).join() === statuses.join(), {
+        what: `children to be ${statuses}`,
+      }),
+    async [Symbol.asyncDispose]() {
+      await deleteThread(saver, "t");
+      service?.close();
+      await graph.stopTimers();
+      await cluster?.[Symbol.asyncDispose]();
+    },
+  };
+}
+
+describe.each(["local", "cluster"])("%s", (mode) => {
+  test("returns outputs and errors, also through tasks and subgraphs", async () => {
+    const nested = entrypoint("nested", (n: number, ctx) => ctx.runChild(double, n));
+    const large = { text: "é".repeat(100_000), at: new Date(5) };
+    await using app = await deploy(
+      mode,
+      parentOf(async (ctx) => {
+        expectTypeOf(await ctx.runChild(double, 1)).toBeNumber();
+        const settled = await Promise.allSettled([
+          ctx.runChild("double", 1),
+          ctx.runChild(double, -1),
+          ctx.runChild("missing", 1),
+          ctx.task("inside", () => ctx.runChild(double, 2)),
+          ctx.invoke(nested, 3),
+          ctx.runChild(echo, large),
+          ctx.runChild(echo, undefined),
+        ]);
+        return settled.map((each) =>
+          each.status === "fulfilled" ? each.value : [each.reason.code, each.reason.cause?.name ?? each.reason.message],
+        );
+      }),
+    );
+    expect(await app.start()).toEqual([
+      2,
+      ["NodeFailed", "RangeError"],
+      ["FailedPrecondition", expect.stringContaining('"missing"')],
+      4,
+      6,
+      large,
+      undefined,
+    ]);
+    expect((await app.children()).counts).toEqual({ total: 8, unfinished: 0, succeeded: 6, failed: 2, cancelled: 0 });
+  });
+
+  test("keeps the results of concurrent pipelines apart", async () => {
+    const pipeline = async (ctx: NodeRunContext, n: number) => {
+      const doubled = await ctx.runChild(double, n);
+      return ctx.runChild(double, await ctx.task("add", () => doubled + 1));
+    };
+    await using app = await deploy(
+      mode,
+      parentOf((ctx) => Promise.all(range(8).map((n) => pipeline(ctx, n)))),
+    );
+    expect(await app.start()).toEqual(range(8).map((n) => 4 * n + 2));
+  });
+
+  test("bounds a Send fan-out without replaying it for each child", async () => {
+    let [executions, unfinished, peak] = [0, 0, 0];
+    const step = entrypoint("step", async (n: number, ctx) => {
+      await ctx.task("enter", () => {
+        peak = Math.max(peak, ++unfinished);
+      });
+      const doubled = await ctx.runChild(double, n);
+      unfinished--;
+      return doubled;
+    });
+    const parent = new StateGraph({ sum: Annotation<number>({ reducer: (a, b) => a + b, default: () => 0 }) })
+      .addNode<number>("each", async (n, ctx) => {
+        executions++;
+        return { sum: await ctx.runChild(step, n, { concurrency: 3 }) };
+      })
+      .addConditionalEdges(START, () => range(30).map((n) => new Send("each", n)), ["each"])
+      .compile({ name: "parent" });
+    await using app = await deploy(mode, parent, [step]);
+    expect(await app.start()).toEqual({ sum: 870 });
+    expect(peak).toBe(3);
+    expect(executions).toBeLessThanOrEqual(30 * 7);
+  });
+
+  test("a later run signals, cancels and awaits stored handles, and another thread cannot", async () => {
+    await using app = await deploy(
+      mode,
+      parentOf(async (ctx, input) => {
+        if (!Array.isArray(input)) return [await ctx.startChild(listener, 0), await ctx.startChild(listener, 0)];
+        await ctx.signalChild(input[0], "go", "hello");
+        await ctx.cancelChild(input[1]);
+        return Promise.all(input.map((handle: ChildHandle) => codeOf(ctx.waitForChild(handle))));
+      }),
+    );
+    const handles = await app.start();
+    await expect(app.invoke(handles, { threadId: "other" })).rejects.toMatchObject({ cause: { code: "NotFound" } });
+    expect(await app.invoke(handles)).toEqual(["hello", "Cancelled"]);
+  });
+
+  test("cancellation reaches grandchildren and unstarted children, but not a detached child", async () => {
+    await using app = await deploy(
+      mode,
+      parentOf(async (ctx) => {
+        await ctx.startChild(listener, 0, { detached: true });
+        await Promise.all(range(2).map((n) => ctx.runChild(middle, n, { concurrency: 1 })));
+      }),
+    );
+    await app.start({ onWait: "return" });
+    await app.untilChildren(["interrupted", "interrupted", "pending"]);
+    await app.cancel();
+    await app.untilChildren(["interrupted", "cancelled", "cancelled"]);
+    await app.untilChildren(["cancelled"], (await app.children()).children[1]!.runId);
+  });
+
+  test("continuing a failed parent retries only the children that failed it or were cancelled with it", async () => {
+    const calls: string[] = [];
+    const flaky = entrypoint("flaky", (name: string) => {
+      if (calls.push(name) <= 2) throw new Error("down");
+      return name;
+    });
+    await using app = await deploy(
+      mode,
+      parentOf(async (ctx) => {
+        const sibling = await ctx.startChild(listener, 0);
+        const results = [await codeOf(ctx.runChild(flaky, "caught")), await ctx.runChild(flaky, "uncaught")];
+        await ctx.signalChild(sibling, "go", "sibling");
+        return [...results, await ctx.waitForChild(sibling)];
+      }),
+      [flaky],
+    );
+    await expect(app.start()).rejects.toMatchObject({
+      code: "NodeFailed",
+      details: { childRunId: expect.any(String) },
+    });
+    await until(async () => (await app.children()).counts.cancelled === 1, { what: "the cascade" });
+    expect(await app.invoke(null)).toEqual(["NodeFailed", "uncaught", "sibling"]);
+    expect(calls).toEqual(["caught", "uncaught", "uncaught"]);
+  });
+
+  test("the parent asks a grandchild's question, and again after an invalid answer", async () => {
+    const relay = entrypoint("relay", (topic: string, ctx) => ctx.runChild(asker, topic));
+    await using app = await deploy(
+      mode,
+      parentOf((ctx) => ctx.runChild(relay, "price?")),
+      [relay],
+    );
+    const asked = { __interrupt__: [{ value: "price?" }, { wait: { kind: "child" } }] };
+    expect(await app.start()).toMatchObject(asked);
+    expect(await app.invoke(new Command({ resume: "cheap" }))).toMatchObject(asked);
+    expect(await app.invoke(new Command({ resume: 7 }))).toBe(7);
+  });
+
+  test("a follow-up run collects a background result", async () => {
+    const results: unknown[] = [];
+    await using app = await deploy(
+      mode,
+      parentOf(async (ctx, input) =>
+        input === "collect"
+          ? results.push(await ctx.waitForChild(ctx.previous as ChildHandle))
+          : ctx.startChild(double, 4, { detached: true, followUp: "collect" }),
+      ),
+    );
+    await app.start();
+    await until(
+      async () => (await app.saver.listRuns({ threadId: "t", statuses: ["succeeded"], limit: 9 })).length === 2,
+      { what: "the follow-up" },
+    );
+    expect(results).toEqual([8]);
+  });
+
+  test("children inherit from their parent, and can only narrow", async () => {
+    const inspect = entrypoint("inspect", (_: unknown, { context, user, residency }) => ({ context, user, residency }));
+    await using app = await deploy(
+      mode,
+      parentOf(async (ctx) => [
+        await ctx.runChild(inspect, 0, { context: { b: 2, langgraph_auth_user_id: "eve" }, residency: region }),
+        await codeOf(ctx.runChild(inspect, 1, { residency: "us" })),
+        await codeOf(ctx.runChild(inspect, 2, { priority: "high" })),
+      ]),
+      [inspect],
+    );
+    const inherited = {
+      tenant: "acme",
+      user: "mia",
+      priority: "low",
+      key: "k",
+      correlationId: "c",
+      trace: { traceparent: `00-${"1".repeat(32)}-${"2".repeat(16)}-01` },
+    } as const;
+    expect(await app.start({ ...inherited, context: { a: 1 }, residency: "eu" })).toEqual([
+      { context: { a: 1, b: 2 }, user: "mia", residency: { regions: [region] } },
+      "ResidencyViolation",
+      "InvalidArgument",
+    ]);
+    expect((await app.children()).children[0]!.run!.spec).toMatchObject({
+      ...inherited,
+      parent: { runId: "r", threadId: "t", depth: 1 },
+    });
+  });
+
+  test("a restricted graph's output returns to an unrestricted parent only on request", async () => {
+    const restricted = new StateGraph({ n: Annotation<number>() })
+      .addNode("set", () => ({ n: 1 }))
+      .addEdge(START, "set")
+      .compile({ name: "restricted", residency: "eu" });
+    await using app = await deploy(
+      mode,
+      parentOf(async (ctx) => [
+        await codeOf(ctx.runChild(restricted, {})),
+        await ctx.runChild(restricted, {}, { residency: "eu" }),
+      ]),
+      [restricted],
+    );
+    expect(await app.start()).toEqual(["ResidencyViolation", { n: 1 }]);
+  });
+
+  test("children share the parent's budget", async () => {
+    const agent = createReactAgent({ name: "spender", llm: scriptedModel(["ok"]), tools: [] });
+    const ask = (ctx: NodeRunContext) =>
+      ctx.runChild(agent, { messages: [{ role: "user", content: "hi" }] }, { concurrency: 1 }).then(() => "ok");
+    await using app = await deploy(
+      mode,
+      parentOf((ctx) => Promise.all(range(2).map(() => codeOf(ask(ctx))))),
+      [agent],
+    );
+    expect(await app.start({ budget: { tokens: 1 } })).toEqual(["ok", "BudgetExceeded"]);
+  });
+
+  test.each([{}, { timeoutMs: 60_000 }])("a tool runs a child (%o)", async (policies) => {
+    const twice = tool({
+      name: "twice",
+      description: "Doubles.",
+      input: z.object({}),
+      execute: (_, ctx) => ctx.runChild(double, 617),
+      ...policies,
+    });
+    await using app = await deploy(
+      mode,
+      createReactAgent({ name: "parent", llm: scriptedModel([toolCall("twice", {}), "done"]), tools: [twice] }),
+    );
+    expect(JSON.stringify(await app.invoke({ messages: [{ role: "user", content: "go" }] }))).toContain(":1234");
+  });
+
+  test("endless recursion stops at the depth limit", async () => {
+    await using app = await deploy(
+      mode,
+      parentOf((ctx) => ctx.runChild("parent", 0)),
+    );
+    await expect(app.start()).rejects.toThrow("depth of at most 8");
+  });
+
+  test("deleting the parent's thread deletes its tree", async () => {
+    await using app = await deploy(
+      mode,
+      parentOf((ctx) => ctx.runChild(middle, "x".repeat(5_000))),
+    );
+    await app.start({ onWait: "return" });
+    await app.untilChildren(["interrupted"]);
+    await app.untilChildren(["interrupted"], (await app.children()).children[0]!.runId);
+    await deleteThread(app.saver, "t");
+    expect(await app.saver.listRuns({ limit: 9 })).toEqual([]);
+    expect(await app.saver.listDocuments({ prefix: "child/", limit: 9 })).toEqual([]);
+  });
+});
+
+test("a fan-out neither fails on a small queue nor keeps another tenant out", async () => {
+  const order: unknown[] = [];
+  const gate = Promise.withResolvers<void>();
+  const work = entrypoint("work", async (n: number) => void (order.push(n) && (await gate.promise)));
+  await using app = await deploy(
+    "cluster",
+    parentOf((ctx, input) =>
+      input === "small" ? order.push(input) : Promise.all(range(40).map((n) => ctx.runChild(work, n))),
+    ),
+    [work],
+    { max: 4 },
+  );
+  const large = app.start({ tenant: "acme" });
+  await until(() => order.length > 0, { what: "the first child" });
+  const small = app.invoke("small", { threadId: "other", runId: "small", tenant: "globex" });
+  await until(() => app.saver.getRun("small"), { what: "the other tenant's admission" });
+  gate.resolve();
+  expect(await small).toBeLessThan(5);
+  expect(await large).toHaveLength(40);
+});
+
+test("a graph without a checkpointer runs children that ask no questions", async () => {
+  expect(await parentOf((ctx) => Promise.all(range(3).map((n) => ctx.runChild(double, n)))).invoke(0)).toEqual([
+    0, 2, 4,
+  ]);
+  await expect(parentOf((ctx) => ctx.runChild(asker, "?")).invoke(0)).rejects.toThrow("checkpointer");
+});
+
+test.each([
+  [{ concurrency: 0 }, "concurrency"],
+  [{ timeoutMs: 1 }, "timeout"],
+  [{ detached: "yes" }, "detached"],
+  [{ budget: { tokens: -1 } }, "budget.tokens"],
+])("rejects the options %o", async (options, field) => {
+  await expect(parentOf((ctx) => ctx.runChild(double, 1, options as never)).invoke(0)).rejects.toMatchObject({
+    cause: { code: "InvalidArgument", message: expect.stringContaining(field) },
+  });
+});
+
+describe("in virtual time", () => {
+  const hour = 3_600_000;
+  const sleeper = entrypoint("sleeper", (ms: number, ctx) => ctx.sleep(ms).then(() => ms));
+  function run(body: (ctx: NodeRunContext) => unknown, config: InvokeConfig = {}) {
+    const ports = virtualPorts();
+    const graph = entrypoint({ name: "parent", checkpointer: new MemorySaver(), ports }, (_: unknown, ctx) =>
+      body(ctx),
+    );
+    return ports.settle(graph.invoke(0, { threadId: "t", ...config }));
+  }
+
+  test("deadlines end paused children", async () => {
+    expect(await run((ctx) => codeOf(ctx.runChild(listener, 0, { timeout: hour })))).toBe("DeadlineExceeded");
+    await expect(run((ctx) => ctx.runChild(middle, 0), { timeout: hour })).rejects.toMatchObject({
+      code: "DeadlineExceeded",
+    });
+    expect(await run((ctx) => ctx.runChild(sleeper, 2 * hour, { detached: true }), { timeout: hour })).toBe(2 * hour);
+  });
+
+  test("a race does not wait for its loser, and a child runs beside a sleep", async () => {
+    expect(await run((ctx) => Promise.race([ctx.runChild(listener, 0), ctx.runChild(sleeper, 5)]))).toBe(5);
+    expect(await run((ctx) => Promise.all([ctx.sleep(hour), ctx.runChild(double, 1)]))).toEqual([undefined, 2]);
+  });
+
+  test("slow children cause few replays", async () => {
+    let executions = 0;
+    await run(
+      (ctx) => ++executions && Promise.all(range(60).map(() => ctx.runChild(sleeper, 10_000, { concurrency: 1 }))),
+    );
+    expect(executions).toBeLessThan(10);
+  });
+
+  test("an input that changes on replay fails unless the call has an ID", async () => {
+    let n = 0;
+    expect(await run((ctx) => ctx.runChild(double, ++n, { id: "once" }))).toBe(2);
+    await expect(run((ctx) => ctx.runChild(double, ++n))).rejects.toThrow("Nondeterministic replay");
+  });
+});
+
+test.each([ThreadExpiry, RunExpiry])(
+  "$name keeps a parent until its children have ended, and then deletes them",
+  async (Expiry) => {
+    await using app = await deploy(
+      "local",
+      parentOf((ctx, input) =>
+        Array.isArray(input) ? input[0] && ctx.signalChild(input[0], "go") : ctx.startChild(listener, 0),
+      ),
+    );
+    const sweep = (days: number) => {
+      const clock = { monotonicMs: () => 0, wallMs: () => Date.now() + days * 86_400_000 };
+      return new Expiry(app.saver, { ttlMs: 1_000, ports: { ...systemPorts, clock } }).sweep();
+    };
+    const handle = (await app.start()) as ChildHandle;
+    await app.invoke([]);
+    await app.untilChildren(["interrupted"]);
+    await sweep(1);
+    await app.invoke([handle]);
+    await until(async () => (await app.children()).counts.succeeded === 1, { what: "the child" });
+    await sweep(2);
+    expect(await app.saver.listRuns({ threadId: handle.threadId, limit: 9 })).toEqual([]);
+    expect(await app.saver.listDocuments({ prefix: "child/", limit: 9 })).toEqual([]);
+  },
+);

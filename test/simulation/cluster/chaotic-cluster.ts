@@ -1,0 +1,82 @@
+/** Two workers and two coordinators with the runs service, whose processes crash and freeze and whose store fails. */
+import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
+import { RunsService } from "../../../src/service/runs-service.ts";
+import { Worker, type WorkerOptions } from "../../../src/worker/worker.ts";
+import { leaseMs, SimCluster, SimProcess, type Simulator } from "./simulated-cluster.ts";
+
+const addresses = ["w0", "w1"];
+const chaosMs = 30_000;
+const maxPauseMs = 6_000;
+
+export class ChaoticCluster {
+  readonly world: SimCluster;
+  readonly #options: Pick<WorkerOptions, "graphs" | "slots">;
+  readonly #sim: Simulator;
+  readonly #processes = new Map<string, SimProcess>();
+  readonly #services = new Map<string, RunsService>();
+
+  constructor(sim: Simulator, options: Pick<WorkerOptions, "graphs" | "slots">) {
+    this.#options = options;
+    this.#sim = sim;
+    this.world = new SimCluster(sim);
+  }
+
+  /** Crashes and freezes processes at random store calls, and restarts all of them halfway. */
+  async runChaos(): Promise<void> {
+    const sim = this.#sim;
+    this.world.faultRate = 0.03;
+    this.world.onCall = (proc) => {
+      if (!proc.alive || !sim.chance(0.01)) return;
+      if (sim.chance(0.5)) return this.#restart(proc.name.split("#")[0]!);
+      proc.pause();
+      sim.after(sim.between(0, maxPauseMs), () => proc.resume());
+    };
+    for (let half = 0; half < 2; half++) {
+      for (const name of [...addresses, "c0", "c1"]) this.#restart(name);
+      await sim.sleep(chaosMs / 2);
+    }
+    this.world.faultRate = 0;
+    this.world.onCall = () => {};
+  }
+
+  /** Repeats a call on random coordinators until one acknowledges it. */
+  call(request: (api: RunsService["api"]) => Promise<unknown>): Promise<void> {
+    return this.#retry(() => request(this.#sim.pick([...this.#services.values()]).api));
+  }
+
+  #restart(name: string): void {
+    this.#processes.get(name)?.kill();
+    const proc = new SimProcess(this.#sim, `${name}#${this.#sim.id()}`);
+    this.#processes.set(name, proc);
+    const shared = { saver: this.world.saver(proc), ports: proc.ports };
+    if (addresses.includes(name)) {
+      const worker = new Worker({ ...shared, ...this.#options, heartbeatMs: 500, leaseMs });
+      void this.#retry(async () => {
+        if (proc.alive) await worker.start();
+        if (proc.alive) this.world.endpoints.set(name, { endpoint: worker.endpoint, proc });
+      });
+      return;
+    }
+    const dialer = this.world.dialer(proc);
+    const coordinator = new CoordinatorCore({
+      ...shared,
+      dialer,
+      workers: addresses,
+      silentMs: 1_500,
+      takeoverMs: 3_000,
+    });
+    const service = new RunsService(coordinator);
+    this.#services.set(name, service);
+    void this.#retry(async () => proc.alive && (await coordinator.connect().then(() => service.startTimers())));
+  }
+
+  async #retry(call: () => Promise<unknown>): Promise<void> {
+    const attempt = () =>
+      call().then(
+        () => true,
+        () => false,
+      );
+    do await this.#sim.sleep(100);
+    while (!(await Promise.race([attempt(), this.#sim.sleep(2_000)])));
+  }
+}
