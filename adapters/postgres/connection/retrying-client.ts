@@ -66,6 +66,8 @@ export interface StatementOptions {
    * renewals.
    */
   readonly longRunning?: boolean;
+  /** With `longRunning`: raises the server-side timeout, if this client sets one. */
+  readonly timeoutMs?: number;
   /** Throws on lock contention instead of retrying, so that the caller can split the batch. */
   readonly batch?: boolean;
   /** The retry limit after a connection failure. Defaults to 8. */
@@ -78,6 +80,7 @@ export interface StatementOptions {
 
 export class RetryingClient {
   readonly #options: RetryingClientOptions;
+  readonly #settings: SocketSettings;
   readonly #slots: Semaphore;
   readonly #longRunningSlots: Semaphore;
   readonly #watchdog: StatementWatchdog;
@@ -107,11 +110,12 @@ export class RetryingClient {
       resource: "the Postgres connection for long-running statements",
     });
     this.#watchdog = new StatementWatchdog(responseTimeoutMs, ports);
+    this.#settings = sql?.options ?? resolveSettings(options);
     this.#pool = new Pool({
       hosts: sql
         ? sql.options.host.map((host, at) => ({ host, port: sql.options.port[at]! }))
         : parseHosts(url, environment()),
-      settings: sql?.options ?? resolveSettings(options),
+      settings: this.#settings,
       openTimeoutMs: connectTimeoutMs + (responseTimeoutMs || connectTimeoutMs),
       ports,
       verifyStore: (fresh) => this.verifyStore((statement) => fresh.unsafe(statement).values()),
@@ -135,7 +139,7 @@ export class RetryingClient {
     const send = (): Promise<Rows> => {
       if (this.#closing.signal.aborted) throw closedError();
       return options.longRunning
-        ? this.#sendLongRunning(limitMs, statement, parameters)
+        ? this.#sendLongRunning(limitMs, statement, parameters, options.timeoutMs)
         : this.#send(limitMs, statement, parameters);
     };
     let firstFailureMs: number | undefined;
@@ -230,19 +234,34 @@ export class RetryingClient {
   }
 
   /** Never uses the application's pool, where the driver would pipeline other queries behind this one. */
-  async #sendLongRunning(limitMs: number, statement: string, parameters: readonly Parameter[]): Promise<Rows> {
-    const session = await this.#open();
+  async #sendLongRunning(
+    limitMs: number,
+    statement: string,
+    parameters: readonly Parameter[],
+    timeoutMs = 0,
+  ): Promise<Rows> {
+    const { sql, statementTimeoutMs } = this.#options;
+    const isRaised = !sql && statementTimeoutMs > 0 && timeoutMs > statementTimeoutMs;
+    const session = await this.#open(
+      isRaised ? { connection: { ...this.#settings.connection, statement_timeout: timeoutMs } } : {},
+    );
     session.expiresAtMs = Number.NEGATIVE_INFINITY;
     try {
-      return await this.#execute(session.sql, session, limitMs, statement, parameters);
+      return await this.#execute(
+        session.sql,
+        session,
+        isRaised ? timeoutMs + responseMarginMs : limitMs,
+        statement,
+        parameters,
+      );
     } finally {
       await session.close();
     }
   }
 
-  async #open(): Promise<Session> {
+  async #open(overrides?: object): Promise<Session> {
     try {
-      return await this.#pool.open();
+      return await this.#pool.open(overrides);
     } catch (thrown) {
       // Fail the queued statements too, or each would wait for the same connect timeout in turn.
       if (isConnectTimeout(thrown))

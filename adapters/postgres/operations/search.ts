@@ -1,18 +1,25 @@
 /** Executes searches: of runs and threads through `SqlSearchIndex`, and of embeddings by an exact scan. */
+
 import type { NearestQuery, SearchIndex } from "../../../src/checkpoint/search-index-interface.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
+import { Semaphore } from "../../../src/util/semaphore.ts";
 import type { SearchParameters } from "../../host/search/sql-dialect-interface.ts";
 import { SqlSearchIndex } from "../../host/search/sql-search-index.ts";
+import { ReadBatcher } from "../batching/read-batcher.ts";
 import type { Parameter } from "../connection/retrying-client.ts";
 import { textArray } from "../sql/array-literals.ts";
-import { nameRow, nameRows } from "../sql/rows.ts";
+import { nameRow, nameRows, type Row } from "../sql/rows.ts";
 import { nearestStatement, searchDialect } from "../sql/search.ts";
 import type { StoreContext } from "../store-context.ts";
 
+const slowSearchTimeoutMs = 30_000;
+const maxWaitingSlowSearches = 2;
+
 export function createSearchIndex(store: StoreContext, name: string): SearchIndex {
   const schema = `"${name}"`;
+  const runner = new SearchRunner(store);
   const query = (statement: string, parameters: SearchParameters) =>
-    store.client.run(...bindParameters(statement, parameters)).catch(explainMissingSearchSchema);
+    runner.run(statement, parameters).catch(explainMissingSearchSchema);
   let extension: string | null | undefined;
   const nearest = async ({ keyPrefix, embedding, offset, limit }: NearestQuery) => {
     await store.ready();
@@ -31,6 +38,46 @@ export function createSearchIndex(store: StoreContext, name: string): SearchInde
     return nameRows(["key", "score"], rows).map(({ key, score }) => ({ key: String(key), score: Number(score) }));
   };
   return new SqlSearchIndex({ ...searchDialect(schema), query }, async () => (await store.ready()).zone, nearest);
+}
+
+class SearchRunner {
+  readonly #client: StoreContext["client"];
+  /** By statement, of which there are only a few. */
+  readonly #lookups: Map<string, ReadBatcher> = new Map();
+  readonly #slowSearches: Semaphore = new Semaphore({
+    permits: 1,
+    maxWaiting: maxWaitingSlowSearches,
+    resource: "a slow search",
+  });
+
+  constructor({ client }: StoreContext) {
+    this.#client = client;
+  }
+
+  run(statement: string, parameters: SearchParameters): Promise<readonly Row[]> {
+    const [text, values] = bindParameters(statement, parameters);
+    return parameters.threadId !== undefined && parameters.limit === 1
+      ? this.#lookUp(text, values)
+      : this.#search(text, values);
+  }
+
+  #lookUp(text: string, values: readonly Parameter[]): Promise<readonly Row[]> {
+    const batcher = this.#lookups.get(text) ?? new ReadBatcher(this.#client.run, text);
+    this.#lookups.set(text, batcher);
+    return batcher.read(...values.map(String));
+  }
+
+  /** A search that times out, such as a count of a million threads, is repeated where it cannot hold up commits. */
+  async #search(text: string, values: readonly Parameter[]): Promise<readonly Row[]> {
+    try {
+      return await this.#client.run(text, values);
+    } catch (thrown) {
+      if (!AgentmaticError.is(thrown) || thrown.details.sqlstate !== "57014") throw thrown;
+      return await this.#slowSearches.run(() =>
+        this.#client.run(text, values, { longRunning: true, timeoutMs: slowSearchTimeoutMs }),
+      );
+    }
+  }
 }
 
 export function explainMissingSearchSchema(thrown: unknown): never {

@@ -4,7 +4,7 @@ import postgres from "postgres";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { ClusterConfig, langGraphFetch } from "../../../../adapters/cluster/mod.ts";
 import { RetryingClient } from "../../../../adapters/postgres/connection/retrying-client.ts";
-import { Annotation, type Saver, START, StateGraph } from "../../../../src/mod.ts";
+import { AgentmaticError, Annotation, type Saver, START, StateGraph } from "../../../../src/mod.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { refusingAddress } from "../../../support/unreachable.ts";
 import { connect } from "../../langgraph-api/test-cluster.ts";
@@ -24,13 +24,15 @@ async function storeThreads(texts: readonly string[]): Promise<Saver> {
 test("batched reads equal single ones, for small, cached, large, repeated and missing rows", async () => {
   const saver = await storeThreads([1, 20_000, 300_000].map((length) => "x".repeat(length)));
   const ids = ["t0", 'missing "{,}\\', "t1", "t2", "t0"];
-  const read = (id: string) => Promise.all([saver.get(id, ""), saver.head(id), saver.getRun(id)]);
+  const findThread = async (threadId: string) =>
+    (await saver.searchIndex!.threads({ threadId, terms: [], limit: 1 }))[0];
+  const read = (id: string) => Promise.all([saver.get(id, ""), saver.head(id), saver.getRun(id), findThread(id)]);
   const toText = (results: unknown) =>
     JSON.stringify(results, (_, item) => (item instanceof Uint8Array ? Buffer.from(item).toString("hex") : item));
   const uncached = await Promise.all(ids.map(read));
   const single = [];
   for (const id of ids) single.push(await read(id));
-  expect(single.map((results) => results.filter(Boolean).length)).toEqual([3, 0, 3, 3, 3]);
+  expect(single.map((results) => results.filter(Boolean).length)).toEqual([4, 0, 4, 4, 4]);
   expect(toText(uncached)).toBe(toText(single));
   expect(toText(await Promise.all(ids.map(read)))).toBe(toText(single));
 });
@@ -55,6 +57,21 @@ test("a page of 20 threads with their state takes four statements", async () => 
   );
   expect(page.map(({ values }) => values)).toEqual(texts.sort().map((text) => ({ text })));
   expect(statements).toHaveLength(4);
+});
+
+test("a search that times out is repeated with a longer timeout", async () => {
+  const saver = await storeThreads(["a"]);
+  const { run } = RetryingClient.prototype;
+  let timeout: unknown;
+  await saver.head("t0");
+  using spy = vi.spyOn(RetryingClient.prototype, "run");
+  spy.mockRejectedValueOnce(new AgentmaticError("Unavailable", "timeout", { details: { sqlstate: "57014" } }));
+  spy.mockImplementationOnce(async function (this: RetryingClient, statement, parameters, options) {
+    timeout = (await run.call(this, "SHOW statement_timeout", [], options))[0]![0];
+    return await run.call(this, statement, parameters, options);
+  });
+  expect(await saver.searchIndex!.runs({ terms: [], limit: 5 })).toMatchObject([{ id: "t0" }]);
+  expect(timeout).toBe("30s");
 });
 
 test("processes that join a large fleet stay at three connections", async () => {
