@@ -1,3 +1,4 @@
+import postgres from "postgres";
 import type { Row } from "../e2e/harness/report.ts";
 import { runConcurrently } from "../e2e/harness/run-concurrently.ts";
 import { queryNumber } from "../e2e/harness/stores.ts";
@@ -9,6 +10,9 @@ const workersPerCoordinator = 5;
 
 /** Counts Postgres connections, and how evenly several coordinators spread short runs. */
 export async function* fleet(cluster: BenchCluster, size = 20): AsyncGenerator<Row> {
+  // Pools adapt to the limit, and the benchmarks' server allows more than Postgres's default.
+  const sql = postgres(cluster.store.url, { max: 1 });
+  await sql`ALTER ROLE CURRENT_USER CONNECTION LIMIT 100`.finally(() => sql.end());
   const workers = await runConcurrently(size, 2, () => cluster.addWorker(100));
   const replicas = Math.max(2, Math.ceil(size / workersPerCoordinator));
   const coordinators = await runConcurrently(replicas, 2, () => cluster.addCoordinator(workers));

@@ -1,5 +1,7 @@
 /** `node bench/scale/main.ts search|backlog|fleet [SIZE]`. The size counts threads, queued runs or workers. */
+
 import process from "node:process";
+import { buildIfNeeded } from "../../scripts/build.ts";
 import { markdownTable, type Row } from "../e2e/harness/report.ts";
 import { backlog } from "./backlog.ts";
 import { BenchCluster } from "./bench-cluster.ts";
@@ -11,6 +13,8 @@ const workload = new Map(Object.entries({ search, backlog, fleet })).get(name);
 if (!workload || !/^[1-9]\d*$/.test(size ?? "1"))
   throw new Error("Usage: node bench/scale/main.ts search|backlog|fleet [SIZE]");
 
+const build = await buildIfNeeded();
+if (!build.ok) throw new Error(build.output);
 await using cluster = await BenchCluster.start();
 const rows: Row[] = [];
 for await (const row of workload(cluster, size === undefined ? undefined : Number(size))) rows.push(row);

@@ -1,23 +1,22 @@
 /** `node member.ts worker STORE ADDRESS SLOTS` or `node member.ts coordinator STORE ADDRESS WORKER...`. */
 import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
-import { ClusterConfig, serveRuns } from "../../adapters/cluster/mod.ts";
-import { serveWorker } from "../../adapters/node/mod.ts";
-import { PostgresSaver } from "../../adapters/postgres/mod.ts";
-import { Annotation, START, StateGraph } from "../../src/mod.ts";
+import { importBuilt } from "../e2e/app/built-package.ts";
 
-/** What docs/operations/stores/postgres.md recommends for a fleet. */
-const workerConnections = 3;
+const { PostgresSaver } = await importBuilt("/postgres");
 const [role, url, listen, ...rest] = process.argv.slice(2) as [string, string, string, ...string[]];
 
 if (role === "worker") {
+  const { Annotation, START, StateGraph } = await importBuilt("");
+  const { serveWorker } = await importBuilt("/node");
   const graph = new StateGraph(Annotation.Root({ ms: Annotation<number>(), worker: Annotation<string>() }))
     .addNode("sleep", ({ ms }) => sleep(ms, { worker: listen }))
     .addEdge(START, "sleep")
     .compile({ name: "sleep" });
-  const store = new PostgresSaver({ url, connections: workerConnections });
+  const store = new PostgresSaver({ url });
   await serveWorker({ listen, graphs: [graph], store, slots: Number(rest[0]) });
 } else {
+  const { ClusterConfig, serveRuns } = await importBuilt("/cluster");
   const cluster = new ClusterConfig({ topology: "coordinator-worker", workers: rest, queue: { max: 1_000_000 } });
   const coordinator = cluster.coordinator(new PostgresSaver({ url }));
   // A coordinator that has not connected adopts no runs.

@@ -3,15 +3,24 @@ import { Auth } from "@langchain/langgraph-sdk/auth";
 import postgres from "postgres";
 import { ClusterConfig, langGraphFetch } from "../../adapters/cluster/mod.ts";
 import { PostgresSaver } from "../../adapters/postgres/mod.ts";
+import { Annotation, START, StateGraph } from "../../src/mod.ts";
 import type { Row } from "../e2e/harness/report.ts";
 import type { BenchCluster } from "./bench-cluster.ts";
+import { copyThread } from "./copy-thread.ts";
 
 const samples = 3;
 const auth = new Auth()
   .authenticate(({ headers }) => ({ identity: headers.get("x-user")!, permissions: [] }))
   .on("threads:search", ({ user }) => user.identity === "admin" || { members: { $contains: user.identity } });
 
-/** Lists threads through the LangGraph API. One user has the oldest 20 and another every tenth. The threads have no state. */
+const builder = new StateGraph({ text: Annotation<string>(), asks: Annotation<boolean>() })
+  .addNode("answer", ({ asks }, ctx) => (asks ? { text: String(ctx.interrupt("Continue?")) } : {}))
+  .addEdge(START, "answer");
+
+/**
+ * Lists threads with their state through the LangGraph API. One user has the oldest 20 and another every tenth. Every
+ * hundredth thread is interrupted.
+ */
 export async function* search(cluster: BenchCluster, threads = 1_000_000): AsyncGenerator<Row> {
   await using saver = new PostgresSaver({ url: await cluster.counter.intercept(cluster.store.url) });
   await using config = new ClusterConfig({
@@ -24,21 +33,34 @@ export async function* search(cluster: BenchCluster, threads = 1_000_000): Async
     new Client({ apiUrl: "http://localhost/api", apiKey: null, defaultHeaders: { "x-user": user }, callerOptions })
       .threads;
 
+  const graph = builder.compile({ checkpointer: saver });
+  const sql = postgres(cluster.store.url, { max: 1 });
   for (const [user, count, stepMs] of [
     ["small", 20, 0],
-    ["large", threads / 10, 9],
-    ["other", threads * 0.9, 1],
+    ["asked", threads * 0.01, 89],
+    ["large", threads * 0.1, 9],
+    ["other", threads * 0.89, 1],
   ] as const) {
-    const { thread_id } = await as(user).create({ metadata: { members: [user] } });
-    await copyThread(cluster.store.url, thread_id, Math.round(count) - 1, stepMs);
+    const { thread_id: threadId } = await as(user).create({ metadata: { members: [user] } });
+    await graph.invoke(
+      { text: "x".repeat(100), asks: user === "asked" },
+      { threadId, runId: threadId, durability: "exit" },
+    );
+    await copyThread(sql, threadId, Math.round(count) - 1, stepMs);
   }
-  for (const user of ["new", "small", "large", "admin"]) {
-    const requests = {
-      newest: async () => (await as(user).search({ limit: 20 })).length,
-      "last updated": async () => (await as(user).search({ limit: 20, sortBy: "updated_at" })).length,
-      count: () => as(user).count(),
-    };
-    for (const [request, send] of Object.entries(requests)) yield { user, request, ...(await measure(cluster, send)) };
+  await sql`VACUUM ANALYZE`.finally(() => sql.end());
+
+  for (const user of ["small", "large", "admin"]) {
+    for (const sortBy of ["created_at", "updated_at", "thread_id", "status"] as const) {
+      for (const sortOrder of ["desc", "asc"] as const) {
+        const countStates = async () =>
+          (await as(user).search<{ text?: string }>({ limit: 20, sortBy, sortOrder })).filter(
+            ({ values }) => values.text,
+          ).length;
+        yield { user, request: `${sortBy} ${sortOrder}`, ...(await measure(cluster, countStates)) };
+      }
+    }
+    yield { user, request: "count", ...(await measure(cluster, () => as(user).count())) };
   }
 }
 
@@ -52,14 +74,4 @@ async function measure({ counter }: BenchCluster, send: () => Promise<number>): 
     best.ms = Math.min(best.ms, performance.now() - startMs);
   }
   return best;
-}
-
-/** The copies are indexed as `stepMs` apart. */
-async function copyThread(url: string, threadId: string, copies: number, stepMs: number): Promise<void> {
-  const sql = postgres(url, { max: 1 });
-  await sql`INSERT INTO agentmatic.documents (key, version, value, created_ms, terms)
-    SELECT 'thread/' || gen_random_uuid(), version, value, created_ms + n * ${stepMs}, ('~' || created_ms + n * ${stepMs}) || terms[2:]
-    FROM agentmatic.documents, generate_series(1, ${copies}::integer) n WHERE key = ${`thread/${threadId}`}`;
-  await sql`VACUUM ANALYZE agentmatic.documents`;
-  await sql.end();
 }

@@ -6,6 +6,7 @@ interface Entries {
   "/ai-sdk": typeof import("../../../src/ai-sdk/mod.ts");
   "/cluster": typeof import("../../../adapters/cluster/mod.ts");
   "/langgraph": typeof import("../../../adapters/langgraph/mod.ts");
+  "/node": typeof import("../../../adapters/node/mod.ts");
   "/postgres": typeof import("../../../adapters/postgres/mod.ts");
   "/redis": typeof import("../../../adapters/redis/mod.ts");
   "/s3": typeof import("../../../adapters/s3/mod.ts");
