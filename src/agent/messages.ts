@@ -15,6 +15,7 @@ import {
   registerMessagesReducer,
 } from "../graph/state/messages-channel.ts";
 import { convertBuffers, readFileData } from "./context/read-file-data.ts";
+import { type SdkPart, upgradeResultPart } from "./context/upgrade-result-part.ts";
 
 /**
  * A `user`, `assistant` or `tool` message. The system prompt is an agent setting and is not stored in the thread. A
@@ -164,7 +165,24 @@ function readPart(
   if (type === "tool-result" && !isReadableOutput(part.output as Fields)) {
     throw invalid(pathOf(message, index, "output.value"), "must be a list of text and file parts");
   }
+  if (type === "tool-result") return withResultFiles(part);
   return type === "file" || type === "reasoning-file" ? withData(part, pathOf(message, index, "data")) : part;
+}
+
+/** Normalizes the files of a tool result in an imported history. Providers would drop the AI SDK's older forms. */
+function withResultFiles(part: Fields): Fields {
+  const output = part.output as { readonly type: string; readonly value: readonly SdkPart[] };
+  if (output.type !== "content") return part;
+  const value = output.value.map((item) => {
+    try {
+      const upgraded = upgradeResultPart(item) as Fields;
+      return upgraded.type === "file" ? withData(upgraded, "data") : item;
+    } catch {
+      // Stored runs may hold malformed parts, and must stay readable.
+      return item;
+    }
+  });
+  return value.every((item, index) => item === output.value[index]) ? part : { ...part, output: { ...output, value } };
 }
 
 function isReadableOutput({ type, value }: Fields): boolean {

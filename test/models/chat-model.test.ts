@@ -65,10 +65,12 @@ describe.each([
   });
 });
 
-test("a thread continues on the Responses API, although the server stores no items", async () => {
-  const agent = builder().llm(openai("chat"), { temperature: 0, maxOutputTokens: 16 }).build();
+test("the server's incomplete Responses API fails with advice that lets the thread continue", async () => {
+  const [shared, settings] = [builder(), { temperature: 0, maxOutputTokens: 16 }];
+  const agent = shared.llm(openai("chat"), settings).build();
   const first = await agent.invoke(story, thread);
-  const { usage, messages } = await agent.invoke("Go on.", thread);
+  await expect(agent.invoke("Go on.", thread)).rejects.toThrow("openai.chat");
+  const { usage, messages } = await shared.llm(openai.chat("chat"), settings).build().invoke(null, thread);
   expect(usage.inputTokens).toBeGreaterThan(first.usage.inputTokens + first.usage.outputTokens);
   expect(messages[3]?.promptEdits).toBeUndefined();
 });

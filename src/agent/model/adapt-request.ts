@@ -4,6 +4,7 @@ import type {
   LanguageModelV4Prompt as Prompt,
   LanguageModelV4GenerateResult as Result,
 } from "@ai-sdk/provider";
+import { AgentmaticError } from "../../errors.ts";
 import { findClientEndpoint } from "../../residency/outbound/client-endpoint.ts";
 import { readProperty } from "../../util/read-property.ts";
 import type { LanguageModel } from "./ai-sdk-version-adapter.ts";
@@ -62,7 +63,11 @@ export class AdaptedRequest {
     return this.#options;
   }
 
-  /** Returns true if another form of the prompt could help. Each rewrite applies only once, which bounds retries. */
+  /**
+   * Returns true if another form of the prompt could help. Each rewrite applies only once, which bounds retries.
+   *
+   * @throws `FailedPrecondition` if the server cannot read any conversation that this provider sends.
+   */
   adaptToError(thrown: unknown): boolean {
     const { prompt } = this.#options;
     for (const rewrite of selectRewrites(thrown)) {
@@ -72,7 +77,10 @@ export class AdaptedRequest {
       this.#tried.push(rewrite);
       return true;
     }
-    return false;
+    // llama.cpp requires a field on assistant messages that OpenAI's provider has no option to send.
+    if (!mentions(thrown, /Cannot determine type of 'item'/)) return false;
+    const text = `The server of model "${this.#model.modelId}" cannot read earlier answers through the Responses API. Use openai.chat(…) instead of openai(…).`;
+    throw new AgentmaticError("FailedPrecondition", text, { cause: thrown });
   }
 
   /** Returns true if the request must be sent again. llama.cpp treats a named tool choice as "auto", without an error. */

@@ -169,3 +169,15 @@ test("a server that ignores a named tool choice is offered only that tool, and r
   const requests = script.calls.map(({ toolChoice, tools }) => `${toolChoice?.type} ${tools?.length}`);
   expect(requests).toEqual(["tool 2", "required 1", "auto 2", "required 1", "auto 2"]);
 });
+
+test("the AI SDK's older file parts in an imported tool result reach the model as files", async () => {
+  const llm = scriptedModel(() => "ok");
+  const output = { type: "content", value: [{ type: "image-data", data: "Bw==", mediaType: "image/png" }] };
+  const result = { role: "tool", content: [{ type: "tool-result", ...call, output }] } as const;
+  await builder()
+    .llm(llm)
+    .build()
+    .invoke({ messages: [...history.slice(0, 2), result] }, thread);
+  const file = { type: "file", mediaType: "image/png", data: { type: "data", data: "Bw==" } };
+  expect(llm.calls[0]?.prompt[2]?.content).toMatchObject([{ output: { value: [file] } }]);
+});
