@@ -5,7 +5,7 @@ import type { AddressInfo } from "node:net";
 import process from "node:process";
 import { text } from "node:stream/consumers";
 import { setTimeout as pause } from "node:timers/promises";
-import { ClusterConfig, runsFetch, serveRuns } from "../../../adapters/cluster/mod.ts";
+import { ClusterConfig, connectRuns, runsFetch, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { langGraphFetch } from "../../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { toNodeHandler } from "../../../adapters/host/server/node-handler.ts";
 import { chatHandler } from "../../../src/ai-sdk/mod.ts";
@@ -25,8 +25,15 @@ const graph = new StateGraph(MessagesAnnotation)
   })
   .addEdge(START, "answer")
   .compile({ name: "chat" });
+/** Has a large state, and never ends if its input has a message. */
+const bulky = new StateGraph(MessagesAnnotation)
+  .addNode("answer", () => ({ messages: [{ role: "assistant", content: `Hello${padding}` }] }))
+  .addNode("wait", ({ messages }) => (messages.length > 1 ? new Promise<never>(() => {}) : {}))
+  .addEdge(START, "answer")
+  .addEdge("answer", "wait")
+  .compile({ name: "bulky" });
 const store = new MemorySaver();
-const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [graph], store });
+const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [graph, bulky], store });
 const cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [`127.0.0.1:${worker.address.port}`] });
 const coordinator = cluster.coordinator(store);
 const handlers = {
@@ -84,18 +91,36 @@ for (const [host, { port }] of Object.entries({
   serveRuns: served.address,
   toNodeHandler: framework.address() as AddressInfo,
 })) {
-  const [warmUpId, ...ids] = Array.from({ length: streams + 1 }, () => crypto.randomUUID());
-  for (const kind of Object.keys(kinds)) {
-    await readStream(port, kind, warmUpId!);
-    const before = await bytesInUse();
-    requests = [];
-    for (const id of ids) await readStream(port, kind, id);
-    const keptKib = Math.round(((await bytesInUse()) - before) / streams / 1024);
-    results.push({ host, kind, keptKib, keptRequests: requests.filter((request) => request.deref()).length });
-  }
+  for (const kind of Object.keys(kinds))
+    await measure(host, kind, (index) => readStream(port, kind, `${host}-${index}`));
 }
+
+// These requests are small, so the responses carry the padding.
+const grpc = connectRuns(`127.0.0.1:${served.address.port}`);
+await grpc.submit({ graph: "bulky", runId: "finished", input: { messages: [] } });
+await grpc.submit({ graph: "bulky", runId: "endless", input });
+await measure("gRPC", "wait", () => grpc.wait("finished"));
+await measure("gRPC", "multiplexed wait", () => grpc.wait("finished", { encoded: true }));
+await measure("gRPC", "join", async () => {
+  let events = 0;
+  for await (const frame of grpc.join("finished", { events: ["updates"] })) if (frame.type === "event") events++;
+  if (events === 0) throw new Error("The gRPC stream ended without an event.");
+});
+await measure("gRPC", "abandoned join", async () => {
+  for await (const frame of grpc.join("endless", { events: ["updates"] })) if (frame.type === "event") return;
+  throw new Error("The gRPC stream ended without an event.");
+});
 console.log(JSON.stringify(results));
 process.exit(0);
+
+async function measure(host: string, kind: string, read: (index: number) => Promise<unknown>): Promise<void> {
+  await read(0);
+  const before = await bytesInUse();
+  requests = [];
+  for (let index = 1; index <= streams; index++) await read(index);
+  const keptKib = Math.round(((await bytesInUse()) - before) / streams / 1024);
+  results.push({ host, kind, keptKib, keptRequests: requests.filter((request) => request.deref()).length });
+}
 
 async function readStream(port: number, kind: string, id: string): Promise<void> {
   const { path, body, isEndless } = kinds[kind]!(id);

@@ -21,7 +21,7 @@ test.runIf(streams).each(runtimes())(
     const { output, code } = await run(cmd, args, { timeoutMs });
     expect(code, output).toBe(0);
     const results: { keptKib: number; keptRequests: number }[] = JSON.parse(output.trim().split("\n").at(-1)!);
-    expect(results).toHaveLength(16);
+    expect(results).toHaveLength(20);
     // The store and the replay buffers grow a little with each run, and a connection may remember its last request.
     expect(results.filter(({ keptKib, keptRequests }) => keptKib > requestKib / 2 || keptRequests > 3)).toEqual([]);
   },

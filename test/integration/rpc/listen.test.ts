@@ -146,6 +146,16 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
     for (const { socket } of first) expect(socket.closed).toBe(false);
   });
 
+  it("by default, serves 250 tabs with three connections each from one address", async () => {
+    const { listener } = await start();
+    for (let count = 0; count < 750; count++) {
+      const { socket, received, closed } = openRawConnection(listener);
+      socket.write("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
+      await Promise.race([once(socket, "data"), closed]);
+      expect(received()).toMatch(/^HTTP\/1.1 .*connection: keep-alive/is);
+    }
+  });
+
   it("closes only the HTTP/2 connection that does not acknowledge pings", async () => {
     const { listener, endpoint, address } = await start({ keepaliveMs: 100 });
     const client = dial(address);
