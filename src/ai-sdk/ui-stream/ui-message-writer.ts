@@ -19,6 +19,12 @@ import type { NestedCall } from "./answer-cursor.ts";
 import { UIStepWriter } from "./ui-step-writer.ts";
 import type { UIChunk } from "./ui-stream-protocol.ts";
 
+/** The protocol has no neutral final state, and the call may have failed. */
+const unknownOutcome: ToolOutcome = {
+  state: "output-error",
+  errorText: "The call was approved and may have succeeded, but its result did not reach this page.",
+};
+
 /** Translates a message tracker's updates, and interrupts, to one UI message with a step per model response. */
 export class UIMessageWriter {
   readonly #write: (chunk: UIChunk) => void;
@@ -83,7 +89,7 @@ export class UIMessageWriter {
   #closeNestedCalls(): void {
     for (const { approvalId: id, approved } of this.#nestedCalls) {
       const denied = { state: "output-denied", approval: { id, approved: false, reason: undefined } } as const;
-      this.#closeCall(id, approved ? { state: "output-available", output: null } : denied);
+      this.#closeCall(id, approved ? unknownOutcome : denied);
     }
     this.#nestedCalls.clear();
   }

@@ -3,6 +3,7 @@
 import { createRequire } from "node:module";
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from "vitest";
 import { ReplayBuffer } from "../../../src/feed/replay-buffer.ts";
+import { MessageEventBuilder } from "../../../src/langgraph-api/streams/protocol-v2/message-event-builder.ts";
 import { END, interrupt, MessagesAnnotation, Overwrite, START, StateGraph } from "../../../src/mod.ts";
 import { requirePackages } from "../../support/tools.ts";
 import { graphName, openStreamController, threadId as pageThreadId } from "../scenarios/stock-clients.ts";
@@ -297,4 +298,32 @@ it.each([
   expect(page.rootStore.getSnapshot().error !== undefined).toBe(own === "Fail");
   await page.dispose();
   await threads.delete(pageThreadId);
+});
+
+it("does not repeat a whole v1 message if the connection breaks before its update", async () => {
+  const { runs, threads } = api.client();
+  const { thread_id: id } = await threads.create();
+  const live = await collect(runs.stream(id, "repeating", { input, streamMode: ["messages-tuple", "updates"] }));
+  const lastEventId = live.find(({ event }) => event === "messages").id;
+  const rest = await collect(cluster.replica().client().runs.joinStream(id, live[0].data.run_id, { lastEventId }));
+  expect(rest.map(({ event }) => event)).toEqual(["updates", "end"]);
+});
+
+it("completes a hosted graph's v2 message after a gap", () => {
+  const builder = new MessageEventBuilder();
+  const source = { key: "k", namespace: ["answer:1"] };
+  const forward = (data: object) =>
+    builder.forward({ ...source, method: "messages", data: { ...data, run_id: "call" } });
+  const token = (text: string) =>
+    forward({ event: "content-block-delta", index: 0, delta: { type: "text-delta", text } });
+  const events = [...forward({ event: "message-start", id: "a" }), ...token("You ")];
+  builder.pauseForwarded();
+  const message = { type: "ai", id: "a", content: "You owe 120." };
+  events.push(...token("120."), ...builder.encode(source, { type: "complete", id: "a", message, isStreamed: false }));
+  const sent = events.map(({ data }): Wire => data);
+  expect(sent.flatMap(({ delta }) => delta?.text ?? [])).toEqual(["You ", "owe 120."]);
+  expect(sent.filter(({ event }) => !event.startsWith("content-"))).toMatchObject([
+    { event: "message-start", run_id: "call" },
+    { event: "message-finish", run_id: "call" },
+  ]);
 });

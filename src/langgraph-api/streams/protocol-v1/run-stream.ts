@@ -1,12 +1,15 @@
 /** Stream protocol v1: the events of one run, which any replica can resume from `Last-Event-ID`. */
+
 import { compareCursors, readCursor, rewindToStart } from "../../../feed/cursor.ts";
 import { omitUndefined } from "../../../http/request-body.ts";
 import type { JoinFrame, OnDisconnect } from "../../../run/api/runs-api.ts";
+import { hash } from "../../../util/string-hash.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";
 import type { FoundRun } from "../../runs/find-runs.ts";
 import { detailsOf } from "../../runs/run-views.ts";
+import type { MessageTuple } from "../chunk-decoder.ts";
 import { EarlierMessageReader } from "../earlier-message-reader.ts";
-import type { EventBatches } from "../event-stream-response.ts";
+import type { EventBatches, ServerSentEvent } from "../event-stream-response.ts";
 import { joinRun } from "../join-run.ts";
 import { isMessagesMode, toEventKinds } from "../stream-modes.ts";
 import { V1EventEncoder } from "./event-encoder.ts";
@@ -21,6 +24,11 @@ export interface RunStreamOptions {
 
 const firstEventId = "0";
 const finalEventId = "end";
+/**
+ * Clients append `messages` events, so one must not be repeated if the connection breaks before the rest of its frame. Its ID
+ * is the previous frame's, with this suffix.
+ */
+const messageSuffix = /![0-9a-f]{16}$/;
 
 export async function* streamRun(
   call: ApiCall,
@@ -30,7 +38,8 @@ export async function* streamRun(
 ): EventBatches {
   const { onDisconnect, lastEventId, modes = detailsOf(run).streamModes ?? ["values"] } = options;
   if (lastEventId === finalEventId) return;
-  const after = !lastEventId || lastEventId === "-1" ? undefined : lastEventId;
+  const after = !lastEventId || lastEventId === "-1" ? undefined : lastEventId.replace(messageSuffix, "");
+  let frameId = after ?? firstEventId;
   const encoder = new V1EventEncoder(call, run, modes, after);
   const isHosted = call.graphs.get(run.graph.name)?.plan.hosted === true;
   const modelEnds = modes.includes("events")
@@ -52,11 +61,21 @@ export async function* streamRun(
       const encoded = frame.type === "end" ? encoder.end(frame) : encoder.encode(frame);
       const batch = modelEnds?.amend(encoded) ?? encoded;
       const last = batch.pop();
-      if (last) yield [...batch, { ...last, id: frame.type === "end" ? finalEventId : frame.id }];
+      if (!last) continue;
+      const leading = batch.map((event) => withMessageId(event, frameId));
+      const received = leading.findIndex(({ id }) => id !== undefined && id === lastEventId) + 1;
+      const id = frame.type === "end" ? finalEventId : frame.id;
+      frameId = id || frameId;
+      yield [...leading.slice(received), { ...last, id }];
     }
   } finally {
     await frames.return();
   }
+}
+
+function withMessageId(event: ServerSentEvent, frameId: string): ServerSentEvent {
+  const message = event.event.split("|")[0] === "messages" && (event.data as MessageTuple)[0];
+  return message && message.type !== "remove" ? { ...event, id: `${frameId}!${hash(JSON.stringify(message))}` } : event;
 }
 
 /** Gives the encoder the events that a client has already received, so that it knows what the client shows. */
