@@ -5,7 +5,15 @@ import { printDeclaration } from "./signatures.ts";
 import type { SourceTypes } from "./source-types.ts";
 
 /** The types that most programs use, which are shown with their members. */
-const expandedTypes = ["Entrypoint", "InvokeConfig", "NodeContext", "ToolOptions", "RunsApi", "Saver"];
+const expandedTypes = [
+  "ChildRunContext",
+  "Entrypoint",
+  "InvokeConfig",
+  "NodeContext",
+  "ToolOptions",
+  "RunsApi",
+  "Saver",
+];
 /** Exports whose members are declared by a type that is not exported, with that type's name and file. */
 const memberSources: Readonly<Record<string, readonly [name: string, file: string]>> = {
   Annotation: ["AnnotationFunction", "src/graph/state/channels.ts"],

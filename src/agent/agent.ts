@@ -18,7 +18,7 @@ import type { RetryPolicy } from "../policy/retry.ts";
 import type { TimeoutPolicy } from "../policy/timeout.ts";
 import type { Ports } from "../ports.ts";
 import { parseRuleNames } from "../residency/rule.ts";
-import { type ConnectAgentOptions, connectAgent } from "./connect-agent.ts";
+import type { ConnectAgentOptions } from "./connect-agent.ts";
 import { type ContextWindowOptions, readContextWindow } from "./context/context-window-options.ts";
 import type { Download } from "./context/resolve-files.ts";
 import {
@@ -129,6 +129,7 @@ export class Agent<Output = undefined, Context = Settings> {
     name: string,
     options: ConnectAgentOptions,
   ): Promise<ConnectedAgent<Deployed>> {
+    const { connectAgent } = await import("./connect-agent.ts");
     return new Agent(await connectAgent(name, options)) as unknown as ConnectedAgent<Deployed>;
   }
 
