@@ -123,6 +123,28 @@ test.each(isLong ? changes : [])("two peers of %s share a Raft group with one of
   expect(cluster.effects()).toHaveLength(3);
 });
 
+test.each(sampled(releases.toReversed()))(
+  "a worker of %s is refused once the store has object deltas",
+  async (release) => {
+    const cluster = await createCluster("current");
+    await cluster.startWorker("current", cluster.addresses[0]!);
+    const replaced = await cluster.startWorker("current", cluster.addresses[1]!);
+    const { runs, process } = await cluster.startCoordinator("current", "current");
+    let count = 0;
+    const addFile = async () => {
+      const input = { files: { [`file${count++}`]: "x".repeat(4_096) } };
+      const { runId } = await runs.submit({ graph: "archive", threadId: "t", input });
+      expect((await runs.wait(runId)).run.status).toBe("succeeded");
+      return (await cluster.saver.get("t", ""))?.checkpoint.pieces.files?.length;
+    };
+    await until(addFile, { what: "the first delta", timeoutMs });
+    await replaced.kill();
+    await cluster.startWorker(release, cluster.addresses[1]!);
+    await until(() => process.output.includes("object deltas"), { what: "the refusal", timeoutMs });
+    await addFile();
+  },
+);
+
 test.each(sampled(releases.toReversed()))("doctor warns about a worker of %s", async (release) => {
   const cluster = await createCluster(release);
   const address = cluster.addresses[0]!;

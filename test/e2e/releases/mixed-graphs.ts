@@ -37,6 +37,12 @@ export function createGraphs(api: PublicApi, folder: string, label: string) {
     .addEdge(api.START, "remind")
     .compile({ name: "reminder" });
 
+  const files = api.Annotation<object>({ reducer: (a, b) => ({ ...a, ...b }), default: () => ({}) });
+  const archive = new api.StateGraph({ files })
+    .addNode("keep", () => ({}))
+    .addEdge(api.START, "keep")
+    .compile({ name: "archive" });
+
   const refund = api.tool({
     name: "refund",
     description: "Refunds the order",
@@ -45,5 +51,5 @@ export function createGraphs(api: PublicApi, folder: string, label: string) {
     execute: () => perform("refund"),
   });
   const model = api.scriptedModel([api.toolCall("refund", {}), "It is refunded."], { by: "turn" });
-  return { order, reminder, agentBuilder: api.Agent.builder("shop").llm(model).tools([refund]) };
+  return { order, reminder, archive, agentBuilder: api.Agent.builder("shop").llm(model).tools([refund]) };
 }
