@@ -31,8 +31,8 @@ export class HostedTextRecorder {
       this.#append(data[0], data[1].langgraph_checkpoint_ns, data[1].run_id);
     if (!isObject(data)) return;
     if (mode === "retract") this.#text.retract(this.#idsByCall.get(String(data.callId)) ?? String(data.messageId));
-    if (mode === "protocol" && data.method === "messages") {
-      const { data: token, namespace } = data.params as { data: Token; namespace: readonly string[] };
+    if (mode === "protocol-token" || (mode === "protocol" && data.method === "messages")) {
+      const { data: token, namespace } = (data.params ?? data) as { data: Token; namespace: readonly string[] };
       this.#append(token, namespace.join("|"), token.run_id);
     }
   }
