@@ -161,6 +161,8 @@ export interface RunOutcome {
   readonly error?: ErrorValue;
   /** When a run with an error ended. Other runs end with their last step. Absent in records of releases before 0.3. */
   readonly atMs?: number;
+  /** Set if a cancelled run changed nothing, so that its thread keeps the status of the run before. */
+  readonly skipped?: true;
 }
 
 /** Adds the time to an outcome with an error. */

@@ -35,7 +35,7 @@ interface RunSummary extends SearchHit {
   readonly ticket: number;
   readonly status: RunStatus;
   readonly graph: string;
-  /** True for a state update, and for input that was cancelled before it started. */
+  /** True for a state update, and for a cancelled run that changed nothing. */
   readonly keepsStatus: boolean;
 }
 
@@ -90,7 +90,9 @@ async function runsByThread(saver: Saver, scope: RunScope): Promise<Map<string, 
       status: state.status,
       graph: spec.graph.name,
       keepsStatus:
-        spec.kind === "update" || (spec.kind === "input" && state.status === "cancelled" && state.base === undefined),
+        spec.kind === "update" ||
+        state.outcome?.skipped ||
+        (spec.kind === "input" && state.status === "cancelled" && state.base === undefined),
     });
     threads.set(spec.threadId, runs);
   }

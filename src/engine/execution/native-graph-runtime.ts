@@ -226,7 +226,8 @@ export class NativeRuntime implements GraphRuntime {
     if (this.#waits.isObsoleteWake(stored, request.wake, this.#scope.attempt)) {
       if (this.#cleanup && request.wake) await this.#failIfDeadLetter(request.wake.after);
       this.#isOvertaken = true;
-      this.#scope.cancellation.cancel();
+      const details = { reason: "overtaken" };
+      this.#scope.cancellation.stop(new AgentmaticError("Cancelled", "Another run has ended the wait.", { details }));
       this.#scope.cancellation.throwIfStopped();
     }
     const { answers, writes: remapped } = await remapInterruptsAfterUpdate(

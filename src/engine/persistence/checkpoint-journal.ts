@@ -194,8 +194,19 @@ export class StoreJournal implements Journal {
       seq,
       ...(checkpoint ? { checkpoint } : {}),
       ...(writes ? { writes } : {}),
-      ...(finish ? { finish: withEndTime(finish, ports.clock.wallMs()) } : {}),
+      ...(finish
+        ? { finish: withEndTime(checkpoint ? finish : this.#markIfSkipped(finish), ports.clock.wallMs()) }
+        : {}),
     };
+  }
+
+  /** Unapplied input and an overtaken wake run leave a question open. Other cancellations close it. */
+  #markIfSkipped(finish: RunFinish): RunFinish {
+    const { status, outcome } = finish;
+    if (status !== "cancelled" || this.#rootId !== null) return finish;
+    const { kind, chain } = this.options.claim.record.spec;
+    const isSkipped = (kind === "input" && !chain) || outcome.error?.details?.reason === "overtaken";
+    return isSkipped ? { ...finish, outcome: { ...outcome, skipped: true } } : finish;
   }
 
   #startSpan(commit: Commit): Span {

@@ -1,6 +1,17 @@
 /** Thread records, search and the long-term store behave alike on every saver. */
+
 import { afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { Annotation, END, LongTermStore, type Saver, START, StateGraph } from "../../../src/mod.ts";
+import { LocalRunner } from "../../../src/local/local-runner.ts";
+import {
+  Annotation,
+  Command,
+  END,
+  LongTermStore,
+  type Saver,
+  START,
+  StateGraph,
+  systemPorts,
+} from "../../../src/mod.ts";
 import type {
   DataApi,
   SearchRunsRequest,
@@ -8,6 +19,7 @@ import type {
 } from "../../../src/run/api/thread-search-and-store-api.ts";
 import { end } from "../../../src/run/lifecycle/state-transitions.ts";
 import { compressed, deleteExpiredItems, encrypted, erase, KeyRing, ThreadExpiry } from "../../../src/savers/mod.ts";
+import { buildWakeRequest } from "../../../src/waits/wake-run-request.ts";
 import { openDataApi, portsAt, seedRun } from "../../support/data-api.ts";
 import type { Harness, HarnessContext } from "../conformance/harness.ts";
 
@@ -61,6 +73,24 @@ describe.each([
     await first.end;
     expect(await threadIds({ statuses: ["interrupted"] })).toEqual(["t"]);
     expect(await threadIds({ statuses: ["idle"] })).toEqual([]);
+  });
+
+  test("a question stays listed after runs that started and changed nothing, until it is cancelled", async () => {
+    const graph = new StateGraph({ answers: Annotation<unknown>() })
+      .addNode("ask", (_, ctx) => ({ answers: [ctx.interrupt("OK?"), ctx.interrupt("Sure?")] }))
+      .addEdge(START, "ask")
+      .compile({ name: "asker", checkpointer: saver });
+    await graph.invoke({}, { threadId: "t", runId: "first" });
+    await graph.invoke(new Command({ resume: true }), { threadId: "t", runId: "answer" });
+    const runner = new LocalRunner({ plan: graph.plan, saver, ports: systemPorts });
+    const overtaken = buildWakeRequest((await saver.getRun("first"))!);
+    expect((await (await runner.start(overtaken)).end).status).toBe("cancelled");
+    expect(await threadIds({ statuses: ["interrupted"] })).toEqual(["t"]);
+    const input = { threadId: "t", graph: overtaken.graph, kind: "input", input: overtaken.input, events: [] } as const;
+    expect((await (await runner.start(input, AbortSignal.abort())).end).status).toBe("cancelled");
+    expect(await threadIds({ statuses: ["interrupted"] })).toEqual(["t"]);
+    await (await runner.start(buildWakeRequest((await saver.getRun("answer"))!, true))).end;
+    expect(await threadIds({ statuses: ["idle"] })).toEqual(["t"]);
   });
 
   test("reads each run's timeline from its thread's commits", async () => {
