@@ -200,10 +200,12 @@ export class WaitingRunResumer {
   }
 
   /** Keeps the timer until the wake run has finished, because no coordinator would recover that run after a crash. */
-  async #fire({ runId, threadId, cancel }: Timer, anyVersion: boolean): Promise<boolean> {
+  async #fire({ runId, threadId, cancel, task }: Timer, anyVersion: boolean): Promise<boolean> {
     const { saver, ports, graph, isStreamed } = this.#options;
     const run = await saver.getRun(runId);
     if (run?.spec.threadId !== threadId) return true;
+    // Only coordinators do these.
+    if (task) return false;
     // Unnamed graphs on one store share a name, so by default the version must match too.
     const { name, version } = currentGraph(run);
     if (name !== graph.name || (version !== graph.version && !anyVersion)) return false;

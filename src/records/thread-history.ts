@@ -12,6 +12,7 @@ import { invokeGraph } from "../run/lifecycle/claim-only-runs.ts";
 import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import { isTerminal, type RunRecord } from "../run/run-record.ts";
 import { noHead } from "../run/store/thread-claim-types.ts";
+import { storeTimerTask } from "../run/store/timer-documents.ts";
 import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
 import { deleteHistoryDocuments, deleteRunDocuments } from "./delete-thread.ts";
 import { claimIdsOf, hasDeltaChannel, loadDeletableClaims } from "./hosted-graph-history.ts";
@@ -68,6 +69,18 @@ export class ThreadHistory {
     for (const { spec } of own) for (const id of [...claimIdsOf(spec, claims), spec.runId]) await saver.deleteRun(id);
   }
 
+  /** Completes the deletion of a thread's first run after a crash. Resolves with false while the thread is busy. */
+  async finishUndo(runId: string): Promise<boolean> {
+    try {
+      // A first run has no checkpoint to restore.
+      await this.deleteRun(runId, async () => {});
+    } catch (thrown) {
+      if (AgentmaticError.is(thrown, "ThreadBusy")) return false;
+      if (!AgentmaticError.is(thrown, "FailedPrecondition")) throw thrown;
+    }
+    return true;
+  }
+
   async #checkUnused(own: readonly RunRecord[], runs: readonly RunRecord[]): Promise<void> {
     if (await awaitsResume(this.#saver, this.#threadId, runs)) throw busy("is paused");
     const owners = ({ spec }: RunRecord) => ownersOf(spec).map((owner) => JSON.stringify(owner));
@@ -92,7 +105,7 @@ export class ThreadHistory {
       const text =
         "The state before this run has been deleted, so the run cannot be undone. Delete the thread instead.";
       throw new AgentmaticError("FailedPrecondition", text);
-    } else await this.#clear(own[0]!, companion);
+    } else await this.#clear(own, companion);
   }
 
   async #checkLatest({ ticket }: RunRecord, placeholderId?: string): Promise<void> {
@@ -105,20 +118,39 @@ export class ThreadHistory {
    * Empties the thread while a placeholder run keeps others from starting. The thread's metadata, residency rule and
    * schedules are documents, which stay.
    */
-  async #clear(latest: RunRecord, companion: string | undefined): Promise<void> {
+  async #clear(own: readonly RunRecord[], companion: string | undefined): Promise<void> {
     const [saver, threadId] = [this.#saver, this.#threadId];
     const runId = zoned(zoneOf(threadId), this.#ports.ids.next());
     const fields = { runId, threadId, graph: invokeGraph, input: encodeValue(null), maxSteps: 1, maxAttempts: 1 };
     const spec = buildRunSpec({ ...fields, kind: "update" }, this.#ports);
     const { record } = await saver.admit({ spec, coordinator: null, whenBusy: "reject" });
     try {
-      await this.#checkLatest(latest, runId);
-      if (companion) await saver.deleteThread(companion);
+      await this.#checkLatest(own[0]!, runId);
+      const deleteTimer = companion && (await this.#deleteCompanion(companion, own.at(-1)!));
       await saver.deleteThread(threadId, runId);
+      // A timer whose run is gone deletes itself.
+      if (deleteTimer) await deleteTimer().catch(() => undefined);
     } catch (thrown) {
       await releaseAbandonedClaim(saver, record);
       // The record stays if a run is queued behind it. Lists of runs leave it out.
       await saver.deleteRun(runId).catch(() => undefined);
+      throw thrown;
+    }
+  }
+
+  /** No store deletes two threads atomically, so a timer makes sure that the thread itself follows. */
+  async #deleteCompanion(companion: string, { spec }: RunRecord): Promise<() => Promise<void>> {
+    const deleteTimer = await storeTimerTask(
+      this.#saver,
+      spec,
+      { kind: "undo", createdAtMs: spec.createdAtMs },
+      this.#ports,
+    );
+    try {
+      await this.#saver.deleteThread(companion);
+      return deleteTimer;
+    } catch (thrown) {
+      if (AgentmaticError.is(thrown, "ThreadBusy")) await deleteTimer();
       throw thrown;
     }
   }

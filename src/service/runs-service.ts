@@ -7,7 +7,7 @@
 import { encodeValue } from "../checkpoint/codec/state-codec.ts";
 import { loadRunResult } from "../checkpoint/load-run-result.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
+import type { AcceptedRun, CoordinatorCore } from "../coordinator/coordinator-core.ts";
 import { type ResumeValues, toResumeValues } from "../engine/interrupts/resume-values.ts";
 import { encodeRunRequest } from "../engine/persistence/encode-run-request.ts";
 import type { StateUpdateRequest } from "../engine/state/state-update-request.ts";
@@ -58,6 +58,7 @@ import {
 import { pickDelivery } from "../run/events/delivery-options.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../run/ids.ts";
+import { tenantOf } from "../run/owner.ts";
 import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../run/request/field-validators.ts";
 import { checkValueCount } from "../run/request/input-limits.ts";
 import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
@@ -66,6 +67,7 @@ import { checkSettings } from "../run/request/run-settings.ts";
 import { currentGraph, isTerminal, type RunRecord, type RunSpec } from "../run/run-record.ts";
 import { type BoundRequest, whenBusyNames } from "../run/runner-interface.ts";
 import { forkThreadRecord } from "../run/store/thread-record.ts";
+import { storeTimerTask } from "../run/store/timer-documents.ts";
 import type { Webhook } from "../run/store/webhook-documents.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { readAnswer } from "../waits/chain/approver-documents.ts";
@@ -550,12 +552,28 @@ export class RunsService implements RunsApi {
     if (webhook !== undefined) this.#webhooks?.onRunEnded(runId, webhook);
   }
 
+  /** Starts input on a thread whose earlier work may then need a final webhook. */
+  async #startReplacing(request: BoundRequest): Promise<AcceptedRun> {
+    const { ports } = this.#coordinator;
+    const previous = await this.#lastRun(request.threadId).catch(() => undefined);
+    if (!previous?.spec.webhook || previous.state.status === "succeeded") return await this.#coordinator.start(request);
+    const { threadId, runId = newRunId(ports.ids, threadId, tenantOf(request.context ?? {})) } = request;
+    checkId("runId", runId);
+    const task = { kind: "report-replaced", earlierRunId: previous.spec.runId } as const;
+    const deleteTimer = await storeTimerTask(this.#saver, { runId, threadId }, task, ports);
+    const handle = await this.#coordinator.start({ ...request, runId });
+    void this.#reportIfReplaced(task.earlierRunId, handle, deleteTimer);
+    return handle;
+  }
+
   /** Waits for the new run's end, because input that turns out to be invalid replaces nothing. */
-  async #reportIfReplaced(runId: string, newRunEnd: Promise<unknown>): Promise<void> {
+  async #reportIfReplaced(runId: string, newRun: AcceptedRun, deleteTimer: () => Promise<void>): Promise<void> {
     try {
-      await newRunEnd;
+      if (!newRun.created) return await deleteTimer();
+      await newRun.end;
       const replaced = await this.#chainWebhooks.storeIfReplaced(runId);
       if (replaced) this.#report(replaced.spec);
+      await deleteTimer();
     } catch (thrown) {
       const { code } = AgentmaticError.from(thrown);
       this.#coordinator.ports.logger.log("warn", "Failed to check whether new input replaced a question", {
@@ -569,10 +587,7 @@ export class RunsService implements RunsApi {
     // A retry repeats an input that was accepted before, perhaps through `invoke`, which has no such limit.
     if (!request.chain) checkValueCount("input", request.input);
     const mayReplaceQuestion = this.#webhooks && request.kind === "input" && request.threadId !== request.runId;
-    const previous = mayReplaceQuestion ? await this.#lastRun(request.threadId).catch(() => undefined) : undefined;
-    const handle = await this.#coordinator.start(request);
-    if (previous?.spec.webhook && previous.state.status !== "succeeded" && handle.created)
-      void this.#reportIfReplaced(previous.spec.runId, handle.end);
+    const handle = await (mayReplaceQuestion ? this.#startReplacing(request) : this.#coordinator.start(request));
     const { record } = handle;
     if (request.events.length > 0) {
       if (handle.created) this.#feeds.record(record.spec, request, handle);

@@ -1,16 +1,19 @@
 /** Connects run chains to a coordinator: fires their timers, and delivers their signals. */
+
 import { endInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
 import { needsCleanup } from "../coordinator/dispatch/needs-cleanup.ts";
+import { ThreadHistory } from "../records/thread-history.ts";
 import { endedAsHeld, linkKindOf } from "../run/chain-links.ts";
 import { checkId } from "../run/ids.ts";
 import { ownerOf } from "../run/owner.ts";
 import { checkContext } from "../run/request/field-validators.ts";
 import { normalizeRunContext } from "../run/request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../run/request/signal-request.ts";
+import { isTerminal, type RunRecord } from "../run/run-record.ts";
 import type { BoundRequest } from "../run/runner-interface.ts";
 import { activeRun } from "../run/store/run-store-interface.ts";
-import type { Timer } from "../run/store/timer-documents.ts";
+import type { Timer, TimerTask } from "../run/store/timer-documents.ts";
 import { readNextRun } from "../waits/chain/read-chain.ts";
 import { RunChain } from "../waits/chain/run-chain.ts";
 import { ChildSupervisor } from "../waits/children/child-supervisor.ts";
@@ -82,7 +85,7 @@ export class WaitingRuns {
       const mayFreeThread =
         endedAsHeld(end) || linkKindOf(spec) || spec.displaces || this.#held.holdsRuns(spec.threadId);
       if (mayFreeThread) void this.#held.check(spec.threadId);
-      // If this fails, the thread's next input calls the handler.
+      // If this fails, a timer repeats it.
       if (end.status === "dead") this.#cleanUpDeadLetter(end.runId).catch(() => undefined);
     });
     coordinator.onInterrupted((end) => {
@@ -137,7 +140,7 @@ export class WaitingRuns {
   async #cleanUpDeadLetter(runId: string): Promise<void> {
     const { saver } = this.#coordinator;
     const run = await saver.getRun(runId);
-    if (!run || !(await needsCleanup(saver, run))) return;
+    if (run?.state.status !== "dead" || !(await needsCleanup(saver, run))) return;
     const { kind, threadId, chain } = run.spec;
     const hasChangedThread = kind === "resume" || (await saver.head(threadId))?.runId === runId;
     const wasCleanup = chain?.link === "wake" && (await saver.getRun(chain.after))?.state.status === "dead";
@@ -157,11 +160,23 @@ export class WaitingRuns {
     return enforcer.isInside(await enforcer.threadRule(threadId));
   }
 
-  async #fire({ runId, threadId, cancel }: Timer): Promise<boolean> {
+  /** Resolves with false if it is too early. */
+  async #finishTask({ spec, state }: RunRecord, task: TimerTask): Promise<boolean> {
+    const { saver, ports } = this.#coordinator;
+    if (!isTerminal(state.status)) return false;
+    if (task.kind === "cleanup") await this.#cleanUpDeadLetter(spec.runId);
+    if (task.kind === "report-replaced") await this.#webhooks.storeIfReplaced(task.earlierRunId);
+    if (task.kind === "undo" && task.createdAtMs === spec.createdAtMs)
+      return await new ThreadHistory(saver, spec.threadId, ports).finishUndo(spec.runId);
+    return true;
+  }
+
+  async #fire({ runId, threadId, cancel, task }: Timer): Promise<boolean> {
     const { saver, ports } = this.#coordinator;
     const run = await saver.getRun(runId);
     // The thread is a copy, or it was deleted and the run's ID has been reused.
     if (run?.spec.threadId !== threadId) return true;
+    if (task) return await this.#finishTask(run, task);
     if (cancel) await this.chain.cancel(run);
     else {
       const { kind } = await readWaitStatus(saver, run, ports);

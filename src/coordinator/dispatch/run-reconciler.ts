@@ -10,6 +10,7 @@ import { loadRunResult } from "../../checkpoint/load-run-result.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
 import { adopt, deadState, end as endState, handOff, isPoison } from "../../run/lifecycle/state-transitions.ts";
 import { anyone, type HandoffReason, isTerminal, logNames, type RunRecord } from "../../run/run-record.ts";
+import { storeTimerTask } from "../../run/store/timer-documents.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
@@ -152,6 +153,7 @@ export class RunReconciler implements UnplacedRunHandler {
     const next = handOff(record, coordinatorId, reason, ports.clock.wallMs());
     if (isPoison(next, record.spec.maxAttempts)) {
       const code = reason === "broken" ? tracked.lastErrorCode : undefined;
+      if (await needsCleanup(saver, record)) await storeTimerTask(saver, record.spec, { kind: "cleanup" }, ports);
       const dead = await auditWriter.update(record, deadState(record, next.poison, next.history, code));
       return await this.completeFromRecord(tracked, dead);
     }

@@ -2,12 +2,12 @@
  * A timer is a document that asks for a waiting run to be checked at a given time. Keys sort by that time, so finding
  * the due timers reads one page however many there are.
  */
-import type { Ids } from "../../ports.ts";
+import type { Ids, Ports } from "../../ports.ts";
 import { zoned, zoneOf } from "../ids.ts";
 import { hashJson } from "../request/metadata.ts";
 import type { ParentRef } from "../run-record.ts";
-import type { DocumentWrite } from "./collections.ts";
-import { damagedDocument, readDocument, type StoredDocument } from "./document-store-interface.ts";
+import { type DocumentWrite, writeDocument } from "./collections.ts";
+import { type DocumentStore, damagedDocument, readDocument, type StoredDocument } from "./document-store-interface.ts";
 
 export const timerPrefix = "timer/";
 /** The number of digits in the largest timestamp that a `Date` can hold. */
@@ -18,6 +18,34 @@ export interface Timer {
   readonly threadId: string;
   /** Asks for the wait to be cancelled, on behalf of a process that could not do so itself. */
   readonly cancel?: boolean;
+  readonly task?: TimerTask;
+}
+
+/**
+ * The second half of an operation that takes two writes. Its timer is stored before the first, so that any coordinator can
+ * finish it after a crash.
+ */
+export type TimerTask =
+  /** Calls the cleanup handler if the run was dead-lettered. */
+  | { readonly kind: "cleanup" }
+  /** Sends an earlier run's final webhook if this run replaced its question. */
+  | { readonly kind: "report-replaced"; readonly earlierRunId: string }
+  /** Deletes the run. `createdAtMs` tells it from a later run with its ID. */
+  | { readonly kind: "undo"; readonly createdAtMs: number };
+
+/** How long a task is left to the process that stored it. */
+const taskDelayMs = 30_000;
+
+/** Returns a function that deletes the timer once the caller has done the task itself. */
+export async function storeTimerTask(
+  store: DocumentStore,
+  { runId, threadId }: Timer,
+  task: TimerTask,
+  { clock, ids }: Pick<Ports, "clock" | "ids">,
+): Promise<() => Promise<void>> {
+  const timer = encodeTimer({ runId, threadId, task, dueMs: clock.wallMs() + taskDelayMs }, ids);
+  await writeDocument(store, timer);
+  return () => store.deleteDocument(timer.key, timer.version);
 }
 
 /** Asks for a check of whichever run is then waiting for a signal on the thread. */
@@ -50,12 +78,13 @@ export function encodeChildTimer(parent: ParentRef, dueMs: number): Pick<Documen
 
 /** Throws `DataLoss` if the document is corrupt. */
 export function decodeTimer(document: StoredDocument): Timer | ThreadTimer {
-  const { runId, threadId, cancel, parentThreadId, childrenOf } = readDocument(document);
+  const { runId, threadId, cancel, task, parentThreadId, childrenOf } = readDocument(document);
   if (typeof parentThreadId === "string" && typeof childrenOf === "string")
     return { threadId: parentThreadId, childrenOf };
   if (typeof threadId === "string") {
     if (runId === undefined) return { threadId };
-    if (typeof runId === "string") return { runId, threadId, cancel: cancel === true };
+    if (typeof runId === "string")
+      return { runId, threadId, cancel: cancel === true, ...(task ? { task: task as TimerTask } : {}) };
   }
   throw damagedDocument(document.key);
 }

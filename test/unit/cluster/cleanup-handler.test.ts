@@ -18,7 +18,8 @@ async function setup(work: (ctx: NodeContext) => unknown, options = {}) {
     .plan({ name: "shop", cleanup });
   const cluster = new TestCluster(plan);
   const { proc } = await cluster.addWorker("w0");
-  const runs = new RunsService(cluster.addCoordinator().coordinator);
+  const { coordinator, proc: coordinatorProcess } = cluster.addCoordinator();
+  const runs = new RunsService(coordinator);
   runs.startTimers();
   await cluster.settle(runs.submit({ graph: "shop", runId: "r", ...options }));
   await cluster.advance(2_000);
@@ -32,6 +33,8 @@ async function setup(work: (ctx: NodeContext) => unknown, options = {}) {
   };
   return {
     cluster,
+    coordinator,
+    coordinatorProcess,
     follow: () => cluster.settle(runs.get("r", { follow: true })),
     cancel: () => cluster.settle(runs.cancel("r")),
     finish,
@@ -59,6 +62,20 @@ test("a dead letter is cleaned up, and stays the outcome of its chain", async ()
   await cluster.advance(10_000);
   expect(await finish()).toEqual({ log: ["work", "work", "failed", "cleaned"], status: "failed" });
   expect(await follow()).toMatchObject({ runId: "r", status: "dead" });
+});
+
+test("a dead letter is cleaned up if its coordinator dies first", async () => {
+  const { cluster, finish, coordinator, coordinatorProcess } = await setup(hang, { maxAttempts: 1 });
+  coordinator.onEnded(() => coordinatorProcess.kill());
+  const { proc } = await cluster.addWorker("w0");
+  await cluster.advance(30_000);
+  proc.kill();
+  await cluster.advance(40_000);
+  expect([...cluster.world.store.runs.values()].map(({ state }) => state.status)).toEqual(["dead"]);
+  const successor = new RunsService(cluster.addCoordinator().coordinator);
+  successor.startTimers();
+  expect(await finish()).toEqual({ log: ["work", "work", "failed", "cleaned"], status: "failed" });
+  successor.close();
 });
 
 test.each([

@@ -44,7 +44,8 @@ async function start(steps: Step[], options: Partial<SubmitRequest> = {}) {
     hooks.push(JSON.parse(init!.body as string).data.run);
     return new Response(null, receiver);
   };
-  const service = new RunsService(coordinator, { webhooks: { secret: `whsec_${btoa("s".repeat(32))}`, fetch } });
+  const webhooks = { secret: `whsec_${btoa("s".repeat(32))}`, fetch };
+  const service = new RunsService(coordinator, { webhooks });
   service.startBackgroundJobs();
   onTestFinished(() => service.close());
   const runs = service.api;
@@ -63,7 +64,7 @@ async function start(steps: Step[], options: Partial<SubmitRequest> = {}) {
   await settle(
     runs.submit({ ...request, context: { user: "ann" }, settings: { context: { customer: "ann" } }, ...options }),
   );
-  return { runs, settle, follow, answer, deliveredHooks, receiver, hooks, saver: coordinator.saver };
+  return { runs, settle, follow, answer, deliveredHooks, receiver, hooks, cluster, webhooks, saver: coordinator.saver };
 }
 
 test("work keeps its options, owner and webhook through sleeps, answers and retries", async () => {
@@ -244,6 +245,21 @@ test("a question is reported as cancelled once valid input has replaced it", asy
   await send({ steps: ["work"] });
   await send({ steps: ["work", "work"] });
   expect(await deliveredHooks()).toEqual(["r interrupted", "r cancelled"]);
+});
+
+test("a replaced question is reported although the coordinator of the new input dies", async () => {
+  const { cluster, webhooks, settle, follow, deliveredHooks } = await start(["ask"]);
+  await follow();
+  await deliveredHooks();
+  const { coordinator, proc } = cluster.addCoordinator();
+  const input = { steps: ["work"] };
+  await settle(
+    new RunsService(coordinator, { webhooks })
+      .submit({ graph: "script", threadId: "r", input })
+      .then(() => proc.kill()),
+  );
+  await cluster.advance(30_000);
+  await expect.poll(deliveredHooks, { interval: 2, timeout: 20_000 }).toEqual(["r interrupted", "r cancelled"]);
 });
 
 test("a cancellation that was left to another region ends a sleep that is due first", async () => {
