@@ -520,7 +520,7 @@ export class CompiledGraph<
       throw invalid("threadId", "is required when the graph has a checkpointer");
     const request: Mutable<BoundRequest> = {
       threadId: threadId ?? this.#ports.ids.next(),
-      graph: graphRefOf(plan),
+      graph: plan.cleanup ? { ...graphRefOf(plan), hasCleanup: true } : graphRefOf(plan),
       events,
       kind: encoded.kind,
       input: encoded.input,

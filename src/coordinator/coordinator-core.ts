@@ -339,7 +339,9 @@ export class CoordinatorCore implements Runner {
       await this.enforcer.checkGraphIsKnown(threadId, graph.name);
     }
     const bound = await this.enforcer.bind(requestedSpec, within, accept);
-    const spec = continuesWork(bound) ? await linkRun(this.saver, bound, request, this.ports) : bound;
+    const linked = continuesWork(bound) ? await linkRun(this.saver, bound, request, this.ports) : bound;
+    const hasCleanup = request.graph.hasCleanup || deployed?.cleanup || this.#fleet.hasCleanup(graph);
+    const spec: RunSpec = hasCleanup ? { ...linked, cleanup: true } : linked;
     const { whenBusy = "enqueue" } = request;
     accept(spec);
     if (whenBusy === "interrupt" || whenBusy === "rollback") {

@@ -107,6 +107,8 @@ export interface RunSpec extends Owner {
   readonly displaces?: { readonly how: "interrupt" | "rollback"; readonly fromTicket: number };
   /** Set if the run was accepted as queued, and so stays queued through a durable wait on its thread. */
   readonly holdable?: true;
+  /** Set if the graph has a cleanup handler. */
+  readonly cleanup?: true;
   readonly residency?: ResidencyRule;
   /** The queue key for limits and fair scheduling. Default: `caller`, else the tenant, else `user`. */
   readonly key?: string;

@@ -21,6 +21,7 @@ interface CapabilityDefinition {
 export type Capability =
   | "chain-limits"
   | "child-runs"
+  | "cleanup"
   | "event-replay"
   | "object-deltas"
   | "steering"
@@ -31,6 +32,8 @@ const definitions: Record<Capability, CapabilityDefinition> = {
   "chain-limits": { isNeededBy: (_spec, settings) => settings.chainLimits !== undefined },
   /** An older worker could neither start a child's own children nor enforce the limits that it inherits. */
   "child-runs": { isNeededBy: (spec) => spec.parent !== undefined },
+  /** A handler does not change its graph's version, so an older worker may serve that version without it. */
+  cleanup: { isNeededBy: (spec) => spec.cleanup === true },
   /** Answers `replay` frames. Without it, a subscriber that missed provisional events gets a `gap`. */
   "event-replay": {},
   /** Reads objects that are stored as deltas. No worker writes them until all have this. */

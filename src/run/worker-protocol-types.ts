@@ -14,6 +14,8 @@ export interface GraphRef {
   readonly toolFingerprint?: string;
   /** The residency rule declared on the graph. Set only in a worker's list of graphs. */
   readonly residency?: ResidencyRule;
+  /** Set in a worker's list of graphs, and in an application's request, if the graph has a cleanup handler. */
+  readonly hasCleanup?: true;
 }
 
 export interface StoreRef {

@@ -141,7 +141,11 @@ export class RunExecutionSlots {
     if (!this.#store) throw new AgentmaticError("Unavailable", "The worker is starting. Retry shortly.");
     const { name = "", region = "", labels = {}, packageVersion = "" } = this.#options;
     const graphs = [...this.plans.values()].map((plan) => {
-      return { ...graphRefOf(plan), ...(plan.residency ? { residency: plan.residency } : {}) };
+      return {
+        ...graphRefOf(plan),
+        ...(plan.cleanup && { hasCleanup: true as const }),
+        ...(plan.residency ? { residency: plan.residency } : {}),
+      };
     });
     const { id: workerId, slots, heartbeatMs, served } = this;
     const store = this.#store;

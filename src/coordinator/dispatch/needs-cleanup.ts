@@ -11,6 +11,8 @@ export function hasBegunWork({ spec, state }: RunRecord): boolean {
 }
 
 export async function needsCleanup(saver: Saver, record: RunRecord): Promise<boolean> {
+  // A worker of release 0.2 replaces the catalog entry with one that has no handler.
+  if (record.spec.cleanup) return hasBegunWork(record);
   return hasBegunWork(record) && (await readCatalogEntry(saver, record))?.cleanup === true;
 }
 

@@ -135,6 +135,11 @@ export class Fleet {
     return [...rules.values()];
   }
 
+  /** True if a known worker has a cleanup handler for this version. */
+  hasCleanup(graph: GraphRef): boolean {
+    return this.views().some((view) => findServedGraph(view, graph)?.hasCleanup);
+  }
+
   /** True if a known worker, reachable or not, serves this version. */
   serves(graph: GraphRef): boolean {
     return this.views().some((view) => findServedGraph(view, graph));

@@ -21,6 +21,7 @@ export function graphToWire(graph: GraphRef): run.GraphRef {
     name,
     version,
     toolFingerprint: graph.toolFingerprint ?? toolFingerprint(version) ?? "",
+    hasCleanup: graph.hasCleanup ?? false,
     ...(residency ? { residency: ruleToWire(residency) } : {}),
   });
 }
@@ -28,7 +29,12 @@ export function graphToWire(graph: GraphRef): run.GraphRef {
 export function graphFromWire(graph: run.GraphRef): GraphRef {
   const { name, residency } = graph;
   const version = withFingerprint(graph.version + graph.versionSuffix, graph.toolFingerprint);
-  return { name, version, ...(residency ? { residency: { regions: [...residency.regions] } } : {}) };
+  return {
+    name,
+    version,
+    ...(graph.hasCleanup && { hasCleanup: true }),
+    ...(residency ? { residency: { regions: [...residency.regions] } } : {}),
+  };
 }
 
 function ruleToWire({ regions }: ResidencyRule): { regions: string[] } {

@@ -45,6 +45,7 @@ export interface SpecFields {
   readonly events?: readonly EventKind[];
   /** The kinds that earlier runs of the chain emitted, and its readers still expect. */
   readonly streams?: readonly EventKind[];
+  readonly cleanup?: true;
   readonly chain?: ChainLink;
   readonly parent?: RunParent;
 }
@@ -111,6 +112,7 @@ export function buildRunSpec(fields: SpecFields, ports: Ports): RunSpec {
   const streams = [...(fields.streams ?? []), ...(fields.events ?? [])].filter((kind) =>
     provisionalKinds.includes(kind),
   );
+  if (fields.cleanup) spec.cleanup = true;
   if (streams.length > 0) spec.streams = [...new Set(streams)];
   if (fields.webhook !== undefined) spec.webhook = fields.webhook;
   if (fields.chain) spec.chain = fields.chain;

@@ -30,6 +30,7 @@ export type RunOptions = Omit<
   | "parent"
   | "events"
   | "streams"
+  | "cleanup"
 >;
 
 export const runOptions: Readonly<Record<keyof RunOptions, Inheritance>> = {

@@ -15,7 +15,7 @@ import { type ResumeSettings, type RunSettings, readSettings } from "../../run/r
 import type { ChainLink, LinkKind, RunSpec } from "../../run/run-record.ts";
 import { inheritContext, omitIdentity, omitStepLimit } from "./inherit-context.ts";
 
-type Options = RunOptions & Pick<SpecFields, "context" | "settings" | "streams" | "parent">;
+type Options = RunOptions & Pick<SpecFields, "context" | "settings" | "streams" | "cleanup" | "parent">;
 
 /** Returns the options of the run that continues `previous`. Those in `own` win, except for the owner. */
 export function inheritOptions(
@@ -33,6 +33,7 @@ export function inheritOptions(
     ...pickRunOptions(own),
     ...(previous.streams && { streams: previous.streams }),
     ...(previous.parent && { parent: previous.parent }),
+    ...(previous.cleanup && { cleanup: true }),
     ...(metadata && { metadata }),
     ...(settings && { settings }),
     context: { correlationId: own.context?.correlationId || previous.correlationId, ...ownerOf(previous) },
