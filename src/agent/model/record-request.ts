@@ -32,6 +32,7 @@ export async function recordRequest(
 ): Promise<LanguageModelV4GenerateResult> {
   const names = { provider: String(model.provider), model: model.modelId, graph: context.graph, node: context.node };
   const sent = () => ({ ...names, prompt, tools, settings, quotesData: omitSpanContent });
+  span.describe?.({ observe: sent });
   if (!omitSpanContent) span.tell(genAi.inputMessages, () => prompt, ["messages"], true, toGenAiMessages);
   try {
     const result = await span.around(request);

@@ -31,6 +31,7 @@ export interface ModelCallDetails {
 
 /** What `ctx.callSpan` returns on a worker. */
 export interface TimelineCallSpan extends CallSpan {
+  /** Call this with the request, and again with the result. */
   describe?(call: ModelCallDetails): void;
 }
 
@@ -49,6 +50,8 @@ export class TimelineRecorder {
   /** Cleared once a commit has stored it. */
   #attempt: TimelineAttempt | undefined;
   #spans: TimelineSpan[] = [];
+  /** The model calls in progress that would be captured, each with a function that returns its request. */
+  readonly #openCalls: Map<EndSpan, ModelCallDetails["observe"]> = new Map();
 
   constructor(clock: Clock, attempt: Omit<TimelineAttempt, "startMs">, modelCalls?: ModelCallSink) {
     this.#modelCalls = modelCalls;
@@ -70,6 +73,19 @@ export class TimelineRecorder {
     };
   }
 
+  /** Like `start`, but the call is also recorded if the run stops first, as it does when a model hangs. */
+  startModelCall(name: string, location: SpanLocation, request: ModelCallDetails["observe"]): EndSpan {
+    return this.#trackCall(this.start("model", name, location), request);
+  }
+
+  #trackCall(end: EndSpan, request: ModelCallDetails["observe"]): EndSpan {
+    if (!this.#modelCalls) return end;
+    this.#openCalls.set(end, request);
+    return (...result) => {
+      if (this.#openCalls.delete(end)) end(...result);
+    };
+  }
+
   /** Waits for the captured calls that the recorded spans refer to. */
   flushModelCalls(): Promise<void> | undefined {
     return this.#modelCalls?.flush();
@@ -82,7 +98,7 @@ export class TimelineRecorder {
     traced: CallSpan,
     location: SpanLocation,
   ): TimelineCallSpan {
-    const end = this.start(kind, String(attributes[genAi.tool] ?? attributes[genAi.requestModel] ?? kind), location);
+    let end = this.start(kind, String(attributes[genAi.tool] ?? attributes[genAi.requestModel] ?? kind), location);
     let outcome: TimelineSpan["outcome"] = "ok";
     let results: Attributes = {};
     let details: ModelCallDetails | undefined;
@@ -93,7 +109,8 @@ export class TimelineRecorder {
         results = { ...results, ...added };
         traced.set(added);
       },
-      describe(call) {
+      describe: (call) => {
+        if (!details) end = this.#trackCall(end, call.observe);
         details = call;
       },
       fail(error) {
@@ -118,9 +135,15 @@ export class TimelineRecorder {
   }
 
   /** Adds the remaining spans to the pending writes with which a run fails or is interrupted. */
-  appendTail(writes: readonly TaskWrites[], ticket: number): readonly TaskWrites[] {
-    const checkpointId = writes.find(({ ns }) => ns === "")?.checkpointId;
-    if (checkpointId === undefined) return writes;
+  appendTail(writes: readonly TaskWrites[], ticket: number, lastCheckpointId: string | null): readonly TaskWrites[] {
+    const thrown = "The run stopped before the model had answered.";
+    for (const [end, request] of this.#openCalls)
+      end("interrupted", 0, 0, { observe: () => ({ ...request(), thrown }) });
+    this.#openCalls.clear();
+    // Only model calls are worth a write that the run would not otherwise make.
+    const hasModelCalls = this.#spans.some(({ kind }) => kind === "model");
+    const checkpointId = writes.find(({ ns }) => ns === "")?.checkpointId ?? (hasModelCalls && lastCheckpointId);
+    if (!checkpointId) return writes;
     const atMs = this.#clock.wallMs();
     const tail: TimelineTail = { spans: [], ...this.drain(atMs), atMs };
     const taskId = timelineTailTaskId(ticket);

@@ -184,7 +184,10 @@ export class StoreJournal implements Journal {
     const { checkpoint, writes: given, finish } = build(seq);
     const { timeline, claim, ports } = this.options;
     const stopsEarly = finish !== undefined && finish.status !== "succeeded";
-    const writes = given && timeline && stopsEarly ? timeline.appendTail(given, claim.record.ticket) : given;
+    const writes =
+      given && timeline && stopsEarly
+        ? timeline.appendTail(given, claim.record.ticket, finish.outcome.checkpointId)
+        : given;
     const commitId = `${fence.nonce}.${++this.#commitCount}`;
     const expectedHead = this.#commitId;
     return {

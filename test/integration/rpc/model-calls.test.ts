@@ -37,6 +37,9 @@ const lead = createReactAgent({
   fallbacks: [{ model: backup, price }],
 });
 const broken = createReactAgent({ name: "broken", llm: scriptedModel([new Error("No such model")]), tools: [] });
+/** Cancels the run, and never answers. */
+const hang = (runId: string) => new Promise<never>(() => void runs.cancel(runId));
+const stuck = createReactAgent({ name: "stuck", llm: scriptedModel(() => hang("stuck")), tools: [] });
 
 class ChatModel extends BaseChatModel {
   _llmType() {
@@ -45,6 +48,7 @@ class ChatModel extends BaseChatModel {
   override invocationParams = () => ({ temperature: 0.5, apiKey: "secret", tools: [{ name: "ping" }] });
   async _generate([first]: BaseMessage[]) {
     if (first?.content === "fail") throw new Error("No such model");
+    if (first?.content === "hang") await hang("hosted");
     const usage_metadata = { input_tokens: 7, output_tokens: 3, total_tokens: 10 };
     const message = new AIMessage({ content: "hi", usage_metadata, response_metadata: { finish_reason: "stop" } });
     return { generations: [{ text: "hi", message }] };
@@ -68,7 +72,7 @@ beforeAll(async () => {
   stack.defer(() => rm(folder, { recursive: true, force: true }));
   const store = closing(SqliteSaver.fromUrl(`sqlite://${folder}/runs.db?region=${region}`));
   await store.setup();
-  const graphs = [lead, expert, broken, fromLangGraph(hosted.compile(), { name: "hosted" })];
+  const graphs = [lead, expert, broken, stuck, fromLangGraph(hosted.compile(), { name: "hosted" })];
   const worker = closing(await serveWorker({ listen, region, store, graphs, drainMs: 0, captureModelCalls: true }));
   const workers = [formatAddress(worker.address)];
   const cluster = closing(new ClusterConfig({ topology: "coordinator-worker", region, workers, silentMs: 60_000 }));
@@ -122,6 +126,11 @@ it("captures a hosted graph's LangChain model", async () => {
 it.each(["broken", "hosted"])("captures the call that fails a run of %s", async (graph) => {
   const calls = await callsOf({ graph, input: { messages: [{ role: "user", content: "fail" }] } });
   expect(calls).toMatchObject([{ error: { message: "No such model" } }]);
+});
+
+it.each(["stuck", "hosted"])("captures the call during which a run of %s is cancelled", async (graph) => {
+  const calls = await callsOf({ graph, runId: graph, input: { messages: [{ role: "user", content: "hang" }] } });
+  expect(calls).toMatchObject([{ prompt: [expect.anything()], error: { message: expect.any(String) } }]);
 });
 
 it("withholds a call from other tenants and regions", async () => {

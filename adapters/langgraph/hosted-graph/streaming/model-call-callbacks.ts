@@ -31,10 +31,11 @@ export function modelCallCallbacks(
       provider: String(metadata.ls_provider ?? ""),
       node: String(metadata.langgraph_node ?? ""),
     };
+    const request = () => ({ ...names, prompt: prompt(), ...readParameters(params) });
     return {
-      end: timeline.start("model", model, location),
+      end: timeline.startModelCall(model, location, request),
       price: metadata[priceKey] as Price | undefined,
-      request: () => ({ ...names, prompt: prompt(), ...readParameters(params) }),
+      request,
     };
   };
   return {
