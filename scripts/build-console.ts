@@ -12,6 +12,7 @@ const sources = [
   "console/*.*",
   "console/src/**/*.*",
   "src/rpc/gen/agentmatic/**/*.ts",
+  "src/run/api/child-runs-api.ts",
   "src/run/graph-version.ts",
   "src/feed/message-tracker.ts",
   "package-lock.json",

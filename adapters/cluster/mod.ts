@@ -7,6 +7,7 @@ export type { KeyLimits, QueueOptions } from "../../src/coordinator/queue/limits
 export type { WorkerView } from "../../src/placement/placement-input-types.ts";
 export type { LoadBalancing, Strategy } from "../../src/placement/strategies.ts";
 export type { Discovery } from "../../src/placement/worker-discovery-interface.ts";
+export type { ChildrenPage, ChildView, ListChildrenRequest } from "../../src/run/api/child-runs-api.ts";
 export { dataApiOf } from "../../src/run/api/data-api-of.ts";
 export type { ModelCall, ModelCallRequest } from "../../src/run/api/model-call.ts";
 export type * from "../../src/run/api/runs-api.ts";

@@ -80,6 +80,13 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
   },
   searchRuns: { route: "POST /runs/search", summary: "Search runs", body: "SearchRunsRequest", response: "RunsPage" },
   getRun: { route: "GET /runs/{id}", summary: "Get a run's status", response: "RunView", query: ["follow"] },
+  listChildren: {
+    route: "GET /runs/{id}/children",
+    summary: "List a run's children",
+    description: "`status` is `unfinished`, `succeeded`, `failed` or `cancelled`.",
+    query: ["status", "after", "limit"],
+    response: "ChildrenPage",
+  },
   cancelRun: { route: "DELETE /runs/{id}", summary: "Cancel a run", response: "RunView" },
   waitForRun: {
     route: "GET /runs/{id}/result",

@@ -6,6 +6,7 @@ import type { SourceTypes } from "./source-types.ts";
 const typeModules = [
   "src/errors.ts",
   "src/run/api/runs-api.ts",
+  "src/run/api/child-runs-api.ts",
   "src/run/api/thread-search-and-store-api.ts",
   "src/run/request/signal-request.ts",
 ];

@@ -103,6 +103,14 @@ function tenantResults({ has, toTenantId, run, thread, schedule }: TenantNamespa
       ...timeline,
       steps: timeline.steps.map((step) => ({ ...step, attempt: step.attempt && { ...step.attempt, workerName: "" } })),
     }),
+    children: (page) => ({
+      ...page,
+      children: page.children.map(({ workerName: _name, ...child }) => ({
+        ...child,
+        runId: toTenantId(child.runId),
+        run: child.run && run(child.run),
+      })),
+    }),
     fleet: () => ({ coordinatorId: "", workers: [], problems: [], queueDepth: 0 }),
     items: "keep",
     modelCall: "keep",
@@ -138,6 +146,7 @@ export class TenantNamespace {
     ...view,
     runId: this.toTenantId(view.runId),
     ...(view.nextRunId === undefined ? {} : { nextRunId: this.toTenantId(view.nextRunId) }),
+    ...(view.parentRunId === undefined ? {} : { parentRunId: this.toTenantId(view.parentRunId) }),
     ...(view.submittedRunId === undefined ? {} : { submittedRunId: this.toTenantId(view.submittedRunId) }),
     threadId: this.toTenantId(view.threadId),
   });

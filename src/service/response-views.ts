@@ -35,6 +35,7 @@ export function runView({ spec, state, active }: RunRecord): RunView {
     correlationId: spec.correlationId,
     history: state.history,
     ...(linkKindOf(spec) && { submittedRunId: submittedRunId(spec) }),
+    ...(spec.parent && { parentRunId: spec.parent.runId }),
     ...(spec.caller === undefined ? {} : { caller: spec.caller }),
     ...(spec.user === undefined ? {} : { user: spec.user }),
     ...(spec.metadata === undefined ? {} : { metadata: JSON.parse(spec.metadata) as JsonObject }),

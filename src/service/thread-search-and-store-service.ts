@@ -13,6 +13,7 @@ import { replaceDocument } from "../records/declared-documents.ts";
 import { deleteThread } from "../records/delete-thread.ts";
 import type { ResidencyEnforcer } from "../residency/residency-enforcer.ts";
 import { allowsReader, intersectRules } from "../residency/rule.ts";
+import type { ChildrenPage, ListChildrenRequest } from "../run/api/child-runs-api.ts";
 import type { ModelCall, ModelCallRequest } from "../run/api/model-call.ts";
 import type { RunsPage, RunView } from "../run/api/run-response-types.ts";
 import type { ThreadListingRequest } from "../run/api/thread-listing.ts";
@@ -58,6 +59,7 @@ import {
 import { executeSearch, indexesListItems, searchIndexOf } from "../search/execute-search.ts";
 import { threadStatusAfter } from "../search/scanning-index.ts";
 import { readCurrentRun } from "../waits/chain/read-chain.ts";
+import { listChildViews } from "./operations/list-child-views.ts";
 import { listGraphs } from "./operations/list-graphs.ts";
 import { listThreads } from "./operations/list-threads.ts";
 import { readTimeline } from "./operations/read-timeline.ts";
@@ -68,7 +70,7 @@ export interface DataServiceOptions {
   readonly saver: Saver;
   readonly enforcer: ResidencyEnforcer;
   readonly ports: Ports;
-  readonly waits: Pick<WaitingRuns, "signal">;
+  readonly waits: Pick<WaitingRuns, "signal" | "chain">;
   readonly schedules: Pick<Schedules, "repairIndex">;
   readonly viewRun: (record: RunRecord) => Promise<RunView>;
   /** Binds the threads and items that this caller writes. */
@@ -105,8 +107,7 @@ export class DataService implements DataApi {
       load: async ({ id }, { statuses = runStatuses }) => {
         const record = await this.#loadRun(id);
         if (!record || !statuses.includes(record.state.status)) return undefined;
-        const rule = intersectRules(record.spec.residency, await this.#enforcer.threadRule(record.spec.threadId));
-        return this.#allows(request, rule) ? await this.#options.viewRun(record) : undefined;
+        return (await this.#mayRead(request, record)) ? await this.#options.viewRun(record) : undefined;
       },
     });
     return { runs: views, ...cursor };
@@ -207,13 +208,21 @@ export class DataService implements DataApi {
     return await readModelCall(this.#saver, (await this.#requireReadableRun(request)).spec, request.callId);
   }
 
+  async listChildren(request: ListChildrenRequest): Promise<ChildrenPage> {
+    const { spec } = await this.#requireReadableRun(request);
+    return await listChildViews({ ...this.#options, mayRead: (child) => this.#mayRead(request, child) }, spec, request);
+  }
+
+  async #mayRead(request: DataRequest, { spec }: RunRecord): Promise<boolean> {
+    return this.#allows(request, intersectRules(spec.residency, await this.#enforcer.threadRule(spec.threadId)));
+  }
+
   async #requireReadableRun(request: Pick<TimelineRequest, "runId" | "readerRegion">): Promise<RunRecord> {
     const { runId } = request;
     checkId("runId", runId);
     const record = await this.#saver.getRun(runId);
     if (!record) throw runNotFound(runId);
-    const rule = intersectRules(record.spec.residency, await this.#enforcer.threadRule(record.spec.threadId));
-    if (this.#allows(request, rule)) return record;
+    if (await this.#mayRead(request, record)) return record;
     const text = `The residency rule of run ${runId} excludes the caller's region. Send the request from an allowed region.`;
     throw new AgentmaticError("ResidencyViolation", text);
   }

@@ -9,6 +9,7 @@ import { requirePackages, requireTool } from "./tools.ts";
 export interface Page {
   goto(url: string): Promise<unknown>;
   fill(selector: string, text: string): Promise<void>;
+  selectOption(selector: string, value: string): Promise<unknown>;
   click(selector: string): Promise<void>;
   waitForSelector(selector: string, options?: { timeout?: number }): Promise<unknown>;
   innerText(selector: string): Promise<string>;

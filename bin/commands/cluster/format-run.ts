@@ -15,6 +15,7 @@ export function formatRun(run: RunView): string {
     ],
     ["waits for", run.waiting && `${run.waiting.reason}: ${run.waiting.message}`],
     ["submitted as", run.submittedRunId],
+    ["child of", run.parentRunId],
     ["answered", run.answer && formatAnswer(run.answer)],
     ["continued by", run.nextRunId],
     ["graph", `${run.graph.name} ${run.graph.version}`],

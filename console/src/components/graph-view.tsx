@@ -10,8 +10,10 @@ import {
   type NodeProps,
   Position,
   ReactFlow,
+  useReactFlow,
+  useViewportStore,
 } from "@xyflow/react";
-import { type ReactNode, useMemo } from "react";
+import { type ReactNode, useEffect, useMemo } from "react";
 import type { GraphDescription } from "../api/messages.ts";
 
 export const START = "__start__";
@@ -100,10 +102,20 @@ export function GraphView({ graph, path }: { graph: GraphOutline | undefined; pa
         preventScrolling={false}
       >
         <Background />
+        <FitOnResize />
         <Controls showInteractive={false} />
       </ReactFlow>
     </div>
   );
+}
+
+function FitOnResize(): ReactNode {
+  const { fitView } = useReactFlow();
+  const area = useViewportStore(({ width, height }) => width * height);
+  useEffect(() => {
+    if (area > 0) void fitView(fitViewOptions);
+  }, [area, fitView]);
+  return null;
 }
 
 function placeGraph({ nodes, edges }: { nodes: readonly string[]; edges: readonly [string, string][] }) {

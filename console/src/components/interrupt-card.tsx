@@ -1,5 +1,5 @@
 import type { JsonValue } from "@bufbuild/protobuf";
-import type { ReactNode } from "react";
+import { type ReactNode, useState } from "react";
 import { fromValue, type Interrupt, isObject } from "../api/messages.ts";
 import { useAction } from "../api/queries.ts";
 import { ActionDialog } from "./action-dialog.tsx";
@@ -17,13 +17,35 @@ interface Approval {
   reject(reason: string): JsonValue;
 }
 
-export function InterruptCard({
-  interrupt,
+type Resume = (answers: JsonValue) => Promise<unknown>;
+
+/** A fan-out can ask thousands of questions at once. */
+const cardsPerPage = 20;
+
+export function InterruptCards({
+  interrupts,
   resume,
 }: {
-  interrupt: Interrupt;
-  resume: (answers: JsonValue) => Promise<unknown>;
+  interrupts: readonly Interrupt[];
+  resume: Resume;
 }): ReactNode {
+  const [limit, setLimit] = useState(cardsPerPage);
+  const questions = interrupts.filter((interrupt) => !isChildWait(interrupt));
+  return (
+    <>
+      {questions.slice(0, limit).map((interrupt) => (
+        <InterruptCard key={interrupt.id} interrupt={interrupt} resume={resume} />
+      ))}
+      {questions.length > limit && (
+        <button type="button" className="link" onClick={() => setLimit(limit + cardsPerPage)}>
+          Show more of {questions.length.toLocaleString()}
+        </button>
+      )}
+    </>
+  );
+}
+
+function InterruptCard({ interrupt, resume }: { interrupt: Interrupt; resume: Resume }): ReactNode {
   const value = fromValue(interrupt.value, interrupt.valueJson);
   const approval = toApproval(value);
   // Naming the interrupt keeps an outdated page from answering a later one.
@@ -68,6 +90,12 @@ export function InterruptCard({
       </div>
     </Card>
   );
+}
+
+/** Only the children end this wait. Their questions are interrupts of their own. */
+export function isChildWait(interrupt: Interrupt): boolean {
+  const value = fromValue(interrupt.value, interrupt.valueJson);
+  return isObject(value) && value.type === "children" && typeof value.count === "number";
 }
 
 function titleOf(value: JsonValue): string {

@@ -7,7 +7,8 @@ import { sendAnswer } from "../api/run-chains.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 import { NewContextField, toRunOptions } from "./context-fields.tsx";
 import { readFields } from "./form.tsx";
-import { InterruptCard } from "./interrupt-card.tsx";
+import { InterruptCards, isChildWait } from "./interrupt-card.tsx";
+import { IdLink } from "./labels.tsx";
 import { Notice } from "./notice.tsx";
 import { Card } from "./page.tsx";
 import { WaitNotice } from "./run-notices.tsx";
@@ -41,16 +42,19 @@ export function PendingInput({
   );
   return (
     <>
+      {run.data?.parentRunId && (
+        <Notice tone="info" title="Child run">
+          Started by <IdLink page="runs" id={run.data.parentRunId} />
+        </Notice>
+      )}
       <WaitNotice waiting={waiting} />
       {run.data && isRejectedAnswer(run.data) && state.interrupts.length > 0 && (
         <Notice tone="bad" title="The last answer was rejected">
           {run.data.error?.message}
         </Notice>
       )}
-      {state.interrupts.map((interrupt) => (
-        <InterruptCard key={interrupt.id} interrupt={interrupt} resume={resume} />
-      ))}
-      {state.interrupts.length > 0 && (
+      <InterruptCards interrupts={state.interrupts} resume={resume} />
+      {!state.interrupts.every(isChildWait) && (
         <details className="card">
           <summary>Answer with another context</summary>
           <form className="padded" ref={contextForm}>

@@ -77,7 +77,11 @@ function RunList({ params }: { params: Params }): ReactNode {
       <QueryView query={query}>
         {() =>
           runs.length === 0 ? (
-            <Empty title="No runs">Change the filters, or start a run in the playground.</Empty>
+            <Empty title="No runs">
+              {query.data?.next
+                ? "The matches on this page have all been continued. Older ones follow."
+                : "Change the filters, or start a run in the playground."}
+            </Empty>
           ) : (
             <Table first={selectAll} columns={["Status", "Run", "Graph", "Thread", "Created", "Details"]}>
               {runs.map((run) => (
@@ -102,6 +106,7 @@ function RunList({ params }: { params: Params }): ReactNode {
                   </td>
                   <td className="muted">{formatTime(toMs(run.createdAt))}</td>
                   <td className="fill muted">
+                    {run.parentRunId && <span className="tag">child</span>}
                     {run.runId.includes("~retry") && <span className="tag">retried</span>}
                     <RunDetails run={run} />
                   </td>

@@ -39,6 +39,8 @@ export interface TimelineCallSpan extends CallSpan {
 export interface SpanLocation {
   readonly ns: string;
   readonly plan: { readonly name: string };
+  /** For a call, the node that makes it. */
+  readonly node?: string | undefined;
 }
 
 const maxSpansPerCommit = 500;
@@ -69,7 +71,13 @@ export class TimelineRecorder {
       const durationMs = Math.max(0, this.#clock.wallMs() - startMs);
       const span = { kind, name, startMs, durationMs, outcome, inputTokens, outputTokens, cost: call?.cost };
       if (isFull) this.#spans[maxSpansPerCommit] = addToOverflow(this.#spans[maxSpansPerCommit], span);
-      else this.#spans.push({ ...span, ...subgraph, callId: call && this.#modelCalls?.capture(call.observe) });
+      else
+        this.#spans.push({
+          ...span,
+          ...subgraph,
+          node: location?.node,
+          callId: call && this.#modelCalls?.capture(call.observe),
+        });
     };
   }
 
@@ -165,11 +173,25 @@ function addToOverflow(sum: TimelineSpan | undefined, span: TimelineSpan): Timel
 }
 
 function toStoredSpan(span: TimelineSpan, atMs: number, commitNs: string): StoredSpan {
-  const { kind, name, startMs, durationMs, outcome, inputTokens, outputTokens, ns = "", graph, cost, callId } = span;
+  const {
+    kind,
+    name,
+    startMs,
+    durationMs,
+    outcome,
+    inputTokens,
+    outputTokens,
+    ns = "",
+    graph,
+    node,
+    cost,
+    callId,
+  } = span;
   const timing = [kind, name.slice(0, maxNameLength), atMs - startMs, durationMs] as const;
   const details: StoredSpanDetails = {
     ...(ns !== commitNs && { ns }),
     ...(graph && { graph: graph.slice(0, maxNameLength) }),
+    ...(node && { node: node.slice(0, maxNameLength) }),
     ...(cost ? { cost } : {}),
     ...(callId && { callId }),
   };

@@ -323,5 +323,6 @@ function createCallSpanStarter(
   };
   const { timeline } = scope;
   if (!timeline) return startTracing;
-  return (kind, attributes) => timeline.observeCall(kind, attributes, startTracing(kind, attributes), { plan, ns });
+  return (kind, attributes) =>
+    timeline.observeCall(kind, attributes, startTracing(kind, attributes), { plan, ns, node });
 }

@@ -1,8 +1,9 @@
-/** The HTTP routes that search runs and threads. */
+/** The HTTP routes that search runs, their children and threads. */
 import type { Hono } from "hono";
+import type { ChildOutcome } from "../../run/api/child-runs-api.ts";
 import type { DataApi, SearchRunsRequest, SearchThreadsRequest } from "../../run/api/thread-search-and-store-api.ts";
 import type { RunsEnv } from "../parse-run-options.ts";
-import { readBody } from "../request-body.ts";
+import { parseQueryInteger, readBody } from "../request-body.ts";
 
 const searchFields = [
   "graph",
@@ -16,9 +17,16 @@ const searchFields = [
   "limit",
 ] as const;
 
-export function addSearchRoutes(app: Hono<RunsEnv>, data: DataApi): void {
+export function addSearchRoutes(app: Hono<RunsEnv>, data: Required<DataApi>): void {
   app.post("/runs/search", async (c) => {
     return c.json(await data.searchRuns(await readBody<SearchRunsRequest>(c.req.raw, searchFields)));
+  });
+  app.get("/runs/:id/children", async (c) => {
+    const { after, limit } = c.req.query();
+    const statuses = c.req.queries("status") as ChildOutcome[] | undefined;
+    return c.json(
+      await data.listChildren({ runId: c.req.param("id"), statuses, after, limit: parseQueryInteger("limit", limit) }),
+    );
   });
   app.post("/threads/search", async (c) => {
     return c.json(await data.searchThreads(await readBody<SearchThreadsRequest>(c.req.raw, searchFields)));

@@ -11,6 +11,7 @@ import { fromConnectError } from "../conversion/errors.ts";
 import { jsonToWire } from "../conversion/json.ts";
 import { type JoinResponse, RunService } from "../gen/agentmatic/v1/service_pb.ts";
 import { unaryCall, unaryMethod } from "../unary-call.ts";
+import { childrenFromWire } from "./child-runs-conversion.ts";
 import { longTermStoreClient } from "./long-term-store/client.ts";
 import { MultiplexClient, type MultiplexOptions } from "./multiplex-client.ts";
 import {
@@ -55,6 +56,9 @@ export function runClient(transport: Transport, multiplex?: MultiplexOptions): R
     }),
     getModelCall: unaryMethod(async ({ runId, callId }, options) => {
       return JSON.parse((await client.getModelCall({ runId, callId }, options)).callJson);
+    }),
+    listChildren: unaryMethod(async ({ runId, statuses = [], after = "", limit }, options) => {
+      return childrenFromWire(await client.listChildren({ runId, statuses: [...statuses], after, limit }, options));
     }),
     listGraphs: unaryMethod(async (_request, options) => {
       return (await client.listGraphs({}, options)).graphs.map(graphDescriptionFromWire);

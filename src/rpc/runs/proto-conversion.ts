@@ -94,6 +94,7 @@ export function runToWire(run: RunView): wire.Run {
     waiting: run.waiting,
     nextRunId: run.nextRunId ?? "",
     submittedRunId: run.submittedRunId ?? "",
+    parentRunId: run.parentRunId ?? "",
     answer: run.answer && { ...run.answer, at: timestampFromMs(run.answer.atMs) },
     metadata: run.metadata && objectToWire("metadata", run.metadata),
     history: run.history.map(({ attempt, worker, reason, atMs, nextVersion = "" }) => ({
@@ -127,6 +128,7 @@ export function runFromWire(path: string, message: wire.Run | undefined): RunVie
     ...(run.waiting ? { waiting: waitFromWire(run.waiting) } : {}),
     ...optionalString("nextRunId", run.nextRunId),
     ...optionalString("submittedRunId", run.submittedRunId),
+    ...optionalString("parentRunId", run.parentRunId),
     ...(run.answer ? { answer: answerFromWire(run.answer) } : {}),
     history: run.history.map(({ attempt, workerId, reason, at, nextVersion }) => ({
       attempt,

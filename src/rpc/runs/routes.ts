@@ -3,6 +3,7 @@
 import type { ConnectRouter, ServiceImpl } from "@connectrpc/connect";
 import { AgentmaticError } from "../../errors.ts";
 import { type Clock, systemPorts, type Timers } from "../../ports.ts";
+import type { ChildOutcome } from "../../run/api/child-runs-api.ts";
 import { dataApiOf } from "../../run/api/data-api-of.ts";
 import { moveRun } from "../../run/api/move-run-to-version.ts";
 import type { ContextOf, JoinFrame, JoinOptions, NewRunOptions, RunsApi } from "../../run/api/runs-api.ts";
@@ -22,6 +23,7 @@ import {
 import { createErrorMapper, mapStreamErrors } from "../handler-errors.ts";
 import { checkRequest } from "../limits/request-field-limits.ts";
 import type { EventLoopYield } from "../streams/batch-frames.ts";
+import { childrenToWire } from "./child-runs-conversion.ts";
 import { longTermStoreHandlers } from "./long-term-store/handlers.ts";
 import { serveMultiplexedCalls } from "./multiplex-server.ts";
 import {
@@ -102,6 +104,9 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     getModelCall: unary(async ({ runId, callId }) => ({
       callJson: JSON.stringify(await data.getModelCall({ runId, callId })),
     })),
+    listChildren: unary(async ({ runId, statuses, after, limit }) =>
+      childrenToWire(await data.listChildren({ runId, statuses: statuses as ChildOutcome[], after, limit })),
+    ),
     listGraphs: unary(async () => ({ graphs: (await data.listGraphs({})).map(asMessageInit) })),
 
     submit: unary(submit),

@@ -35,6 +35,10 @@ export function graphDescriptionFromWire({ subgraphs, ...graph }: wire.GraphDesc
   return { ...fieldsOf(graph), edges: graph.edges.map(fieldsOf), ...(nested.length > 0 && { subgraphs: nested }) };
 }
 
-function fieldsOf<T extends Message>({ $typeName: _name, $unknown: _unknown, ...fields }: T): Omit<T, keyof Message> {
+export function fieldsOf<T extends Message>({
+  $typeName: _name,
+  $unknown: _unknown,
+  ...fields
+}: T): Omit<T, keyof Message> {
   return fields;
 }

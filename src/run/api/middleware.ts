@@ -113,7 +113,7 @@ export function targetIdOf({ operation, request }: Call): string | undefined {
 /** Applies `map` to every run in any result. */
 export function mapRunViews(
   map: (run: RunView) => RunView,
-): Pick<ResultMappers, "run" | "result" | "frame" | "runList" | "runMatches"> {
+): Pick<ResultMappers, "run" | "result" | "frame" | "runList" | "runMatches" | "children"> {
   const result = <Ended extends RunResult>(ended: Ended): Ended => ({ ...ended, run: map(ended.run) });
   const page = (found: Results["runList"]) => ({ ...found, runs: found.runs.map(map) });
   return {
@@ -122,6 +122,10 @@ export function mapRunViews(
     frame: (frame) => (frame.type === "end" ? result(frame) : frame),
     runList: page,
     runMatches: page,
+    children: (found) => ({
+      ...found,
+      children: found.children.map((child) => ({ ...child, run: child.run && map(child.run) })),
+    }),
   };
 }
 

@@ -4,6 +4,7 @@
  */
 
 import type { SignalReceipt } from "../request/signal-request.ts";
+import type { ChildrenPage } from "./child-runs-api.ts";
 import type { ModelCall } from "./model-call.ts";
 import type {
   CheckpointRef,
@@ -30,6 +31,7 @@ export interface Results {
   /** A page whose cursor is a run ID. */
   runList: RunsPage;
   runMatches: RunsPage;
+  children: ChildrenPage;
   state: ThreadState;
   history: readonly ThreadState[];
   checkpoint: CheckpointRef;
@@ -221,6 +223,10 @@ export const operations: OperationTable = {
   },
   getModelCall: {
     rpc: "GetModelCall", route: null, parameters: ["request", "signal"], returns: "modelCall",
+    permission: "read", ids: ["runId"], content: "none", tenancy: "ids", residency: "service", retry: "safe",
+  },
+  listChildren: {
+    rpc: "ListChildren", route: "GET /runs/:id/children", parameters: ["request", "signal"], returns: "children",
     permission: "read", ids: ["runId"], content: "none", tenancy: "ids", residency: "service", retry: "safe",
   },
   listGraphs: {

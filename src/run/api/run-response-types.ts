@@ -35,6 +35,8 @@ export interface RunView {
   readonly nextRunId?: string;
   /** The first run of the chain, if this run continues one after a wait, an answer or a failure. */
   readonly submittedRunId?: string;
+  /** For a child run, the first run of its parent's chain. */
+  readonly parentRunId?: string;
   /** Who gave the chain's latest answer up to this run, and when. */
   readonly answer?: RunAnswer;
 }

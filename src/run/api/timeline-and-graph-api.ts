@@ -1,4 +1,5 @@
 /** The part of the runs API that explains runs and graphs, as the web console shows them. */
+import type { ChildrenPage, ListChildrenRequest } from "./child-runs-api.ts";
 import type { ModelCall, ModelCallRequest } from "./model-call.ts";
 
 export interface TimelineRequest {
@@ -27,6 +28,8 @@ export interface TimelineSpan {
   readonly ns?: string | undefined;
   /** The name of that subgraph or sub-agent. */
   readonly graph?: string | undefined;
+  /** For a call or a try, the node that made it. */
+  readonly node?: string | undefined;
   /** What a model call cost, in the currency of its price. Absent without a price. */
   readonly cost?: number | undefined;
   /** Identifies a captured model call for `getModelCall`. */
@@ -123,6 +126,12 @@ export interface InspectionApi {
    * @throws `NotFound` for an unknown run or call, or `ResidencyViolation` outside the run's regions.
    */
   getModelCall?(request: ModelCallRequest, signal?: AbortSignal): Promise<ModelCall>;
+  /**
+   * Counts a run's direct children, and lists one page of them with their workers and regions.
+   *
+   * @throws `NotFound` for an unknown run, or `ResidencyViolation` outside the run's regions.
+   */
+  listChildren?(request: ListChildrenRequest, signal?: AbortSignal): Promise<ChildrenPage>;
   /** Lists the graph versions that workers have recorded in the store. */
   listGraphs(request: object, signal?: AbortSignal): Promise<readonly GraphDescription[]>;
 }

@@ -11,7 +11,13 @@ import {
 import { verifyAuditRecord } from "../../residency/audit/audit-record.ts";
 import { loadAuditRecord } from "../../residency/audit/audit-record-store.ts";
 import { installedAuditKey } from "../../residency/audit/signing-key.ts";
-import type { ResidencyReport, Timeline, TimelineSpan, TimelineStep } from "../../run/api/timeline-and-graph-api.ts";
+import type {
+  ResidencyReport,
+  Timeline,
+  TimelineAttempt,
+  TimelineSpan,
+  TimelineStep,
+} from "../../run/api/timeline-and-graph-api.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 
 /** A page ends once it has read this much. An entry is a commit or a span. */
@@ -30,6 +36,18 @@ export async function readTimeline(saver: Saver, record: RunRecord, after: numbe
     return { steps, cursor, residency, progress: isFull ? "more" : "live" };
   const endedAtMs = record.state.outcome?.atMs;
   return { steps: [...steps, ...(await readTail(saver, record))], cursor, residency, progress: "ended", endedAtMs };
+}
+
+/** Returns where the run's latest attempt executed, once it has stored anything. */
+export async function readLastAttempt(saver: Saver, record: RunRecord): Promise<TimelineAttempt | undefined> {
+  const {
+    spec: { runId, threadId },
+    state: { claimSeq },
+  } = record;
+  if (claimSeq === null) return undefined;
+  const [first] = await saver.commits({ threadId, afterSeq: claimSeq, limit: 1 });
+  const isOwn = first?.checkpoint.runId === runId && !first.hollow;
+  return (isOwn ? toStep(first.checkpoint) : (await readTail(saver, record))[0])?.attempt;
 }
 
 /** Returns a commit number that precedes all of the run's commits. */

@@ -15,6 +15,7 @@ import { Agent, Annotation, createSupervisor, START, StateGraph, systemPorts } f
 import type { RunsApi, SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { openBrowser } from "../../support/browser.ts";
+import { isLong } from "../../support/seed.ts";
 import { ConsolePage, desktop } from "./console-page.ts";
 import { refunds } from "./refund-agent.ts";
 
@@ -51,6 +52,23 @@ const order = new StateGraph({ mode: Annotation<string>(), result: Annotation<un
   .addEdge("reserve", "charge")
   .compile({ name: "order" });
 
+const pair = new StateGraph({ done: Annotation<boolean>() })
+  .addNode("both", async (_state, ctx) => {
+    await ctx.runChild(order, { mode: "pay" });
+    await ctx.runChild(order, { mode: "signal" });
+  })
+  .addEdge(START, "both")
+  .compile({ name: "pair" });
+/** The fourth child asks a question, which keeps the later ones pending. */
+const batch = new StateGraph({ size: Annotation<number>() })
+  .addNode("spread", async ({ size = 0 }, ctx) => {
+    await ctx.startChild(pair, {}, { detached: true });
+    const modes = Array.from({ length: size - 1 }, (_, index) => ["pay", "fail"][index] ?? "ask");
+    await Promise.allSettled(modes.map((mode) => ctx.runChild(order, { mode }, { concurrency: 1 })));
+  })
+  .addEdge(START, "spread")
+  .compile({ name: "batch" });
+
 const tokenOf = (subject: string) => `${subject}-0123456789abcdef`;
 const access = tokenAccess([
   { subject: "acme", token: tokenOf("acme"), actions: ["read", "run"], tenant: "acme" },
@@ -86,7 +104,7 @@ beforeAll(async () => {
       region,
       store: saver,
       captureModelCalls: true,
-      graphs: [refunds, editor, order],
+      graphs: [refunds, editor, order, pair, batch],
       drainMs: 0,
     }),
   );
@@ -123,6 +141,8 @@ it("names parallel and nested sub-agents, and draws the selected one", async () 
   await ui.open("runs?id=article");
   for (const heading of ["researcher 1,350 tokens", "fact_checker 450 tokens", "writer 450 tokens"])
     await ui.see(heading, "[data-kind=agent]");
+  for (const name of ["researcher", "writer"])
+    await ui.see(name, `[data-kind=node]:has-text('${name}') + [data-kind=tool] + [data-kind=agent]`);
   await ui.see("fact_checker", "[data-kind=tool]:has-text('verify') + [data-kind=agent]");
   await ui.page.click("[data-kind=agent]:has-text('researcher')");
   await ui.see("agent×2", ".graph-node.good");
@@ -259,9 +279,36 @@ it("browses and edits memory, within the tenant, user and region", async () => {
   await reader.open("memory?tenant=globex");
   await reader.press("Delete", "Delete item");
   await reader.see("Not permitted", "dialog");
+  await reader.press("Back");
   await ui.press("Delete", "Delete item");
   await ui.see("No items");
   expect(await store.getItem(diet)).toBeNull();
+});
+
+it("shows a large tree of child runs one page at a time, and follows its progress", async () => {
+  const size = isLong ? 10_000 : 1_000;
+  await execute({ graph: "batch", runId: "payroll", input: { size } });
+  await reader.open("runs?id=acme/payroll");
+  await reader.see(`2 of ${size.toLocaleString("en-US")} ended`);
+  await reader.see("interrupted", ".tree");
+  await reader.page.click(".tree [aria-expanded=false]");
+  await reader.see("dublin-1eu-west-1", "[data-depth='1']:has-text('waiting')");
+  await reader.audit("child-runs");
+  expect(await reader.count("*")).toBeLessThan(2_000);
+  await reader.press("Next");
+  await reader.see("pending", ".tree tbody tr:first-child");
+  await reader.page.selectOption("[aria-label='Child status']", "failed");
+  await reader.see("The bank answered 503", ".tree tbody tr:only-child");
+  await ui.open("runs?id=payroll");
+  await ui.page.click(".tree tr:has-text('interrupted'):has-text('order') a");
+  await ui.see("payroll", "dt:text('Parent') + dd");
+  await ui.open("inbox?thread=payroll");
+  await ui.see("Charge the card?");
+  expect(await ui.count("[aria-label=Answer]")).toBe(1);
+  await ui.audit("child-question");
+  await ui.fill({ text: "yes" });
+  await ui.press("Resume");
+  await reader.see(`3 of ${size.toLocaleString("en-US")} ended`);
 });
 
 it("counts the time until a running, queued or waiting run is cancelled", async () => {

@@ -189,9 +189,10 @@ it("creates a schedule, and asks before deleting it", async () => {
   await ui.press("New schedule");
   await ui.page.fill("[name=scheduleId]", "leap-day-audit");
   await ui.page.fill("[name=cron]", "0 7 29 2 *");
-  await ui.press("Create", "Delete");
+  await ui.fill({ context: '{ "plan": "pro" }' });
   await ui.audit("schedules");
-  expect(await coordinator.runs.schedules()).toHaveLength(1);
+  await ui.press("Create", "Delete");
+  expect(await coordinator.runs.schedules()).toMatchObject([{ run: { settings: { context: { plan: "pro" } } } }]);
   await ui.press("Delete schedule");
   await ui.page.waitForSelector(".empty");
 });

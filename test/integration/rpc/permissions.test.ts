@@ -66,6 +66,7 @@ const rpcs: Record<Action, readonly string[]> = {
     "GetThread",
     "GetTimeline",
     "GetModelCall",
+    "ListChildren",
     "ListGraphs",
     "GetItem",
     "SearchItems",

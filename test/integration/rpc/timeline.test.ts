@@ -51,6 +51,13 @@ const team = new StateGraph({ left: Annotation<number>() })
 const wrapper = new langgraph.StateGraph(langgraph.MessagesAnnotation)
   .addNode("inner", hosted.compile({ name: "writer" }))
   .addEdge(langgraph.START, "inner");
+const parent = new StateGraph({ left: Annotation<number>() })
+  .addNode("spread", async (_state, ctx) => {
+    await ctx.runChild(countdown, { left: 1 });
+    await ctx.runChild(countdown, { left: -1 }, { residency: "eu-west-1" }).catch(() => {});
+  })
+  .addEdge(START, "spread")
+  .compile({ name: "parent" });
 const stuckStarted = Promise.withResolvers<void>();
 const stuck = new StateGraph({ left: Annotation<number>() })
   .addNode("hang", () => new Promise<never>(() => stuckStarted.resolve()))
@@ -75,6 +82,7 @@ beforeAll(async () => {
       agent,
       fromLangGraph(hosted.compile(), { name: "hosted" }),
       team,
+      parent,
       stuck,
       fromLangGraph(wrapper.compile(), { name: "wrapper" }),
     ],
@@ -117,7 +125,7 @@ it("records the calls of agents and hosted LangGraph.js graphs", async () => {
   const input = { messages: [{ role: "user", content: "hello" }] };
   const calls = spansOf(await timelineOf({ graph: "agent", input })).filter(({ kind }) => kind !== "node");
   const model = { kind: "model", name: "scripted", inputTokens: 7, outputTokens: 3 };
-  expect(calls).toMatchObject([model, { kind: "tool", name: "ping" }, model]);
+  expect(calls).toMatchObject([model, { kind: "tool", name: "ping", node: "tools" }, model]);
   const timeline = await timelineOf({ graph: "hosted", input });
   expect(spansOf(timeline)).toMatchObject([{ kind: "model", outcome: "ok" }]);
   expect(timeline.steps.at(-1)?.nodes).toEqual(["reply"]);
@@ -141,7 +149,7 @@ it.each(["sync", "exit"] as const)(
 it("records the nodes and calls of a hosted graph's subgraph", async () => {
   const inWriter = { graph: "writer", ns: expect.stringMatching(/^inner:[^|]+$/) };
   expect(spansOf(await timelineOf({ graph: "wrapper", input: { messages: [] } }))).toMatchObject([
-    { kind: "model", ...inWriter },
+    { kind: "model", node: "reply", ...inWriter },
     { kind: "node", name: "reply", ...inWriter },
   ]);
 });
@@ -179,6 +187,31 @@ it("hides other tenants' runs and worker names from a tenant", async () => {
   }
 });
 
+it("lists a run's children as their tenant, an operator and another region may see them", async () => {
+  const acme = scopeRunsToTenant(runs, "acme", systemPorts.ids);
+  await acme.submit({ graph: "parent", runId: "p" });
+  const { runId } = (await acme.wait("p", { follow: true })).run;
+  const { listChildren } = dataApiOf(acme);
+  const first = await listChildren({ runId, limit: 1 });
+  expect(first).toMatchObject({
+    counts: { total: 2, succeeded: 1, failed: 1 },
+    children: [{ status: "succeeded", region: "eu-west-1", run: { parentRunId: "p" } }],
+  });
+  expect(first.children[0]).not.toHaveProperty("workerName");
+  expect(await acme.get(first.children[0]!.runId)).toEqual(first.children[0]!.run);
+  expect((await listChildren({ runId, after: first.next })).children).toMatchObject([{ status: "failed" }]);
+  for (const bad of [{ after: "x" }, { after: "9" }, { limit: 201 }, { statuses: ["done" as never] }])
+    await expect(listChildren({ runId, ...bad })).rejects.toMatchObject({ code: "InvalidArgument" });
+  const readFrom = async (region: string) => {
+    const headers = { [regionHeader]: region };
+    return await (await fetch(`http://${listen}/runs/acme%2Fp/children?status=failed`, { headers })).text();
+  };
+  expect(await readFrom("eu-west-1")).toMatch(/negative.*dublin/);
+  const abroad = await readFrom("us-east-1");
+  expect(JSON.parse(abroad).children).toMatchObject([{ status: "failed" }]);
+  expect(abroad).not.toMatch(/negative|dublin/);
+});
+
 it("describes native and hosted graphs", async () => {
   const edges = [
     { source: START, target: "tick", conditional: false },
@@ -189,6 +222,7 @@ it("describes native and hosted graphs", async () => {
     { name: "agent", inputs: expect.arrayContaining(["messages"]) },
     { name: "countdown", current: true, nodes: ["tick"], edges, inputs: ["left"] },
     { name: "hosted", nodes: ["reply"], inputs: ["messages"] },
+    { name: "parent" },
     { name: "stuck" },
     { name: "team", subgraphs: [{ path: "count", edges }] },
     { name: "wrapper", subgraphs: [{ path: "inner", edges: [{ source: START, target: "reply" }, { target: END }] }] },

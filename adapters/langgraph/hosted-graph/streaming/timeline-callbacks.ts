@@ -9,7 +9,10 @@ export function timelineCallbacks(timeline: TimelineRecorder, plan: SpanLocation
   const chainNames = new Map<string, string | undefined>();
   /** The running nodes of subgraphs, by their task's namespace. */
   const locations = new Map<unknown, SpanLocation>();
-  const locate = (metadata?: Record<string, unknown>) => locations.get(metadata?.langgraph_checkpoint_ns);
+  const locate = (metadata?: Record<string, unknown>): SpanLocation => ({
+    ...(locations.get(metadata?.langgraph_checkpoint_ns) ?? { ns: "", plan }),
+    node: String(metadata?.langgraph_node ?? ""),
+  });
   const end = (callId: string, ...result: Parameters<EndSpan>) => {
     open.get(callId)?.(...result);
     open.delete(callId);
@@ -32,7 +35,7 @@ export function timelineCallbacks(timeline: TimelineRecorder, plan: SpanLocation
     },
     handleChainEnd: (_output, callId) => end(callId, "ok"),
     handleChainError: (error, callId) => end(callId, outcomeOf(error)),
-    ...modelCallCallbacks(timeline, (metadata) => locate(metadata) ?? { ns: "", plan }),
+    ...modelCallCallbacks(timeline, locate),
     handleToolStart(_tool, _input, callId, _parentId, _tags, metadata, name) {
       open.set(callId, timeline.start("tool", name ?? "tool", locate(metadata)));
     },

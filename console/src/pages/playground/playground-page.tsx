@@ -9,7 +9,7 @@ import { Chat } from "../../components/chat.tsx";
 import { ContextFields, toRunOptions } from "../../components/context-fields.tsx";
 import { readFields } from "../../components/form.tsx";
 import { GraphView } from "../../components/graph-view.tsx";
-import { InterruptCard } from "../../components/interrupt-card.tsx";
+import { InterruptCards } from "../../components/interrupt-card.tsx";
 import { JsonView } from "../../components/json-view.tsx";
 import { IdLink, StatusBadge } from "../../components/labels.tsx";
 import { ErrorNotice } from "../../components/notice.tsx";
@@ -97,9 +97,7 @@ function Session({ graph, runId }: { graph: GraphDescription; runId: string | un
         <FailureNotice error={run?.error} />
         <WaitNotice waiting={polled?.status === run?.status ? polled?.waiting : undefined} />
         <ErrorNotice error={submit.error ?? streamed.error} />
-        {streamed.result?.interrupts.map((interrupt) => (
-          <InterruptCard key={interrupt.id} interrupt={interrupt} resume={resume} />
-        ))}
+        <InterruptCards interrupts={streamed.result?.interrupts ?? []} resume={resume} />
         <InputForms
           inputs={graph.inputs}
           isBusy={submit.isPending || (runId !== undefined && !streamed.result)}

@@ -21,11 +21,11 @@ export interface WaterfallRow {
 interface Branch {
   readonly row: WaterfallRow;
   readonly children: Branch[];
-  /** For a subgraph's heading, the node that called it. */
+  /** For a call or a subgraph's heading, the node that made it. */
   readonly caller?: string;
 }
 
-/** Bounds the search for a subgraph's calling row. */
+/** Bounds the search for a row's caller. */
 const maxCallerDistance = 200;
 
 /** Orders rows by time, and keeps those of each subgraph call together under a heading with its name. */
@@ -33,7 +33,11 @@ export function nestRows(rows: readonly WaterfallRow[], calls: ReadonlyMap<strin
   const rowsByNs = Map.groupBy(rows, ({ ns = "" }) => ns);
   const callsByParent = Map.groupBy(calls.values(), ({ parentNs }) => parentNs);
   const branchesIn = (ns: string, depth: number): Branch[] => {
-    const own = (rowsByNs.get(ns) ?? []).map((row) => ({ row: { ...row, depth }, children: [] }));
+    const own = (rowsByNs.get(ns) ?? []).map((row) => ({
+      row: { ...row, depth },
+      children: [],
+      caller: row.span?.node,
+    }));
     const nested = (callsByParent.get(ns) ?? []).flatMap((call) => {
       const children = branchesIn(call.ns, depth + 1);
       return children.length > 0 ? { row: toHeading(call, flatten(children)), children, caller: call.path.at(-1) } : [];
@@ -43,15 +47,24 @@ export function nestRows(rows: readonly WaterfallRow[], calls: ReadonlyMap<strin
   return flatten(branchesIn("", 0));
 }
 
-/** Spans do not name their parents, so a subgraph goes below the shortest node or tool call that can have made it. */
+/**
+ * Puts each call below its node, and each subgraph below its tool call or node. Among parallel tasks of one node, the
+ * caller is taken to be the one that ended soonest after it.
+ */
 function attachToCallers(branches: readonly Branch[]): Branch[] {
   const top: Branch[] = [];
-  for (const branch of branches) {
-    const [caller] = (branch.caller === undefined ? [] : top.slice(-maxCallerDistance))
-      .filter(({ row }) => row.kind === "tool" || (row.kind === "node" && row.label === branch.caller))
-      .filter(({ row }) => row.endMs >= branch.row.endMs)
+  for (const [index, branch] of branches.entries()) {
+    const {
+      caller: node,
+      row: { span, endMs },
+    } = branch;
+    const [caller] = (node === undefined ? [] : branches.slice(Math.max(0, index - maxCallerDistance), index))
+      .filter(({ row }) =>
+        row.kind === "node" ? row.label === node : !span && row.kind === "tool" && row.span?.node === node,
+      )
+      .filter(({ row }) => row.endMs >= endMs)
       .reverse()
-      .sort((a, b) => a.row.endMs - b.row.endMs);
+      .sort((a, b) => a.row.endMs - b.row.endMs || a.children.length - b.children.length);
     (caller?.children ?? top).push(branch);
   }
   return top;

@@ -23,6 +23,7 @@ import { TabCard } from "../../components/tab-card.tsx";
 import { formatCost, formatCount, formatDuration, formatTime, formatTokens, sumOf } from "../../format.ts";
 import { href, setParams, useRoute } from "../../router.ts";
 import { ChainRuns, retryFacts } from "./chain-runs.tsx";
+import { ChildTree } from "./child-tree.tsx";
 import { ModelCallView, modelCallsOf } from "./model-call.tsx";
 import type { WaterfallRow } from "./nest-rows.ts";
 import { ResidencyRecord } from "./residency-record.tsx";
@@ -56,7 +57,8 @@ export function RunPage({ id }: { id: string }): ReactNode {
           <>
             {!part && <FailureNotice error={run.error} />}
             <WaitNotice waiting={run.waiting} />
-            <RunTimeline run={run} />
+            <ChildTree run={run} />
+            <RunTimeline run={run} nowMs={query.dataUpdatedAt} />
           </>
         )}
       </QueryView>
@@ -64,15 +66,21 @@ export function RunPage({ id }: { id: string }): ReactNode {
   );
 }
 
-function RunTimeline({ run }: { run: Run }): ReactNode {
-  return <QueryView query={useTimeline(run)}>{(loaded) => <RunHistory run={run} timeline={loaded} />}</QueryView>;
+function RunTimeline({ run, nowMs }: { run: Run; nowMs: number }): ReactNode {
+  return (
+    <QueryView query={useTimeline(run)}>
+      {(loaded) => <RunHistory run={run} nowMs={nowMs} timeline={loaded} />}
+    </QueryView>
+  );
 }
 
 function RunHistory({
   run: latest,
+  nowMs,
   timeline: { steps: latestSteps, endedAtMs, isPartial, earlierRuns, residency, progress },
 }: {
   run: Run;
+  nowMs: number;
   timeline: ChainTimeline;
 }): ReactNode {
   const { params } = useRoute();
@@ -85,7 +93,7 @@ function RunHistory({
   const run = onlyPart?.run ?? latest;
   const chain = useMemo(() => (onlyPart ? [onlyPart] : parts), [onlyPart, parts]);
   const steps = useMemo(() => chain.flatMap((part) => part.steps), [chain]);
-  const rows = useMemo(() => toChainRows(chain, Date.now()), [chain]);
+  const rows = useMemo(() => toChainRows(chain, nowMs), [chain, nowMs]);
   const chosen = steps.find(({ checkpointId, ns }) => checkpointId === params.checkpoint && ns === (params.ns ?? ""));
   // Following the newest step of a live run would download its state every second.
   const step = chosen ?? (progress === "ended" ? steps.findLast(({ checkpointId }) => checkpointId) : steps[0]);
@@ -169,6 +177,7 @@ function RunFacts({
           </span>
         ),
         Thread: <IdLink page="threads" id={run.threadId} />,
+        Parent: run.parentRunId && <IdLink page="runs" id={run.parentRunId} />,
         ...links,
         Created: formatTime(toMs(runs[0]!.createdAt)),
         Duration: durationMs > 0 && formatDuration(durationMs),

@@ -9,7 +9,6 @@ import {
   type TimelineStep,
   toMs,
 } from "../../api/messages.ts";
-import { shortId } from "../../format.ts";
 import { nestRows, type WaterfallRow } from "./nest-rows.ts";
 import { findSubgraphCalls } from "./subgraph-calls.ts";
 import type { ChainPart } from "./use-timeline.ts";
@@ -74,8 +73,8 @@ function toWaterfallRows(run: Run, steps: readonly TimelineStep[], untilMs: numb
   return [...rows, { kind: "queue", label, ...unfinishedLook(run), startMs, endMs: Math.max(startMs, untilMs) }];
 }
 
-export function workerLabel({ workerName, workerId }: TimelineAttempt): string {
-  return workerName || shortId(workerId);
+export function workerLabel({ workerName, workerId }: Pick<TimelineAttempt, "workerName" | "workerId">): string {
+  return workerName || `Worker ${workerId.slice(-6)}`;
 }
 
 function groupByAttempt(steps: readonly TimelineStep[]): Attempt[] {

@@ -1,0 +1,57 @@
+/** A run's children as the API reports them. */
+import type { RunStatus } from "../run-record.ts";
+import type { RunView } from "./run-response-types.ts";
+
+/** How far a child has come. `failed` includes dead-lettered children. */
+export type ChildOutcome = "unfinished" | "succeeded" | "failed" | "cancelled";
+
+export const childOutcomes: readonly ChildOutcome[] = ["unfinished", "succeeded", "failed", "cancelled"];
+
+/** Selects one page of a run's direct children. */
+export interface ListChildrenRequest {
+  /** Any run of the parent's chain. */
+  readonly runId: string;
+  /** Default: all. */
+  readonly statuses?: readonly ChildOutcome[] | undefined;
+  /** The `next` cursor of the previous page. */
+  readonly after?: string | undefined;
+  /** From 1 to 200. Default: 50. */
+  readonly limit?: number | undefined;
+  /** Withholds data whose residency rule excludes this region. The server sets it from the caller's headers. */
+  readonly readerRegion?: string | undefined;
+}
+
+/** One child, and where it executes or last executed. */
+export interface ChildView {
+  /** The ID of its first run, and of its thread. */
+  readonly runId: string;
+  readonly graph: string;
+  /** `pending` until it is admitted. */
+  readonly status: RunStatus | "pending";
+  readonly detached: boolean;
+  readonly childCount: number;
+  /** Its latest run. Absent before its admission, after its expiry, and outside its regions. */
+  readonly run?: RunView | undefined;
+  /** Why it ended without a run, or why its run is withheld. */
+  readonly problem?: string | undefined;
+  /** Absent for tenants. */
+  readonly workerName?: string | undefined;
+  readonly region?: string | undefined;
+}
+
+/** The numbers of a run's direct children, whatever the page and filter. */
+export interface ChildCounts {
+  readonly total: number;
+  readonly unfinished: number;
+  readonly succeeded: number;
+  readonly failed: number;
+  readonly cancelled: number;
+}
+
+/** One page of a run's children, in the order of their start. */
+export interface ChildrenPage {
+  readonly counts: ChildCounts;
+  readonly children: readonly ChildView[];
+  /** Where the next page begins; absent after the last one. */
+  readonly next?: string | undefined;
+}
