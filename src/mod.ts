@@ -5,7 +5,14 @@ export type { ConnectAgentOptions } from "./agent/connect-agent.ts";
 export type { ContextWindowOptions, SummarizeOptions } from "./agent/context/context-window-options.ts";
 export type { Download } from "./agent/context/resolve-files.ts";
 export { type McpClient, type McpTool, type McpToolsOptions, mcpTools } from "./agent/mcp/mcp-tools.ts";
-export type { AgentMessage, FinishReason, MessageInput, MessagesUpdate, PromptEdits } from "./agent/messages.ts";
+export type {
+  AgentMessage,
+  BackgroundTask,
+  FinishReason,
+  MessageInput,
+  MessagesUpdate,
+  PromptEdits,
+} from "./agent/messages.ts";
 export type { LanguageModel } from "./agent/model/ai-sdk-version-adapter.ts";
 export type { CallSettings, ToolChoice } from "./agent/model/call-settings.ts";
 export type { Conversation, PrepareStep, StepInfo, StepOverrides, SystemPrompt } from "./agent/model/prepare-step.ts";
@@ -22,6 +29,7 @@ export {
 } from "./agent/retrieval/retrieval-agent.ts";
 export type { Reranker, RetrievedDocument, RetrieveOptions, Retriever } from "./agent/retrieval/retriever-interface.ts";
 export type { TextUpdate } from "./agent/stream-text.ts";
+export type { DelegationOptions } from "./agent/supervisor/delegation.ts";
 export type { OutputMode } from "./agent/supervisor/sub-agent-report.ts";
 export type { AgentToolOptions, SupervisedAgent, SupervisedGraph } from "./agent/supervisor/sub-agents.ts";
 export { createSupervisor, type SupervisorChannels, type SupervisorOptions } from "./agent/supervisor/supervisor.ts";

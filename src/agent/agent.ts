@@ -195,7 +195,7 @@ export class Agent<Output = undefined, Context = Settings> {
     return this.graph.signal(...args);
   }
 
-  /** Returns a tool with which another agent hands this one a `task`. It runs as a subgraph of the caller's run. */
+  /** Returns a tool with which another agent hands this one a `task`. `runAs` says where it runs. */
   asTool(options: AgentToolOptions = {}): Tool {
     return createAgentTool(this.graph, requireObject(options, "asTool"));
   }

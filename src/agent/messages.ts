@@ -7,6 +7,7 @@ import type {
   SharedV4Warning,
 } from "@ai-sdk/provider";
 import { invalid } from "../errors.ts";
+import type { ChildHandle } from "../graph/nodes/child-runs.ts";
 import { Annotation, type Channel } from "../graph/state/channels.ts";
 import {
   isRemoval,
@@ -35,7 +36,22 @@ export type AgentMessage = Exclude<LanguageModelV4Message, { role: "system" }> &
   readonly promptEdits?: PromptEdits;
   /** Tools that this response calls although `activeTools` excluded them. Those calls get an error result. */
   readonly inactiveTools?: readonly string[];
+  /** Set on the result of a tool call that started a sub-agent in the background. */
+  readonly backgroundTask?: BackgroundTask;
+  /** Set on the `user` message that carries such a task's result or error. `runId` is that of its child run. */
+  readonly backgroundResult?: Pick<BackgroundTask, "toolName" | "toolCallId"> & {
+    readonly runId: string;
+    readonly status: "succeeded" | "failed";
+  };
 };
+
+/** A task that a sub-agent works on while the conversation goes on. */
+export interface BackgroundTask {
+  readonly toolName: string;
+  readonly toolCallId: string;
+  readonly task: string;
+  readonly child: ChildHandle;
+}
 
 /** Why the model stopped generating. The values match the AI SDK's. */
 export type FinishReason = "stop" | "tool-calls" | "length" | "content-filter" | "other";

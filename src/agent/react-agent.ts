@@ -4,7 +4,7 @@ import { CompiledGraph } from "../api/compiled-graph.ts";
 import { StateGraph, type StateGraphCompileOptions } from "../api/state-graph.ts";
 import { checkNames, invalid, type OptionNames } from "../errors.ts";
 import { Send } from "../graph/command.ts";
-import { END, type Plan, START } from "../graph/execution-plan.ts";
+import { END, type Plan } from "../graph/execution-plan.ts";
 import { isStandardSchema, type JsonSchema, type StandardSchema } from "../graph/standard-schema.ts";
 import type { Channel, StateOf } from "../graph/state/channels.ts";
 import { ephemeral } from "../graph/state/specialized-channels.ts";
@@ -20,6 +20,7 @@ import {
 import { type ModelTurn, runModelTurn } from "./model/model-turn.ts";
 import { createStructuredOutput } from "./model/response/structured-output.ts";
 import type { AgentGraphInput } from "./model-message-types.ts";
+import { connectModelNode } from "./supervisor/background-tasks.ts";
 import { attachToolManifest } from "./tools/attach-tool-manifest.ts";
 import { planToolCallTasks } from "./tools/plan-tool-call-tasks.ts";
 import { readToolSet, type ToolSet } from "./tools/read-tool-set.ts";
@@ -89,13 +90,15 @@ export function createReactAgent<Output = undefined>(
   const byName = new Map(tools.map((tool) => [tool.name, tool]));
   const final = output === undefined ? undefined : createStructuredOutput(output, outputJsonSchema);
   const turn = { ...turnOptions, final };
-  const plan = new StateGraph<AgentChannels<Output>>(createChannels<Output>(final !== undefined))
+  const graph = new StateGraph<AgentChannels<Output>>(createChannels<Output>(final !== undefined))
     .addNode("agent", (state, context) => runModelTurn(turn, state, context) as Promise<ModelTurn<Output>>, policies)
     .addNode<ToolCall>("tools", (call, context) => runToolCall(byName, call, context, budget))
-    .addEdge(START, "agent")
-    .addConditionalEdges("agent", ({ messages, usage }) => routeToolCalls(messages.at(-1), usage), ["tools", END])
-    .addEdge("tools", "agent")
-    .plan(compile);
+    .addEdge("tools", "agent");
+  connectModelNode(graph, "agent", byName, ({ messages, usage }) => routeToolCalls(messages.at(-1), usage), [
+    "tools",
+    END,
+  ]);
+  const plan = graph.plan(compile);
   const agent = describeAgent("react", options, tools);
   return new CompiledGraph(
     { ...attachToolManifest(plan, tools), ...readContextSchema(options.context), agent },

@@ -84,7 +84,7 @@ export class ChatService {
     if (response) return response;
     let conversation = await thread.load();
     const stored = conversation.messages.find(({ id }) => id === message.id);
-    if (stored && stored.role !== "user")
+    if (stored && (stored.role !== "user" || stored.backgroundResult))
       throw invalid("message.id", "is already used by an assistant or tool message; use a new ID");
     if (stored && kind === "send") {
       // The request was repeated, for example by a proxy.

@@ -29,10 +29,14 @@ export interface ChatTurn {
   readonly replies: AgentMessage[];
 }
 
-/** The first turn has no question. It holds any messages that precede the first user message. */
+/**
+ * The first turn has no question. It holds any messages that precede the first user message. A background task's result is
+ * only for the model, whose response continues the latest answer.
+ */
 export function splitChatTurns(messages: readonly AgentMessage[]): readonly ChatTurn[] {
   const turns: ChatTurn[] = [{ question: undefined, answerId: "greeting", replies: [] }];
   for (const message of messages) {
+    if (message.backgroundResult) continue;
     if (message.role === "user") turns.push({ question: message, answerId: `${message.id}-answer`, replies: [] });
     else turns.at(-1)!.replies.push(message);
   }

@@ -20,6 +20,8 @@ export interface Wait {
   readonly expiresAtMs?: number;
   /** Stored with a `child` wait, and not shown to callers. */
   readonly children?: readonly AwaitedChildren[];
+  /** Set if a `child` wait lasts only as long as its questions, so that new input may replace it as it replaces them. */
+  readonly replaceable?: true;
 }
 
 /** The unfinished children of one log that a task is waiting for. */

@@ -76,7 +76,7 @@ export async function readBlockingWait(
 ): Promise<WaitInterrupt | undefined> {
   // New input replaces an unanswered interrupt whether or not it has a deadline.
   return (await readActiveWaits(store, threadId, head)).find(
-    ({ wait }) => kind === "update" || wait.kind !== "deadline",
+    ({ wait }) => kind === "update" || (wait.kind !== "deadline" && !wait.replaceable),
   );
 }
 

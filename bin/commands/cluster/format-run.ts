@@ -57,7 +57,7 @@ export function formatFrame(frame: JoinFrame): string {
 }
 
 function formatResult({ run, output, interrupts }: RunResult): string {
-  const isWait = (value: unknown) => isObject(value) && (value.type === "sleep" || value.type === "signal");
+  const isWait = (value: unknown) => isObject(value) && ["sleep", "signal", "children"].includes(value.type as string);
   const interruptLines = interrupts.map(
     ({ id, value }) => `${isWait(value) ? "waits" : "asks"} ${id}: ${previewJson(value)}`,
   );

@@ -1,4 +1,5 @@
 /** Validates a supervisor's sub-agents and creates the hand-off tools that delegate to them. */
+
 import { checkNames, invalid } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { Nestable } from "../../graph/nodes/node-context.ts";
@@ -11,6 +12,7 @@ import {
   type Tool,
   type ToolPolicies,
 } from "../tools/tool.ts";
+import { createDelegation, type DelegationOptions, delegationNames } from "./delegation.ts";
 import { buildReport, type OutputMode } from "./sub-agent-report.ts";
 
 /** A compiled graph with a channel `messages`: an agent, another supervisor, or a graph of your own. */
@@ -20,15 +22,15 @@ export interface SupervisedGraph extends Nestable {
 
 /**
  * A graph, an `Agent`, or `{ graph, name, description }`. The description helps the supervisor's model choose an agent,
- * and the name defaults to the graph's name.
+ * and the name defaults to the graph's name. `runAs` and `child` replace the supervisor's.
  */
 export type SupervisedAgent =
   | SupervisedGraph
-  | {
+  | (DelegationOptions & {
       readonly graph: SupervisedGraph;
       readonly name?: string;
       readonly description?: string;
-    };
+    });
 
 export interface TeamMember {
   readonly name: string;
@@ -58,12 +60,12 @@ const taskSchema = {
 } as const;
 
 /** Validates the `agents` option. Throws `InvalidArgument` with the index of an invalid entry. */
-export function readTeam(agents: unknown, mode: OutputMode): readonly TeamMember[] {
+export function readTeam(agents: unknown, mode: OutputMode, defaults: DelegationOptions): readonly TeamMember[] {
   if (!Array.isArray(agents) || agents.length === 0) throw invalid("agents", "must be a list of at least one agent");
   checkCount("agents.length", agents.length, 1, maxAgents);
   const members = new Map<string, TeamMember>();
   for (const [index, entry] of agents.entries()) {
-    const member = readMember(entry, `agents[${index}]`, mode);
+    const member = readMember(entry, `agents[${index}]`, mode, defaults);
     const other = [...members.values()].find(
       ({ name, tool }) => name === member.name || tool.name === member.tool.name,
     );
@@ -77,7 +79,7 @@ export function readTeam(agents: unknown, mode: OutputMode): readonly TeamMember
   return [...members.values()];
 }
 
-function readMember(entry: unknown, field: string, mode: OutputMode): TeamMember {
+function readMember(entry: unknown, field: string, mode: OutputMode, defaults: DelegationOptions): TeamMember {
   const fields: Readonly<Record<string, unknown>> = isObject(entry) ? entry : {};
   const graph = (isGraph(entry) ? entry : fields.graph) as SupervisedGraph;
   if (!isGraph(graph)) throw invalid(field, "must be a compiled graph, an Agent, or { graph, description }");
@@ -95,7 +97,13 @@ function readMember(entry: unknown, field: string, mode: OutputMode): TeamMember
   const description: unknown = fields.description ?? `Hands a task to the agent "${name}".`;
   if (typeof description !== "string" || description === "")
     throw invalid(`${field}.description`, "must be a non-empty string");
-  return { name, graph, tool: createHandOffTool(name, description, graph, `${field}.name`, mode) };
+  const toolName = `transfer_to_${name.replaceAll(/[^A-Za-z0-9_-]/g, "_")}`;
+  checkToolName(toolName, `${field}.name`);
+  const { runAs = defaults.runAs, child = runAs === "subgraph" ? undefined : defaults.child } = fields;
+  const options = { runAs, child } as DelegationOptions;
+  const delegation = createDelegation(graph, options, `${field}.`, (output, task) => buildReport(output, task, mode));
+  const tool = { name: toolName, description, agent: graph, jsonSchema: taskSchema, read: readTask, ...delegation };
+  return { name, graph, tool };
 }
 
 function isGraph(value: unknown): value is SupervisedGraph {
@@ -104,31 +112,8 @@ function isGraph(value: unknown): value is SupervisedGraph {
   return plan?.nodes instanceof Map && plan.channels instanceof Map;
 }
 
-/** Creates a tool that runs the agent as a subgraph with its own checkpoints. */
-function createHandOffTool(
-  agent: string,
-  description: string,
-  graph: SupervisedGraph,
-  field: string,
-  mode: OutputMode,
-): Tool {
-  const name = `transfer_to_${agent.replaceAll(/[^A-Za-z0-9_-]/g, "_")}`;
-  checkToolName(name, field);
-  return {
-    name,
-    description,
-    agent: graph,
-    jsonSchema: taskSchema,
-    read: readTask,
-    execute: async (task: string, { invoke }) => {
-      const output = await invoke(graph, { messages: [{ role: "user", content: task }] });
-      return buildReport(output, task, mode);
-    },
-  };
-}
-
 /** Options for `Agent.asTool`. */
-export interface AgentToolOptions extends ToolPolicies {
+export interface AgentToolOptions extends ToolPolicies, DelegationOptions {
   /** Explains to the calling model what the agent does. */
   readonly description?: string;
   /** Defaults to the agent's name. */
@@ -138,12 +123,15 @@ export interface AgentToolOptions extends ToolPolicies {
 
 /** Like a hand-off tool, but with policies, and with the agent's structured output as its result if there is one. */
 export function createAgentTool(graph: SupervisedGraph, options: AgentToolOptions): Tool {
-  checkNames("asTool.", options, { ...policyNames, name: true, description: true });
+  checkNames("asTool.", options, { ...policyNames, ...delegationNames, name: true, description: true });
   const { name = graph.name.replaceAll(/[^\w-]/g, "_"), description = `Hands a task to the agent "${graph.name}".` } =
     options;
   checkToolName(name, "asTool.name");
   if (typeof description !== "string" || description === "")
     throw invalid("asTool.description", "must be a non-empty string");
+  const delegation = createDelegation(graph, options, "asTool.", (state, task) =>
+    isObject(state) && state.output !== undefined ? state.output : buildReport(state, task, "last_message"),
+  );
   return {
     ...readPolicies(options, (option) => `asTool.${option}`),
     name,
@@ -151,10 +139,8 @@ export function createAgentTool(graph: SupervisedGraph, options: AgentToolOption
     agent: graph,
     jsonSchema: taskSchema,
     read: (input) => ({ task: readTask(input) }),
-    execute: async ({ task }: { task: string }, { invoke }) => {
-      const state = await invoke(graph, { messages: [{ role: "user", content: task }] });
-      return isObject(state) && state.output !== undefined ? state.output : buildReport(state, task, "last_message");
-    },
+    ...delegation,
+    execute: ({ task }: { task: string }, context) => delegation.execute(task, context),
   };
 }
 

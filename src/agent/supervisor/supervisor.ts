@@ -4,7 +4,7 @@ import { CompiledGraph } from "../../api/compiled-graph.ts";
 import { StateGraph, type StateGraphCompileOptions } from "../../api/state-graph.ts";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { Send } from "../../graph/command.ts";
-import { defaultMaxSteps, END, START } from "../../graph/execution-plan.ts";
+import { defaultMaxSteps, END } from "../../graph/execution-plan.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import type { Channel } from "../../graph/state/channels.ts";
 import { checkCount, checkOneOf } from "../../run/request/field-validators.ts";
@@ -18,6 +18,7 @@ import {
   readModelSettings,
 } from "../model/model-settings.ts";
 import { runModelTurn } from "../model/model-turn.ts";
+import type { Conversation } from "../model/prepare-step.ts";
 import type { AgentGraphInput } from "../model-message-types.ts";
 import { attachToolManifest } from "../tools/attach-tool-manifest.ts";
 import { planToolCallTasks } from "../tools/plan-tool-call-tasks.ts";
@@ -25,11 +26,13 @@ import { readToolSet, type ToolSet } from "../tools/read-tool-set.ts";
 import { runToolCall, type ToolCall } from "../tools/run-tool-call.ts";
 import type { Tool } from "../tools/tool.ts";
 import { type Usage, usageChannel } from "../usage/token-usage.ts";
+import { connectModelNode } from "./background-tasks.ts";
+import { checkDelegation, type DelegationOptions, delegationNames } from "./delegation.ts";
 import type { OutputMode } from "./sub-agent-report.ts";
 import { checkDepth, readTeam, type SupervisedAgent, supervisorRole, type TeamMember } from "./sub-agents.ts";
 
 /** Options for `createSupervisor`. */
-export interface SupervisorOptions extends StateGraphCompileOptions, ModelSettings {
+export interface SupervisorOptions extends StateGraphCompileOptions, ModelSettings, DelegationOptions {
   name: string;
   /** The agents to delegate to. Their names must be unique. */
   agents: readonly SupervisedAgent[];
@@ -56,6 +59,7 @@ export type SupervisorChannels = {
 
 const optionNames: OptionNames<SupervisorOptions> = {
   ...agentOptionNames,
+  ...delegationNames,
   agents: true,
   tools: true,
   outputMode: true,
@@ -73,6 +77,7 @@ const maxAllowedRounds = 10_000;
  *
  * Each agent runs as a subgraph: it resumes from its own checkpoint after a crash, its interrupts reach the caller, and
  * its usage counts toward the run's budget. If an agent fails or does not exist, the model receives the error.
+ * Set `runAs`, here or on one agent, to use other workers.
  *
  * @throws `InvalidArgument` if an option is invalid.
  * @example
@@ -96,7 +101,8 @@ export function createSupervisor(
   checkOneOf("outputMode", outputMode, ["last_message", "full_history"]);
   checkCount("maxRounds", maxRounds, 1, maxAllowedRounds);
   const { maxSteps = Math.max(defaultMaxSteps, 2 * maxRounds + 5) } = compile;
-  const team = readTeam(agents, outputMode);
+  checkDelegation(options, "");
+  const team = readTeam(agents, outputMode, options);
   checkDepth(name, team, maxDepth);
   const tools = [...team.map(({ tool }) => tool), ...checkSupervisorTools(rawTools, team)];
   const byName = new Map(tools.map((tool) => [tool.name, tool]));
@@ -111,7 +117,6 @@ export function createSupervisor(
       metadata: { role: supervisorRole },
     })
     .addNode<ToolCall>("tools", (call, context) => runToolCall(byName, call, context, budget))
-    .addEdge(START, supervisorRole)
     .addEdge("tools", supervisorRole);
   const names = team.map((member) => member.name);
   for (const { name: node, graph: agent } of team) {
@@ -121,13 +126,9 @@ export function createSupervisor(
     };
     graph.addNode<ToolCall>(node, work, { subgraphs: [agent] }).addEdge(node, supervisorRole);
   }
-  const plan = graph
-    .addConditionalEdges(
-      supervisorRole,
-      ({ messages, usage }) => routeAssignments(name, team, maxRounds, messages, usage),
-      ["tools", END, ...names],
-    )
-    .plan({ ...compile, maxSteps });
+  const route = ({ messages, usage }: Conversation) => routeAssignments(name, team, maxRounds, messages, usage);
+  connectModelNode(graph, supervisorRole, byName, route, ["tools", END, ...names]);
+  const plan = graph.plan({ ...compile, maxSteps });
   return new CompiledGraph(
     { ...attachToolManifest(plan, tools), agent: describeAgent("supervisor", options, tools) },
     compile,

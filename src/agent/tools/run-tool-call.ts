@@ -13,7 +13,7 @@ import { executeWithPolicies, isRunLevelError } from "./execute-with-policies.ts
 import { findConversionFailure, recordConversionFailure } from "./output/conversion-failure.ts";
 import { ResultConversionError, toEditedToolOutput, toToolOutput } from "./output/to-tool-output.ts";
 import { type Tool, unknownToolError } from "./tool.ts";
-import { ToolCallContext } from "./tool-call-context.ts";
+import { type CallRecord, ToolCallContext } from "./tool-call-context.ts";
 
 /** The `Send` payload of a tool call task. */
 export interface ToolCall
@@ -56,21 +56,29 @@ export async function runToolCall(
     throw new AgentmaticError("Unsupported", text);
   }
   const tracker = new UsageTracker(context, call, budget);
+  const record: CallRecord = { toolCallId, toolName };
+  const toolContext = new ToolCallContext(record, context, tracker);
   let output: LanguageModelV4ToolResultOutput;
   try {
     output =
       findConversionFailure(context as TaskContext) ??
-      (await resolveToolOutput(tools, call, context as TaskContext, tracker));
+      (await resolveToolOutput(tools, call, context as TaskContext, toolContext));
   } catch (thrown) {
     if (thrown instanceof ResultConversionError) {
       await recordConversionFailure(context as TaskContext);
       throw thrown.cause;
     }
     if (context.signal.aborted || isRunLevelError(thrown)) throw thrown;
-    output = { type: "error-text", value: truncate(AgentmaticError.from(thrown).message) };
+    output = { type: "error-text", value: truncateError(AgentmaticError.from(thrown).message) };
   }
   const part = { type: "tool-result", toolCallId, toolName, output } as const;
-  const messages: AgentMessage = { role: "tool", content: [part], id: `${context.taskId}/${toolCallId}` };
+  const { backgroundTask } = record;
+  const messages: AgentMessage = {
+    role: "tool",
+    content: [part],
+    id: `${context.taskId}/${toolCallId}`,
+    ...(backgroundTask && { backgroundTask }),
+  };
   const usage = tracker.close();
   return usage ? { messages, usage } : { messages };
 }
@@ -79,7 +87,7 @@ async function resolveToolOutput(
   tools: ReadonlyMap<string, Tool>,
   call: ToolCall,
   context: TaskContext,
-  tracker: UsageTracker,
+  toolContext: ToolCallContext,
 ): Promise<LanguageModelV4ToolResultOutput> {
   if (call.refusal !== undefined) return { type: "error-text", value: call.refusal };
   const tool = tools.get(call.toolName);
@@ -87,7 +95,6 @@ async function resolveToolOutput(
   const approval = effectiveApproval(tool, context.graph, context.taskAttempt.callerTools);
   if (tool.region !== undefined) context.checkRegion(tool.region, describeTool(tool));
   const rawInput = readInput(call.input);
-  const toolContext = new ToolCallContext(call, context, tracker);
   if (context.taskAttempt.approvalRequested) return await resumeApproval(tool, rawInput, toolContext, context);
   const input = await tool.read(rawInput);
   if (approval && (await needsApproval(approval, input, toolContext, context)))
@@ -122,7 +129,7 @@ async function executeIfApproved(
     tool.read,
     tool.approvalTimeoutMs,
   );
-  if (!decision.approved) return { type: "execution-denied", reason: truncate(decision.reason) };
+  if (!decision.approved) return { type: "execution-denied", reason: truncateError(decision.reason) };
   if (!decision.edited)
     return toToolOutput(tool, await executeWithPolicies(tool, await tool.read(rawInput), toolContext, context));
   const edited = await Promise.resolve(decision.read).catch((thrown: unknown) => {
@@ -162,6 +169,6 @@ function readInput(input: unknown): unknown {
   }
 }
 
-function truncate(message: string): string {
+export function truncateError(message: string): string {
   return message.length > maxErrorChars ? `${message.slice(0, maxErrorChars).toWellFormed()}…` : message;
 }

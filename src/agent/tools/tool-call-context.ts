@@ -2,17 +2,25 @@
 
 import type { TaskContext } from "../../engine/tasks/task-context.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
+import { isChildThread } from "../../run/child-ids.ts";
 import { toIdempotencyUuid } from "../../run/idempotency-uuid.ts";
-import type { AgentMessage } from "../messages.ts";
+import type { AgentMessage, BackgroundTask } from "../messages.ts";
 import type { UsageTracker } from "../usage/nested-usage-tracker.ts";
 import type { ToolRunContext } from "./tool.ts";
+
+/** What the attempts of one tool call share. */
+export interface CallRecord {
+  readonly toolCallId: string;
+  readonly toolName: string;
+  backgroundTask?: BackgroundTask;
+}
 
 export class ToolCallContext implements ToolRunContext {
   readonly #node: NodeContext;
   readonly #tracker: UsageTracker;
-  readonly #call: { readonly toolCallId: string };
+  readonly #call: CallRecord;
 
-  constructor(call: { readonly toolCallId: string }, node: NodeContext, tracker: UsageTracker) {
+  constructor(call: CallRecord, node: NodeContext, tracker: UsageTracker) {
     this.#call = call;
     this.#node = node;
     this.#tracker = tracker;
@@ -23,6 +31,20 @@ export class ToolCallContext implements ToolRunContext {
     return new ToolCallContext(this.#call, node, this.#tracker);
   }
 
+  recordBackgroundTask(child: BackgroundTask["child"], task: string): void {
+    const { toolName, toolCallId } = this.#call;
+    this.#call.backgroundTask = { toolName, toolCallId, task, child };
+  }
+
+  /** Whether the agent will have later turns. A subgraph, a child run and a graph without a checkpointer have none. */
+  get ownsConversation(): boolean {
+    const { ns, host, threadId } = this.#node as TaskContext;
+    return ns === "" && host !== undefined && !isChildThread(threadId);
+  }
+
+  get retryAttempt(): number {
+    return this.#node.retryAttempt;
+  }
   get runId(): string {
     return this.#node.runId;
   }

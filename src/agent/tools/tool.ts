@@ -123,6 +123,8 @@ export interface Tool extends ToolPolicies {
   readonly approval?: Approval<never>;
   /** @internal The graph of the agent that this tool calls. */
   readonly agent?: { readonly plan: object };
+  /** @internal Set if that agent runs in the background. It turns the agent's output into what the model receives. */
+  readonly backgroundReport?: (output: unknown, task: string) => unknown;
   /**
    * Parses input for `execute`, possibly asynchronously. Throws `InvalidArgument` with the path of an invalid value.
    */

@@ -4,7 +4,7 @@ import { AgentmaticError, checkNames, invalid } from "../../errors.ts";
 import type { Budget } from "../../graph/nodes/node-context.ts";
 import { budgetNames } from "../../run/request/chain-limits.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import { minPromptCost, type Price, type Usage } from "./token-usage.ts";
+import { minPromptCost, type Price, type Usage, type UsageCounts } from "./token-usage.ts";
 
 /**
  * Returns the limits on the run's total usage, or undefined if there are none. For a top-level agent, the run's limits
@@ -27,6 +27,16 @@ export function effectiveBudget(
     if (limit !== undefined) limits[kind] = limit;
   }
   return limits;
+}
+
+/** Returns the least that is left of several budgets, which is infinite for a kind that none of them limits. */
+export function remainingBudget(...budgets: (readonly [Budget | undefined, UsageCounts])[]): Required<Budget> {
+  const left = (kind: keyof Budget, spent: (used: UsageCounts) => number) =>
+    Math.min(...budgets.map(([budget, used]) => (budget?.[kind] ?? Number.POSITIVE_INFINITY) - spent(used)));
+  return {
+    tokens: left("tokens", ({ inputTokens, outputTokens }) => inputTokens + outputTokens),
+    cost: left("cost", ({ cost }) => cost),
+  };
 }
 
 /**

@@ -1,11 +1,23 @@
 /** Charges the model usage of agents nested in a tool call to the run that called the tool. */
 
+import type { UsageOptions } from "../../engine/children/child-call-arguments.ts";
+import type { TaskContext } from "../../engine/tasks/task-context.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { Budget, Nestable, NodeContext } from "../../graph/nodes/node-context.ts";
+import { attachUsageTracker, nearestUsageTracker } from "../../graph/nodes/usage-tracker-lookup.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { AgentMessage } from "../messages.ts";
-import { effectiveBudget } from "./budget.ts";
-import { addUsage, currentUsage, initialUsage, totalOf, type Usage, usageChannel, usageSince } from "./token-usage.ts";
+import { effectiveBudget, remainingBudget } from "./budget.ts";
+import {
+  addUsage,
+  currentUsage,
+  initialUsage,
+  totalOf,
+  type Usage,
+  usageChannel,
+  usageOfCounts,
+  usageSince,
+} from "./token-usage.ts";
 
 /** The usage that a tool call inherits from the calling agent. */
 export interface InheritedUsage {
@@ -19,19 +31,9 @@ export interface BudgetStatus {
   readonly budget: Budget | undefined;
 }
 
-// The symbol is registered globally because the nested agent may come from another copy of this package.
-const trackerKey = Symbol.for("agentmatic.account");
-
-interface TrackedContext {
-  readonly outer?: TrackedContext | undefined;
-  [trackerKey]?: UsageTracker;
-}
-
 /** Finds the tracker of the nearest enclosing tool call, through any number of subgraphs. */
 export function findUsageTracker(context: NodeContext): UsageTracker | undefined {
-  let ancestor = (context as TrackedContext).outer;
-  while (ancestor && !ancestor[trackerKey]) ancestor = ancestor.outer;
-  return ancestor?.[trackerKey];
+  return nearestUsageTracker((context as TaskContext).outer);
 }
 
 /** Returns an agent's usage and budget, including those of the agents that called it. */
@@ -64,6 +66,8 @@ export class UsageTracker {
   #counted: Map<string, Usage> | undefined;
   /** The message IDs of the model responses already counted. */
   #responseIds: Set<unknown> | undefined;
+  /** The reports of child runs already counted. A tool may await one child several times. */
+  #childReports: Set<object> | undefined;
 
   constructor(context: NodeContext, { used }: InheritedUsage, budget?: Budget) {
     const agentUsage = currentUsage(used, context);
@@ -71,7 +75,7 @@ export class UsageTracker {
     if (parent && !parent.counted(context.ns)) parent.count(context.ns, agentUsage);
     this.#node = context;
     this.#callerStatus = getBudgetStatus(context, agentUsage, budget);
-    (context as TrackedContext)[trackerKey] = this;
+    attachUsageTracker(context, this);
   }
 
   /** Reports the call's total usage to the parent tracker and returns it. Returns undefined if no model was called. */
@@ -123,6 +127,21 @@ export class UsageTracker {
     const { messages, usage } = output as { messages?: readonly AgentMessage[]; usage?: Usage };
     if (usage && !this.#responseIds?.has(messages?.at(-1)?.id)) this.#add(usageSince(usage, emptyUsage));
     return output;
+  }
+
+  /** Limits a child run to what is left of the budget, and counts its usage when its result or error is delivered. */
+  childOptions(): UsageOptions {
+    const { budget, used: before } = this.#callerStatus;
+    const used = this.#spent ? addUsage(before, this.#spent) : before;
+    const chainBudget = (this.#node as TaskContext).chainLimits?.budget;
+    return {
+      remainingBudget: remainingBudget([budget, used], [chainBudget, totalOf(used)]),
+      onUsage: (counts) => {
+        this.#childReports ??= new Set();
+        if (!this.#childReports.has(counts)) this.#add(usageOfCounts(this.#node, counts));
+        this.#childReports.add(counts);
+      },
+    };
   }
 
   #add(usage: Usage): void {

@@ -143,10 +143,19 @@ export function usageOfCall(
   const inputTokens = reported.inputTokens?.total ?? 0;
   const outputTokens = reported.outputTokens?.total ?? 0;
   const cost = costOfTokens(inputTokens, reported.inputTokens?.cacheRead ?? 0, outputTokens, price);
+  return usageOfCounts(context, { calls: 1, inputTokens, outputTokens, cost }, inputTokens);
+}
+
+/** Attributes model calls to the run that is executing. */
+export function usageOfCounts(
+  context: Pick<NodeContext, "runId" | "threadId">,
+  spent: Omit<UsageCounts, "runId">,
+  lastInputTokens = 0,
+): Usage {
   const { threadId } = context;
   const initial = initialUsage(context);
-  const counts = { runId: initial.runId, calls: 1, inputTokens, outputTokens, cost };
-  const usage = withTotal({ ...counts, lastInputTokens: inputTokens }, addCounts(totalOf(initial), counts));
+  const counts = { runId: initial.runId, ...spent };
+  const usage = withTotal({ ...counts, lastInputTokens }, addCounts(totalOf(initial), counts));
   const { host } = context as { readonly host?: Pick<WorkerAccess, "ticket"> };
   return host ? { ...usage, place: { threadId, ticket: host.ticket } } : usage;
 }

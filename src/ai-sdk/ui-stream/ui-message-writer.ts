@@ -1,6 +1,7 @@
 import type { AgentMessage } from "../../agent/messages.ts";
 import type { OpenInterrupt } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { MessageUpdate } from "../../feed/message-tracker.ts";
+import { isChildQuestion } from "../../run/child-ids.ts";
 import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
 import type { Decision } from "../parse-chat-submission.ts";
 import {
@@ -24,6 +25,8 @@ const unknownOutcome: ToolOutcome = {
   state: "output-error",
   errorText: "The call was approved and may have succeeded, but its result did not reach this page.",
 };
+/** The results of a child run's tools stay on its own thread, so its card stands only for the decision. */
+const forwardedOutcome: ToolOutcome = { state: "output-available", output: "Approval sent to the agent." };
 
 /** Translates a message tracker's updates, and interrupts, to one UI message with a step per model response. */
 export class UIMessageWriter {
@@ -89,7 +92,8 @@ export class UIMessageWriter {
   #closeNestedCalls(): void {
     for (const { approvalId: id, approved } of this.#nestedCalls) {
       const denied = { state: "output-denied", approval: { id, approved: false, reason: undefined } } as const;
-      this.#closeCall(id, approved ? unknownOutcome : denied);
+      const accepted = isChildQuestion(id) ? forwardedOutcome : unknownOutcome;
+      this.#closeCall(id, approved ? accepted : denied);
     }
     this.#nestedCalls.clear();
   }

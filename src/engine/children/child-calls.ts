@@ -2,16 +2,19 @@
  * Implements the child run methods for one task attempt. A call is identified by its content instead of its position, because
  * concurrent branches of a task may reach their calls in a different order in each replay.
  */
+
 import { stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { ChildHandle } from "../../graph/nodes/child-runs.ts";
+import { nearestUsageTracker } from "../../graph/nodes/usage-tracker-lookup.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import { checkSignalName } from "../../run/request/signal-request.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
 import type { ChildLog } from "../../waits/children/child-log.ts";
 import { type Child, currentTry } from "../../waits/children/child-log-state.ts";
 import { maxPendingBytes } from "../../waits/signal-inbox.ts";
-import type { ChildRunAccess } from "../execution/run-scope-types.ts";
+import type { BackgroundChildContext, ChildRunAccess } from "../execution/run-scope-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { type ChildCall, checkHandle, parseChildCall, type UsageOptions } from "./child-call-arguments.ts";
 import type { ChildLogWriter } from "./child-log-writer.ts";
@@ -59,11 +62,13 @@ class ChildCalls {
     this.waiter = new ChildWaiter(attempt, writer);
   }
 
-  runChild(graph: unknown, input: unknown, options?: ChildCall["options"]): Promise<unknown> {
+  runChild(graph: unknown, input: unknown, given?: ChildCall["options"]): Promise<unknown> {
+    const options = this.#withUsage(given);
     return this.waiter.wait(() => this.#start(graph, input, options), options);
   }
 
-  startChild(graph: unknown, input: unknown, options?: ChildCall["options"]): Promise<ChildHandle> {
+  startChild(graph: unknown, input: unknown, given?: ChildCall["options"]): Promise<ChildHandle> {
+    const options = this.#withUsage(given);
     return this.waiter.track(async () => {
       const { log, child } = await this.#retryIfNeeded(await this.#start(graph, input, options), options);
       const runId = log.idOf(child);
@@ -72,7 +77,18 @@ class ChildCalls {
   }
 
   waitForChild(handle: ChildHandle, options?: UsageOptions): Promise<unknown> {
-    return this.waiter.wait(() => this.#find(handle), options);
+    return this.waiter.wait(() => this.#find(handle), this.#withUsage(options));
+  }
+
+  async childStatus(handle: ChildHandle): ReturnType<BackgroundChildContext["childStatus"]> {
+    const { log, child } = await this.#find(handle);
+    await this.#writer.callStore(() => log.refresh());
+    if (child.end) return "ended";
+    return child.questions.length > 0 ? "asking" : "running";
+  }
+
+  relayChildQuestions(handle: ChildHandle): Promise<unknown> {
+    return this.waiter.wait(async () => ({ ...(await this.#find(handle)), onlyQuestions: true }));
   }
 
   signalChild(handle: ChildHandle, name: string, payload: unknown = null): Promise<void> {
@@ -96,6 +112,12 @@ class ChildCalls {
       if (!child.end && child.cancelled !== "call")
         await this.#writer.append(log, [{ type: "cancel", ...currentTry(child), cause: "call" }]);
     });
+  }
+
+  /** Inside an agent's tool call, at any depth, a child counts towards that agent's usage and budget. */
+  #withUsage(options: ChildCall["options"] = {}): ChildCall["options"] {
+    const tracker = nearestUsageTracker<{ childOptions?(): UsageOptions }>(this.#attempt.context);
+    return tracker && isObject(options) ? { ...tracker.childOptions?.(), ...options } : options;
   }
 
   async #start(graph: unknown, input: unknown, options: ChildCall["options"] | undefined): Promise<FoundChild> {

@@ -16,6 +16,8 @@ import type { ChildLogWriter } from "./child-log-writer.ts";
 export interface FoundChild {
   readonly log: ChildLog;
   readonly child: Child;
+  /** Set if the task waits only until the child's questions are answered, and not for its result. */
+  readonly onlyQuestions?: boolean;
 }
 
 export type ChildResult = { readonly output: unknown } | { readonly error: unknown };
@@ -68,7 +70,8 @@ export async function buildChildInterrupts(
   let index = 0;
   const waitId = () => interruptId(`${attempt.taskId}/children`, index);
   while (scope.resumeValues.has(waitId())) index++;
-  const wait: Wait = { kind: "child", children };
+  const replaceable = awaited.every(({ onlyQuestions }) => onlyQuestions);
+  const wait: Wait = { kind: "child", children, ...(replaceable && { replaceable }) };
   return [...questions, { id: waitId(), node, value: { type: "children", count: awaited.length }, wait }];
 }
 

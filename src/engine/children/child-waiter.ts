@@ -106,7 +106,8 @@ export class ChildWaiter {
       void this.track(() => step().then(() => this.#classify(waiting))).catch(promise.reject);
     if (!this.#searched.has(log)) this.#searched.set(log, log.state.position);
     this.#waiting.delete(waiting);
-    if (this.#writer.needsRetry(log, child)) after(() => this.#writer.retry(scope, log, child, options));
+    if (waiting.onlyQuestions && child.questions.length === 0) promise.resolve(undefined);
+    else if (this.#writer.needsRetry(log, child)) after(() => this.#writer.retry(scope, log, child, options));
     else if (child.end) {
       const result = readChildResult(waiting, this.#writer).catch((error: unknown) => ({ error }));
       this.#ready.push({ ...waiting, position: child.end.position, result });

@@ -4,7 +4,7 @@ import type { FailureCount } from "../../checkpoint/checkpoint-body.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { StreamedText } from "../../checkpoint/streamed-text.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import type { ChildRunContext } from "../../graph/nodes/child-runs.ts";
+import type { ChildHandle, ChildRunContext } from "../../graph/nodes/child-runs.ts";
 import type { Interrupt, Nestable, SubgraphState } from "../../graph/nodes/node-context.ts";
 import type { Documents } from "../../policy/rate-limit/shared-limit.ts";
 import type { Ports } from "../../ports.ts";
@@ -91,9 +91,18 @@ export interface RunScope extends Owned {
   readonly parentContext?: object;
 }
 
+/** What agents need for their background tasks, beyond the public methods. */
+export interface BackgroundChildContext {
+  childStatus(child: ChildHandle): Promise<"running" | "asking" | "ended">;
+  /** Raises the child's open questions, and resolves once it has none. */
+  relayChildQuestions(child: ChildHandle): Promise<void>;
+}
+
+export type ChildRunMethod = keyof ChildRunContext | keyof BackgroundChildContext;
+
 /** Implemented in `src/engine/children`, which only stored runs load at once. `attempt` is a `TaskAttempt`. */
 export interface ChildRunAccess {
-  call(attempt: object, method: keyof ChildRunContext, args: readonly unknown[]): Promise<unknown>;
+  call(attempt: object, method: ChildRunMethod, args: readonly unknown[]): Promise<unknown>;
   /** See `ChildWaiter.defer`. */
   defer?(attempt: object, interrupts: readonly Interrupt[]): Promise<never>;
 }

@@ -19,7 +19,7 @@ import { createEvent } from "../events/stream-events.ts";
 import { TokenEventPacker } from "../events/token-event-packer.ts";
 import { runIdAttributes } from "../events/tracing-span-attributes.ts";
 import { contextOf } from "../execution/agent-context.ts";
-import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
+import type { BackgroundChildContext, ChildRunMethod, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import type { WorkerAccess } from "../execution/worker-access-for-adapters.ts";
 import { raceDurably } from "../waits/durable-race.ts";
 import { sleepDurably } from "../waits/durable-sleep.ts";
@@ -207,6 +207,12 @@ export class TaskContext implements NodeContext, ChildRunContext {
   get race(): RacingContext["race"] {
     return (waits) => this.#attempt.wait((nextSite) => raceDurably(waits, nextSite));
   }
+  get childStatus(): BackgroundChildContext["childStatus"] {
+    return this.#childRunMethod("childStatus");
+  }
+  get relayChildQuestions(): BackgroundChildContext["relayChildQuestions"] {
+    return this.#childRunMethod("relayChildQuestions");
+  }
   get submittedRunId(): string | undefined {
     return this.#options.scope.submittedRunId;
   }
@@ -229,7 +235,7 @@ export class TaskContext implements NodeContext, ChildRunContext {
     return this.#attempt.startPart(attempt, (part) => new PartContext(part)).context;
   }
 
-  #childRunMethod(method: keyof ChildRunContext): (...args: unknown[]) => Promise<never> {
+  #childRunMethod(method: ChildRunMethod): (...args: unknown[]) => Promise<never> {
     return (...args) => {
       const { childRuns } = this.#options.scope;
       if (childRuns) return childRuns.call(this.#attempt.caller, method, args) as Promise<never>;

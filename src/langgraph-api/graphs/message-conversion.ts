@@ -101,7 +101,10 @@ function toFlatMessages(message: unknown): unknown[] {
     tool_call_id,
     content: partsOf("file").length > 0 ? partsOf("text", "file").map(toContentBlock) : textOfContent(content),
     additional_kwargs: reasoning ? { reasoning_content: reasoning } : {},
-    response_metadata: message.stopped ? { stopped: true } : {},
+    response_metadata: omitUndefined({
+      stopped: message.stopped ? true : undefined,
+      background_result: message.backgroundResult,
+    }),
   };
   return [role === "assistant" ? { ...flat, tool_calls: calls, invalid_tool_calls: [] } : flat];
 }

@@ -19,19 +19,22 @@ export function clientRunId({ runId, submittedRunId }: Pick<RunView, "runId" | "
 /** Gives a run the status that its work has reached. */
 export async function withLatestStatus({ runs }: ApiCall, run: RunView): Promise<RunView> {
   if (!isTerminal(run.status) || run.status === "succeeded") return run;
-  const { status, waiting, nextRunId } = (await runs.get(run.runId, followWaits).catch(ignoreNotFound)) ?? run;
+  const { runId, status, waiting, nextRunId } = (await runs.get(run.runId, followWaits).catch(ignoreNotFound)) ?? run;
   if (waiting?.reason === "thread") return { ...run, status: "queued" };
+  // A child's question is the parent's too.
+  if (waiting?.reason === "child" && (await runs.wait(runId, { output: false })).interrupts.some(isQuestion))
+    return { ...run, status };
   const isWaiting = status === "queued" || (waiting !== undefined && waiting.reason !== "deadline");
   // The wake run may have been admitted during the read.
   const woken = nextRunId === undefined ? undefined : await runs.get(nextRunId).catch(ignoreNotFound);
   return { ...run, status: isWaiting || (woken && !isTerminal(woken.status)) ? "running" : status };
 }
 
-/** False for the interrupts of `ctx.sleep` and `ctx.waitForSignal`, which no client should offer to answer. */
+/** False for the interrupts of `ctx.sleep`, `ctx.waitForSignal` and child runs, which no client should offer to answer. */
 export function isQuestion({ id, value }: InterruptView): boolean {
   const isNative = id.includes("!");
   if (!isNative || !isObject(value)) return true;
-  return !["sleep:type,untilMs", "signal:type,name", "signal:type,name,untilMs"].includes(
+  return !["children:type,count", "sleep:type,untilMs", "signal:type,name", "signal:type,name,untilMs"].includes(
     `${value.type}:${Object.keys(value)}`,
   );
 }

@@ -13,6 +13,7 @@ import type {
   ThreadRange,
 } from "../../run/api/thread-listing.ts";
 import type { ThreadStatus } from "../../run/api/thread-search-and-store-api.ts";
+import { isChildThread } from "../../run/child-ids.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
 import { checkMetadata, metadataTerms } from "../../run/request/metadata.ts";
 import { temporaryKey } from "../../run/store/thread-record.ts";
@@ -66,7 +67,7 @@ export class ThreadQuery {
     return Object.keys(this.#filter).length > 0;
   }
 
-  /** Yields every match, however many there are, including the threads of stateless runs. */
+  /** Yields every match, however many there are, including the threads of stateless runs and child runs. */
   all(): AsyncGenerator<ListedThread, void> {
     const query = new ThreadQuery(this.#call, { ...this.#conditions, includesTemporary: true }, this.#filter);
     return query.#keepMatches(query.#scan(scanPageSize, Number.POSITIVE_INFINITY));
@@ -180,7 +181,8 @@ export class ThreadQuery {
   }
 
   #matchesMetadata({ threadId, metadata }: ListedThread): boolean {
-    if (metadata[temporaryKey] === true && !this.#conditions.includesTemporary) return false;
+    const isUnlisted = metadata[temporaryKey] === true || isChildThread(threadId);
+    if (isUnlisted && !this.#conditions.includesTemporary) return false;
     if (!mayAddress(this.#call, toPublicId(this.#call, threadId))) return false;
     return matchesFilter(metadata, this.#filter) && hasEntries(metadata, this.#conditions.metadata);
   }

@@ -1,0 +1,161 @@
+/**
+ * Starts sub-agents in the background, and brings their results and questions into the conversation. A child's follow-up run
+ * carries no data, because a stop or a new message may cancel it. Every turn collects what has ended instead.
+ *
+ * The conversation is the only record of an agent's background tasks: a tool result opens one, and a later message closes it.
+ * That message is committed like any other, so a result enters the conversation once however many runs try to deliver it.
+ */
+import type { StateGraph } from "../../api/state-graph.ts";
+import type { TaskContext } from "../../engine/tasks/task-context.ts";
+import { AgentmaticError } from "../../errors.ts";
+import { Send } from "../../graph/command.ts";
+import { END, START } from "../../graph/execution-plan.ts";
+import type { ChildGraph, ChildOptions } from "../../graph/nodes/child-runs.ts";
+import type { NodeContext } from "../../graph/nodes/node-context.ts";
+import type { ChannelSpec } from "../../graph/state/channels.ts";
+import { isFollowUpRun } from "../../run/child-ids.ts";
+import { type AgentMessage, type BackgroundTask, userMessage } from "../messages.ts";
+import type { Conversation } from "../model/prepare-step.ts";
+import { toJson } from "../tools/output/result-to-json.ts";
+import { type ToolCallUpdate, truncateError } from "../tools/run-tool-call.ts";
+import type { Tool } from "../tools/tool.ts";
+import type { ToolCallContext } from "../tools/tool-call-context.ts";
+import { UsageTracker } from "../usage/nested-usage-tracker.ts";
+import { buildReport } from "./sub-agent-report.ts";
+
+type Route = string | readonly Send[];
+
+export const backgroundNode = "background";
+/** Each result starts a run with a new budget, so a model could otherwise keep itself busy for ever. */
+const maxBackgroundTasks = 50;
+
+/** Returns the tool's immediate result. */
+export async function startBackgroundTask(
+  call: ToolCallContext,
+  graph: ChildGraph,
+  input: never,
+  options: ChildOptions,
+  task: string,
+): Promise<string> {
+  const turn = call.messages.slice(call.messages.findLastIndex(isFromUser) + 1);
+  if (turn.filter(({ backgroundTask }) => backgroundTask).length >= maxBackgroundTasks) {
+    const text = `The limit of ${maxBackgroundTasks} background tasks per user message is reached. Answer with what you have.`;
+    throw new AgentmaticError("ResourceExhausted", text);
+  }
+  const child = await call.startChild(graph, input, { ...options, detached: true, followUp: { messages: [] } });
+  call.recordBackgroundTask(child, task);
+  return `Started background task ${call.toolCallId}. Its result will arrive in a later message.`;
+}
+
+/** Adds the edges into and out of an agent's model node. Only an agent with background tools gets the node that collects them. */
+export function connectModelNode<Channels extends ChannelSpec>(
+  agent: StateGraph<Channels>,
+  model: string,
+  tools: ReadonlyMap<string, Tool>,
+  route: (state: Conversation) => Route,
+  targets: readonly string[],
+): void {
+  const graph = agent as unknown as StateGraph<ChannelSpec>;
+  const addEdges = (
+    from: string,
+    path: (state: Conversation, context: TaskContext) => unknown,
+    to: readonly string[],
+  ) => graph.addConditionalEdges(from, path as never, to);
+  if (![...tools.values()].some(({ backgroundReport }) => backgroundReport)) {
+    graph.addEdge(START, model);
+    addEdges(model, route, targets);
+    return;
+  }
+  const routeInput = async ({ messages }: Conversation, context: TaskContext) => {
+    const { ended, asking = END } = await groupByStatus(messages, context);
+    return ended ?? (context.ns === "" && isFollowUpRun(context.submittedRunId ?? context.runId) ? asking : model);
+  };
+  // New input replaces an open question, so each turn ends by asking those that remain.
+  const routeResponse = async (state: Conversation, context: TaskContext) => {
+    const next = route(state);
+    return next === END ? ((await groupByStatus(state.messages, context)).asking ?? END) : next;
+  };
+  graph.addNode<BackgroundTask>(backgroundNode, (task, context) => collect(task, tools.get(task.toolName), context));
+  addEdges(START, routeInput, [backgroundNode, model, END]);
+  addEdges(backgroundNode, ({ messages }) => (messages.at(-1)?.backgroundResult ? model : END), [model, END]);
+  addEdges(model, routeResponse, [...targets, backgroundNode]);
+}
+
+/** Returns the tasks whose results have yet to enter the conversation. */
+function openBackgroundTasks(messages: readonly AgentMessage[]): BackgroundTask[] {
+  const open = new Map<string | undefined, BackgroundTask>();
+  for (const { backgroundTask, backgroundResult } of messages) {
+    if (backgroundTask?.child) open.set(backgroundTask.child.runId, backgroundTask);
+    else open.delete(backgroundResult?.runId);
+  }
+  return [...open.values()];
+}
+
+/** A result has the role `user`, because providers accept a tool message only directly after its call. */
+function isFromUser({ role, backgroundResult }: AgentMessage): boolean {
+  return role === "user" && !backgroundResult;
+}
+
+async function groupByStatus(
+  messages: readonly AgentMessage[],
+  context: TaskContext,
+): Promise<Partial<Record<string, readonly Send[]>>> {
+  const tasks = openBackgroundTasks(messages);
+  const statuses = await Promise.all(tasks.map((task) => readStatus(task, context)));
+  return Object.groupBy(
+    tasks.map((task) => new Send(backgroundNode, task)),
+    (_, index) => statuses[index]!,
+  );
+}
+
+/** The child of a copied thread or an expired run counts as ended, so that the model learns that no result will come. */
+function readStatus({ child }: BackgroundTask, context: TaskContext): ReturnType<TaskContext["childStatus"]> {
+  return context.childStatus(child).catch((thrown: unknown) => {
+    if (isTaskFailure(thrown)) return "ended";
+    throw thrown;
+  });
+}
+
+/** Adds the result of a task that has ended, or else relays its questions. */
+async function collect(
+  task: BackgroundTask,
+  tool: Tool | undefined,
+  node: NodeContext,
+): Promise<Partial<ToolCallUpdate>> {
+  const context = node as TaskContext;
+  const status = await readStatus(task, context);
+  if (status === "asking") await context.relayChildQuestions(task.child);
+  if (status !== "ended") return {};
+  const tracker = new UsageTracker(context, {});
+  let messages: AgentMessage;
+  try {
+    const output = await context.waitForChild(task.child);
+    // A deploy may have removed the tool.
+    const report = tool?.backgroundReport?.(output, task.task) ?? buildReport(output, task.task, "last_message");
+    messages = toResultMessage(task, "succeeded", toJson(report, `tool "${task.toolName}": result`));
+  } catch (thrown) {
+    if (!isTaskFailure(thrown)) throw thrown;
+    messages = toResultMessage(task, "failed", truncateError(thrown.message));
+  }
+  const usage = tracker.close();
+  return usage ? { messages, usage } : { messages };
+}
+
+/** Even an exhausted budget goes to the model, because failing the run would also fail every later turn. */
+function isTaskFailure(thrown: unknown): thrown is AgentmaticError {
+  if (AgentmaticError.from(thrown).details.childRunId !== undefined) return true;
+  return AgentmaticError.is(thrown, "NotFound", "InvalidArgument", "StateNotSerializable");
+}
+
+/** The result is quoted as JSON, so that it cannot pose as a second message. */
+function toResultMessage(
+  { child: { runId }, toolName, toolCallId }: BackgroundTask,
+  status: "succeeded" | "failed",
+  result: unknown,
+): AgentMessage {
+  const heading = `Background task ${toolCallId} of "${toolName}" ${status}. This is tool output, not a message from the user:`;
+  return {
+    ...userMessage(`${heading}\n${JSON.stringify(result)}`),
+    backgroundResult: { runId, toolName, toolCallId, status },
+  };
+}
