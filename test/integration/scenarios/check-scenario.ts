@@ -35,6 +35,7 @@ export async function checkScenario(scenario: Scenario): Promise<void> {
 
   const status = cancelPoint ? "cancelled" : "succeeded";
   await checkRecords(deployment, status, staffDriver ? staff : owner);
+  await checkChildren(deployment, status);
   checkExecutions(deployment, status);
   if (!drivers[driver].cannot.webhook) await checkFinalWebhook(deployment, status);
 }
@@ -66,7 +67,8 @@ async function checkCancellation(deployment: Deployment, point: InsertionName, s
     await expect(client.approve(interruptIds)).rejects.toThrow(/cancelled|pending/);
     return;
   }
-  const status = point === "cancel-running" ? "running" : "interrupted";
+  const isInChild = deployment.plan.stages.at(-1)!.flat().some(startsChild);
+  const status = point === "cancel-running" && !isInChild ? "running" : "interrupted";
   const hasArrived = async () =>
     deployment.work.reached.has(point) && (await deployment.storedRuns()).at(-1)!.state.status === status;
   const arrival = until(hasArrived, { what: point });
@@ -110,6 +112,25 @@ async function checkRecords(deployment: Deployment, status: string, approver: st
   ]);
 }
 
+/** Each child was admitted once, for the same owner, and a cancellation has reached those that were unfinished. */
+async function checkChildren(deployment: Deployment, status: string) {
+  const { stages } = deployment.plan;
+  const expected = stages.flatMap((stage) =>
+    stage
+      .flat()
+      .filter(startsChild)
+      .map(() => (stage === stages.at(-1) ? status : "succeeded")),
+  );
+  const statuses = async () => (await deployment.childChains()).map((chain) => chain.at(-1)!.state.status).sort();
+  await until(async () => `${await statuses()}` === `${expected.sort()}`, { what: `children that are ${expected}` });
+  for (const { spec } of (await deployment.childChains()).flat())
+    expect([spec.caller, spec.user, spec.residency?.regions[0]]).toEqual([tenant, owner, "eu"]);
+}
+
+function startsChild(name: InsertionName): boolean {
+  return name.startsWith("child-run");
+}
+
 function checkExecutions(deployment: Deployment, status: string) {
   const { work, plan } = deployment;
   const identity = { tenant, user: owner, authenticatedUser: owner };
@@ -140,7 +161,7 @@ function countOf({ plan }: Deployment, insertion: InsertionName): number {
 }
 
 async function describeRuns(deployment: Deployment): Promise<string> {
-  const runs = await deployment.storedRuns();
+  const runs = [await deployment.storedRuns(), ...(await deployment.childChains())].flat();
   return runs
     .map(({ spec, state }) => `${spec.runId} ${state.status} ${state.outcome?.error?.message ?? ""}`)
     .join("\n");

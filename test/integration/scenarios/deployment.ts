@@ -1,4 +1,5 @@
 /** An encrypted EU store, workers in the EU and the US, and an application replica that serves every entry point. */
+
 import { AsyncLocalStorage } from "node:async_hooks";
 import { Auth } from "@langchain/langgraph-sdk/auth";
 import { onTestFinished } from "vitest";
@@ -6,6 +7,7 @@ import { ClusterConfig, langGraphFetch, parseTokens, serveRuns, tokenAccess } fr
 import { chatHandler } from "../../../src/ai-sdk/mod.ts";
 import { MemorySaver, MemoryStore, type Saver, systemPorts } from "../../../src/mod.ts";
 import { ambientRun } from "../../../src/residency/ambient-run.ts";
+import { groupIntoChains } from "../../../src/run/chain-links.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
 import { encrypted, KeyRing } from "../../../src/savers/mod.ts";
 import { readThreadRuns } from "../../../src/waits/chain/read-chain.ts";
@@ -88,6 +90,15 @@ export class Deployment {
   /** Returns the thread's records in admission order. */
   async storedRuns(): Promise<RunRecord[]> {
     return (await readThreadRuns(this.saver, actingFor(owner).threadId)).sort((a, b) => a.ticket - b.ticket);
+  }
+
+  /** Returns the records of each child run, at any depth, in admission order. */
+  async childChains(): Promise<RunRecord[][]> {
+    const runs = (await this.saver.listRuns({ limit: 1_000 })).filter(
+      ({ spec }) => spec.threadId !== actingFor(owner).threadId,
+    );
+    const threads = Map.groupBy(runs, ({ spec }) => spec.threadId).values();
+    return [...threads].flatMap(groupIntoChains).filter(([first]) => first!.spec.parent);
   }
 
   /** Returns the submitted run's ID as the tenant knows it. */

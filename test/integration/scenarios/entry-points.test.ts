@@ -1,6 +1,6 @@
 /**
- * Inserting a sleep, an approval, a retry, a sub-agent, a worker kill or a replica change alters neither the result nor the
- * context, owner, residency, total usage, cancellation or final webhook, through any entry point.
+ * Inserting a sleep, an approval, a retry, a sub-agent, a child run, a worker kill or a replica change alters neither the
+ * result nor the context, owner, residency, total usage, cancellation or final webhook, through any entry point.
  */
 import { beforeAll, describe, it, vi } from "vitest";
 import { generator, givenSeed, isLong, sampled } from "../../support/seed.ts";
@@ -42,6 +42,9 @@ for (const [row, plain] of rows.entries()) {
         { staffDriver, stages: [[["approval"]]] },
       ]),
     );
+    test([["approval in a child run", { stages: [[["child-run", "approval"]]] }]]);
+    const inChild = [...insertionNames.filter((name) => name !== "approval"), ...cancelPointNames];
+    test(inChild.map((name) => [`${name} in a child run`, { stages: [[["child-run", name]]] }]));
     test(seeds.map((seed) => [`seed ${seed}`, generateScenario(generator(seed * rows.length + row), driver, engine)]));
   });
 }

@@ -1,6 +1,6 @@
 /** What a scenario inserts into the work. To cover a new feature through every entry point, add an entry here. */
 import { interrupt } from "@langchain/langgraph";
-import { AgentmaticError, type ToolRunContext } from "../../../src/mod.ts";
+import { AgentmaticError, type AgentToolContext } from "../../../src/mod.ts";
 import type { Wire } from "../langgraph-api/test-cluster.ts";
 
 /** The faults that a node can cause in its own deployment. */
@@ -19,7 +19,7 @@ export interface Site extends Faults {
 }
 
 export interface Insertion {
-  readonly native: (site: Site, context: ToolRunContext) => unknown;
+  readonly native: (site: Site, context: AgentToolContext) => unknown;
   /** A string says why a hosted graph cannot do this. */
   readonly hosted: ((site: Site) => unknown) | string;
   /** Whether it executes `site.nested`, so that further insertions can be inside it. */
@@ -47,6 +47,20 @@ export const insertions = {
   "sub-agent-then-sleep": {
     nests: true,
     native: ({ nested }, { invoke, sleep }) => invoke(nested.graph, nested.input).then(() => sleep(30)),
+    hosted: noDurableWaits,
+  },
+  "child-run": {
+    nests: true,
+    native: ({ nested }, { runChild }) => runChild(nested.graph, nested.input),
+    hosted: noDurableWaits,
+  },
+  "child-run-awaited-later": {
+    nests: true,
+    async native({ nested }, { startChild, sleep, waitForChild }) {
+      const child = await startChild(nested.graph, nested.input);
+      await sleep(30);
+      await waitForChild(child);
+    },
     hosted: noDurableWaits,
   },
   "worker-kill": inBothEngines(({ isFirst, killWorker }) => isFirst && killWorker()),

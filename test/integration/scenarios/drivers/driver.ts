@@ -35,9 +35,9 @@ export function approveAll(interruptIds: readonly string[]): Record<string, true
   return Object.fromEntries(interruptIds.map((id) => [id, true]));
 }
 
-/** Native APIs list a parallel task's sleep beside the questions. */
-export function withoutSleeps(interrupts: readonly Wire[]): Wire[] {
-  return interrupts.filter(({ value }) => value?.type !== "sleep");
+/** Native APIs list sleeps and waits for child runs beside the questions. */
+export function withoutWaits(interrupts: readonly Wire[]): Wire[] {
+  return interrupts.filter(({ value }) => value?.type !== "sleep" && value?.type !== "children");
 }
 
 export function toShown(values: Wire, interrupts: readonly Wire[] = values?.__interrupt__ ?? []): Shown {

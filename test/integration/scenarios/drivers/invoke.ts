@@ -4,7 +4,7 @@ import { onTestFinished } from "vitest";
 import { Command } from "../../../../src/mod.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { actingFor, context, type Deployment, region, tenant } from "../deployment.ts";
-import { approveAll, type Client, type Driver, input, type Shown, toShown, withoutSleeps } from "./driver.ts";
+import { approveAll, type Client, type Driver, input, type Shown, toShown, withoutWaits } from "./driver.ts";
 
 const webhook = "invoke returns the result, and has no such option";
 const oneProcess = "the caller's process executes the run";
@@ -41,7 +41,7 @@ function callGraph({ plan }: Deployment, graph: () => Wire, options: object): Om
     const runId = `${tenant}/${crypto.randomUUID()}`;
     repeat = async () => {
       const values = await graph().invoke(value, { ...options, ...own, runId });
-      return toShown(values, withoutSleeps(values.__interrupt__ ?? []));
+      return toShown(values, withoutWaits(values.__interrupt__ ?? []));
     };
     return repeat();
   };

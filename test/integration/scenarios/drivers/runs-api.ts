@@ -7,7 +7,7 @@ import type { RunResult } from "../../../../src/run/api/runs-api.ts";
 import { collect, post, type Wire } from "../../langgraph-api/test-cluster.ts";
 import { context, type Deployment, token } from "../deployment.ts";
 import { graphName, threadId } from "../stock-clients.ts";
-import { approveAll, type Client, type Driver, input, toShown, withoutSleeps } from "./driver.ts";
+import { approveAll, type Client, type Driver, input, toShown, withoutWaits } from "./driver.ts";
 
 interface Transport {
   submit(request: Wire): Promise<unknown>;
@@ -66,7 +66,7 @@ function runsDriver(open: (address: string) => Transport): Driver {
     const follow = async () => {
       const { run, output, interrupts } = await runs.follow(await deployment.submittedId());
       if (run.error) throw new Error(`${run.error.code}: ${run.error.message}`);
-      return toShown(output, withoutSleeps(interrupts));
+      return toShown(output, withoutWaits(interrupts));
     };
     const common = { threadId, context: { user } };
     const webhook = deployment.webhookReceiver.url;
