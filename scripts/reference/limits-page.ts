@@ -6,6 +6,7 @@ import { maxEncodedValueBytes } from "../../src/checkpoint/codec/state-codec.ts"
 import { defaultMaxCommitBytes } from "../../src/checkpoint/size-limits.ts";
 import { defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "../../src/coordinator/options.ts";
 import { defaultMaxQueued } from "../../src/coordinator/queue/limits.ts";
+import { maxChildDepth, maxChildren } from "../../src/engine/children/child-call-arguments.ts";
 import { writeRetryMs } from "../../src/engine/persistence/store-retry.ts";
 import { defaultMaxFanOut, defaultMaxSteps } from "../../src/graph/execution-plan.ts";
 import { maxNamespaceDepth } from "../../src/long-term-store/item-record.ts";
@@ -51,6 +52,8 @@ and the [limits that protect a server](../internals/security.md).`,
       ["Unconsumed signals per thread", count(maxPendingSignals)],
       ["Total size of those signals", size(maxPendingBytes)],
       ["Runs queued behind a durable wait, per thread", count(maxHeldRuns)],
+      ["Child runs per run", count(maxChildren)],
+      ["Nesting depth of child runs", count(maxChildDepth)],
       ["Labels in a long-term store namespace", count(maxNamespaceDepth)],
     ]),
     section("Requests and streams", [

@@ -170,7 +170,8 @@ export class CompiledGraph<
     if (options.cluster && !this.checkpointer && (checkpointer === false || !options.cluster.defaultSaver)) {
       throw invalid("checkpointer", "is required with `cluster`; pass a saver for the store that the workers use");
     }
-    registerPlan(plan);
+    // On a cluster, the plan may be a stand-in for code that only the workers have.
+    if (!options.cluster) registerPlan(plan);
     options.cluster?.onCompiled?.(this.checkpointer);
   }
 

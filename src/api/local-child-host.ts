@@ -82,6 +82,10 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
     this.#supervisor.onRunEnded(parent && !this.#supervisor.supervises(parent) ? alone : spec, end);
   }
 
+  close(): void {
+    this.#supervisor.close();
+  }
+
   /** Fires the timer of a parent whose tree belongs to this graph. */
   async fire(parent: ParentRef): Promise<boolean> {
     let root = await this.saver.getRun(parent.runId);

@@ -90,6 +90,7 @@ export class ChildLogWriter {
         followUp,
         concurrency,
         detached,
+        isCountedByAgent: "remainingBudget" in call.options || undefined,
         priority,
       },
     ]);

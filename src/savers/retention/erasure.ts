@@ -40,6 +40,7 @@ import { documentConflict } from "../../run/store/document-store-interface.ts";
 import { stateThreadOf, threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { schedulePrefix } from "../../run/store/schedule-documents.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
+import { threadKeyPrefix } from "../../waits/children/child-documents.ts";
 import { assertDecryptable } from "../encryption/assert-decryptable.ts";
 
 /** The tenant or person whose data `erase` deletes. */
@@ -140,6 +141,8 @@ class Erasure {
     // The documents of runs cannot be attributed once the runs are gone.
     await this.#eraseDocuments(this.#collections.filter(({ owner }) => owner === "run"));
     const threadIds = [...records.threads].filter((threadId) => !records.threads.has(threadOf(threadId) ?? ""));
+    // Deleting a thread also deletes its descendants, so all of them are marked first.
+    for (const threadId of threadIds) await this.#markThread(threadId);
     for (const threadId of threadIds) await this.#deleteThread(threadId);
     await this.#eraseDocuments(this.#collections);
     for (const threadId of this.#namedThreads) if (!records.threads.has(threadId)) await this.#eraseRemainsOf(threadId);
@@ -150,7 +153,7 @@ class Erasure {
     await saver.scrub?.();
   }
 
-  async #deleteThread(threadId: string): Promise<void> {
+  async #markThread(threadId: string): Promise<void> {
     const [saver, ports] = [this.#saver, this.#ports];
     const key = `${markerPrefix}${threadId}` as const;
     const expected = (await readDocumentVersion(saver, key)) ?? null;
@@ -162,6 +165,12 @@ class Erasure {
     });
     for (const document of await findThreadDocuments(saver, threadId, ({ deletion }) => deletion !== "keep"))
       this.#documentKeys.add(document.key);
+    for await (const child of eachDocument(saver, threadKeyPrefix(threadId), { strict: false }))
+      this.#documentKeys.add(child.key);
+  }
+
+  async #deleteThread(threadId: string): Promise<void> {
+    const [saver, ports] = [this.#saver, this.#ports];
     const stopRuns = this.#options.cancel ? (id: string) => this.#cancelRuns(id) : undefined;
     await new ThreadDeletion(saver, threadId, { ports, includesCompanion: true, stopRuns }).run();
   }

@@ -20,12 +20,14 @@ import { handOff } from "../../run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../../run/request/build-run-spec.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
+import { inheritOptions } from "../../waits/chain/inherit-options.ts";
 import { SignalInbox } from "../../waits/signal-inbox.ts";
 import { buildWakeRequest } from "../../waits/wake-run-request.ts";
 import { type Outcome, readCheckpoints } from "./compare-outcomes.ts";
 import { type CrashPoint, createCrashingSaver } from "./crashing-saver.ts";
 import { findWakeTime } from "./find-wake-time.ts";
 import { NodeTracker } from "./node-tracker.ts";
+import { ScenarioChildHost } from "./scenario-child-host.ts";
 
 /** A pending interrupt, as passed to the `answers` function of `checkCrashes`. */
 export interface Question {
@@ -47,7 +49,7 @@ export interface ScenarioOptions {
 }
 
 /** A wake run has a derived ID, and is admitted at the time of its timer. */
-type NextRun = EncodedRunInput & { readonly runId?: string; readonly createdAtMs?: number };
+type NextRun = EncodedRunInput & Partial<Pick<RunRecord["spec"], "runId" | "createdAtMs" | "chain">>;
 
 const threadId = "crash";
 const leaseMs = 60_000;
@@ -60,6 +62,7 @@ export class ScenarioRunner {
   readonly #options: ScenarioOptions;
   readonly #client: Saver;
   readonly #nodes: NodeTracker = new NodeTracker();
+  readonly #children: ScenarioChildHost;
   #plan: Plan;
   #workerSaver: Saver;
   #answered = 0;
@@ -78,9 +81,14 @@ export class ScenarioRunner {
     this.#client = options.open();
     this.#plan = this.#nodes.instrument(options.plan());
     this.#workerSaver = this.#newProcess();
+    this.#children = new ScenarioChildHost({ plan: this.#plan, saver: this.#client, ports: options.ports, region: "" });
   }
 
-  async run(): Promise<Omit<Outcome, "effects">> {
+  run(): Promise<Omit<Outcome, "effects">> {
+    return this.#run().finally(() => this.#children.close());
+  }
+
+  async #run(): Promise<Omit<Outcome, "effects">> {
     await this.#client.setup();
     const inbox = new SignalInbox(this.#client, threadId, this.#options.ports);
     for (const { name, payload } of this.#options.signals) await inbox.append(name, payload);
@@ -110,10 +118,15 @@ export class ScenarioRunner {
   async #nextRun(interrupted: RunRecord): Promise<NextRun | undefined> {
     const stored = await this.#currentCheckpoint();
     const interrupts = stored ? pendingInterrupts(stored) : [];
-    if (interrupts.length === 0) return encodeInput(this.#plan, null);
+    const { chain } = inheritOptions(interrupted.spec, "answer");
+    if (interrupts.length === 0) return { ...encodeInput(this.#plan, null), chain };
     const questions = interrupts.filter(needsAnswer);
     const answer = questions.length > 0 ? this.#options.answer(questions, this.#answered++) : undefined;
-    if (answer !== undefined) return encodeInput(this.#plan, new Command({ resume: answer }));
+    if (answer !== undefined) return { ...encodeInput(this.#plan, new Command({ resume: answer })), chain };
+    if (questions.length === 0 && interrupts.some(({ wait }) => wait?.kind === "child")) {
+      await this.#children.waitUntilDue(interrupted);
+      return buildWakeRequest(interrupted);
+    }
     const createdAtMs = await findWakeTime(this.#client, interrupted, this.#options.ports);
     return createdAtMs === undefined ? undefined : { ...buildWakeRequest(interrupted), createdAtMs };
   }
@@ -190,6 +203,7 @@ export class ScenarioRunner {
         plan: this.#plan,
         saver,
         documents: saver,
+        children: this.#children,
         claim,
         lease,
         ports,

@@ -46,6 +46,8 @@ export interface StartEntry extends InheritedLimits {
   readonly extras?: Payload | undefined;
   readonly followUp?: Payload | undefined;
   readonly concurrency?: number | undefined;
+  /** Set if the calling agent adds the child's usage to its own. */
+  readonly isCountedByAgent?: true | undefined;
   readonly detached?: boolean | undefined;
   readonly priority?: Priority | undefined;
   readonly trace?: TraceContext | undefined;

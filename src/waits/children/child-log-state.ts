@@ -117,7 +117,7 @@ export class ChildLogState {
     const { status, usage, runId } = child.end!;
     this.counts[status]--;
     // The next outcome reports the usage of the child's whole chain again.
-    this.#addUsage(usage, -1);
+    this.usage = addChildUsage(this.usage, usage, -1);
     child.retries++;
     child.retryOf = runId;
     child.isAdmitted = false;
@@ -133,7 +133,7 @@ export class ChildLogState {
     this.counts[entry.status]++;
     this.groups.get(groupOf(child))!.delete(child);
     this.cancelling.delete(child);
-    this.#addUsage(entry.usage, 1);
+    this.usage = addChildUsage(this.usage, entry.usage);
     this.#followUp(child);
   }
 
@@ -147,17 +147,12 @@ export class ChildLogState {
     if (!this.commandKeys.has(command.key)) this.commands.set(command.key, command);
     this.commandKeys.add(command.key);
   }
+}
 
-  #addUsage(usage: ChildUsage | undefined, sign: 1 | -1): void {
-    if (!usage) return;
-    const sum = (name: keyof ChildUsage) => this.usage[name] + sign * usage[name];
-    this.usage = {
-      calls: sum("calls"),
-      inputTokens: sum("inputTokens"),
-      outputTokens: sum("outputTokens"),
-      cost: sum("cost"),
-    };
-  }
+export function addChildUsage(total: ChildUsage, usage: ChildUsage | undefined, sign: 1 | -1 = 1): ChildUsage {
+  if (!usage) return total;
+  const sum = (name: keyof ChildUsage) => total[name] + sign * usage[name];
+  return { calls: sum("calls"), inputTokens: sum("inputTokens"), outputTokens: sum("outputTokens"), cost: sum("cost") };
 }
 
 export function currentTry({ index, retries }: Child): ChildTry {

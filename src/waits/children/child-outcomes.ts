@@ -4,11 +4,11 @@ import { needsAnswer, pendingInterrupts } from "../../checkpoint/decode-stored-i
 import { AgentmaticError, type ErrorValue, errorValue } from "../../errors.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
-import { readProperty } from "../../util/read-property.ts";
 import type { ChildHost } from "./child-host.ts";
-import { ChildLog } from "./child-log.ts";
-import type { ChildTry, ChildUsage, EndEntry, LogEntry } from "./child-log-entries.ts";
+import type { ChildLog } from "./child-log.ts";
+import type { ChildTry, EndEntry, LogEntry } from "./child-log-entries.ts";
 import { type Child, currentTry } from "./child-log-state.ts";
+import { readChildUsage } from "./read-child-usage.ts";
 
 /** Keeps an entry within one document. The parent asks the others once these are answered. */
 const maxQuestions = 20;
@@ -17,7 +17,7 @@ const maxInlineQuestionChars = 400;
 export async function buildEndEntry(host: ChildHost, log: ChildLog, child: ChildTry, end: RunEnd): Promise<EndEntry> {
   const { runId, status } = end;
   const values = end.live?.values ?? (end.values ? decodeValue(end.values) : {});
-  const fields = { runId, usage: readUsage(values) ?? (await readUsageOfChildren(host, log.idOf(child), end)) };
+  const fields = { runId, usage: await readChildUsage(host, log, child, end, values) };
   if (status !== "succeeded") {
     const error = end.error ?? { code: "Internal", message: `The run ended as ${status} without an error.` };
     return {
@@ -63,23 +63,4 @@ export async function buildQuestionEntries(
   });
   const questions = await Promise.all(open.map((question) => findKnown(question.id) ?? describe(question)));
   return [{ type: "questions", ...currentTry(child), revision, atMs: ports.clock.wallMs(), questions }];
-}
-
-/** Reads an agent's `usage` channel, which includes the children of its tools. */
-function readUsage(values: unknown): ChildUsage | undefined {
-  const channel = readProperty(values, "usage");
-  const { calls, inputTokens, outputTokens, cost } = (readProperty(channel, "total") ?? channel ?? {}) as ChildUsage;
-  const usage = { calls, inputTokens, outputTokens, cost };
-  return Object.values(usage).every(Number.isFinite) ? usage : undefined;
-}
-
-/** A child that ended in its first run has not waited for children of its own. */
-async function readUsageOfChildren(
-  { saver, ports }: ChildHost,
-  childId: string,
-  { runId, attempt }: RunEnd,
-): Promise<ChildUsage | undefined> {
-  if (runId === childId && attempt === 1) return undefined;
-  const { usage } = (await ChildLog.read(saver, { threadId: childId, runId: childId }, ports)).state;
-  return usage.calls > 0 ? usage : undefined;
 }

@@ -1,8 +1,9 @@
 /** Brings the runs of one parent's children in line with its log, and the log in line with the runs. Every step may be repeated. */
 import { loadRunResult } from "../../checkpoint/load-run-result.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
+import { ThreadRuleStore } from "../../residency/thread-rule-store.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
-import { isTerminal, keyOf, type RunRecord } from "../../run/run-record.ts";
+import { isTerminal, keyOf, type ResidencyRule, type RunRecord } from "../../run/run-record.ts";
 import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
 import { readLatestRun } from "../chain/read-chain.ts";
 import { executeCommand } from "./child-commands.ts";
@@ -25,10 +26,12 @@ export class ChildReconciler {
   readonly #log: ChildLog;
   readonly #inFlight: InFlightChildren;
   /** The unfinished children that need nothing until one of their runs ends, with the `phaseOf` in which that was true. */
-  readonly #checked: Map<Child, string> = new Map();
+  readonly #checked: Map<Child, number> = new Map();
   /** The graphs resolved in this pass. */
   readonly #graphs: Map<string, Promise<GraphRef>> = new Map();
   readonly #unplaceableSinceMs: Map<string, number> = new Map();
+  /** Read in each pass, because the parent's thread may have been narrowed since it asked for a child. */
+  #parentRule: Promise<ResidencyRule | undefined> | undefined;
   #entries: LogEntry[] = [];
   /** Admissions are stored with the next other entry, which halves the writes. */
   #mustAppend = false;
@@ -46,6 +49,10 @@ export class ChildReconciler {
     this.#inFlight = inFlight;
   }
 
+  get checkedCount(): number {
+    return this.#checked.size;
+  }
+
   /** Makes the next pass read every admitted child, because another process may have seen it end and then died. */
   forgetChecks(): void {
     this.#checked.clear();
@@ -57,6 +64,7 @@ export class ChildReconciler {
     const log = this.#log;
     this.#errors = [];
     this.#graphs.clear();
+    this.#parentRule = undefined;
     this.isBlocked = false;
     await this.#inBatches([...ended], ([childId, end]) => this.#onEnded(log.find(childId), end));
     await this.#append();
@@ -170,8 +178,11 @@ export class ChildReconciler {
     this.#inFlight.add(childId, this.#queueKeyOf(child), child.start.graph);
     try {
       const request = await buildChildRequest(this.#host, this.#log, child, await this.#resolveGraph(child), failed);
+      const { saver, ports } = this.#host;
+      this.#parentRule ??= new ThreadRuleStore(saver, ports.ids).get(this.#log.parent.threadId);
+      const within = [request.within ?? [], (await this.#parentRule) ?? []].flat();
       this.#admitted.push(child);
-      await this.#host.start(request);
+      await this.#host.start({ ...request, within });
       this.#entries.push({ type: "admitted", ...currentTry(child) });
       this.#unplaceableSinceMs.delete(child.start.graph);
     } catch (thrown) {
@@ -191,10 +202,12 @@ export class ChildReconciler {
   }
 
   #isTemporary({ start }: Child, error: AgentmaticError): boolean {
-    if (error.details.filter === undefined || !this.#host.firesTimers)
-      return (
-        error.details.reason !== "parent-deadline" && error.details.field === undefined && isInfrastructureError(error)
-      );
+    const { code, details } = error;
+    // Another process has admitted the child, and the next check finds it.
+    if (code === "AlreadyExists") return true;
+    if (isInfrastructureError(error)) return details.reason !== "parent-deadline";
+    const mayPass = details.filter !== undefined || (code === "FailedPrecondition" && details.field === undefined);
+    if (!mayPass || !this.#host.firesTimers) return false;
     const nowMs = this.#host.ports.clock.monotonicMs();
     const sinceMs = this.#unplaceableSinceMs.get(start.graph) ?? nowMs;
     this.#unplaceableSinceMs.set(start.graph, sinceMs);
@@ -269,6 +282,7 @@ export class ChildReconciler {
   }
 }
 
-function phaseOf({ retries, cancelled }: Child): string {
-  return cancelled ? `${retries} cancelled` : String(retries);
+/** Changes whenever the child is cancelled or retried. */
+function phaseOf({ retries, cancelled }: Child): number {
+  return 2 * retries + (cancelled ? 1 : 0);
 }

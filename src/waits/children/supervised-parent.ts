@@ -29,6 +29,9 @@ const maxCheckIntervalMs = 40_000;
 const retryMs = 250;
 /** Reading a parent's waits takes longer the more children it awaits, so it is done less often. */
 const waitReadIntervalPerChildMs = 0.2;
+const waitReadIntervalPerTaskMs = 1;
+/** A full check reads every admitted child, so this limits it to about 200 reads of children a second. */
+const checkIntervalPerChildMs = 5;
 
 export class SupervisedParent {
   readonly #host: ChildHost;
@@ -44,6 +47,8 @@ export class SupervisedParent {
   #nextPass: PromiseWithResolvers<boolean> | undefined;
   #cancelTimer: (() => void) | undefined;
   #failures = 0;
+  /** Whether the last complete pass left nothing to do but to delete the timers. */
+  #isSettled = false;
   #checkAllAtMs: number;
   #readWaitsAtMs = 0;
 
@@ -88,11 +93,14 @@ export class SupervisedParent {
       try {
         const mayRun = !this.#isReleased && (await this.#host.isInRegion(this.#parent.threadId));
         delayMs = mayRun ? await this.#pass(changes) : undefined;
-        this.#failures = 0;
         pass.resolve(mayRun);
       } catch (thrown) {
         for (const change of changes) this.#changes.add(change);
-        delayMs = this.#backOff(thrown);
+        // An application often closes its store as soon as the parent has ended.
+        delayMs =
+          this.#isSettled && this.#opened?.log.state.isSettled && !changes.has("log")
+            ? undefined
+            : this.#backOff(thrown);
         pass.resolve(false);
       }
     }
@@ -125,12 +133,15 @@ export class SupervisedParent {
 
     const isOver = checksParent && !active && log.state.isSettled && wakeDelayMs === undefined;
     if (checksAll && !isOver) {
-      const intervalMs = this.#checkIntervalMs(log);
+      const intervalMs = this.#checkIntervalMs(log, reconciler.checkedCount);
       await log.setTimer(intervalMs);
       this.#checkAllAtMs = ports.clock.wallMs() + intervalMs;
     }
     if (checksAll || isOver) await this.#deleteTimers(log, timers);
-    if (errors.length > 0) throw errors[0];
+    // The next timer is stored, so the one that fired is done even if some steps have to be repeated.
+    if (errors.length > 0) return this.#backOff(errors[0]);
+    this.#failures = 0;
+    this.#isSettled = log.state.isSettled;
     if (isOver) return undefined;
     return Math.min(wakeDelayMs ?? Number.POSITIVE_INFINITY, reconciler.isBlocked ? retryMs : Number.POSITIVE_INFINITY);
   }
@@ -164,24 +175,24 @@ export class SupervisedParent {
       ({ owner, wait }) => owner && wait.children?.some(({ parentRunId }) => parentRunId === runId),
     );
     const count = waits.flatMap(({ wait }) => wait.children!).reduce((sum, { indexes }) => sum + indexes.length, 0);
-    this.#readWaitsAtMs = ports.clock.monotonicMs() + count * waitReadIntervalPerChildMs;
+    this.#readWaitsAtMs =
+      ports.clock.monotonicMs() + count * waitReadIntervalPerChildMs + waits.length * waitReadIntervalPerTaskMs;
     const run = waits[0] && (await saver.getRun(waits[0].owner!));
     if (run?.spec.threadId !== threadId) return undefined;
     const status = await readWaitStatus(saver, run, ports);
     if (status.kind === "none" || (status.kind === "woken" && canRetry(status.wakeRun.state.status))) return undefined;
     if (status.kind === "due") await this.#host.wake(run);
-    return (
-      (status.kind === "waiting" ? (status.childrenDueMs ?? Number.POSITIVE_INFINITY) : Number.POSITIVE_INFINITY) -
-      ports.clock.wallMs()
-    );
+    const dueMs = status.kind === "waiting" ? status.childrenDueMs : undefined;
+    return (dueMs ?? Number.POSITIVE_INFINITY) - ports.clock.wallMs();
   }
 
   /** Grows with the age of the last child, in powers of two so that processes agree on the due times. */
-  #checkIntervalMs({ state }: ChildLog): number {
+  #checkIntervalMs({ state }: ChildLog, checkedCount: number): number {
     const { clock, timers } = this.#host.ports;
     const ageMs = clock.wallMs() - (state.children.at(-1)?.start.atMs ?? clock.wallMs());
-    const doublings = Math.floor(Math.log2(Math.max(1, ageMs / 8 / minCheckIntervalMs)));
-    return Math.min(minCheckIntervalMs * 2 ** doublings, timers.virtual ? virtualPollIntervalMs : maxCheckIntervalMs);
+    const forAgeMs = Math.min(ageMs / 8, timers.virtual ? virtualPollIntervalMs : maxCheckIntervalMs);
+    const wantedMs = Math.max(minCheckIntervalMs, forAgeMs, checkedCount * checkIntervalPerChildMs);
+    return minCheckIntervalMs * 2 ** Math.floor(Math.log2(wantedMs / minCheckIntervalMs));
   }
 
   /** Timers that are polled delete themselves. */
@@ -207,7 +218,7 @@ export class SupervisedParent {
     this.#cancelTimer = ports.timers.after(Math.max(1, Math.ceil(waitMs)), fire, { keepAlive: false });
   }
 
-  /** The first failures are not logged, because they are usual while a process closes its store. */
+  /** The first failures are not logged, because most are over by the next pass. */
   #backOff(thrown: unknown): number {
     const { code } = AgentmaticError.from(thrown);
     if (++this.#failures > 2 && !this.#isReleased)

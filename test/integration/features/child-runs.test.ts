@@ -20,11 +20,13 @@ import {
   tool,
 } from "../../../src/mod.ts";
 import { deleteThread } from "../../../src/records/delete-thread.ts";
+import { encrypted, RegionalSaver } from "../../../src/savers/mod.ts";
 import { RunExpiry } from "../../../src/savers/retention/run-expiry.ts";
 import { ThreadExpiry } from "../../../src/savers/retention/thread-expiry.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
-import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
+import { checkCrashes, scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { listChildren } from "../../../src/waits/children/list-children.ts";
+import { oldKey, ring } from "../../fixtures/savers/keys.ts";
 import { until } from "../../support/wait.ts";
 import { InProcessCluster, type InProcessClusterOptions } from "./in-process-cluster.ts";
 
@@ -302,6 +304,19 @@ describe.each(["local", "cluster"])("%s", (mode) => {
     expect(await app.start({ budget: { tokens: 1 } })).toEqual(["ok", "BudgetExceeded"]);
   });
 
+  test("an agent inside a child counts towards the budget", async () => {
+    const agent = createReactAgent({ name: "spender", llm: scriptedModel(["ok"]), tools: [] });
+    const wrapper = entrypoint("wrapper", (content: string, ctx) =>
+      ctx.invoke(agent, { messages: [{ role: "user", content }] }).then(() => "ok"),
+    );
+    await using app = await deploy(
+      mode,
+      parentOf(async (ctx) => [await ctx.runChild(wrapper, "a"), await codeOf(ctx.runChild(wrapper, "b"))]),
+      [wrapper],
+    );
+    expect(await app.start({ budget: { tokens: 1 } })).toEqual(["ok", "BudgetExceeded"]);
+  });
+
   test.each([{}, { timeoutMs: 60_000 }])("a tool runs a child (%o)", async (policies) => {
     const twice = tool({
       name: "twice",
@@ -358,6 +373,41 @@ test("a fan-out neither fails on a small queue nor keeps another tenant out", as
   gate.resolve();
   expect(await small).toBeLessThan(5);
   expect(await large).toHaveLength(40);
+});
+
+test("a pool that alone serves a graph runs it in the parent's zone, on an encrypted store", async () => {
+  const stores = { eu: new MemoryStore(), us: new MemoryStore() };
+  const open = (zone: "eu" | "us") => new MemorySaver({ store: stores[zone], zone, region: `${zone}-west-1` });
+  const seal = (zone: "eu" | "us") => encrypted(open(zone), { keys: ring(oldKey) });
+  const where = entrypoint("where", (_: string, ctx) => ctx.config.pool);
+  const parent = parentOf((ctx) => ctx.runChild(where, "SECRET"));
+  const pool = (zone: "eu" | "us", { plan }: Graph) => ({
+    graphs: [plan],
+    saver: seal(zone),
+    region: `${zone}-west-1`,
+    config: { pool: zone },
+  });
+  await using cluster = await InProcessCluster.start([], {
+    workers: 3,
+    worker: { region },
+    perWorker: [pool("eu", parent), pool("us", where), pool("eu", where)],
+    saver: () => new RegionalSaver({ eu: seal("eu"), us: seal("us") }),
+  });
+  expect(await cluster.asClient(new CompiledGraph(parent.plan, { region })).invoke({}, { threadId: "eu::t" })).toBe(
+    "eu",
+  );
+  const logOf = (zone: "eu" | "us") => open(zone).listDocuments({ prefix: "child/", limit: 99 });
+  expect(await logOf("us")).toEqual([]);
+  expect(new Set((await logOf("eu")).map(({ value }) => Buffer.from(value).includes("SECRET")))).toEqual(
+    new Set([false]),
+  );
+  await deleteThread(cluster.saver, "eu::t");
+  expect([await logOf("eu"), await cluster.saver.listRuns({ limit: 9 })]).toEqual([[], []]);
+});
+
+test("checkCrashes covers a parent and its child's question", async () => {
+  const graph = parentOf(async (ctx) => ctx.runChild(double, await ctx.runChild(asker, "?")));
+  expect(await checkCrashes({ graph, input: {}, answers: [21], ports: virtualPorts })).toMatchObject({ values: 42 });
 });
 
 test("a graph without a checkpointer runs children that ask no questions", async () => {

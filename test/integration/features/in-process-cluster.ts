@@ -29,6 +29,8 @@ import { Worker, type WorkerOptions } from "../../../src/worker/worker.ts";
 
 export interface InProcessClusterOptions {
   readonly workers?: number;
+  /** Overrides `worker` by position. */
+  readonly perWorker?: readonly Partial<WorkerOptions>[];
   readonly queue?: QueueOptions;
   readonly worker?: Partial<WorkerOptions>;
   /** Opens a saver for the coordinator or a worker. Defaults to a shared memory store. */
@@ -68,7 +70,14 @@ export class InProcessCluster {
     const cluster = new InProcessCluster(open(), systemPorts, workers, options);
     for (let i = 0; i < workers; i++) {
       const saver = privateStores ? new MemorySaver() : open();
-      const instance = new Worker({ graphs: plans, saver, ports: systemPorts, slots: 8, ...worker });
+      const instance = new Worker({
+        graphs: plans,
+        saver,
+        ports: systemPorts,
+        slots: 8,
+        ...worker,
+        ...options.perWorker?.[i],
+      });
       await instance.start();
       cluster.workers.push(instance);
     }

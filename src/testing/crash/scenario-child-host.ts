@@ -1,0 +1,20 @@
+import { LocalChildHost } from "../../api/local-child-host.ts";
+import { sleep } from "../../ports.ts";
+import type { RunRecord } from "../../run/run-record.ts";
+import { readWaitStatus } from "../../waits/read-wait-status.ts";
+
+/** Runs a scenario's children, which do not crash. The scenario continues their parent itself. */
+export class ScenarioChildHost extends LocalChildHost {
+  override async wake(run: RunRecord): Promise<void> {
+    if (run.spec.parent) await super.wake(run);
+  }
+
+  override async recover(run: RunRecord): Promise<void> {
+    if (run.spec.parent) await super.recover(run);
+  }
+
+  async waitUntilDue(run: RunRecord): Promise<void> {
+    for (let delayMs = 1; (await readWaitStatus(this.saver, run, this.ports)).kind === "waiting"; delayMs *= 1.2)
+      await sleep(this.ports.timers, Math.ceil(delayMs));
+  }
+}
