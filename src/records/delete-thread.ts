@@ -39,7 +39,7 @@ import {
   removeDocument,
 } from "./declared-documents.ts";
 import { listRunIds } from "./list-run-ids.ts";
-import { expireUnscheduledMarkers, isRecentTick, markUnscheduled, mayBeFiring } from "./unscheduled-threads.ts";
+import { expireUnscheduledMarkers, markThreadUnscheduled } from "./unscheduled-threads.ts";
 
 /** Options for `deleteThread`. */
 export interface DeleteThreadOptions {
@@ -49,8 +49,6 @@ export interface DeleteThreadOptions {
 export interface ThreadDeletionOptions extends DeleteThreadOptions {
   /** Deletes the LangGraph.js thread of the same name even if this thread holds a native graph's state. */
   readonly includesCompanion?: boolean;
-  /** Deletes only the runs and the state, because the thread's ID may have been given new metadata or schedules. */
-  readonly keepsThreadDocuments?: boolean;
   /** Ends the unfinished runs of the thread or its companion, which would otherwise cause `ThreadBusy`. */
   readonly stopRuns?: ((threadId: string) => Promise<void>) | undefined;
 }
@@ -98,25 +96,16 @@ export class ThreadDeletion {
     const threadIds = companion === undefined ? [threadId] : [threadId, companion];
     for (const id of threadIds) await this.#whenIdle(id, () => assertIdle(saver, id));
 
-    const marker = this.#options.keepsThreadDocuments ? undefined : await this.#writeMarker(companion);
-    if (marker) await this.#unschedule(runIds);
+    const marker = await this.#writeMarker(companion);
+    await deleteThreadDocuments(saver, threadId, "before-thread");
+    await markThreadUnscheduled(saver, threadId, this.#ports);
     for (let start = 0; start < runIds.length; start += concurrentRuns)
       await Promise.all(runIds.slice(start, start + concurrentRuns).map((runId) => deleteRunDocuments(saver, runId)));
     await this.#attributeAuditRecords();
     for (const id of threadIds) await this.#whenIdle(id, () => saver.deleteThread(id));
     await deleteChildRuns(saver, { threadId }, this.#ports);
-    if (!marker) return await deleteHistoryDocuments(saver, threadId, runIds);
     await deleteThreadDocuments(saver, threadId, "after-thread");
     await deleteIfUnchanged(saver, marker);
-  }
-
-  /** Deletes whatever could start a run, and tells the coordinators that may be starting one. */
-  async #unschedule(runIds: readonly string[]): Promise<void> {
-    const deleted = await deleteThreadDocuments(this.#saver, this.#threadId, "before-thread");
-    const nowMs = this.#ports.clock.wallMs();
-    const isDue = deleted.some((document) => mayBeFiring(factsOf(document).dueMs, nowMs));
-    if (isDue || runIds.some((runId) => isRecentTick(runId, nowMs)))
-      await markUnscheduled(this.#saver, this.#threadId, this.#ports);
   }
 
   /** Without a checkpoint of its own, the thread was imported, or its first hosted run failed, or it is partly deleted. */
@@ -257,28 +246,17 @@ async function listWithoutValues(saver: Saver, keyPrefix: string): Promise<Store
   return documents;
 }
 
-function deleteThreadDocuments(
-  saver: Saver,
-  threadId: string,
-  phase: OwnedPolicy["deletion"],
-): Promise<StoredDocument[]> {
+function deleteThreadDocuments(saver: Saver, threadId: string, phase: OwnedPolicy["deletion"]): Promise<void> {
   return removeAll(saver, () => findThreadDocuments(saver, threadId, ({ deletion }) => deletion === phase));
 }
 
 /** Looks again after a conflict, because the changed document may now belong to another thread. */
-async function removeAll(
-  saver: Saver,
-  find: () => Promise<readonly (StoredDocument | undefined)[]>,
-): Promise<StoredDocument[]> {
-  const found: StoredDocument[] = [];
+async function removeAll(saver: Saver, find: () => Promise<readonly (StoredDocument | undefined)[]>): Promise<void> {
   await retryOnConflict(async () => {
     for (const document of await find()) {
-      if (!document) continue;
-      found.push(document);
-      if (!(await removeDocument(saver, document))) throw documentConflict(document.key);
+      if (document && !(await removeDocument(saver, document))) throw documentConflict(document.key);
     }
   });
-  return found;
 }
 
 async function assertIdle(saver: Saver, threadId: string): Promise<void> {

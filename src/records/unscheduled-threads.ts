@@ -1,67 +1,137 @@
 /**
- * Tells a coordinator that is submitting a scheduled run that the thread was deleted meanwhile. A deletion writes the marker
- * after it has removed the schedules and before its commit point. A marker holds only a hash and a time.
+ * Reveals that a thread was deleted, or a person erased, while a coordinator was submitting their scheduled run.
+ *
+ * A store cannot admit a run on condition that its schedule still exists. A deletion therefore writes a marker after it has
+ * removed the schedules and before its commit point, and the run records the markers that it saw while its schedule existed.
+ * A marker holds only a hash and a time.
  */
+import type { Saver } from "../checkpoint/saver.ts";
 import type { Ports } from "../ports.ts";
-import { zoned, zoneOf } from "../run/ids.ts";
+import { keysOfOwner, tenantPrefixOf } from "../run/data-subject.ts";
 import { hashJson } from "../run/request/metadata.ts";
-import { type DocumentKey, writeDocument } from "../run/store/collections.ts";
+import { scheduledRunId } from "../run/request/normalize-scheduled-run.ts";
+import type { DeletionMarkers, RunRecord } from "../run/run-record.ts";
+import { type DocumentKey, documentName, writeDocument } from "../run/store/collections.ts";
+import { storeOf, zoneStores } from "../run/store/document-index.ts";
 import {
   deleteIfUnchanged,
+  isUnreadable,
   readDocumentVersion,
   readVersionedDocument,
   retryOnConflict,
   sweepDocuments,
 } from "../run/store/document-scans-and-updates.ts";
-import type { DocumentStore } from "../run/store/document-store-interface.ts";
+import type { StoredDocument } from "../run/store/document-store-interface.ts";
+import { factsOf, findDocument } from "./declared-documents.ts";
+
+type MarkerPorts = Pick<Ports, "clock" | "ids">;
 
 const prefix = "unscheduled/";
+/** Exists while a store's schedules fire. Without it, deletions write no markers. */
+const activityKey = `${prefix}active` as const;
 const format = 1;
 const hashDigits = 32;
-/** Far longer than a submission takes. */
-const markerLifetimeMs = 60 * 60 * 1000;
-const maxClockSkewMs = 60_000;
+const activityRefreshMs = 60 * 60 * 1000;
+/** Far longer than another coordinator takes to adopt a run. */
+const markerLifetimeMs = 24 * 60 * 60 * 1000;
 
-/** Whether some coordinator may be submitting the run that is due at this time. */
-export function mayBeFiring(dueMs: number | undefined, nowMs: number): dueMs is number {
-  return dueMs !== undefined && dueMs <= nowMs + maxClockSkewMs;
-}
-
-/** Every coordinator submits each tick, so a slow one may repeat a scheduled run that has already ended. */
-export function isRecentTick(runId: string, nowMs: number): boolean {
-  return Date.parse(/@([\d-]+T[\d:.]+Z)$/.exec(runId)?.[1] ?? "") > nowMs - markerLifetimeMs;
-}
-
-/** `id` is that of a deleted thread, or of the due run of an erased schedule, whose thread may be someone else's. */
-export function markUnscheduled(
-  store: DocumentStore,
-  id: string,
-  { clock, ids }: Pick<Ports, "clock" | "ids">,
-): Promise<void> {
-  const key = keyOf(id);
-  const value = new TextEncoder().encode(JSON.stringify({ format, atMs: clock.wallMs() }));
-  return retryOnConflict(async () =>
-    writeDocument(store, {
-      key,
-      value,
-      version: ids.next(),
-      expected: (await readDocumentVersion(store, key)) ?? null,
-    }),
+/** Returns the markers to store with the schedule's due run, or undefined if the schedule has changed or gone. */
+export async function readDeletionMarkers(
+  saver: Saver,
+  schedule: StoredDocument,
+  ports: MarkerPorts,
+): Promise<DeletionMarkers | undefined> {
+  const scheduleId = documentName(schedule.key);
+  const store = storeOf(saver, scheduleId);
+  const { dueMs = 0, threadId = scheduledRunId(scheduleId, dueMs), owners = [] } = factsOf(schedule);
+  await recordActivity(store, ports);
+  // Erasing a tenant covers every ID with its prefix, unless a person has the same name.
+  const tenants = [scheduleId, threadId]
+    .flatMap((id) => tenantPrefixOf(id) ?? [])
+    .filter((name) => !owners.some(({ user }) => user === name));
+  const subjects = [...owners, ...tenants.map((tenant) => ({ tenant }))].flatMap((owner) =>
+    keysOfOwner(owner, threadId),
   );
+  const keys = [...new Set([threadKey(threadId), ...subjects.map(subjectKey)])];
+  const versions = await Promise.all(keys.map(async (key) => [key, (await readDocumentVersion(store, key)) ?? null]));
+  // If the schedule is still there, its deletion has yet to write a marker.
+  return (await readDocumentVersion(store, schedule.key)) === schedule.version
+    ? Object.fromEntries(versions)
+    : undefined;
 }
 
-/** Returns a value that each deletion changes. */
-export function readUnscheduledVersion(store: DocumentStore, id: string): Promise<string | undefined> {
-  return readDocumentVersion(store, keyOf(id));
+/** Whether this is a scheduled run that has not started, and whose thread or owner was deleted after it became due. */
+export async function isLateTick(saver: Saver, { spec, state }: RunRecord): Promise<boolean> {
+  if (!spec.deletionMarkers || state.claimSeq !== null) return false;
+  const changes = Object.entries(spec.deletionMarkers).map(async ([key, seen]) => {
+    const version = await readDocumentVersion(storeOf(saver, spec.threadId), key);
+    return version !== undefined && version !== seen;
+  });
+  return (await Promise.all(changes)).includes(true);
 }
 
-export function expireUnscheduledMarkers(store: DocumentStore, nowMs: number): Promise<void> {
-  return sweepDocuments(store, prefix, async (marker) => {
-    if (Number(readVersionedDocument(marker, format).atMs) < nowMs - markerLifetimeMs)
-      await deleteIfUnchanged(store, marker);
+/** Call this after deleting the thread's schedules. */
+export async function markThreadUnscheduled(saver: Saver, threadId: string, ports: MarkerPorts): Promise<void> {
+  await markIfActive(storeOf(saver, threadId), [threadKey(threadId)], ports);
+}
+
+/** Call this after erasing the subject's schedules. Returns false if none can have been firing. */
+export async function markSubjectUnscheduled(
+  saver: Saver,
+  subjectKeys: readonly string[],
+  ports: MarkerPorts,
+): Promise<boolean> {
+  const marking = zoneStores(saver).map((store) => markIfActive(store, subjectKeys.map(subjectKey), ports));
+  return (await Promise.all(marking)).includes(true);
+}
+
+export async function expireUnscheduledMarkers(saver: Saver, nowMs: number): Promise<void> {
+  for (const store of zoneStores(saver)) {
+    await sweepDocuments(store, prefix, async (marker) => {
+      if (writtenAtMs(marker) < nowMs - markerLifetimeMs) await deleteIfUnchanged(store, marker);
+    });
+  }
+}
+
+function recordActivity(store: Saver, ports: MarkerPorts): Promise<void> {
+  return retryOnConflict(async () => {
+    const marker = await findDocument(store, activityKey);
+    if (!marker || writtenAtMs(marker) < ports.clock.wallMs() - activityRefreshMs)
+      await writeMarker(store, activityKey, marker?.version, ports);
   });
 }
 
-function keyOf(id: string): DocumentKey {
-  return `${prefix}${zoned(zoneOf(id), hashJson(id, hashDigits))}`;
+async function markIfActive(store: Saver, keys: readonly DocumentKey[], ports: MarkerPorts): Promise<boolean> {
+  if ((await readDocumentVersion(store, activityKey)) === undefined) return false;
+  for (const key of keys)
+    await retryOnConflict(async () => writeMarker(store, key, await readDocumentVersion(store, key), ports));
+  return true;
+}
+
+function writeMarker(
+  store: Saver,
+  key: DocumentKey,
+  previous: string | undefined,
+  { clock, ids }: MarkerPorts,
+): Promise<void> {
+  const value = new TextEncoder().encode(JSON.stringify({ format, atMs: clock.wallMs() }));
+  return writeDocument(store, { key, value, version: ids.next(), expected: previous ?? null });
+}
+
+/** An unreadable marker counts as old. */
+function writtenAtMs(marker: StoredDocument): number {
+  try {
+    return Number(readVersionedDocument(marker, format).atMs);
+  } catch (thrown) {
+    if (isUnreadable(thrown)) return 0;
+    throw thrown;
+  }
+}
+
+function threadKey(threadId: string): DocumentKey {
+  return `${prefix}${hashJson({ threadId }, hashDigits)}`;
+}
+
+function subjectKey(subject: string): DocumentKey {
+  return `${prefix}${hashJson({ subject }, hashDigits)}`;
 }

@@ -107,6 +107,8 @@ export interface RunSpec extends Owner {
   readonly displaces?: { readonly how: "interrupt" | "rollback"; readonly fromTicket: number };
   /** Set if the run was accepted as queued, and so stays queued through a durable wait on its thread. */
   readonly holdable?: true;
+  /** Set for a scheduled run, which must not start if one of these has changed. */
+  readonly deletionMarkers?: DeletionMarkers;
   /** Set if the graph has a cleanup handler. */
   readonly cleanup?: true;
   readonly residency?: ResidencyRule;
@@ -252,3 +254,6 @@ export function keyOf({ key, caller, tenant, user = "" }: Owner & Pick<RunSpec, 
 export function isTerminal(status: RunStatus): boolean {
   return terminalStatuses.has(status);
 }
+
+/** The version of each document that deleting a thread or erasing its owner would write, by key. */
+export type DeletionMarkers = Readonly<Record<string, string | null>>;

@@ -4,7 +4,7 @@ import type { SubscriptionOptions } from "./events/delivery-options.ts";
 import type { EventKind, RunEvent } from "./events/run-event.ts";
 import type { RunControl } from "./lifecycle/graceful-stop-control.ts";
 import type { JsonObject } from "./request/json-types.ts";
-import type { ChainLink, Priority, ResidencyRule, RunKind, RunParent } from "./run-record.ts";
+import type { ChainLink, DeletionMarkers, Priority, ResidencyRule, RunKind, RunParent } from "./run-record.ts";
 import type { GraphRef, RunContext, RunEnd } from "./worker-protocol-types.ts";
 
 /**
@@ -59,6 +59,7 @@ export interface BoundRequest extends RunRequest {
   /** Set for wake runs and retries. Admission links a caller's resume by itself. */
   readonly chain?: ChainLink;
   readonly parent?: RunParent;
+  readonly deletionMarkers?: DeletionMarkers;
   /** See `RunSpec.streams`. */
   readonly streams?: readonly EventKind[];
 }

@@ -16,7 +16,7 @@ import { readCursor } from "../feed/cursor.ts";
 import type { FeedEvent } from "../feed/feed-reader.ts";
 import { FeedRegistry } from "../feed/feed-registry.ts";
 import { feedDelivery } from "../feed/run-feed.ts";
-import { undoTickAfterDeletion } from "../records/undo-tick-after-deletion.ts";
+import { readDeletionMarkers } from "../records/unscheduled-threads.ts";
 import { redactSchedules } from "../residency/cross-zone/redact-schedules.ts";
 import { redactRun } from "../residency/cross-zone/redacted-runs-api.ts";
 import { toGetOptions } from "../run/api/get-options.ts";
@@ -155,7 +155,10 @@ export class RunsService implements RunsApi {
       runs: this,
       ports,
       zones: async () => [...(documents.zones?.keys() ?? new Set(["", (await documents.identity()).zone]))],
-      aroundTick: (schedule, tick) => undoTickAfterDeletion(documents, schedule, tick, ports),
+      prepareTick: async (schedule) => {
+        const deletionMarkers = await readDeletionMarkers(documents, schedule, ports);
+        return deletionMarkers && ((request) => this.#submit(request, { deletionMarkers }));
+      },
       beforePut: (view) => enforcer.checkSchedule(view),
     });
     const route = (webhook: Webhook) => this.#chainWebhooks.route(webhook);
@@ -209,7 +212,14 @@ export class RunsService implements RunsApi {
     });
   }
 
-  async submit(request: SubmitRequest, _signal?: AbortSignal, callerRule?: CallerRule): Promise<RunView> {
+  submit(request: SubmitRequest, _signal?: AbortSignal, callerRule?: CallerRule): Promise<RunView> {
+    return this.#submit(request, callerRule ? { within: [callerRule] } : {});
+  }
+
+  async #submit(
+    request: SubmitRequest,
+    conditions: Pick<BoundRequest, "within" | "deletionMarkers">,
+  ): Promise<RunView> {
     const { ids } = this.#coordinator.ports;
     const runId = request.runId ?? (request.threadId === undefined ? newRunId(ids) : undefined);
     const { threadId = runId!, checkpointId, input = {}, encoded } = request;
@@ -218,7 +228,7 @@ export class RunsService implements RunsApi {
       threadId,
       ...(encoded ?? { kind: "input", input: encodeValue(input, "input") }),
       ...(checkpointId === undefined ? {} : { fromCheckpointId: checkpointId }),
-      ...(callerRule ? { within: [callerRule] } : {}),
+      ...conditions,
     });
   }
 
@@ -503,7 +513,7 @@ export class RunsService implements RunsApi {
     previousRun: RunRecord | undefined,
     runFields: Pick<
       BoundRequest,
-      "threadId" | "kind" | "input" | "fromCheckpointId" | "settings" | "within" | "subject"
+      "threadId" | "kind" | "input" | "fromCheckpointId" | "settings" | "within" | "subject" | "deletionMarkers"
     >,
   ): Promise<RunView> {
     const { version, settings } = options;

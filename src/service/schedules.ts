@@ -37,8 +37,8 @@ export interface SchedulesOptions {
   readonly ports: Ports;
   /** The zones that schedule IDs may have. Without it, a tenant's listing reads all schedules. */
   readonly zones?: () => Promise<readonly string[]>;
-  /** Wraps the submission of each due run. */
-  readonly aroundTick?: (schedule: StoredDocument, tick: () => Promise<void>) => Promise<void>;
+  /** Returns the function that submits a due run in place of `runs.submit`, or undefined to skip the tick. */
+  readonly prepareTick?: (schedule: StoredDocument) => Promise<RunsApi["submit"] | undefined>;
   /** May throw to reject a valid schedule before it is stored. */
   readonly beforePut?: (schedule: ScheduleView) => Promise<void>;
 }
@@ -57,7 +57,7 @@ export class Schedules {
   #recordsRejections = false;
 
   constructor(options: SchedulesOptions) {
-    const { documents, ports, aroundTick = (_, tick) => tick() } = options;
+    const { documents, ports } = options;
     this.#options = options;
     this.#collection = new DocumentCollection<ScheduleView>(documents, ports, "schedule", {
       isValid: ({ scheduleId, nextMs, run }) =>
@@ -72,10 +72,7 @@ export class Schedules {
       intervalMs: pollIntervalMs,
       subject: "schedules",
       repair: new IndexRepair(schedulePrefix, ports),
-      handle: (document) =>
-        aroundTick(document, () =>
-          this.#tick({ document, value: upgradeSchedule(this.#collection.decode(document).value) }),
-        ),
+      handle: (document) => this.#tick({ document, value: upgradeSchedule(this.#collection.decode(document).value) }),
     });
   }
 
@@ -171,7 +168,9 @@ export class Schedules {
 
   /** Submits the due run, then advances the schedule. After a crash in between, the same run ID is submitted again. */
   async #tick(entry: DocumentEntry<ScheduleView>): Promise<void> {
-    const { runs, ports } = this.#options;
+    const { runs, ports, prepareTick } = this.#options;
+    const submit = prepareTick ? await prepareTick(entry.document) : runs.submit.bind(runs);
+    if (!submit) return;
     const { scheduleId, nextMs: dueMs, cron, timeZone, run } = entry.value;
     const { problem: before, ...view } = entry.value;
     const runId = scheduledRunId(scheduleId, dueMs);
@@ -179,7 +178,7 @@ export class Schedules {
     try {
       // Nobody is there to send a tick again, so it queues behind a durable wait too.
       const queues = run.threadId !== undefined && (run.whenBusy ?? "enqueue") === "enqueue";
-      await runs.submit({
+      await submit({
         ...unpackResume(run),
         ...(queues && { whenBusy: "hold" }),
         runId,

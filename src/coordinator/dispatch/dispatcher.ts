@@ -188,7 +188,10 @@ export class Dispatcher {
   /** Queues a newly accepted run, or reconciles it if its record already existed in another state. */
   begin(tracked: TrackedRun): void {
     const { status, coordinator } = tracked.record.state;
-    if (status === "queued" && coordinator === this.#options.coordinatorId) this.placer.enqueue(tracked);
+    // Reconciling checks that a scheduled run has not been overtaken by a deletion.
+    const isScheduled = tracked.record.spec.deletionMarkers !== undefined;
+    if (status === "queued" && coordinator === this.#options.coordinatorId && !isScheduled)
+      this.placer.enqueue(tracked);
     else void this.reconciler.reconcile(tracked, "recovered");
   }
 

@@ -8,6 +8,8 @@
 
 import { loadRunResult } from "../../checkpoint/load-run-result.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
+import { discardLateTick, lateTickMessage } from "../../records/discard-late-tick.ts";
+import { isLateTick } from "../../records/unscheduled-threads.ts";
 import { adopt, deadState, end as endState, handOff, isPoison } from "../../run/lifecycle/state-transitions.ts";
 import { anyone, type HandoffReason, isTerminal, logNames, type RunRecord } from "../../run/run-record.ts";
 import { storeTimerTask } from "../../run/store/timer-documents.ts";
@@ -85,6 +87,7 @@ export class RunReconciler implements UnplacedRunHandler {
       record && record.state.claimSeq !== null
         ? await this.#options.residencyGuard.threadViolation(tracked)
         : undefined;
+    const isLate = record?.spec.deletionMarkers && (await isLateTick(saver, record));
     // The run was cancelled or expired during the read, so the record may be stale.
     if (tracked.phase === "ended") return;
     if (!record)
@@ -103,6 +106,7 @@ export class RunReconciler implements UnplacedRunHandler {
     if (state.status === "queued") {
       if (!isOwner && !sweepers.forRun(record.spec.runId).isOrphaned(record, readStartMs))
         return this.#waitForOwner(tracked);
+      if (isLate) return await this.#discard(tracked);
       if (state.cancelRequested && !(await needsCleanup(saver, record)))
         return await this.#recordCancellation(tracked, record);
       // A dispatch may still be in flight to a slow worker. The hand-off makes that attempt stale.
@@ -137,6 +141,12 @@ export class RunReconciler implements UnplacedRunHandler {
       return this.#waitForOwner(tracked);
     const current = state.cancelRequested ? await saveStoppedText(saver, ports.ids, tracked, record) : record;
     await this.#handOff(tracked, current, reason);
+  }
+
+  async #discard(tracked: TrackedRun): Promise<void> {
+    await discardLateTick(this.#options.saver, this.#options.auditWriter, tracked.record);
+    this.#fail(tracked, new AgentmaticError("Cancelled", lateTickMessage));
+    this.reconcileNextOnThread(tracked.record.spec.threadId);
   }
 
   /** Leaves the run to another process until the next sweep, and replays its commits so far to subscribers. */

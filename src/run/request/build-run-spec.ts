@@ -8,6 +8,7 @@ import { checkId, newRunId, zoneOf } from "../ids.ts";
 import { ownerOf, tenantOf } from "../owner.ts";
 import {
   type ChainLink,
+  type DeletionMarkers,
   type Priority,
   priorities,
   type RunKind,
@@ -41,6 +42,7 @@ export interface SpecFields {
   readonly key?: string;
   readonly priority?: Priority;
   readonly metadata?: JsonObject;
+  readonly deletionMarkers?: DeletionMarkers;
   readonly webhook?: string;
   readonly events?: readonly EventKind[];
   /** The kinds that earlier runs of the chain emitted, and its readers still expect. */
@@ -117,6 +119,7 @@ export function buildRunSpec(fields: SpecFields, ports: Ports): RunSpec {
   if (fields.webhook !== undefined) spec.webhook = fields.webhook;
   if (fields.chain) spec.chain = fields.chain;
   if (fields.parent) spec.parent = fields.parent;
+  if (fields.deletionMarkers) spec.deletionMarkers = fields.deletionMarkers;
   if (trace) spec.trace = trace;
   if (fields.metadata !== undefined) {
     checkMetadata(fields.metadata);

@@ -30,6 +30,7 @@ export type RunOptions = Omit<
   | "parent"
   | "events"
   | "streams"
+  | "deletionMarkers"
   | "cleanup"
 >;
 

@@ -87,6 +87,7 @@ class Encryption implements ContentTransform {
       user: _user,
       tenant: _tenant,
       memoryScope: _memoryScope,
+      deletionMarkers: _deletionMarkers,
       key: _key,
       metadata: _metadata,
       webhook: _webhook,
@@ -127,6 +128,7 @@ class Encryption implements ContentTransform {
       terms = "",
       tracestate,
       baggage,
+      deletionMarkers,
       end,
       ...owner
     } = unpackPrivate(packed);
@@ -135,6 +137,7 @@ class Encryption implements ContentTransform {
       ...plainFields,
       input,
       inputHash,
+      ...(deletionMarkers && { deletionMarkers }),
       ...(settings && { settings }),
       ...ownerOf(owner),
       ...(key === undefined ? {} : { key }),
@@ -230,7 +233,7 @@ function decodeCiphertext(base64: string | undefined, { title }: ValueLocation):
 }
 
 /** The confidential fields of a run spec, which are encrypted together and stored in its `settings`. */
-interface PrivateFields extends Owner, Pick<RunSpec, "webhook" | "chain"> {
+interface PrivateFields extends Owner, Pick<RunSpec, "deletionMarkers" | "webhook" | "chain"> {
   /** The original, unkeyed hash. */
   readonly inputHash: string;
   readonly settings?: Uint8Array;
@@ -258,6 +261,7 @@ function packPrivate(spec: RunSpec): Uint8Array {
     chain,
     tracestate: trace?.tracestate,
     baggage: trace?.baggage,
+    deletionMarkers: spec.deletionMarkers,
     end: "sealed",
   };
   const packed: Record<string, Uint8Array> = settings ? { settings } : {};

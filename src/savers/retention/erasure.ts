@@ -23,10 +23,9 @@ import {
 } from "../../records/delete-thread.ts";
 import { listUndecryptableDocuments } from "../../records/list-undecryptable-documents.ts";
 import { SubjectRecords } from "../../records/subject-records.ts";
-import { markUnscheduled, mayBeFiring } from "../../records/unscheduled-threads.ts";
+import { markSubjectUnscheduled } from "../../records/unscheduled-threads.ts";
 import type { DataSubject } from "../../run/data-subject.ts";
 import { end } from "../../run/lifecycle/state-transitions.ts";
-import { scheduledRunId } from "../../run/request/normalize-scheduled-run.ts";
 import type { RunStatus } from "../../run/run-record.ts";
 import { type DocumentKey, documentName, writeDocument } from "../../run/store/collections.ts";
 import { deleteObsoleteEntries } from "../../run/store/document-index.ts";
@@ -38,7 +37,6 @@ import {
 } from "../../run/store/document-scans-and-updates.ts";
 import { documentConflict } from "../../run/store/document-store-interface.ts";
 import { stateThreadOf, threadOf } from "../../run/store/langgraph-thread-ids.ts";
-import { schedulePrefix } from "../../run/store/schedule-documents.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import { threadKeyPrefix } from "../../waits/children/child-documents.ts";
 import { assertDecryptable } from "../encryption/assert-decryptable.ts";
@@ -137,7 +135,8 @@ class Erasure {
     await this.#eraseDocuments(
       this.#collections.filter(({ owner, deletion }) => owner === "tenant" && deletion === "before-thread"),
     );
-    if (this.#documentKeys.size > 0) await records.findThreads();
+    const mayHaveFired = await markSubjectUnscheduled(saver, records.keys, this.#ports);
+    if (mayHaveFired || this.#documentKeys.size > 0) await records.findThreads();
     // The documents of runs cannot be attributed once the runs are gone.
     await this.#eraseDocuments(this.#collections.filter(({ owner }) => owner === "run"));
     const threadIds = [...records.threads].filter((threadId) => !records.threads.has(threadOf(threadId) ?? ""));
@@ -202,9 +201,6 @@ class Erasure {
           clock.wallMs(),
         );
       else if (!(await removeDocument(this.#saver, document))) throw documentConflict(key);
-      const { dueMs } = factsOf(document);
-      if (collection.prefix === schedulePrefix && mayBeFiring(dueMs, clock.wallMs()))
-        await markUnscheduled(this.#saver, scheduledRunId(documentName(key), dueMs), this.#ports);
     });
   }
 

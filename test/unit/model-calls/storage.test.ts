@@ -5,7 +5,6 @@ import { deleteModelCalls } from "../../../src/model-calls/delete-model-calls.ts
 import { ModelCallWriter } from "../../../src/model-calls/model-call-writer.ts";
 import { readModelCall } from "../../../src/model-calls/read-model-call.ts";
 import { maxPromptChars } from "../../../src/model-calls/serialize-call.ts";
-import { ThreadDeletion } from "../../../src/records/delete-thread.ts";
 import { ThreadHistory } from "../../../src/records/thread-history.ts";
 import type { ObservedModelCall } from "../../../src/run/api/model-call.ts";
 import { eachDocument } from "../../../src/run/store/document-scans-and-updates.ts";
@@ -105,7 +104,6 @@ test("a deletion that stops at any document leaves no gap in later calls", async
 
 test.each<[string, (saver: Saver) => Promise<unknown>]>([
   ["deletion", (saver) => deleteThread(saver, "eu::t")],
-  ["deletion of its state", (saver) => new ThreadDeletion(saver, "eu::t", { keepsThreadDocuments: true }).run()],
   ["pruning", (saver) => new ThreadHistory(saver, "eu::t", systemPorts).prune()],
   ["expiry after a crash", (saver) => saver.deleteThread("eu::t").then(() => new ThreadExpiry(saver, later).sweep())],
 ])("a thread's calls stay in its zone until its %s", async (_, action) => {

@@ -1,55 +1,131 @@
-import { expect, test, vi } from "vitest";
-import type { Saver } from "../../../src/mod.ts";
+/** A deletion or erasure completes after a tick has read its schedule and before its run is stored. */
+import { describe, expect, test, vi } from "vitest";
+import { MemorySaver, type Saver } from "../../../src/mod.ts";
 import { finishThreadDeletions, hasRunsOrState } from "../../../src/records/delete-thread.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
-import { deleteThread, erase } from "../../../src/savers/mod.ts";
-import { startCluster } from "../service/eu-cluster.ts";
+import { deleteThread, encrypted, erase, KeyRing } from "../../../src/savers/mod.ts";
+import { RunsService } from "../../../src/service/runs-service.ts";
+import { portsAt, seedRun } from "../../support/data-api.ts";
+import { stepsGraph, TestCluster } from "../cluster/test-cluster.ts";
 
-/** Calls `meanwhile` after a tick has read its schedule and before its run is stored. */
-async function tick(
-  stack: AsyncDisposableStack,
-  meanwhile: (saver: Saver, runs: RunsApi) => Promise<unknown>,
-  threadId?: string,
-) {
-  const { saver, runs } = await startCluster(stack);
-  const admitted = Promise.withResolvers<{ runId: string; threadId: string }>();
-  vi.spyOn(saver, "admit").mockImplementationOnce(async (admission) => {
-    await meanwhile(saver, runs);
-    return await saver.admit(admission).finally(() => admitted.resolve(admission.spec));
+type Action = (saver: Saver, runs: RunsApi) => Promise<unknown>;
+
+/** The cluster's virtual clock starts at 0. */
+const ports = portsAt(() => 0);
+const deleteT: Action = (saver) => deleteThread(saver, "t");
+const eraseMia: Action = (saver) => erase(saver, { user: "mia" }, { ports });
+const deleteSchedule: Action = (_, runs) => runs.deleteSchedule("s");
+const both =
+  (first: Action, second: Action): Action =>
+  (saver, runs) =>
+    first(saver, runs).then(() => second(saver, runs));
+const schedule = (threadId?: string) => ({
+  scheduleId: "s",
+  atMs: 0,
+  run: { graph: "steps", context: { user: "mia" }, ...(threadId && { threadId }) },
+});
+
+/** After `meanwhile`, the coordinator is killed at its store call number `crashPoint`, and another takes over. */
+async function tick(meanwhile: Action, threadId?: string, crashPoint = Number.POSITIVE_INFINITY) {
+  const onStep = vi.fn();
+  const cluster = new TestCluster(stepsGraph(onStep));
+  await cluster.addWorker("w0");
+  const saver = new MemorySaver({ store: cluster.world.store });
+  const { coordinator, proc } = cluster.addCoordinator();
+  const runs = new RunsService(coordinator).api;
+  const calls: string[] = [];
+  const submitted = Promise.withResolvers<string>();
+  vi.spyOn(coordinator, "start").mockImplementationOnce(async (request) => {
+    await meanwhile(saver, runs).catch(submitted.reject);
+    cluster.world.onCall = (caller, name) => {
+      if (caller === proc && calls.push(name) === crashPoint) proc.kill();
+    };
+    submitted.resolve(request.threadId);
+    return await coordinator.start(request);
   });
-  await runs.putSchedule({
-    scheduleId: "s",
-    atMs: Date.now(),
-    run: { graph: "g", context: { user: "mia" }, ...(threadId && { threadId }) },
-  });
-  return { saver, runs, ...(await admitted.promise) };
+  void runs.putSchedule(schedule(threadId));
+  const tickThreadId = await cluster.settle(submitted.promise);
+  await cluster.advance(1_000);
+  if (!proc.alive) {
+    void cluster.addCoordinator().coordinator.connect();
+    await cluster.advance(15_000);
+  }
+  const outcome = { steps: onStep.mock.calls.length, hasThread: await hasRunsOrState(saver, tickThreadId) };
+  return { cluster, saver, runs, calls, outcome };
 }
 
-test.each<[string, (saver: Saver) => Promise<unknown>, string | undefined]>([
-  ["deleted thread", (saver) => deleteThread(saver, "t"), "t"],
-  ["erased person's thread", (saver) => erase(saver, { user: "mia" }), "t"],
-  ["erased person's run", (saver) => erase(saver, { user: "mia" }), undefined],
-])("a tick in flight does not bring back a %s", async (_, remove, named) => {
-  await using stack = new AsyncDisposableStack();
-  const { saver, threadId } = await tick(stack, remove, named);
-  await expect.poll(() => hasRunsOrState(saver, threadId)).toBe(false);
-  await finishThreadDeletions(saver, Date.now() + 2 * 3_600_000);
-  expect(await saver.listDocuments({ prefix: "unscheduled/", limit: 1 })).toEqual([]);
+/** Fails the store call number `crashPoint` and all later ones. */
+function crashAt(saver: Saver, crashPoint: number): Saver {
+  let calls = 0;
+  return new Proxy(saver, {
+    get(target, name) {
+      const value: unknown = Reflect.get(target, name, target);
+      if (typeof value !== "function") return value;
+      return (...args: unknown[]) =>
+        ++calls >= crashPoint ? Promise.reject(new Error("crash")) : value.apply(target, args);
+    },
+  });
+}
+
+const gone = { steps: 0, hasThread: false };
+
+describe.each([
+  ["a deleted thread", deleteT, "t"],
+  ["an erased person's run", eraseMia, undefined],
+])("a tick does not bring back %s", (_, remove, threadId) => {
+  test("if its coordinator is killed at any store call", async () => {
+    const { calls, outcome } = await tick(remove, threadId);
+    expect(outcome).toEqual(gone);
+    expect(calls).toContain("deleteThread");
+    for (let crashPoint = 1; crashPoint <= calls.indexOf("deleteThread") + 2; crashPoint++)
+      expect((await tick(remove, threadId, crashPoint)).outcome, `call ${crashPoint}`).toEqual(gone);
+  });
+
+  test("if the deletion is repeated after a crash at any store call", async () => {
+    for (let crashPoint = 1, hasCrashed = true; hasCrashed; crashPoint++) {
+      const crash: Action = async (saver, runs) => {
+        hasCrashed = await remove(crashAt(saver, crashPoint), runs).then(
+          () => false,
+          () => true,
+        );
+      };
+      expect((await tick(both(crash, remove), threadId)).outcome, `call ${crashPoint}`).toEqual(gone);
+    }
+  });
+
+  test("if its schedule was deleted first", async () => {
+    expect((await tick(both(deleteSchedule, remove), threadId)).outcome).toEqual(gone);
+  });
+
+  test("but the same schedule runs if it is created again, and the markers expire", async () => {
+    const { cluster, saver, runs } = await tick(remove, threadId);
+    await cluster.settle(runs.putSchedule(schedule(threadId)));
+    await cluster.advance(1_000);
+    expect(await saver.listRuns({ limit: 2 })).toMatchObject([{ state: { status: "succeeded" } }]);
+    await finishThreadDeletions(saver, Date.now() + 2 * 86_400_000);
+    expect(await saver.listDocuments({ prefix: "unscheduled/", limit: 1 })).toEqual([]);
+  });
 });
 
-test("a new thread with the deleted thread's ID keeps its work", async () => {
-  await using stack = new AsyncDisposableStack();
-  const reuse = async (saver: Saver, runs: RunsApi) => {
-    await deleteThread(saver, "t");
-    await runs.submit({ graph: "g", threadId: "t", runId: "new", input: { text: "kept" } });
-  };
-  const { runs, runId } = await tick(stack, reuse, "t");
-  await runs.wait(runId);
-  expect((await runs.wait("new")).output).toEqual({ text: "kept" });
+test.each([deleteT, eraseMia])("other work on the thread is kept, without the tick (%#)", async (remove) => {
+  const reuse: Action = (saver) => seedRun(saver, { runId: "new", threadId: "t", atMs: 0 });
+  const { saver, outcome } = await tick(both(remove, reuse), "t");
+  expect(outcome.steps).toBe(0);
+  expect(await saver.listRuns({ limit: 2 })).toMatchObject([{ spec: { runId: "new" } }]);
 });
 
-test("deleting only the schedule lets its tick finish", async () => {
-  await using stack = new AsyncDisposableStack();
-  const { runs, runId } = await tick(stack, (_, runs) => runs.deleteSchedule("s"), "t");
-  expect((await runs.wait(runId)).run.status).toBe("succeeded");
+test("deleting only the schedule, or erasing someone else, lets the tick finish", async () => {
+  const { outcome } = await tick(
+    both(deleteSchedule, (saver) => erase(saver, { user: "noah" }, { ports })),
+    "t",
+  );
+  expect(outcome).toEqual({ steps: 3, hasThread: true });
+});
+
+test("a run's markers are encrypted, because they identify its owner", async () => {
+  const plain = new MemorySaver();
+  const saver = encrypted(plain, { keys: KeyRing.parse(`k:${btoa("k".repeat(32))}`) });
+  const run = { runId: "r", atMs: 0, deletionMarkers: { "unscheduled/a": null } };
+  expect((await seedRun(saver, run)).spec.deletionMarkers).toEqual(run.deletionMarkers);
+  expect((await plain.getRun("r"))!.spec).not.toHaveProperty("deletionMarkers");
 });

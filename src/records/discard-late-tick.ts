@@ -1,0 +1,44 @@
+import type { Saver } from "../checkpoint/saver.ts";
+import { AgentmaticError } from "../errors.ts";
+import type { AuditWriter } from "../residency/audit/audit-writer.ts";
+import { end } from "../run/lifecycle/state-transitions.ts";
+import type { RunRecord } from "../run/run-record.ts";
+import { readThreadRuns } from "../waits/chain/read-chain.ts";
+import { deleteRunDocuments } from "./delete-thread.ts";
+import { isLateTick } from "./unscheduled-threads.ts";
+
+export const lateTickMessage = "The scheduled run was cancelled because its thread was deleted or its owner erased.";
+
+/**
+ * Deletes a queued run for which `isLateTick` holds. If it has recreated its thread, it stays queued until the store deletes
+ * both atomically, so after a crash the coordinator that adopts it calls this again. After an error, do the same.
+ */
+export async function discardLateTick(saver: Saver, auditWriter: AuditWriter, record: RunRecord): Promise<void> {
+  const { runId, threadId } = record.spec;
+  const outcome = { checkpointId: null, error: { code: "Cancelled", message: lateTickMessage } } as const;
+  const cancel = (id: string) => auditWriter.change(id, (current) => end(current, "cancelled", outcome));
+  await deleteRunDocuments(saver, runId);
+  const ticks = record.active && (await readRunsIfRecreated(saver, threadId));
+  if (!ticks) {
+    await cancel(runId);
+    return await saver.deleteRun(runId).catch(ignoreBusy);
+  }
+  for (const { spec } of ticks.filter(({ spec }) => spec.runId !== runId)) {
+    await deleteRunDocuments(saver, spec.runId);
+    await cancel(spec.runId);
+  }
+  await auditWriter.recordEnd(record, "cancelled");
+  await saver.deleteThread(threadId, runId);
+}
+
+/** Returns undefined if the thread has anything but late ticks, because it is someone else's or its ID is in use again. */
+async function readRunsIfRecreated(saver: Saver, threadId: string): Promise<RunRecord[] | undefined> {
+  if (await saver.head(threadId)) return undefined;
+  const runs = await readThreadRuns(saver, threadId);
+  for (const run of runs) if (!(await isLateTick(saver, run))) return undefined;
+  return runs.length > 0 ? runs : undefined;
+}
+
+function ignoreBusy(thrown: unknown): void {
+  if (!AgentmaticError.is(thrown, "ThreadBusy")) throw thrown;
+}
