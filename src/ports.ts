@@ -123,7 +123,7 @@ let poolOffset = pool.length;
 const codes = Array.from(alphabet, (letter) => letter.charCodeAt(0));
 const id = new Array<number>(idBytes).fill(0);
 
-/** Returns an ID with 132 random bits in 22 characters. */
+/** Returns an ID with almost 132 random bits in 22 characters. */
 function randomId(): string {
   fillRandomId();
   // Build the string in one call. Concatenation would create a rope that is expensive to flatten.
@@ -151,6 +151,8 @@ function fillRandomId(): void {
     poolOffset = 0;
   }
   for (let index = 0; index < idBytes; index++) id[index] = codes[pool[poolOffset++]! & 63]!;
+  // A command line would read an ID that starts with a dash as an option.
+  if (id[0] === "-".charCodeAt(0)) fillRandomId();
 }
 
 /** Resolves after `delayMs`, or rejects with the signal's reason as soon as it aborts. */
