@@ -38,7 +38,7 @@ const terminalLabels = new Map([
 ]);
 const nodeTypes = { step: StepBox };
 const edgeTypes = { routed: RoutedLine };
-const fitViewOptions = { maxZoom: 1.1, padding: 0.08 };
+const fitViewOptions = { maxZoom: 1.1, padding: "12px" } as const;
 /** The layout runs on the main thread. */
 const maxNodes = 300;
 
