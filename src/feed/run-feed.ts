@@ -12,6 +12,7 @@ import type { EventKind, NoticeKind, RunEvent } from "../run/events/run-event.ts
 import type { RunSpec } from "../run/run-record.ts";
 import type { RunHandle, Runner } from "../run/runner-interface.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
+import { raceAbort } from "../util/race-abort.ts";
 import { type Cursor, PositionCounter, writeCursor } from "./cursor.ts";
 import { type FeedEvent, FeedReader, type TokenDelivery } from "./feed-reader.ts";
 import { createNotice } from "./notices.ts";
@@ -273,7 +274,11 @@ export class RunFeed {
     signal?.addEventListener("abort", wake, { once: true });
     this.#readers.add(reader);
     try {
-      await this.#subscription;
+      // Subscribing can wait for a worker, and a server that is stopping cannot.
+      await (signal ? raceAbort(signal, this.#subscription) : this.#subscription).catch((thrown: unknown) => {
+        if (!signal?.aborted) throw thrown;
+      });
+      if (signal?.aborted) return;
       while (this.#backlog > 0 && !this.#ended && !signal?.aborted) await this.#nextChange();
       if (reader.next === 0) {
         const { position, open, early, last } = cursor;

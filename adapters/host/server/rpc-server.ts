@@ -242,15 +242,18 @@ async function close({ server, h1, sessions, sockets, shutdown }: ServerResource
   h1.close();
   // A connection whose request ends during the grace period would otherwise be kept alive for the rest of it.
   const sweep = setInterval(() => h1.closeIdleConnections(), checkIntervalMs);
-  const stop = setTimeout(() => {
-    shutdown.abort(new AgentmaticError("Unavailable", "the server is stopping"));
-  }, graceMs);
-  const forceClose = setTimeout(() => {
+  const forceClose = () => {
     for (const socket of sockets) socket.destroy();
     h1.closeAllConnections();
-  }, graceMs + abortGraceMs);
+  };
+  let timer = setTimeout(() => {
+    shutdown.abort(new AgentmaticError("Unavailable", "the server is stopping"));
+    // The extra time starts once the abort has been handled, which in a busy process could take all of it.
+    timer = setTimeout(() => {
+      timer = setTimeout(forceClose, abortGraceMs);
+    });
+  }, graceMs);
   await closed;
   clearInterval(sweep);
-  clearTimeout(stop);
-  clearTimeout(forceClose);
+  clearTimeout(timer);
 }

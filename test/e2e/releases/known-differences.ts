@@ -14,6 +14,9 @@ export const knownDifferences: Record<Release, Record<string, readonly string[]>
       "unit/agent/mcp: a server on stdio that dies",
       "unit/agent/supervisor: what an agent says is cut",
     ],
+    "expects a response format beside tools, with which vLLM never calls one": [
+      "unit/agent/http: the final answer as a value: the schema goes",
+    ],
     "matches wording": [
       "features/shared-limit: a model's calls and tokens",
       "unit/agent/mcp: a result is told as what it is: an error without a word",
@@ -44,6 +47,9 @@ export const knownDifferences: Record<Release, Record<string, readonly string[]>
       "integration/langgraph-api/message-streams: replays only the answer of an earlier run of chat from the store",
       "unit/service/events/event-gaps: tokens lost by",
       "unit/service/join: a client that switches coordinators during a superstep gets a retraction",
+    ],
+    "expects a response format beside tools, with which vLLM never calls one": [
+      "unit/agent/model/http-provider: sends the output schema",
     ],
     "expects a limitation that has been lifted": [
       "e2e/serve/serve-command: serves a LangGraph project to separate users",
