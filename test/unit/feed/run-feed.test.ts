@@ -13,7 +13,9 @@ test("a reader can leave while the feed is still subscribing", async () => {
     onGrowth: () => {},
   });
   const shutdown = new AbortController();
-  const reading = feed.read({ kinds: ["messages"], cursor: {}, waitBudgetMs: 0 }, shutdown.signal).next();
+  const reading = feed
+    .read({ kinds: ["messages"], cursor: { position: undefined }, waitBudgetMs: 0 }, shutdown.signal)
+    .next();
   shutdown.abort();
   expect(await reading).toEqual({ done: true, value: undefined });
   expect(feed.idle).toBe(true);
