@@ -37,6 +37,7 @@ export class ChildLogWriter {
   readonly #options: ChildLogWriterOptions;
   readonly #logs: Map<string, Promise<ChildLog>> = new Map();
   readonly #timers: Map<ChildLog, Promise<void>> = new Map();
+  readonly #refreshing: Map<ChildLog, Promise<void>> = new Map();
   readonly #notifiedAt: Map<ChildLog, number> = new Map();
   readonly #origins: Map<object | undefined, Promise<string>> = new Map();
   /** The keys of the children that this attempt has added. */
@@ -61,6 +62,16 @@ export class ChildLogWriter {
         this.callStore(() => ChildLog.open(store, { threadId: scope.threadId, runId }, scope.ports)),
       );
     return this.#logs.get(runId)!;
+  }
+
+  /** Tasks that poll at the same time share one read. */
+  refresh(log: ChildLog): Promise<void> {
+    if (!this.#refreshing.has(log))
+      this.#refreshing.set(
+        log,
+        this.callStore(() => log.refresh()).finally(() => this.#refreshing.delete(log)),
+      );
+    return this.#refreshing.get(log)!;
   }
 
   /** Stores the request for a child. Throws `ResourceExhausted` beyond the limits. */

@@ -39,6 +39,8 @@ const microtasksPerDelivery = 32;
 const quietMs = 2;
 /** A task that cannot be suspended looks for results at intervals that grow to this. */
 const maxPollMs = 500;
+/** The durable calls of each attempt that have nothing to do but wait for children. */
+const blockedCalls: WeakMap<TaskAttempt, Set<ChildWaiter>> = new WeakMap();
 
 export class ChildWaiter {
   readonly #attempt: TaskAttempt;
@@ -57,6 +59,7 @@ export class ChildWaiter {
   #activity = 0;
   #onActivity: ((value: true) => void) | undefined;
   #isRunning = false;
+  #areSiblingsBlocked = false;
 
   constructor(attempt: TaskAttempt, writer: ChildLogWriter) {
     this.#attempt = attempt;
@@ -139,9 +142,9 @@ export class ChildWaiter {
       const awaited = [...this.#waiting].filter(({ promise }) => promise.isAwaited);
       if (awaited.length === 0 && this.#deferred.length === 0 && !this.#isInterrupted) break;
       if (!waits && this.#isInterrupted) return await this.#suspend([]);
-      if (this.hasOtherWork || !waits) {
-        pollMs = Math.min(maxPollMs, Math.ceil(pollMs * 1.2));
-        await this.#poll(waits ? maxPollMs : pollMs);
+      if (this.hasOtherWork || !waits || this.#hasRunningSibling()) {
+        pollMs = Math.min(maxPollMs, Math.ceil(pollMs * (waits ? 4 : 1.2)));
+        await this.#poll(pollMs);
       } else if (quietAt === this.#activity || ports.timers.virtual) return await this.#suspend(awaited);
       else {
         quietAt = this.#activity;
@@ -149,6 +152,21 @@ export class ChildWaiter {
       }
     }
     this.#isRunning = false;
+  }
+
+  /** The durable calls of a task are suspended together, because one that is still running may need the result of another. */
+  #hasRunningSibling(): boolean {
+    const task = this.#attempt.options.within?.attempt;
+    if (!task || this.#areSiblingsBlocked) return false;
+    const blocked = blockedCalls.get(task) ?? new Set();
+    blockedCalls.set(task, blocked.add(this));
+    if (task.runningChildren > blocked.size) return true;
+    blockedCalls.delete(task);
+    for (const waiter of blocked) {
+      waiter.#areSiblingsBlocked = true;
+      waiter.#wake();
+    }
+    return false;
   }
 
   async #drainMicrotasks(): Promise<void> {
@@ -171,6 +189,7 @@ export class ChildWaiter {
     if (!this.#isSorted) this.#ready.sort((a, b) => b.position - a.position);
     this.#isSorted = true;
     const ready = this.#ready.pop()!;
+    if (this.#attempt.parent) blockedCalls.get(this.#attempt.parent)?.delete(this);
     const result = await ready.result;
     const usage = ready.child.end?.usage;
     if (usage) ready.options.onUsage?.(usage);
@@ -184,7 +203,7 @@ export class ChildWaiter {
   async #poll(intervalMs: number): Promise<void> {
     this.#attempt.onChildSettled = () => this.#wake();
     if (await this.#pause(intervalMs)) return;
-    for (const log of this.#searched.keys()) if (!this.#isOver) await this.#writer.callStore(() => log.refresh());
+    for (const log of this.#searched.keys()) if (!this.#isOver) await this.#writer.refresh(log);
   }
 
   /** Resolves early, with true, if the task does something. */

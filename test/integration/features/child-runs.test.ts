@@ -137,6 +137,16 @@ describe.each(["local", "cluster"])("%s", (mode) => {
     expect(await app.start()).toEqual(range(8).map((n) => 4 * n + 2));
   });
 
+  test("tasks that each wait for a child free the slot together", async () => {
+    await using app = await deploy(
+      mode,
+      parentOf((ctx) =>
+        Promise.all(range(4).map((n) => ctx.task("each", () => (n > 0 ? ctx.runChild(double, n) : n)))),
+      ),
+    );
+    expect(await app.start()).toEqual([0, 2, 4, 6]);
+  });
+
   test("bounds a Send fan-out without replaying it for each child", async () => {
     let [executions, unfinished, peak] = [0, 0, 0];
     const step = entrypoint("step", async (n: number, ctx) => {
@@ -350,7 +360,10 @@ describe.each(["local", "cluster"])("%s", (mode) => {
     await app.untilChildren(["interrupted"], (await app.children()).children[0]!.runId);
     await deleteThread(app.saver, "t");
     expect(await app.saver.listRuns({ limit: 9 })).toEqual([]);
-    expect(await app.saver.listDocuments({ prefix: "child/", limit: 9 })).toEqual([]);
+    // A supervisor that was appending at that moment deletes its own segment.
+    await until(async () => (await app.saver.listDocuments({ prefix: "child/", limit: 1 })).length === 0, {
+      what: "the logs to be deleted",
+    });
   });
 });
 
@@ -450,6 +463,14 @@ describe("in virtual time", () => {
   test("a race does not wait for its loser, and a child runs beside a sleep", async () => {
     expect(await run((ctx) => Promise.race([ctx.runChild(listener, 0), ctx.runChild(sleeper, 5)]))).toBe(5);
     expect(await run((ctx) => Promise.all([ctx.sleep(hour), ctx.runChild(double, 1)]))).toEqual([undefined, 2]);
+  });
+
+  test("a task can use the result of a task that waits for a child", async () => {
+    const chained = (ctx: NodeRunContext) => {
+      const first = ctx.task("first", () => ctx.runChild(sleeper, 50));
+      return ctx.task("second", async () => (await first) + 1);
+    };
+    expect(await run(chained)).toBe(51);
   });
 
   test("slow children cause few replays", async () => {
