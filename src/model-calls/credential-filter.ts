@@ -1,13 +1,16 @@
 /** Removes credentials from the settings of a model call, and from provider messages that quote them. */
+
 import { isObject } from "../run/request/field-validators.ts";
 import type { Json } from "../run/request/json-types.ts";
 import { redactedMarker } from "../telemetry/tracing/content-recorder.ts";
+import { discardIfPromise } from "../util/discard-if-promise.ts";
+import { readProperty } from "../util/read-property.ts";
 
 const secretName = /(key|token|auth|headers|cookies?|^env)$|secret|password|authorization|credential/i;
 /** The names inside a JSON Schema are those of a tool's arguments. */
 const schemaName = /^(parameters|\w*schema)$/i;
 const url = /\b((?:https?|wss?):\/\/)(?:[^\s/@]*@)?([^\s/?#"']*)([^\s"']*)/gi;
-/** Provider packages keep their API key to themselves, so it can only be recognized by its shape or its label. */
+/** A key that the client does not reveal can only be recognized by its shape or its label. */
 const keyLike = /\bsk-[\w*.-]+|(?<=\bBearer |api[ _-]?key(?: provided)?(?:: ?|=))\S+/gi;
 const longWord = /[\w+/=-]{24,}/g;
 /** Shorter values, such as that of a version header, would match ordinary text. */
@@ -33,7 +36,18 @@ export class CredentialFilter {
     );
   }
 
-  /** Removes the values that `filterSettings` has found, and anything else that looks like a key. */
+  /** AI SDK providers keep a function that returns their request headers. */
+  addClientKeys(client: unknown): void {
+    const source = readProperty(readProperty(client, "config"), "headers");
+    try {
+      const headers = typeof source === "function" ? source() : source;
+      if (!discardIfPromise(headers) && isObject(headers)) this.filterSettings(headers as Json);
+    } catch {
+      // The provider has no key, which is also why the call failed.
+    }
+  }
+
+  /** Removes the values found so far, and anything else that looks like a key. */
   filterMessage(message: string): string {
     let text = keepOrigins(message);
     for (const secret of this.#secrets) text = text.replaceAll(secret, redactedMarker);

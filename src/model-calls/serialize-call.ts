@@ -22,6 +22,7 @@ export function serializeCall(call: ObservedModelCall, redactor: ContentRecorder
   const tools = (call.tools ?? []).map((tool, index) =>
     credentials.filterSettings(redact(tool, "tools", `[${index}]`)),
   );
+  credentials.addClientKeys(call.client);
   const filterStrings = (_: string, item: unknown) =>
     typeof item === "string" ? credentials.filterMessage(item) : item;
   const warnings = (call.warnings ?? []).map((warning, index) => redact(warning, "warnings", `[${index}]`));

@@ -53,7 +53,7 @@ export async function recordRequest(
     });
     return result;
   } catch (thrown) {
-    span.describe?.({ observe: () => ({ ...sent(), thrown }) });
+    span.describe?.({ observe: () => ({ ...sent(), thrown, client: model }) });
     span.fail(AgentmaticError.from(thrown));
     throw thrown;
   } finally {

@@ -41,6 +41,8 @@ export interface ObservedModelCall extends Pick<ModelCall, "provider" | "model" 
   readonly warnings?: readonly unknown[] | undefined;
   readonly usage?: unknown;
   readonly thrown?: unknown;
+  /** The model of a failed call, whose key is removed from the error. */
+  readonly client?: unknown;
   /** Set if the messages quote other data as free text, which redaction paths cannot match. */
   readonly quotesData?: boolean | undefined;
 }

@@ -1,4 +1,5 @@
 import { readFileSync } from "node:fs";
+import { createOpenAI } from "@ai-sdk/openai";
 import { expect, test, vi } from "vitest";
 import { MemorySaver, type Saver, systemPorts } from "../../../src/mod.ts";
 import { deleteModelCalls } from "../../../src/model-calls/delete-model-calls.ts";
@@ -59,6 +60,7 @@ test("credentials are removed from settings, provider tools, warnings and errors
     warnings: [{ message: "ignored HIDDEN-3" }],
     thrown: new Error("claude-3-5-sonnet-20241022: HIDDEN-1, sk-HIDDEN, HIDDEN0123456789abcdefghij, API key: HIDDEN"),
   });
+  await capture(saver, { client: createOpenAI({ apiKey: "HIDDEN-5" })("m"), thrown: new Error("bad HIDDEN-5") });
   await capture(saver, { thrown: { statusCode: 401, message: "HIDDEN is wrong" } });
   expect(await dump(saver)).not.toContain("HIDDEN");
   expect(await read()).toMatchObject({
