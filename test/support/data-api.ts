@@ -10,6 +10,7 @@ import type { RunRecord, RunStatus } from "../../src/run/run-record.ts";
 import { runView } from "../../src/service/response-views.ts";
 import { DataService } from "../../src/service/thread-search-and-store-service.ts";
 import { noMetrics as metrics } from "../../src/telemetry/metrics/metrics-interface.ts";
+import { RunChain } from "../../src/waits/chain/run-chain.ts";
 
 /** Serves a saver's data without a coordinator, which would start executing the seeded runs. */
 export function openDataApi(
@@ -26,7 +27,9 @@ export function openDataApi(
     region,
     processLabel: "the test",
   });
-  const waits = { signal: () => Promise.reject(new Error("Signals need a coordinator.")) };
+  const reject = () => Promise.reject(new Error("This call needs a coordinator."));
+  const chain = new RunChain({ saver, ports, start: reject, cancelRun: reject, isInRegion: async () => true });
+  const waits = { signal: reject, chain };
   return new DataService({
     schedules: { repairIndex: async () => {} },
     waits,
