@@ -2,11 +2,11 @@
 import { endInterrupts, pendingInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import { MemorySaver } from "../checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import { createChildRunAccess } from "../engine/children/child-calls.ts";
 import { ChildLogWriter } from "../engine/children/child-log-writer.ts";
+import { RunChildren } from "../engine/children/run-children.ts";
 import type { EphemeralChildRuns } from "../engine/execution/ephemeral-run.ts";
 import type { RunScope } from "../engine/execution/run-scope-types.ts";
-import { AgentmaticError } from "../errors.ts";
+import { AgentmaticError, invalid } from "../errors.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import { type LocalChildListener, LocalRunner } from "../local/local-runner.ts";
 import type { Ports } from "../ports.ts";
@@ -61,9 +61,16 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
     this.#options = options;
   }
 
+  /** Throws `InvalidArgument` for a second graph with the same name and version, whose children would run the wrong closure. */
   onGraph(plan: Plan): void {
     const versions = this.#plans.get(plan.name) ?? new Map<string, Plan>();
-    this.#plans.set(plan.name, versions.set(graphRefOf(plan).version, plan));
+    const { version } = graphRefOf(plan);
+    if ((versions.get(version) ?? plan).nodes !== plan.nodes)
+      throw invalid(
+        "graph",
+        `two different graphs are named "${plan.name}". Compile a child once, outside the node, and pass what varies as its input or context`,
+      );
+    this.#plans.set(plan.name, versions.set(version, plan));
   }
 
   onLogChanged(parent: ParentRef): void {
@@ -189,8 +196,9 @@ export async function openEphemeralChildren(scope: RunScope, region: string): Pr
   const listener = new LocalChildHost({ plan, saver, ports, region, zones: scope.zones?.custom });
   const owner = await ambientRun()?.resolveOwner();
   const writer = new ChildLogWriter({ scope: { ...scope, ...owner }, store: saver, listener });
+  const children = new RunChildren(() => writer);
   return {
-    ...createChildRunAccess(() => writer),
+    call: children.call.bind(children),
     async cancel() {
       const log = await writer.open();
       const attached = log.state.children.filter(({ start, end }) => !start.detached && !end);

@@ -1,10 +1,12 @@
 /** Recognizes the IDs that are derived for child runs, for code that has no run record. */
 
-/** Matches the same IDs as `isChildThread`, with SQL's `LIKE`. */
-export const childThreadPattern = "%~c____________-%";
-
 export function isChildThread(threadId: string): boolean {
-  return /~c.{12}-/su.test(threadId);
+  return /~c[0-9a-f]{12}-\d+$/.test(threadId);
+}
+
+/** Returns `isChildThread` as a condition for SQLite and Postgres. The second half spares IDs such as `bo~conversations-1`. */
+export function isChildThreadSql(column: string): string {
+  return `(${column} LIKE '%~c____________-%' AND rtrim(${column}, '0123456789abcdef-') LIKE '%~')`;
 }
 
 /** Whether a child's `followUp` started the run. */

@@ -6,7 +6,7 @@
 import type { ListedHit, ThreadFilter, ThreadLister } from "../../../src/checkpoint/search-index-interface.ts";
 import type { ThreadOrder, ThreadRange } from "../../../src/run/api/thread-listing.ts";
 import { type ThreadStatus, threadStatuses } from "../../../src/run/api/thread-search-and-store-api.ts";
-import { childThreadPattern } from "../../../src/run/child-ids.ts";
+import { isChildThreadSql } from "../../../src/run/child-ids.ts";
 import { zoned } from "../../../src/run/ids.ts";
 import { importGraph, invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
 import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
@@ -204,7 +204,7 @@ export class SqlThreadLister implements ThreadLister {
     return allOf(
       isNoCompanion("x.id"),
       filter.tenantPrefix !== undefined && inTenantRange("x.id"),
-      `x.id NOT LIKE '${childThreadPattern}'`,
+      `NOT ${isChildThreadSql("x.id")}`,
       filter.plainIdsOnly && `${name} NOT LIKE '%/%' AND ${name} NOT LIKE '%::%'`,
       hasTerms(filter) &&
         `(${filter.termSets.map((_, index) => record.hasTerms("x.id", `@terms${index}`)).join(" OR ")})`,

@@ -14,12 +14,13 @@ import { orTimeout } from "../../util/stream-keepalive.ts";
 import type { ChildLog } from "../../waits/children/child-log.ts";
 import { type Child, currentTry } from "../../waits/children/child-log-state.ts";
 import { maxPendingBytes } from "../../waits/signal-inbox.ts";
-import type { BackgroundChildContext, ChildRunAccess } from "../execution/run-scope-types.ts";
+import type { BackgroundChildContext } from "../execution/run-scope-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { type ChildCall, checkHandle, parseChildCall, type UsageOptions } from "./child-call-arguments.ts";
 import type { ChildLogWriter } from "./child-log-writer.ts";
 import type { FoundChild } from "./child-results.ts";
 import { ChildWaiter } from "./child-waiter.ts";
+import type { ResultOrder } from "./result-order.ts";
 
 /** The children that earlier executions started at one site, and that this one has not asked for yet. */
 interface Unrepeated {
@@ -31,23 +32,7 @@ interface Unrepeated {
 /** How long a replay may make no progress towards its earlier calls before it counts as nondeterministic. */
 const replayGraceMs = 3_000;
 
-/** `openWriter` is called on first use, because most runs have no children. */
-export function createChildRunAccess(openWriter: () => ChildLogWriter): ChildRunAccess {
-  let writer: ChildLogWriter | undefined;
-  let byAttempt: WeakMap<object, ChildCalls> | undefined;
-  const callsOf = (attempt: object) => {
-    writer ??= openWriter();
-    byAttempt ??= new WeakMap();
-    if (!byAttempt.has(attempt)) byAttempt.set(attempt, new ChildCalls(attempt as TaskAttempt, writer));
-    return byAttempt.get(attempt)!;
-  };
-  return {
-    call: (attempt, method, args) => Reflect.apply(ChildCalls.prototype[method], callsOf(attempt), args),
-    defer: (attempt, interrupts) => callsOf(attempt).waiter.defer(interrupts),
-  };
-}
-
-class ChildCalls {
+export class ChildCalls {
   readonly waiter: ChildWaiter;
   readonly #attempt: TaskAttempt;
   readonly #writer: ChildLogWriter;
@@ -55,11 +40,11 @@ class ChildCalls {
   readonly #occurrences: Map<string, number> = new Map();
   readonly #unrepeated: Map<string, Unrepeated> = new Map();
 
-  constructor(attempt: TaskAttempt, writer: ChildLogWriter) {
+  constructor(attempt: TaskAttempt, writer: ChildLogWriter, order: ResultOrder) {
     this.#attempt = attempt;
     this.#writer = writer;
     this.#taskKey = hashJson([attempt.firstTaskId, attempt.options.task.isErrorHandler === true], 16);
-    this.waiter = new ChildWaiter(attempt, writer);
+    this.waiter = new ChildWaiter(attempt, writer, order);
   }
 
   runChild(graph: unknown, input: unknown, given?: ChildCall["options"]): Promise<unknown> {
@@ -124,7 +109,7 @@ class ChildCalls {
     const { scope, trace } = this.#attempt.options;
     const call = parseChildCall(scope, graph, input, options);
     const { id, context } = call.options;
-    const key =
+    const firstKey =
       id === undefined
         ? this.#nextKey("start", call.graph, call.input, context ? stringifyTagged(context, "context") : "")
         : hashJson([this.#taskKey, call.graph, id], 24);
@@ -134,6 +119,7 @@ class ChildCalls {
     if (call.plan) this.#writer.listener.onGraph?.(call.plan);
     const log = await this.#writer.open();
     const unrepeated = this.#unrepeatedAt(log, site);
+    const key = this.#skipFailedAttempts(firstKey);
     const known = log.state.byKey.get(key);
     if (known) {
       if (unrepeated.children.delete(known) && unrepeated.children.size === 0) unrepeated.emptied.resolve(true);
@@ -145,6 +131,13 @@ class ChildCalls {
     }
     scope.cancellation.throwIfStopped();
     return { log, child: await this.#writer.start(scope, call, { key, trace, site: mustRepeat ? site : undefined }) };
+  }
+
+  /** Under a retry policy, a new child takes the place of each one that has failed an attempt of the task. */
+  #skipFailedAttempts(firstKey: string): string {
+    let key = firstKey;
+    while (this.#writer.uncaughtKeys.has(key)) key = hashJson([key, "retry"], 24);
+    return key;
   }
 
   /** A child that failed the task, or has been retried, may lead the replay along another path. */

@@ -34,6 +34,8 @@ export interface ChildLogWriterOptions {
 }
 
 export class ChildLogWriter {
+  /** The keys of the children whose errors have failed an attempt of a task during this run attempt. */
+  readonly uncaughtKeys: Set<string> = new Set();
   readonly #options: ChildLogWriterOptions;
   readonly #logs: Map<string, Promise<ChildLog>> = new Map();
   readonly #timers: Map<ChildLog, Promise<void>> = new Map();

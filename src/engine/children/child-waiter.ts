@@ -22,6 +22,7 @@ import {
   readChildResult,
 } from "./child-results.ts";
 import { ObservedPromise } from "./observed-promise.ts";
+import type { CallRef, ResultOrder } from "./result-order.ts";
 
 interface Waiting extends FoundChild {
   readonly promise: ObservedPromise<unknown>;
@@ -45,6 +46,7 @@ const blockedCalls: WeakMap<TaskAttempt, Set<ChildWaiter>> = new WeakMap();
 export class ChildWaiter {
   readonly #attempt: TaskAttempt;
   readonly #writer: ChildLogWriter;
+  readonly #order: ResultOrder;
   readonly #waiting: Set<Waiting> = new Set();
   /** Sorted by position in the log, last first. Every replay therefore delivers results in the same order. */
   #ready: Ready[] = [];
@@ -56,15 +58,21 @@ export class ChildWaiter {
   #deferred: Interrupt[] = [];
   /** Whether the task's function has thrown an interrupt, which may list none at a breakpoint. */
   #isInterrupted = false;
+  #hasSettled = false;
+  #heldInterrupts: (() => void)[] = [];
+  /** The children that were unfinished when a wait interrupted the task. One that ends just afterwards must still wake it. */
+  #racingWithWait: readonly Waiting[] = [];
   #activity = 0;
   #onActivity: ((value: true) => void) | undefined;
   #isRunning = false;
   #areSiblingsBlocked = false;
 
-  constructor(attempt: TaskAttempt, writer: ChildLogWriter) {
+  constructor(attempt: TaskAttempt, writer: ChildLogWriter, order: ResultOrder) {
     this.#attempt = attempt;
     this.#writer = writer;
+    this.#order = order;
     attempt.beforeSettling = (failure) => this.#beforeSettling(failure);
+    void this.track(() => order.storeDelivered());
   }
 
   /** Whether a durable call or subgraph of the task is in progress. */
@@ -96,6 +104,27 @@ export class ChildWaiter {
     for (const interrupt of interrupts) this.#deferred.push(interrupt);
     this.#wake();
     return new Promise(() => undefined);
+  }
+
+  /** Follows a replayed durable call, subgraph or wait, which may be the next in order. */
+  watch(work: Promise<unknown>): void {
+    const wake = () => this.#wake();
+    wake();
+    work.then(wake, wake);
+  }
+
+  /** Resolves when it is the turn of this result. */
+  holdResult(call: CallRef, hasFailed: boolean): Promise<void> | undefined {
+    if (this.#hasSettled || this.#isOver) return undefined;
+    this.#wake();
+    return this.#order.hold(call, hasFailed);
+  }
+
+  /** Delays the interrupt of a wait until all available results are delivered, so that a child can win a race against it. */
+  holdInterrupt(): Promise<void> | undefined {
+    if (this.#hasSettled || this.#isOver) return undefined;
+    this.#wake();
+    return new Promise((release) => this.#heldInterrupts.push(release));
   }
 
   get #isOver(): boolean {
@@ -134,12 +163,19 @@ export class ChildWaiter {
     for (let pollMs = quietMs, quietAt = -1; !this.#isOver; ) {
       await this.#drainMicrotasks();
       this.#findResults();
-      if (this.#ready.length > 0) {
-        await this.#deliverNext();
+      if (this.#isOver) break;
+      const step = this.#order.advance(this.#ready.length > 0, this.#operations.size > 0);
+      if (step) {
+        await (step === "child" ? this.#deliverNext() : step);
         continue;
       }
       if (this.#operations.size > 0) break;
       const awaited = [...this.#waiting].filter(({ promise }) => promise.isAwaited);
+      if (this.#heldInterrupts.length > 0 && this.#ready.length === 0) {
+        this.#racingWithWait = awaited;
+        for (const release of this.#heldInterrupts.splice(0)) release();
+        continue;
+      }
       if (awaited.length === 0 && this.#deferred.length === 0 && !this.#isInterrupted) break;
       if (!waits && this.#isInterrupted) return await this.#suspend([]);
       if (this.hasOtherWork || !waits || this.#hasRunningSibling()) {
@@ -152,6 +188,7 @@ export class ChildWaiter {
       }
     }
     this.#isRunning = false;
+    if (this.#isOver) this.#order.releaseAll();
   }
 
   /** The durable calls of a task are suspended together, because one that is still running may need the result of another. */
@@ -215,7 +252,8 @@ export class ChildWaiter {
 
   async #suspend(awaited: readonly Waiting[]): Promise<void> {
     const activity = this.#activity;
-    const own = await buildChildInterrupts(this.#attempt, awaited, this.#writer);
+    const children = this.#isInterrupted ? [...new Set([...awaited, ...this.#racingWithWait])] : awaited;
+    const own = await buildChildInterrupts(this.#attempt, children, this.#writer);
     const hasMovedOn = activity !== this.#activity || this.#operations.size > 0 || this.hasOtherWork;
     if (hasMovedOn && awaited.length > 0) return await this.#run();
     this.#attempt.suspend(new GraphInterrupt([...this.#deferred, ...own]));
@@ -228,27 +266,30 @@ export class ChildWaiter {
       this.#isInterrupted = true;
       return await this.defer(failure.thrown.interrupts);
     }
+    const undelivered = this.#ready.filter(({ child }) => child.end?.status !== "succeeded");
+    this.#hasSettled = true;
     this.#stopWaiting();
     await Promise.allSettled(this.#operations);
     this.#stopWaiting();
-    if (failure && !isControlFlowException(failure.thrown)) await this.#recordUncaught(failure.thrown);
+    if (failure && !isControlFlowException(failure.thrown)) await this.#recordUncaught(failure.thrown, undelivered);
   }
 
   #stopWaiting(): void {
     this.#waiting.clear();
     this.#ready = [];
     this.#deferred = [];
+    this.#order.releaseAll();
     this.#wake();
   }
 
-  /** Marks the children that a retry of the run should retry. Errors that the task handled before this one stay as they are. */
-  async #recordUncaught(thrown: unknown): Promise<void> {
+  /** Marks the children that a retry of the task or run should retry. Errors that the task handled before this one stay as they are. */
+  async #recordUncaught(thrown: unknown, undelivered: readonly FoundChild[]): Promise<void> {
     const { ticket } = this.#attempt.options.scope;
     const cause = this.#failures.get(thrown) ?? this.#failures.get(readProperty(thrown, "cause"));
     const failures = [...this.#failures.values()];
-    const uncaught = failures
-      .slice(cause ? failures.indexOf(cause) : 0)
-      .filter(({ child }) => child.uncaughtTicket === undefined);
+    const failed = [...failures.slice(cause ? failures.indexOf(cause) : 0), ...undelivered];
+    for (const { child } of failed) this.#writer.uncaughtKeys.add(child.start.key);
+    const uncaught = failed.filter(({ child }) => child.uncaughtTicket === undefined);
     await Promise.all(
       uncaught.map(({ log, child }) => this.#writer.append(log, [{ type: "uncaught", ...currentTry(child), ticket }])),
     );

@@ -28,8 +28,8 @@ import type { Mutable } from "../../util/mutable-type.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { findStaleAnswer } from "../../waits/chain/answer-binding.ts";
 import { submittedGraph, wakeInputOf } from "../../waits/wake-run-request.ts";
-import { createChildRunAccess } from "../children/child-calls.ts";
 import { ChildLogWriter, type ChildRunListener } from "../children/child-log-writer.ts";
+import { RunChildren } from "../children/run-children.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { runAttributes, runIdAttributes } from "../events/tracing-span-attributes.ts";
 import { openJournal } from "../persistence/buffered-journals.ts";
@@ -174,9 +174,7 @@ class RunAttempt {
       documents: options.documents,
       childRuns:
         listener &&
-        createChildRunAccess(
-          () => new ChildLogWriter({ scope: this.#scope, store: options.documents, spec, listener }),
-        ),
+        new RunChildren(() => new ChildLogWriter({ scope: this.#scope, store: options.documents, spec, listener })),
       residency,
       zones: options.zones,
       control: options.control,

@@ -5,7 +5,7 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import type { StreamedText } from "../../checkpoint/streamed-text.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { ChildHandle, ChildRunContext } from "../../graph/nodes/child-runs.ts";
-import type { Interrupt, Nestable, SubgraphState } from "../../graph/nodes/node-context.ts";
+import type { Nestable, SubgraphState } from "../../graph/nodes/node-context.ts";
 import type { Documents } from "../../policy/rate-limit/shared-limit.ts";
 import type { Ports } from "../../ports.ts";
 import type { Zones } from "../../residency/zones.ts";
@@ -103,9 +103,14 @@ export type ChildRunMethod = keyof ChildRunContext | keyof BackgroundChildContex
 /** Implemented in `src/engine/children`, which only stored runs load at once. `attempt` is a `TaskAttempt`. */
 export interface ChildRunAccess {
   call(attempt: object, method: ChildRunMethod, args: readonly unknown[]): Promise<unknown>;
-  /** See `ChildWaiter.defer`. */
-  defer?(attempt: object, interrupts: readonly Interrupt[]): Promise<never>;
+  /**
+   * Passes on the outcome of a task's other work. If the task has children, outcomes arrive in the same order in every replay.
+   * Work that stops to wait for children stays pending, and suspends the task as well.
+   */
+  deliver?<T>(attempt: object, kind: CallKind, work: Promise<T>): Promise<T>;
 }
+
+export type CallKind = "task" | "subgraph" | "wait";
 
 export const noContext: Readonly<Record<string, unknown>> = Object.freeze({});
 

@@ -4,7 +4,6 @@ import type { CallOptions } from "../../graph/nodes/durable-task-options.ts";
 import {
   asyncContext,
   type InterruptOptions,
-  isGraphInterrupt,
   type Nestable,
   type NodeContext,
 } from "../../graph/nodes/node-context.ts";
@@ -13,7 +12,7 @@ import type { TraceContext } from "../../run/run-record.ts";
 import { FailureLog, FailureReplay } from "../durable-calls/failure-replay.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";
-import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
+import type { ActivityListener, CallKind, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { type InterruptSite, resolveInterruptId, resumeOrInterrupt } from "../interrupts/interrupt.ts";
 import { InvalidResumeValue } from "../interrupts/resume-validation.ts";
 import { interruptId } from "../interrupts/resume-values.ts";
@@ -147,7 +146,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     const work = run(() => this.#interruptSite(this.#interruptCount++));
     // A durable call passes on only its first interrupt, but concurrent waits must all start now.
     for (let attempt = this.parent; attempt; attempt = attempt.parent) void attempt.trackChild(work);
-    return this.trackChild(work);
+    return this.#deliver("wait", this.trackChild(work));
   }
 
   /** See `RunScope.callerTools`. */
@@ -291,18 +290,15 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     return work;
   }
 
-  /** Like `trackChild`, but work that stops to wait for child runs stays pending, and suspends this attempt as well. */
-  trackSuspendable<T>(work: Promise<T>): Promise<T> {
-    const { childRuns } = this.options.scope;
+  /** Like `trackChild`, for work that may wait for child runs. */
+  trackSuspendable<T>(kind: CallKind, work: Promise<T>): Promise<T> {
     const { caller } = this;
     if (caller !== this) void caller.trackChild(work);
-    const result = this.trackChild(work).catch((thrown: unknown) => {
-      const waitsForChildren = isGraphInterrupt(thrown) && thrown.interrupts.some(({ wait }) => wait?.kind === "child");
-      if (!waitsForChildren || !childRuns?.defer) throw thrown;
-      return childRuns.defer(caller, thrown.interrupts);
-    });
-    result.catch(() => undefined);
-    return result;
+    return this.#deliver(kind, this.trackChild(work));
+  }
+
+  #deliver<T>(kind: CallKind, work: Promise<T>): Promise<T> {
+    return this.options.scope.childRuns?.deliver?.(this.caller, kind, work) ?? work;
   }
 
   /** Calls user code in such a way that `suspend` can end the call from outside. */

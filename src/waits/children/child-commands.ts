@@ -12,7 +12,7 @@ import { readWaitStatus } from "../read-wait-status.ts";
 import { sendSignal } from "../send-signal.ts";
 import type { ChildHost } from "./child-host.ts";
 import type { ChildLog } from "./child-log.ts";
-import type { CommandEntry } from "./child-log-entries.ts";
+import { breakpointPrefix, type CommandEntry } from "./child-log-entries.ts";
 
 type Command<Type> = Extract<CommandEntry, { readonly type: Type }>;
 
@@ -45,7 +45,12 @@ async function forwardAnswer(host: ChildHost, log: ChildLog, command: Command<"a
   const threadId = log.idOf(command);
   const [first, answering] = await Promise.all([saver.getRun(threadId), saver.getRun(command.answeredIn)]);
   if (!first) return;
-  const { name, version } = currentGraph(await readLatestRun(saver, first));
+  const latest = await readLatestRun(saver, first);
+  const { name, version } = currentGraph(latest);
+  const values = await log.readPayload<object>(command.value);
+  const breakpoint = Object.keys(values).find((id) => id.startsWith(breakpointPrefix));
+  // The child has been continued already, and may have stopped at another breakpoint.
+  if (breakpoint && breakpoint !== breakpointPrefix + latest.spec.runId) return;
   const approver = answering && (await readAnswer(saver, answering.spec));
   const subject = approver?.subject ?? approver?.user ?? approver?.caller;
   try {
@@ -54,7 +59,7 @@ async function forwardAnswer(host: ChildHost, log: ChildLog, command: Command<"a
       threadId,
       graph: await host.resolveGraph(name, threadId, version),
       kind: "resume",
-      input: encodeValue({ kind: "byId", values: await log.readPayload(command.value) }),
+      input: encodeValue(breakpoint ? { kind: "none" } : { kind: "byId", values }),
       events: [],
       ...(subject && { subject }),
     });

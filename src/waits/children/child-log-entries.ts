@@ -85,6 +85,9 @@ export interface ChildUsage {
   readonly cost: number;
 }
 
+/** Starts the ID of the question that stands for a child's breakpoint. Any answer continues the child. */
+export const breakpointPrefix = "breakpoint:";
+
 export interface ChildQuestion {
   /** The interrupt's ID in the child. */
   readonly id: string;

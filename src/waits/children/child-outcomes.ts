@@ -1,12 +1,15 @@
 /** Turns a child's result or questions into log entries, so that the parent never has to read the child's thread. */
 import { decodeValue, stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
 import { needsAnswer, pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError, type ErrorValue, errorValue } from "../../errors.ts";
 import { hashJson } from "../../run/request/metadata.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
+import { readLatestRun } from "../chain/read-chain.ts";
 import type { ChildHost } from "./child-host.ts";
 import type { ChildLog } from "./child-log.ts";
-import type { ChildTry, EndEntry, LogEntry } from "./child-log-entries.ts";
+import { breakpointPrefix, type ChildTry, type EndEntry, type LogEntry } from "./child-log-entries.ts";
 import { type Child, currentTry } from "./child-log-state.ts";
 import { readChildUsage } from "./read-child-usage.ts";
 
@@ -50,10 +53,10 @@ export async function buildQuestionEntries(
   { saver, ports }: ChildHost,
   log: ChildLog,
   child: Child,
+  paused: RunRecord,
 ): Promise<LogEntry[]> {
   const { revision, questions: known } = child;
-  const head = await saver.get(log.idOf(child), "");
-  const open = head ? pendingInterrupts(head).filter(needsAnswer).slice(0, maxQuestions) : [];
+  const open = await readOpenQuestions(saver, paused);
   const findKnown = (id: string) => known.find((question) => question.id === id);
   if (open.length === known.length && open.every(({ id }) => findKnown(id))) return [];
   const describe = async ({ id, value }: (typeof open)[number]) => ({
@@ -63,4 +66,14 @@ export async function buildQuestionEntries(
   });
   const questions = await Promise.all(open.map((question) => findKnown(question.id) ?? describe(question)));
   return [{ type: "questions", ...currentTry(child), revision, atMs: ports.clock.wallMs(), questions }];
+}
+
+/** A breakpoint raises no interrupt, so it gets a question of its own. The parent would otherwise wait without a reason. */
+async function readOpenQuestions(saver: Saver, paused: RunRecord): Promise<{ id: string; value: unknown }[]> {
+  const { runId, threadId, graph } = paused.spec;
+  const head = await saver.get(threadId, "");
+  const interrupts = head ? pendingInterrupts(head) : [];
+  if (!head || interrupts.length > 0) return interrupts.filter(needsAnswer).slice(0, maxQuestions);
+  if ((await readLatestRun(saver, paused)).spec.runId !== runId) return [];
+  return [{ id: breakpointPrefix + runId, value: { type: "breakpoint", graph: graph.name, threadId } }];
 }

@@ -167,7 +167,7 @@ export class ChildReconciler {
     if (!child.isAdmitted) this.#add({ type: "admitted", ...currentTry(child) });
     if (child.cancelled) await host.cancel(run);
     else if (isPaused && !isAnswerPending)
-      for (const entry of await buildQuestionEntries(host, log, child)) this.#add(entry);
+      for (const entry of await buildQuestionEntries(host, log, child, run)) this.#add(entry);
     await host.recover(run);
   }
 

@@ -36,7 +36,7 @@ function putRecord(saver: Saver, id: string, metadata: JsonObject, createdAtMs: 
 
 /** No two threads have the same time. Some lack a record or a run, and either may be the later. One is a child run's. */
 async function seedThread(saver: Saver, n: number): Promise<void> {
-  const threadId = `${n % 97 ? "" : "tenant/"}t${n}${n === 42 ? "~c0123456789ab-0" : ""}`;
+  const threadId = `${n % 97 ? "" : "tenant/"}t${n}${{ 42: "~c0123456789ab-0", 43: "~conversations-1" }[n] ?? ""}`;
   const at = (factor: number) => ((n * factor) % 1_201) * 10;
   const metadata = { members: n % 25 ? ["bo"] : ["bo", "ada"], ...(n % 41 === 0 && { [temporaryKey]: true }) };
   if (n % 21) await putRecord(saver, threadId, metadata, at(7), 20_000 + at(11));

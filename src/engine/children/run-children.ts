@@ -1,0 +1,69 @@
+/** Connects the tasks of one run attempt to their children. A task that has none gets its other results unchanged. */
+import { isGraphInterrupt } from "../../graph/nodes/node-context.ts";
+import type { CallKind, ChildRunAccess, ChildRunMethod } from "../execution/run-scope-types.ts";
+import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
+import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import { ChildCalls } from "./child-calls.ts";
+import type { ChildLogWriter } from "./child-log-writer.ts";
+import { type CallRef, ResultOrder } from "./result-order.ts";
+
+const callsByAttempt: WeakMap<TaskAttempt, ChildCalls> = new WeakMap();
+const orderByAttempt: WeakMap<TaskAttempt, ResultOrder> = new WeakMap();
+
+export class RunChildren implements ChildRunAccess {
+  readonly #openWriter: () => ChildLogWriter;
+  #writer: ChildLogWriter | undefined;
+
+  /** `openWriter` is called on first use, because most runs have no children. */
+  constructor(openWriter: () => ChildLogWriter) {
+    this.#openWriter = openWriter;
+  }
+
+  call(attempt: TaskAttempt, method: ChildRunMethod, args: readonly unknown[]): Promise<unknown> {
+    return Reflect.apply(ChildCalls.prototype[method], this.#callsOf(attempt), args);
+  }
+
+  deliver<T>(attempt: TaskAttempt, kind: CallKind, work: Promise<T>): Promise<T> {
+    const order = orderOf(attempt);
+    const call = order.onCalled(kind, work);
+    if (order.isStored) this.#callsOf(attempt).waiter.watch(work);
+    const result = work.then(
+      (value) => waitForTurn(attempt, call, false)?.then(() => value) ?? value,
+      (thrown: unknown) => {
+        const rethrow = () => {
+          throw thrown;
+        };
+        return this.#delayError(attempt, call, thrown)?.then(rethrow) ?? rethrow();
+      },
+    );
+    result.catch(() => undefined);
+    return result;
+  }
+
+  #delayError(attempt: TaskAttempt, call: CallRef, thrown: unknown): Promise<void> | undefined {
+    if (!isControlFlowException(thrown)) return waitForTurn(attempt, call, true);
+    if (!isGraphInterrupt(thrown)) return undefined;
+    if (thrown.interrupts.some(({ wait }) => wait?.kind === "child"))
+      return this.#callsOf(attempt).waiter.defer(thrown.interrupts);
+    return call.kind === "wait" ? callsByAttempt.get(attempt)?.waiter.holdInterrupt() : undefined;
+  }
+
+  #callsOf(attempt: TaskAttempt): ChildCalls {
+    this.#writer ??= this.#openWriter();
+    if (!callsByAttempt.has(attempt))
+      callsByAttempt.set(attempt, new ChildCalls(attempt, this.#writer, orderOf(attempt)));
+    return callsByAttempt.get(attempt)!;
+  }
+}
+
+function waitForTurn(attempt: TaskAttempt, call: CallRef, hasFailed: boolean): Promise<void> | undefined {
+  if (!attempt.options.scope.journal.persists) return undefined;
+  const calls = callsByAttempt.get(attempt);
+  if (!calls) orderOf(attempt).onDelivered(call, hasFailed);
+  return calls?.waiter.holdResult(call, hasFailed);
+}
+
+function orderOf(attempt: TaskAttempt): ResultOrder {
+  if (!orderByAttempt.has(attempt)) orderByAttempt.set(attempt, new ResultOrder(attempt));
+  return orderByAttempt.get(attempt)!;
+}
