@@ -19,8 +19,7 @@ import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { type ChildCall, checkHandle, parseChildCall, type UsageOptions } from "./child-call-arguments.ts";
 import type { ChildLogWriter } from "./child-log-writer.ts";
 import type { FoundChild } from "./child-results.ts";
-import { ChildWaiter } from "./child-waiter.ts";
-import type { ResultOrder } from "./result-order.ts";
+import type { ChildWaiter } from "./child-waiter.ts";
 
 /** The children that earlier executions started at one site, and that this one has not asked for yet. */
 interface Unrepeated {
@@ -40,11 +39,11 @@ export class ChildCalls {
   readonly #occurrences: Map<string, number> = new Map();
   readonly #unrepeated: Map<string, Unrepeated> = new Map();
 
-  constructor(attempt: TaskAttempt, writer: ChildLogWriter, order: ResultOrder) {
+  constructor(attempt: TaskAttempt, writer: ChildLogWriter, waiter: ChildWaiter) {
     this.#attempt = attempt;
     this.#writer = writer;
     this.#taskKey = hashJson([attempt.firstTaskId, attempt.options.task.isErrorHandler === true], 16);
-    this.waiter = new ChildWaiter(attempt, writer, order);
+    this.waiter = waiter;
   }
 
   runChild(graph: unknown, input: unknown, given?: ChildCall["options"]): Promise<unknown> {

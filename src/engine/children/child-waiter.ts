@@ -24,6 +24,8 @@ import {
 import { ObservedPromise } from "./observed-promise.ts";
 import type { CallRef, ResultOrder } from "./result-order.ts";
 
+export type WaiterLookup = (attempt: TaskAttempt) => ChildWaiter;
+
 interface Waiting extends FoundChild {
   readonly promise: ObservedPromise<unknown>;
   readonly options: UsageOptions;
@@ -47,6 +49,8 @@ export class ChildWaiter {
   readonly #attempt: TaskAttempt;
   readonly #writer: ChildLogWriter;
   readonly #order: ResultOrder;
+  readonly #waiterOf: WaiterLookup;
+  readonly #awaited: WeakSet<object> = new WeakSet();
   readonly #waiting: Set<Waiting> = new Set();
   /** Sorted by position in the log, last first. Every replay therefore delivers results in the same order. */
   #ready: Ready[] = [];
@@ -67,10 +71,11 @@ export class ChildWaiter {
   #isRunning = false;
   #areSiblingsBlocked = false;
 
-  constructor(attempt: TaskAttempt, writer: ChildLogWriter, order: ResultOrder) {
+  constructor(attempt: TaskAttempt, writer: ChildLogWriter, order: ResultOrder, waiterOf: WaiterLookup) {
     this.#attempt = attempt;
     this.#writer = writer;
     this.#order = order;
+    this.#waiterOf = waiterOf;
     attempt.beforeSettling = (failure) => this.#beforeSettling(failure);
     void this.track(() => order.storeDelivered());
   }
@@ -94,8 +99,23 @@ export class ChildWaiter {
   }
 
   wait(find: () => Promise<FoundChild>, options: UsageOptions = {}): Promise<unknown> {
-    const promise = ObservedPromise.create<unknown>(() => this.#wake());
-    this.track(async () => this.#classify({ ...(await find()), promise, options })).catch(promise.reject);
+    const wake = () => this.#wake();
+    const promise: ObservedPromise<unknown> = ObservedPromise.create(() => {
+      const { caller } = this.#attempt;
+      if (caller === this.#attempt) this.#awaited.add(promise);
+      // A durable call that awaits a child from outside itself has to be suspended as if it had started that child.
+      else
+        this.#waiterOf(caller)
+          .wait(() => found)
+          .then(wake, wake);
+      wake();
+    });
+    const found = this.track(async () => {
+      const child = await find();
+      this.#classify({ ...child, promise, options });
+      return child;
+    });
+    found.catch(promise.reject);
     return promise;
   }
 
@@ -170,7 +190,7 @@ export class ChildWaiter {
         continue;
       }
       if (this.#operations.size > 0) break;
-      const awaited = [...this.#waiting].filter(({ promise }) => promise.isAwaited);
+      const awaited = [...this.#waiting].filter(({ promise }) => this.#awaited.has(promise));
       if (this.#heldInterrupts.length > 0 && this.#ready.length === 0) {
         this.#racingWithWait = awaited;
         for (const release of this.#heldInterrupts.splice(0)) release();

@@ -1,6 +1,5 @@
-/** A promise that knows whether anyone is waiting for it. Its rejection is never reported as unhandled. */
+/** A promise that reports whenever someone begins to wait for it. Its rejection is never reported as unhandled. */
 export class ObservedPromise<T> extends Promise<T> {
-  isAwaited = false;
   resolve!: (value: T) => void;
   reject!: (reason: unknown) => void;
   #onAwaited: (() => void) | undefined;
@@ -24,7 +23,6 @@ export class ObservedPromise<T> extends Promise<T> {
     onFulfilled?: ((value: T) => Fulfilled | PromiseLike<Fulfilled>) | null,
     onRejected?: ((reason: unknown) => Rejected | PromiseLike<Rejected>) | null,
   ): Promise<Fulfilled | Rejected> {
-    this.isAwaited = true;
     this.#onAwaited?.();
     return super.then(onFulfilled, onRejected);
   }

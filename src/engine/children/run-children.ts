@@ -1,10 +1,12 @@
 /** Connects the tasks of one run attempt to their children. A task that has none gets its other results unchanged. */
-import { isGraphInterrupt } from "../../graph/nodes/node-context.ts";
+import { type GraphInterrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import type { CallKind, ChildRunAccess, ChildRunMethod } from "../execution/run-scope-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { ChildCalls } from "./child-calls.ts";
 import type { ChildLogWriter } from "./child-log-writer.ts";
+import { ChildWaiter } from "./child-waiter.ts";
+import { ObservedPromise } from "./observed-promise.ts";
 import { type CallRef, ResultOrder } from "./result-order.ts";
 
 const callsByAttempt: WeakMap<TaskAttempt, ChildCalls> = new WeakMap();
@@ -37,23 +39,40 @@ export class RunChildren implements ChildRunAccess {
       },
     );
     result.catch(() => undefined);
-    return result;
+    return kind === "subgraph" ? this.#suspendAwaitingCalls(attempt, work, result) : result;
+  }
+
+  /** A durable call that awaits a suspended subgraph from outside itself would otherwise never end. */
+  #suspendAwaitingCalls<T>(attempt: TaskAttempt, work: Promise<T>, result: Promise<T>): Promise<T> {
+    const observed = ObservedPromise.create<T>(() => {
+      const { caller } = attempt;
+      if (caller !== attempt)
+        work.catch((thrown: unknown) => isChildWait(thrown) && this.#callsOf(caller).waiter.defer(thrown.interrupts));
+    });
+    result.then(observed.resolve, observed.reject);
+    return observed;
   }
 
   #delayError(attempt: TaskAttempt, call: CallRef, thrown: unknown): Promise<void> | undefined {
     if (!isControlFlowException(thrown)) return waitForTurn(attempt, call, true);
-    if (!isGraphInterrupt(thrown)) return undefined;
-    if (thrown.interrupts.some(({ wait }) => wait?.kind === "child"))
-      return this.#callsOf(attempt).waiter.defer(thrown.interrupts);
-    return call.kind === "wait" ? callsByAttempt.get(attempt)?.waiter.holdInterrupt() : undefined;
+    if (isChildWait(thrown)) return this.#callsOf(attempt).waiter.defer(thrown.interrupts);
+    return call.kind === "wait" && isGraphInterrupt(thrown)
+      ? callsByAttempt.get(attempt)?.waiter.holdInterrupt()
+      : undefined;
   }
 
   #callsOf(attempt: TaskAttempt): ChildCalls {
     this.#writer ??= this.#openWriter();
-    if (!callsByAttempt.has(attempt))
-      callsByAttempt.set(attempt, new ChildCalls(attempt, this.#writer, orderOf(attempt)));
+    if (!callsByAttempt.has(attempt)) {
+      const waiter = new ChildWaiter(attempt, this.#writer, orderOf(attempt), (other) => this.#callsOf(other).waiter);
+      callsByAttempt.set(attempt, new ChildCalls(attempt, this.#writer, waiter));
+    }
     return callsByAttempt.get(attempt)!;
   }
+}
+
+function isChildWait(thrown: unknown): thrown is GraphInterrupt {
+  return isGraphInterrupt(thrown) && thrown.interrupts.some(({ wait }) => wait?.kind === "child");
 }
 
 function waitForTurn(attempt: TaskAttempt, call: CallRef, hasFailed: boolean): Promise<void> | undefined {

@@ -1,5 +1,6 @@
 /** A parent runs again whenever it wakes. These are the programs whose results must not depend on that. */
 import { expect, test } from "vitest";
+import { install } from "../../../adapters/host/async-context.ts";
 import {
   Annotation,
   Command,
@@ -12,6 +13,8 @@ import {
 import { sleep } from "../../../src/ports.ts";
 import { isChildThread } from "../../../src/run/child-ids.ts";
 import { checkCrashes, virtualPorts } from "../../../src/testing/mod.ts";
+
+install();
 
 const [minute, hour] = [60_000, 3_600_000];
 const items = [0, 1, 2, 3];
@@ -89,6 +92,28 @@ test.each([
   })();
   expect([...winners]).toEqual([winner]);
   expect(result).toBeLessThan(Math.min(childMs, minute) + 10_000);
+});
+
+const relay = entrypoint("relay", (n: number, ctx) => stages.child(ctx, n, minute));
+
+test.each<[string, (ctx: NodeRunContext) => Promise<unknown>]>([
+  ["child", (ctx) => stages.child(ctx, 1, minute)],
+  ["subgraph with a child", (ctx) => ctx.invoke(relay, 1)],
+])("a task that awaits a %s from outside itself is suspended", async (_, start) => {
+  let executions = 0;
+  const invoke = parentOf((ctx) => {
+    executions++;
+    const pending = start(ctx);
+    return ctx.task("use", async () => [await pending]);
+  });
+  expect(await invoke()).toEqual({ result: [1] });
+  expect(executions).toBe(2);
+});
+
+test("tasks that wait for children keep the order of the tasks that follow them", async () => {
+  const pipeline = async (ctx: NodeRunContext, n: number) =>
+    stages.task(ctx, await ctx.task("call", () => stages.child(ctx, n, 4 ** (4 - n) * 1_000)), 1);
+  expect(await parentOf((ctx) => Promise.all(items.map((n) => pipeline(ctx, n))))()).toEqual({ result: items });
 });
 
 function createFlaky(failures: number) {
