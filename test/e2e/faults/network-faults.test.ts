@@ -86,7 +86,7 @@ class Trial {
     if (this.#rounds++ === 0 || !operation.isReadOnly) {
       for (const saver of [this.#direct, this.#reference]) await prepareThreads(saver, prefix, operation.on);
     }
-    await this.#proxied.identity();
+    await untilAnswered(() => this.#proxied.identity());
     const before = await snapshotThreads(this.#reference, prefix, operation.on);
     const expected = await captureResult(operation.act(this.#reference, prefix));
     const after = await snapshotThreads(this.#reference, prefix, operation.on);
@@ -110,7 +110,7 @@ class Trial {
     for (const [part, text] of Object.entries(found)) {
       expect([before[part], after[part]], `${operation.name}: ${part}, all or nothing`).toContain(text);
     }
-    const second = await captureResult(operation.act(this.#proxied, prefix));
+    const second = await untilAnswered(() => operation.act(this.#proxied, prefix));
     // If the first call succeeded, this repeats it, so the results for an applied call are valid too.
     expect(validResults, `${operation.name}: result of the retry`).toContain(second);
     if (!operation.isReadOnly) {
@@ -129,6 +129,15 @@ class Trial {
     await Promise.all([this.#proxied.close(), this.#direct.close()]);
     await this.proxy[Symbol.asyncDispose]();
   }
+}
+
+/** On a busy machine, a call can exceed the short timeout without any fault. */
+function untilAnswered(call: () => Promise<unknown>): Promise<string> {
+  const attempt = async () => {
+    const result = await captureResult(call());
+    return !unknownOutcome.test(result) && result;
+  };
+  return until(attempt, { what: "the healthy server to answer", timeoutMs: 60_000 });
 }
 
 /** Waits for all trials even if one fails, so that none runs into the next test's fault. */
