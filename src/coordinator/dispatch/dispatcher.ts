@@ -235,6 +235,8 @@ export class Dispatcher {
     delivery: SubscriptionOptions,
     afterSeq?: number,
   ): RunHandle {
+    // This leaves the event stream unallocated.
+    if (kinds.length === 0) return tracked.subscribe(kinds, delivery);
     const before = new Set(tracked.events.kinds);
     if (afterSeq !== undefined) tracked.events.startAfter(kinds, afterSeq);
     const handle = this.#residencyGuard.guardEvents(tracked.record.spec, tracked.subscribe(kinds, delivery));
