@@ -1,16 +1,18 @@
+import { join } from "node:path";
+import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
+import { start } from "../../test/support/process.ts";
 import { cpuTimeMs, peakMemoryMiB } from "../e2e/harness/process-stats.ts";
 import { type Row, sum } from "../e2e/harness/report.ts";
-import { runConcurrently } from "../e2e/harness/run-concurrently.ts";
 import { queryNumber } from "../e2e/harness/stores.ts";
-import { type BenchCluster, callRunsApi, type Member } from "./bench-cluster.ts";
+import type { BenchCluster, Member } from "./bench-cluster.ts";
 
 const windowMs = 12_000;
 const settleMs = 3_000;
 
 /** Measures coordinators and Postgres while runs wait behind a worker's only slot. */
 export async function* backlog(cluster: BenchCluster, runs = 10_000): AsyncGenerator<Row> {
-  const measure = async (phase: string, coordinators: readonly Member[]): Promise<Row> => {
+  const measure = async (phase: string, coordinators: readonly Pick<Member, "child">[]): Promise<Row> => {
     const pids = coordinators.map(({ child }) => child.pid);
     const cpuMs = () => sum([...pids, cluster.store.pid!].map(cpuTimeMs));
     await sleep(settleMs);
@@ -24,8 +26,10 @@ export async function* backlog(cluster: BenchCluster, runs = 10_000): AsyncGener
     };
   };
   const workers = [await cluster.addWorker(1)];
-  const first = await cluster.addCoordinator(workers);
-  await runConcurrently(runs, 32, () => callRunsApi(first, "/runs", { graph: "sleep", input: { ms: 86_400_000 } }));
+  const script = join(import.meta.dirname, "backlog-coordinator.ts");
+  const url = await cluster.counter.intercept(cluster.store.url);
+  const first = { child: await start(process.execPath, [script, url, workers[0]!.address, String(runs)]) };
+  await first.child.line(/^ready$/, { timeoutMs: 1_800_000 });
   yield await measure("one coordinator", [first]);
 
   const second = await cluster.addCoordinator(workers);

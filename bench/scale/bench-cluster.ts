@@ -15,6 +15,8 @@ export interface Member {
 export class BenchCluster implements AsyncDisposable {
   readonly store: Store;
   readonly counter: MeteringProxy = new MeteringProxy();
+  /** Whether new members connect through `counter`, which is a bottleneck for many of them. */
+  countsQueries = true;
   readonly #cleanup: AsyncDisposableStack;
 
   static async start(): Promise<BenchCluster> {
@@ -44,7 +46,7 @@ export class BenchCluster implements AsyncDisposable {
 
   async #launch(role: string, args: readonly string[]): Promise<Member> {
     const address = `127.0.0.1:${await freePort()}`;
-    const url = await this.counter.intercept(this.store.url);
+    const url = this.countsQueries ? await this.counter.intercept(this.store.url) : this.store.url;
     const child = await start(process.execPath, [join(import.meta.dirname, "member.ts"), role, url, address, ...args]);
     this.#cleanup.defer(async () => void (await child.kill()));
     await child.line(/^ready$/, { timeoutMs: 120_000 });

@@ -13,6 +13,7 @@ export async function* fleet(cluster: BenchCluster, size = 20): AsyncGenerator<R
   // Pools adapt to the limit, and the benchmarks' server allows more than Postgres's default.
   const sql = postgres(cluster.store.url, { max: 1 });
   await sql`ALTER ROLE CURRENT_USER CONNECTION LIMIT 100`.finally(() => sql.end());
+  cluster.countsQueries = false;
   const workers = await runConcurrently(size, 2, () => cluster.addWorker(100));
   const replicas = Math.max(2, Math.ceil(size / workersPerCoordinator));
   const coordinators = await runConcurrently(replicas, 2, () => cluster.addCoordinator(workers));
