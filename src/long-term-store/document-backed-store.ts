@@ -96,7 +96,7 @@ export class DocumentBackedStore implements ItemsApi {
   }
 
   async putItem(request: PutItemRequest): Promise<void> {
-    const { namespace, key, value, ttlMs, ifUpdatedAtMs } = request;
+    const { namespace, key, value, ttlMs, ifUpdatedAtMs, keepEmbedding } = request;
     const { ports, residency } = this.#access;
     const partition = await this.#partition(request);
     const { saver, zone, region, tenant, user } = partition;
@@ -120,6 +120,11 @@ export class DocumentBackedStore implements ItemsApi {
       const own = this.#open(partition, document);
       const previous = own ?? (await this.#findShared(partition, { namespace, key }));
       if (ifUpdatedAtMs !== undefined && ifUpdatedAtMs !== (previous?.item.updatedAtMs ?? 0)) return false;
+      if (keepEmbedding && previous !== own) {
+        const text = "The item is shared, and a private copy cannot keep its embedding. Edit it without a user.";
+        throw new AgentmaticError("FailedPrecondition", text);
+      }
+      const kept = keepEmbedding ? own : undefined;
       const nowMs = ports.clock.wallMs();
       // `ifUpdatedAtMs` must detect every write, even within one millisecond or from a slower clock.
       const updatedAtMs = Math.max(Math.floor(nowMs), (previous?.item.updatedAtMs ?? 0) + 1);
@@ -130,12 +135,18 @@ export class DocumentBackedStore implements ItemsApi {
         residency: intersectRules(previous?.residency, residency),
         ...addWriter(own, writer),
         ...(!embedding && vectors.length > 0 && { vectors: vectors.map(encodeVector) }),
+        ...(kept?.vectors && { vectors: kept.vectors }),
       };
       const versions = { version: ports.ids.next(), expected: document?.version ?? null };
       const fields = { threadId: threadOfItem(documentKey, record) };
       const version = await writeIndexedDocument(
         saver,
-        { key: documentKey, ...versions, value: encodeItemRecord(record), embedding, extraEmbeddings },
+        {
+          key: documentKey,
+          ...versions,
+          value: encodeItemRecord(record),
+          ...(!kept && { embedding, extraEmbeddings }),
+        },
         { fields, previous: fields, nowMs },
       );
       if (hasSummary(partition, item))

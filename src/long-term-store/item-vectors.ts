@@ -2,6 +2,7 @@
 import { fromBase64, toBase64 } from "../checkpoint/codec/base64.ts";
 import { invalid } from "../errors.ts";
 import type { PutItemRequest } from "../run/api/thread-search-and-store-api.ts";
+import { checkBoolean } from "../run/request/field-validators.ts";
 import { maxEmbeddingsPerItem } from "./embedding-text.ts";
 
 type Vector = readonly number[];
@@ -11,7 +12,9 @@ const maxDimensions = 16_000;
 const floatBytes = Float32Array.BYTES_PER_ELEMENT;
 
 /** Returns all vectors of a write. Throws `InvalidArgument` if one is invalid. */
-export function readVectors({ embedding, extraEmbeddings = [] }: PutItemRequest): Vector[] {
+export function readVectors({ embedding, extraEmbeddings = [], keepEmbedding = false }: PutItemRequest): Vector[] {
+  checkBoolean("keepEmbedding", keepEmbedding);
+  if (keepEmbedding && embedding) throw invalid("keepEmbedding", "cannot be combined with embedding");
   if (embedding !== undefined) checkVector("embedding", embedding);
   if (!Array.isArray(extraEmbeddings) || extraEmbeddings.length >= maxEmbeddingsPerItem)
     throw invalid("extraEmbeddings", `must be a list of at most ${maxEmbeddingsPerItem - 1} vectors`);

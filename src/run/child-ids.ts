@@ -9,6 +9,11 @@ export function isChildThreadSql(column: string): string {
   return `(${column} LIKE '%~c____________-%' AND rtrim(${column}, '0123456789abcdef-') LIKE '%~')`;
 }
 
+/** A child's later runs, and follow-ups on its parent's thread, add a suffix to this ID. */
+export function isFirstChildRun(runId: string): boolean {
+  return /~c[\da-f]{12}-\d+$/.test(runId);
+}
+
 /** Whether a child's `followUp` started the run. */
 export function isFollowUpRun(runId: string): boolean {
   return /~follow-up\d+$/.test(runId);

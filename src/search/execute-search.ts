@@ -39,7 +39,7 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
   const allZones = saver.zones ?? [[(await cachedIdentity(saver)).zone, saver] as const];
   const zones = [...allZones].filter(([zone]) => threadId === undefined || zone === zoneOf(threadId));
   // One extra hit shows whether another page follows.
-  const limit = query.limit + 1;
+  let limit = query.limit + 1;
   const views: View[] = [];
   for (let { after } = query; ; ) {
     const pages = zones.map(([zone, store]) => {
@@ -53,6 +53,8 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
     }
     if (hits.length < limit) return { views };
     after = hits.at(-1);
+    // Without an index each query is a full scan, so a long stretch of skipped hits must take few queries.
+    limit = Math.min(4 * limit, maxLimit + 1);
   }
 }
 

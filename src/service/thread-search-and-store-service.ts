@@ -36,10 +36,11 @@ import {
 } from "../run/api/thread-search-and-store-api.ts";
 import type { GraphDescription, Timeline, TimelineRequest } from "../run/api/timeline-and-graph-api.ts";
 import { isRejectedAnswer } from "../run/chain-links.ts";
+import { isFirstChildRun } from "../run/child-ids.ts";
 import { checkId, checkZone, zoned, zoneOf } from "../run/ids.ts";
 import { isPlaceholderRun } from "../run/lifecycle/claim-only-runs.ts";
 import { type Owner, ownerOf } from "../run/owner.ts";
-import { checkContext, checkOneOf } from "../run/request/field-validators.ts";
+import { checkBoolean, checkContext, checkOneOf } from "../run/request/field-validators.ts";
 import type { JsonObject } from "../run/request/json-types.ts";
 import { checkMetadata, definedEntries, metadataTerms } from "../run/request/metadata.ts";
 import { type CallerContext, normalizeRunContext } from "../run/request/normalize-run-context.ts";
@@ -59,6 +60,7 @@ import {
 import { executeSearch, indexesListItems, searchIndexOf } from "../search/execute-search.ts";
 import { threadStatusAfter } from "../search/scanning-index.ts";
 import { readCurrentRun } from "../waits/chain/read-chain.ts";
+import { InboxFilter } from "./operations/inbox-filter.ts";
 import { listChildViews } from "./operations/list-child-views.ts";
 import { listGraphs } from "./operations/list-graphs.ts";
 import { listThreads } from "./operations/list-threads.ts";
@@ -101,11 +103,16 @@ export class DataService implements DataApi {
   }
 
   async searchRuns(request: SearchRunsRequest): Promise<RunsPage> {
+    const { excludeChildren = false } = request;
+    checkBoolean("excludeChildren", excludeChildren);
     const { views, ...cursor } = await executeSearch(this.#saver, request, {
       statuses: runStatuses,
       find: (index, query) => index.runs(query),
       load: async ({ id }, { statuses = runStatuses }) => {
+        // Checking the ID saves reading every record of a large fan-out.
+        if (excludeChildren && isFirstChildRun(id)) return undefined;
         const record = await this.#loadRun(id);
+        if (excludeChildren && record?.spec.parent) return undefined;
         if (!record || !statuses.includes(record.state.status)) return undefined;
         return (await this.#mayRead(request, record)) ? await this.#options.viewRun(record) : undefined;
       },
@@ -119,17 +126,21 @@ export class DataService implements DataApi {
       const viewStopped = (hit: ThreadHit) => this.#viewThread(hit);
       return await listThreads({ ...this.#options, allows, viewStopped }, request.listing, request);
     }
+    const { inbox = false } = request;
+    checkBoolean("inbox", inbox);
+    const inboxFilter = inbox && new InboxFilter(this.#saver, (threadId) => this.#isInterrupted(threadId));
     const { views, ...cursor } = await executeSearch(this.#saver, request, {
       statuses: threadStatuses,
       find: async (index, query, store) => {
         const extraTerms = request.terms?.length && (await indexesListItems(store)) ? request.terms : [];
-        const statuses = query.statuses?.flatMap((status) => indexedAs[status]);
+        const statuses = inbox ? indexedAs.interrupted : query.statuses?.flatMap((status) => indexedAs[status]);
         return await index.threads({ ...query, terms: [...new Set([...query.terms, ...extraTerms])], statuses });
       },
       load: async (hit, { terms, statuses = threadStatuses }) => {
         if (!this.#allows(request, await this.#enforcer.threadRule(hit.id))) return undefined;
         const thread = await this.#viewThread(hit);
         if (!statuses.includes(thread.status)) return undefined;
+        if (inboxFilter && !(await inboxFilter.accepts(thread))) return undefined;
         // Applications authorize by metadata, so a thread that changed since the search must not be returned.
         const currentTerms = metadataTerms(thread.metadata);
         return terms.every((term) => currentTerms.includes(term)) ? thread : undefined;
@@ -340,6 +351,11 @@ export class DataService implements DataApi {
       updatedAtMs: Math.max(createdAtMs, record?.updatedAtMs ?? 0, last?.createdAtMs ?? 0),
       ...(last && !isPlaceholderRun(last) ? { graph: last.graph.name, lastRunId: last.runId } : {}),
     };
+  }
+
+  async #isInterrupted(threadId: string): Promise<boolean> {
+    const hit = await this.#findThread(threadId);
+    return hit !== undefined && (await this.#viewThread(hit)).status === "interrupted";
   }
 
   async #isComplete(threadId: string): Promise<boolean> {

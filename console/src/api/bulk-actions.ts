@@ -32,6 +32,12 @@ export async function findAllRuns(
   return [...found.values()].slice(0, maxSelectedRuns);
 }
 
+/** Leaves children to their parent. Otherwise a retry would also repeat a child whose failure the parent has handled. */
+export function omitChildrenOfSelected(runs: readonly Run[]): Run[] {
+  const selectedIds = new Set(runs.map(chainIdOf));
+  return runs.filter(({ parentRunId }) => !selectedIds.has(parentRunId));
+}
+
 /** Tries every run before it reports failures. Both calls are idempotent, so the user may confirm again. */
 export async function callForEach(
   method: "retry" | "cancel",

@@ -1,13 +1,18 @@
 import type { ReactNode } from "react";
-import { callForEach } from "../api/bulk-actions.ts";
+import { callForEach, omitChildrenOfSelected } from "../api/bulk-actions.ts";
 import { canRetry, isUnfinished, type Run, RunStatus } from "../api/messages.ts";
 import { formatCount } from "../format.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 
 /** Retry and cancel buttons. Each acts on those of `runs` that allow it. */
 export function RunActions({ runs, onDone }: { runs: readonly Run[]; onDone: () => void }): ReactNode {
-  const retryable = runs.filter(canRetry);
-  const cancellable = runs.filter((run) => isUnfinished(run) || run.status === RunStatus.INTERRUPTED);
+  const retryable = omitChildrenOfSelected(runs.filter(canRetry));
+  const cancellable = omitChildrenOfSelected(
+    runs.filter((run) => isUnfinished(run) || run.status === RunStatus.INTERRUPTED),
+  );
+  const childNote = omitChildrenOfSelected(runs).length < runs.length && (
+    <p>These runs pass the action on to their children. Select detached children separately.</p>
+  );
   const retry = `Retry ${formatCount(retryable.length, "run")}`;
   const cancel = `Cancel ${formatCount(cancellable.length, "run")}`;
   return (
@@ -20,6 +25,7 @@ export function RunActions({ runs, onDone }: { runs: readonly Run[]; onDone: () 
         action={(_fields, progress) => callForEach("retry", retryable, progress).then(onDone)}
       >
         <p>A retry continues from the last checkpoint. Finished steps do not run again.</p>
+        {childNote}
       </ActionDialog>
       <ActionDialog
         label="Cancel"
@@ -30,6 +36,7 @@ export function RunActions({ runs, onDone }: { runs: readonly Run[]; onDone: () 
         action={(_fields, progress) => callForEach("cancel", cancellable, progress).then(onDone)}
       >
         <p>The current step is aborted, and open questions are closed. Checkpoints are kept, so you can retry later.</p>
+        {childNote}
       </ActionDialog>
     </>
   );

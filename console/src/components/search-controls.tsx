@@ -1,6 +1,6 @@
 /** Filters and paging for runs and threads. Their state is in the URL. */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import type { ReactNode } from "react";
+import type { PropsWithChildren, ReactNode } from "react";
 import { pageSize, useGraphs } from "../api/queries.ts";
 import { type Params, setParams, useRoute } from "../router.ts";
 import { parseFilter, withFields } from "./form.tsx";
@@ -15,7 +15,7 @@ export function toSearchRequest({ graph, thread, metadata, hours, after }: Param
   return { filter, after, limit: pageSize };
 }
 
-export function SearchFilters({ statuses }: { statuses: readonly string[] }): ReactNode {
+export function SearchFilters({ statuses, children }: PropsWithChildren<{ statuses: readonly string[] }>): ReactNode {
   const { status = "", graph = "", hours = "", thread, metadata } = useRoute().params;
   const graphs = new Set([...(useGraphs().data ?? []).map(({ name }) => name), graph].filter(Boolean));
   const filter = (changes: Params) => setParams({ ...changes, after: "" });
@@ -41,6 +41,7 @@ export function SearchFilters({ statuses }: { statuses: readonly string[] }): Re
           <option value="24">Last 24 hours</option>
           <option value="168">Last 7 days</option>
         </select>
+        {children}
         <input
           key={`thread ${thread}`}
           name="thread"

@@ -16,7 +16,7 @@ import { href, useRoute } from "../router.ts";
 export function InboxPage(): ReactNode {
   const { after } = useRoute().params;
   const query = useSearch(["inbox", after], () =>
-    client.searchThreads({ statuses: ["interrupted"], after, limit: pageSize }),
+    client.searchThreads({ statuses: ["interrupted"], inbox: true, after, limit: pageSize }),
   );
   return (
     <Page title="Inbox" note="Threads that wait for an approval or an answer">

@@ -13,7 +13,7 @@ import { RunActions } from "../components/run-actions.tsx";
 import { RunDetails } from "../components/run-notices.tsx";
 import { Pager, SearchFilters, toSearchRequest } from "../components/search-controls.tsx";
 import { formatTime } from "../format.ts";
-import { href, navigate, type Params, useRoute } from "../router.ts";
+import { href, navigate, type Params, setParams, useRoute } from "../router.ts";
 
 const { QUEUED, RUNNING, INTERRUPTED, SUCCEEDED, FAILED, DEAD, CANCELLED } = RunStatus;
 const statuses = [QUEUED, RUNNING, INTERRUPTED, SUCCEEDED, FAILED, DEAD, CANCELLED];
@@ -27,7 +27,16 @@ export function RunsPage(): ReactNode {
   );
   return (
     <Page title="Runs" actions={openById}>
-      <SearchFilters statuses={statuses.map(statusName)} />
+      <SearchFilters statuses={statuses.map(statusName)}>
+        <select
+          aria-label="Child runs"
+          value={params.children ?? ""}
+          onChange={({ target }) => setParams({ children: target.value, after: "" })}
+        >
+          <option value="">Without child runs</option>
+          <option value="include">With child runs</option>
+        </select>
+      </SearchFilters>
       <RunList key={href("runs", params)} params={params} />
     </Page>
   );
@@ -122,5 +131,10 @@ function RunList({ params }: { params: Params }): ReactNode {
 }
 
 function toRunSearch(params: Params) {
-  return { ...toSearchRequest(params), statuses: statuses.filter((status) => statusName(status) === params.status) };
+  return {
+    ...toSearchRequest(params),
+    statuses: statuses.filter((status) => statusName(status) === params.status),
+    // The requested thread may be a child's.
+    excludeChildren: !params.children && !params.thread,
+  };
 }

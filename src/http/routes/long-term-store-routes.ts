@@ -22,6 +22,7 @@ const putFields = [
   "ifUpdatedAtMs",
   "embedding",
   "extraEmbeddings",
+  "keepEmbedding",
   "context",
 ] as const;
 const itemPageFields = ["tenant", "user", "zone", "prefix", "limit", "offset"] as const;

@@ -19,7 +19,9 @@ const searchFields = [
 
 export function addSearchRoutes(app: Hono<RunsEnv>, data: Required<DataApi>): void {
   app.post("/runs/search", async (c) => {
-    return c.json(await data.searchRuns(await readBody<SearchRunsRequest>(c.req.raw, searchFields)));
+    return c.json(
+      await data.searchRuns(await readBody<SearchRunsRequest>(c.req.raw, [...searchFields, "excludeChildren"])),
+    );
   });
   app.get("/runs/:id/children", async (c) => {
     const { after, limit } = c.req.query();
@@ -29,6 +31,8 @@ export function addSearchRoutes(app: Hono<RunsEnv>, data: Required<DataApi>): vo
     );
   });
   app.post("/threads/search", async (c) => {
-    return c.json(await data.searchThreads(await readBody<SearchThreadsRequest>(c.req.raw, searchFields)));
+    return c.json(
+      await data.searchThreads(await readBody<SearchThreadsRequest>(c.req.raw, [...searchFields, "inbox"])),
+    );
   });
 }

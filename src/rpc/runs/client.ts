@@ -47,8 +47,9 @@ export function runClient(transport: Transport, multiplex?: MultiplexOptions): R
   return withCheckedOptionNames({
     ...threadClient(client),
     ...longTermStoreClient(client),
-    searchRuns: unaryMethod(async ({ statuses = [], ...request }, options) => {
-      const page = await client.searchRuns({ ...searchToWire(request), statuses: statuses.map(statusToWire) }, options);
+    searchRuns: unaryMethod(async ({ statuses = [], excludeChildren = false, ...request }, options) => {
+      const message = { ...searchToWire(request), statuses: statuses.map(statusToWire), excludeChildren };
+      const page = await client.searchRuns(message, options);
       return { runs: page.runs.map((run) => runFromWire("run", run)), ...optionalString("next", page.next) };
     }),
     getTimeline: unaryMethod(async ({ runId, after = 0 }, options) => {

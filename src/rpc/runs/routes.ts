@@ -95,9 +95,13 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
   const service: ServiceImpl<typeof RunService> = {
     ...threadHandlers(data, unary),
     ...longTermStoreHandlers(data, unary),
-    searchRuns: unary(async (request) => {
+    searchRuns: unary(async ({ excludeChildren, ...request }) => {
       const statuses = request.statuses.map((status, index) => statusFromWire(`statuses[${index}]`, status));
-      const { runs, next = "" } = await data.searchRuns({ ...searchFromWire(request), statuses });
+      const { runs, next = "" } = await data.searchRuns({
+        ...searchFromWire(request),
+        statuses,
+        ...(excludeChildren && { excludeChildren }),
+      });
       return { runs: runs.map(runToWire), next };
     }),
     getTimeline: unary(async ({ runId, after }) => asMessageInit(await data.getTimeline({ runId, after }))),

@@ -77,9 +77,19 @@ export interface SearchRequest<Status> extends DataRequest {
 }
 
 /** Filters and paging for a run search. */
-export type SearchRunsRequest = SearchRequest<RunStatus>;
+export interface SearchRunsRequest extends SearchRequest<RunStatus> {
+  /** Leaves out child runs. Default: false. */
+  readonly excludeChildren?: boolean | undefined;
+}
+
 /** Filters and paging for a thread search. */
-export type SearchThreadsRequest = SearchRequest<ThreadStatus>;
+export interface SearchThreadsRequest extends SearchRequest<ThreadStatus> {
+  /**
+   * Lists interrupted threads, except parents that only wait for children, and children whose parent asks their questions.
+   * Default: false.
+   */
+  readonly inbox?: boolean | undefined;
+}
 
 /** One page of thread search results. */
 export interface ThreadsPage {
@@ -144,6 +154,8 @@ export interface PutItemRequest extends ItemRequest {
   readonly embedding?: readonly number[] | undefined;
   /** Up to 31 more vectors of the same length, such as one for each field. The most similar one ranks the item. */
   readonly extraEmbeddings?: readonly (readonly number[])[] | undefined;
+  /** Keeps the item's current vectors, which a write without `embedding` otherwise removes. Default: false. */
+  readonly keepEmbedding?: boolean | undefined;
   /** `residency` binds the item to a rule, and `caller` and `user` name its owner for erasure. */
   readonly context?: CallerContext | undefined;
 }

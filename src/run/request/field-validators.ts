@@ -77,6 +77,10 @@ function checkStrings(values: Readonly<Record<string, unknown>>, prefix: string,
   }
 }
 
+export function checkBoolean(field: string, value: unknown): void {
+  if (typeof value !== "boolean") throw invalid(field, "must be true or false");
+}
+
 export function checkObject(field: string, value: unknown): void {
   if (!isObject(value)) throw invalid(field, "must be an object");
 }

@@ -24,7 +24,7 @@ export interface DocumentPut {
   readonly value: Uint8Array;
   /** How to index a thread record. Savers without a `searchIndex` ignore this and `embedding`. */
   readonly index?: { readonly createdAtMs: number; readonly updatedAtMs?: number; readonly terms: readonly string[] };
-  /** An item's vector for semantic search. Null removes it. */
+  /** An item's vector for semantic search. Null removes it, and a write without this field keeps it. */
   readonly embedding?: readonly number[] | null;
   /** The item's other vectors, which have the same length. The most similar one ranks it. */
   readonly extraEmbeddings?: readonly (readonly number[])[];

@@ -68,6 +68,13 @@ const batch = new StateGraph({ size: Annotation<number>() })
   })
   .addEdge(START, "spread")
   .compile({ name: "batch" });
+const relay = new StateGraph({ depth: Annotation<number>() })
+  .addNode("pass", async ({ depth }, ctx) => {
+    if (!depth) throw new Error("Nobody is left");
+    await ctx.runChild("relay", { depth: depth - 1 });
+  })
+  .addEdge(START, "pass")
+  .compile({ name: "relay" });
 
 const tokenOf = (subject: string) => `${subject}-0123456789abcdef`;
 const access = tokenAccess([
@@ -104,7 +111,7 @@ beforeAll(async () => {
       region,
       store: saver,
       captureModelCalls: true,
-      graphs: [refunds, editor, order, pair, batch],
+      graphs: [refunds, editor, order, pair, batch, relay],
       drainMs: 0,
     }),
   );
@@ -264,7 +271,7 @@ it("browses and edits memory, within the tenant, user and region", async () => {
   await ui.see("food/drink", "[aria-current=true]");
   await ui.press("Edit");
   await ui.fill({ value: '{ "likes": "coffee" }' });
-  await store.putItem({ ...diet, value: { likes: "juice" }, ttlMs: 86_400_000 });
+  await store.putItem({ ...diet, value: { likes: "juice" }, embedding: [1], ttlMs: 86_400_000 });
   await ui.press("Save item");
   await ui.see("has changed", "dialog");
   await ui.see('likes: "juice"');
@@ -273,6 +280,7 @@ it("browses and edits memory, within the tenant, user and region", async () => {
   await ui.press("Save item");
   await ui.see('likes: "coffee"');
   await ui.see("Expires");
+  expect(await store.searchItems({ user: "mia", embedding: [1] })).toMatchObject([{ value: { likes: "coffee" } }]);
   await abroad.open("memory?user=mia&tenant=globex");
   await abroad.see("days: 30");
   expect(await abroad.page.innerText("main")).not.toMatch(/diet|merger/);
@@ -309,6 +317,22 @@ it("shows a large tree of child runs one page at a time, and follows its progres
   await ui.fill({ text: "yes" });
   await ui.press("Resume");
   await reader.see(`3 of ${size.toLocaleString("en-US")} ended`);
+});
+
+it("leaves children to their parent in a bulk action", async () => {
+  await execute({ graph: "relay", runId: "relay", input: { depth: 1 } });
+  await acme.wait("relay", { follow: true });
+  await ui.open("runs?graph=relay&status=failed");
+  await ui.press("Select all matching");
+  await ui.see("1 selected");
+  await ui.page.selectOption("[aria-label='Child runs']", "include");
+  await ui.see("child", ".tag");
+  await ui.press("Select all matching");
+  await ui.see("2 selected");
+  await ui.audit("bulk-children");
+  await ui.press("Retry");
+  await ui.see("Retry 1 run?", "dialog");
+  await ui.press("Back");
 });
 
 it("counts the time until a running, queued or waiting run is cancelled", async () => {

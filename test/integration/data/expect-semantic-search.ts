@@ -1,13 +1,16 @@
 import { expect } from "vitest";
 import { AgentmaticStore } from "../../../adapters/langgraph/agentmatic-store.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
+import { DocumentBackedStore } from "../../../src/long-term-store/document-backed-store.ts";
 import { longTermStore } from "../../../src/long-term-store/store-for-saver.ts";
+import { systemPorts } from "../../../src/ports.ts";
 
 const countWords = (text: string) => ["tea", "rain"].map((word) => text.split(word).length - 1);
 export const index = { embed: async (texts: string[]) => texts.map(countWords), fields: ["notes[*].text"] };
 
 /** Checks ranking, filters and isolation on an empty store. */
 export async function expectSemanticSearch(saver: Saver): Promise<void> {
+  await expectEmbeddingKept(saver);
   const store = longTermStore(saver, { index });
   for (const text of ["rain", "tea", "tea in the rain"])
     await store.put(["n"], text, { notes: [{ text }], length: text.length });
@@ -37,4 +40,16 @@ export async function expectSemanticSearch(saver: Saver): Promise<void> {
     expect(await baseStore.search(["fields"], { query })).toMatchObject([{ key: "both", score }]);
   const otherModel = store.withIndex({ embed: async () => [[1, 1, 1, 1, 1, 1]] });
   expect(await otherModel.search([], { query: "tea" })).toEqual([]);
+}
+
+async function expectEmbeddingKept(saver: Saver): Promise<void> {
+  const items = new DocumentBackedStore(saver, { ports: systemPorts, allows: () => true });
+  const address = { namespace: ["edited"], key: "k" };
+  const search = () => items.searchItems({ prefix: address.namespace, embedding: [0, 1] });
+  await items.putItem({ ...address, value: { edits: 0 }, embedding: [1, 0], extraEmbeddings: [[0, 1]] });
+  await items.putItem({ ...address, value: { edits: 1 }, keepEmbedding: true });
+  expect(await search()).toMatchObject([{ value: { edits: 1 }, score: 1 }]);
+  await items.putItem({ ...address, value: { edits: 2 } });
+  expect(await search()).toEqual([]);
+  await items.deleteItem(address);
 }

@@ -28,6 +28,11 @@ test("sends every field's vector to a remote coordinator, which validates them",
   const store = new LongTermStore(items, { index: { ...index, separateFields: true } });
   await store.put(["n"], "both", { notes: [{ text: "rain" }, { text: "tea" }] });
   expect(await store.search(["n"], { query: "tea" })).toMatchObject([{ score: 1 }]);
+  const edit = { namespace: ["n"], key: "both", value: { isEdited: true }, keepEmbedding: true };
+  await items.putItem(edit);
+  expect(await store.search(["n"], { query: "tea" })).toMatchObject([{ score: 1, value: edit.value }]);
+  await expect(items.putItem({ ...edit, user: "mia" })).rejects.toThrow("The item is shared");
+  await expect(items.putItem({ ...edit, embedding: [1] })).rejects.toThrow("keepEmbedding");
   const uneven = { namespace: ["n"], key: "k", value: {}, embedding: [1], extraEmbeddings: [[1, 2]] };
   await expect(items.putItem(uneven)).rejects.toMatchObject({ details: { field: "extraEmbeddings" } });
 });

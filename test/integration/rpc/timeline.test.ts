@@ -58,6 +58,17 @@ const parent = new StateGraph({ left: Annotation<number>() })
   })
   .addEdge(START, "spread")
   .compile({ name: "parent" });
+const blocked = new StateGraph({ asks: Annotation<boolean>() })
+  .addNode("wait", async ({ asks }, ctx) => void (asks ? ctx.interrupt("Proceed?") : await ctx.waitForSignal("go")))
+  .addEdge(START, "wait")
+  .compile({ name: "blocked" });
+const manager = new StateGraph({ asks: Annotation<boolean>(), awaits: Annotation<boolean>() })
+  .addNode("delegate", async ({ asks = false, awaits }, ctx) => {
+    const child = await ctx.startChild(blocked, { asks }, { detached: true });
+    if (awaits) await ctx.waitForChild(child);
+  })
+  .addEdge(START, "delegate")
+  .compile({ name: "manager" });
 const stuckStarted = Promise.withResolvers<void>();
 const stuck = new StateGraph({ left: Annotation<number>() })
   .addNode("hang", () => new Promise<never>(() => stuckStarted.resolve()))
@@ -84,6 +95,8 @@ beforeAll(async () => {
       team,
       parent,
       stuck,
+      blocked,
+      manager,
       fromLangGraph(wrapper.compile(), { name: "wrapper" }),
     ],
     drainMs: 0,
@@ -243,3 +256,22 @@ it.each([
   });
   expect(await received).toBe(status);
 });
+
+it("lists each question once in the inbox, and searches runs without their children", async () => {
+  const api = scopeRunsToTenant(runs, "office", systemPorts.ids);
+  const data = dataApiOf(api);
+  const inputs = { relays: { asks: true, awaits: true }, waits: { awaits: true }, leaves: { asks: true } };
+  for (const [id, input] of Object.entries(inputs))
+    await api.submit({ graph: "manager", runId: id, threadId: id, input });
+  const expectThreads = (inbox: boolean, expected: string[]) =>
+    vi.waitFor(async () => {
+      const { threads } = await data.searchThreads({ statuses: ["interrupted"], inbox });
+      expect(threads.map(({ threadId }) => threadId.replace(/~.*/, " child")).sort()).toEqual(expected);
+    }, 30_000);
+  await expectThreads(false, ["leaves child", "relays", "relays child", "waits", "waits child"]);
+  await expectThreads(true, ["leaves child", "relays", "waits child"]);
+  await api.cancel("relays");
+  await expectThreads(true, ["leaves child", "relays child", "waits child"]);
+  const found = await data.searchRuns({ excludeChildren: true });
+  expect(new Set(found.runs.map(({ threadId }) => threadId))).toEqual(new Set(Object.keys(inputs)));
+}, 90_000);

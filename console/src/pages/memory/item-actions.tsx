@@ -5,7 +5,6 @@ import { type Item, type ItemScope, toMs } from "../../api/messages.ts";
 import { ActionDialog } from "../../components/action-dialog.tsx";
 import { ResidencyField, toRunOptions } from "../../components/context-fields.tsx";
 import { type Fields, JsonField, parseJsonObject, TextField } from "../../components/form.tsx";
-import { Notice } from "../../components/notice.tsx";
 
 export interface MemoryLocation {
   readonly scope: Pick<ItemScope, "tenant" | "user" | "zone">;
@@ -47,16 +46,18 @@ export function ItemActions({ scope, item }: { scope: MemoryLocation["scope"]; i
   const save = ({ value = "" }: Fields) => {
     const ttlMs = expiresAt && Math.max(1, toMs(expiresAt) - Date.now());
     const request = { ...address, value: parseJsonObject("The value", value), ttlMs, ifUpdatedAtMs: toMs(updatedAt) };
-    return putItem(request, "The item has changed since you opened it. Go back, and edit its current value.");
+    return putItem(
+      { ...request, keepEmbedding: true },
+      "The item has changed since you opened it. Go back, and edit its current value.",
+    );
   };
   return (
     <>
       <ActionDialog label="Edit" title={`Edit ${key}`} confirm="Save item" action={save}>
-        {scope.user && <p>The new value is private to {scope.user}.</p>}
         <JsonField label="Value" name="value" value={JSON.parse(valueJson)} />
-        <Notice tone="warn" title="Saving removes the item's embedding, if it has one">
-          Semantic search then skips the item until your application writes it again.
-        </Notice>
+        <p className="muted">
+          Semantic search ranks the item by its previous text until your application writes it again.
+        </p>
       </ActionDialog>
       <ActionDialog
         label="Delete"

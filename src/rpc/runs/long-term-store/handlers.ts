@@ -26,6 +26,7 @@ export function longTermStoreHandlers(
         ifUpdatedAtMs,
         embedding: embedding.length > 0 ? embedding : undefined,
         ...(extraEmbeddings.length > 0 && { extraEmbeddings: extraEmbeddings.map((extra) => extra.embedding) }),
+        ...(request.keepEmbedding && { keepEmbedding: true }),
         context: { ...contextFromWire(context), ...known },
       });
       return {};

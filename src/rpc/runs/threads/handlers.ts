@@ -10,9 +10,13 @@ import { searchFromWire, type ThreadMethod, threadToWire } from "./proto-convers
 
 export function threadHandlers(data: DataApi, unary: WrapUnary): Pick<ServiceImpl<typeof RunService>, ThreadMethod> {
   return {
-    searchThreads: unary(async (request) => {
+    searchThreads: unary(async ({ inbox, ...request }) => {
       const statuses = request.statuses as ThreadStatus[];
-      const { threads, next = "" } = await data.searchThreads({ ...searchFromWire(request), statuses });
+      const { threads, next = "" } = await data.searchThreads({
+        ...searchFromWire(request),
+        statuses,
+        ...(inbox && { inbox }),
+      });
       return { threads: threads.map(threadToWire), next };
     }),
     createThread: unary(async ({ threadId, metadata, ifExists, context }, { known }) => {
