@@ -142,7 +142,7 @@ export class RecordStore {
   }
 }
 
-/** Searches omit the records whose residency rule excludes the reader. */
+/** Treats a record as missing if its residency rule excludes the reader. */
 export function ignoreWithheld(thrown: unknown): undefined {
   if (AgentmaticError.is(thrown, "ResidencyViolation") && thrown.details.filter === "residency") return undefined;
   throw thrown;

@@ -6,7 +6,8 @@ import { redactedMarker } from "../telemetry/tracing/content-recorder.ts";
 import { discardIfPromise } from "../util/discard-if-promise.ts";
 import { readProperty } from "../util/read-property.ts";
 
-const secretName = /(key|token|auth|headers|cookies?|^env)$|secret|password|authorization|credential/i;
+const secretName =
+  /(key|token|auth|headers|cookies?|^env)$|secret|passw|passphrase|authorization|authentication|credential|api_?key|connection_?string/i;
 /** The names inside a JSON Schema are those of a tool's arguments. */
 const schemaName = /^(parameters|\w*schema)$/i;
 const url = /\b((?:https?|wss?):\/\/)(?:[^\s/@]*@)?([^\s/?#"']*)([^\s"']*)/gi;

@@ -5,6 +5,7 @@ import { type ContentRecorder, maxContentChars, redactedMarker } from "../teleme
 import { readProperty } from "../util/read-property.ts";
 import type { Sections } from "./call-documents.ts";
 import { CredentialFilter } from "./credential-filter.ts";
+import { redactToolData } from "./redact-tool-data.ts";
 
 /** About a million tokens. */
 export const maxPromptChars = 4_000_000;
@@ -15,8 +16,11 @@ export function serializeCall(call: ObservedModelCall, redactor: ContentRecorder
   const credentials = new CredentialFilter();
   const redact = (value: unknown, ...path: string[]): Json =>
     JSON.parse(redactor.wholeText(value, path, maxValueChars) ?? omitted(maxValueChars));
-  const hide = (message: unknown) =>
-    call.quotesData && redactor.redacts ? { role: readProperty(message, "role"), content: redactedMarker } : message;
+  const hide = (message: unknown) => {
+    if (!redactor.redacts) return message;
+    if (call.quotesData) return { role: readProperty(message, "role"), content: redactedMarker };
+    return redactToolData(message, redactor, maxPromptChars);
+  };
   // These come first, so that the filter knows their credentials when it reads the provider's messages.
   const settings = credentials.filterSettings(redact(call.settings, "settings"));
   const tools = (call.tools ?? []).map((tool, index) =>
@@ -35,7 +39,11 @@ export function serializeCall(call: ObservedModelCall, redactor: ContentRecorder
           usage: call.usage && redact(call.usage, "usage"),
         };
   const details = {
-    ...{ provider, model, graph, node, settings },
+    provider,
+    model,
+    graph,
+    node,
+    settings,
     ...result,
     warnings: JSON.parse(JSON.stringify(warnings, filterStrings)),
   };

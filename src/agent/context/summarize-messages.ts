@@ -1,6 +1,7 @@
 /** Summarizes the messages that no longer fit in the prompt. */
 import type { LanguageModelV4Prompt } from "@ai-sdk/provider";
 import { AgentmaticError } from "../../errors.ts";
+import { summaryHeading } from "../../telemetry/tracing/gen-ai-messages.ts";
 import { formatMessage } from "../format-message.ts";
 import { type AgentMessage, userMessage } from "../messages.ts";
 import { buildPrompt } from "../model/build-prompt.ts";
@@ -44,5 +45,5 @@ export async function summarizeMessages(
 
 /** A summary derives from user and tool text, so it must not get the authority of the system prompt. */
 export function summaryMessages(summary: string | undefined): readonly AgentMessage[] {
-  return summary ? [userMessage(`Summary of the earlier conversation:\n${summary}`)] : [];
+  return summary ? [userMessage(summaryHeading + summary)] : [];
 }

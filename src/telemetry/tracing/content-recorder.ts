@@ -3,6 +3,7 @@
 import { invalid } from "../../errors.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 import { isSameRegion } from "../../util/region-names.ts";
+import { summaryHeading } from "./gen-ai-messages.ts";
 import { StateDiffTracker } from "./state-diff-tracker.ts";
 
 /**
@@ -171,8 +172,14 @@ export class ContentRecorder {
   }
 
   /** Conversation summaries and tool errors repeat other values as free text, where no pattern can find them. */
-  #mayQuoteRedacted(owner: { readonly type?: unknown }, name: string, path: readonly string[]): boolean {
+  #mayQuoteRedacted(
+    owner: { readonly type?: unknown; readonly text?: unknown },
+    name: string,
+    path: readonly string[],
+  ): boolean {
     if (name === "summary") return this.#patterns.length > 0 && path.at(-2) === "promptEdits";
+    if (name === "text" && typeof owner.text === "string")
+      return this.#patterns.length > 0 && owner.text.startsWith(summaryHeading);
     return name === "value" && this.#hidesMessages && (owner.type === "error-text" || owner.type === "error-json");
   }
 

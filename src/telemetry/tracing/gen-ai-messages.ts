@@ -4,6 +4,9 @@
  */
 type Fields = Readonly<Record<string, unknown>>;
 
+/** Starts the message that holds a conversation's summary. Redaction recognizes the summary by it. */
+export const summaryHeading = "Summary of the earlier conversation:\n";
+
 const finishReasons: ReadonlyMap<string, string> = new Map([
   ["tool-calls", "tool_call"],
   ["content-filter", "content_filter"],

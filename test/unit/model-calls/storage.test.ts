@@ -1,6 +1,7 @@
 import { readFileSync } from "node:fs";
 import { createOpenAI } from "@ai-sdk/openai";
 import { expect, test, vi } from "vitest";
+import { summaryMessages } from "../../../src/agent/context/summarize-messages.ts";
 import { MemorySaver, type Saver, systemPorts } from "../../../src/mod.ts";
 import { deleteModelCalls } from "../../../src/model-calls/delete-model-calls.ts";
 import { ModelCallWriter } from "../../../src/model-calls/model-call-writer.ts";
@@ -61,6 +62,9 @@ test("credentials are removed from settings, provider tools, warnings and errors
     thrown: new Error("claude-3-5-sonnet-20241022: HIDDEN-1, sk-HIDDEN, HIDDEN0123456789abcdefghij, API key: HIDDEN"),
   });
   await capture(saver, { client: createOpenAI({ apiKey: "HIDDEN-5" })("m"), thrown: new Error("bad HIDDEN-5") });
+  await capture(saver, {
+    settings: { data_sources: [{ parameters: { connection_string: "HIDDEN" } }], apiKeys: ["HIDDEN"] },
+  });
   await capture(saver, { thrown: { statusCode: 401, message: "HIDDEN is wrong" } });
   expect(await dump(saver)).not.toContain("HIDDEN");
   expect(await read()).toMatchObject({
@@ -68,6 +72,29 @@ test("credentials are removed from settings, provider tools, warnings and errors
     tools: [login, { type: "provider" }],
     error: { message: expect.stringContaining("claude-3-5-sonnet-20241022") },
   });
+});
+
+test("a tool's redacted fields stay out of prompts, responses and summaries", async () => {
+  const saver = new MemorySaver();
+  const conversation = (secret: string) => {
+    const [input, value] = [
+      { card: secret, cents: 5 },
+      { iban: secret, paid: true },
+    ];
+    const prompt = [
+      { role: "assistant", content: [{ type: "tool-call", input }] },
+      { role: "tool", content: [{ type: "tool-result", output: { type: "json", value } }] },
+      { type: "ai", content: [{ type: "tool_use", input }], tool_calls: [{ name: "pay", args: input }] },
+      { type: "tool", content: JSON.stringify(value) },
+      { type: "tool", status: "error", content: secret },
+    ];
+    return { prompt, response: { content: [{ type: "tool-call", input: JSON.stringify(input) }] } };
+  };
+  const options = { redact: ["arguments.card", "result.iban"] };
+  const read = await capture(saver, conversation("HIDDEN"), options);
+  expect(await read()).toMatchObject(conversation("[redacted]"));
+  await capture(saver, { prompt: summaryMessages("The card is HIDDEN.") }, options);
+  expect(await dump(saver)).not.toContain("HIDDEN");
 });
 
 test("redaction covers prompts, JSON arguments, errors and transcripts", async () => {

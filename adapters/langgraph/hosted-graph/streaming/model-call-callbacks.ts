@@ -82,12 +82,20 @@ function readParameters({ invocation_params: sent, options }: Fields): Pick<Obse
 
 /** Keeps the fields that providers send to the model. IDs, artifacts and response metadata stay behind. */
 function toPlainMessage(message: BaseMessage): Fields {
-  const { role, name, content, tool_call_id, tool_calls, invalid_tool_calls, additional_kwargs } =
+  const { role, name, status, content, tool_call_id, tool_calls, invalid_tool_calls, additional_kwargs } =
     message as unknown as Fields;
   const { __raw_response: _raw, tool_calls: _rawCalls, ...extra } = (additional_kwargs ?? {}) as Fields;
   const optional = Object.entries({ tool_calls, invalid_tool_calls, additional_kwargs: extra });
   const filled = optional.filter(([, value]) => Object.keys(value ?? {}).length > 0);
-  return { type: message.getType(), role, name, content, tool_call_id, ...Object.fromEntries(filled) };
+  return {
+    type: message.getType(),
+    role,
+    name,
+    content,
+    tool_call_id,
+    ...(status === "error" && { status }),
+    ...Object.fromEntries(filled),
+  };
 }
 
 function take<T>(open: Map<string, T>, callId: string): T | undefined {

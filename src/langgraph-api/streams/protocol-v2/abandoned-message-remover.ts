@@ -4,6 +4,7 @@ import type { JoinFrame } from "../../../run/api/runs-api.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
 import { findMessages, isFlatMessage } from "../../graphs/message-conversion.ts";
+import { ignoreWithheld } from "../../record-store.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";
 import type { SequencedEvent } from "./event-encoder.ts";
 
@@ -42,7 +43,9 @@ export class AbandonedMessageRemover {
   /** Reads the IDs that earlier connections have streamed. */
   async load(): Promise<void> {
     if (!this.#isHosted) return;
-    const record = await this.#call.records.get<{ started: StartedMessage[] }>("streamed-messages", this.#runId);
+    const record = await this.#call.records
+      .get<{ started: StartedMessage[] }>("streamed-messages", this.#runId)
+      .catch(ignoreWithheld);
     this.#started = record?.started ?? [];
   }
 

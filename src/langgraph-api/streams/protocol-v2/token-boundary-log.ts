@@ -4,6 +4,7 @@
  */
 import { AgentmaticError } from "../../../errors.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
+import { ignoreWithheld } from "../../record-store.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";
 import type { SequencedEvent } from "./event-encoder.ts";
 import { abandoned, type EventSource, type TextType, textTypes } from "./message-event-builder.ts";
@@ -108,8 +109,9 @@ export class TokenBoundaryLog {
     return this.#loaded;
   }
 
+  /** The record has the residency rule of the subscriber that wrote it, which may be narrower than the run's. */
   async #read(): Promise<StoredLayouts> {
-    const stored = await this.#call.records.get<StoredLayouts>("streamed-messages", this.#key);
+    const stored = await this.#call.records.get<StoredLayouts>("streamed-messages", this.#key).catch(ignoreWithheld);
     return stored ?? { layouts: [], interruptedIds: [] };
   }
 
