@@ -2,7 +2,7 @@
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { decodeChannelValues } from "../../checkpoint/decode-channel-values.ts";
 import { HostedTextRecorder, toHostedStoppedMessage } from "../../checkpoint/langgraph/hosted-text-recorder.ts";
-import type { Saver } from "../../checkpoint/saver.ts";
+import type { Saver, TaskWrites } from "../../checkpoint/saver.ts";
 import { buildStoppedWrite } from "../../checkpoint/stopped-messages.ts";
 import { StreamedText, toStoppedMessage } from "../../checkpoint/streamed-text.ts";
 import type { Ids } from "../../ports.ts";
@@ -11,6 +11,7 @@ import { unpackTokens } from "../../run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../../run/events/run-event.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { RunRecord } from "../../run/run-record.ts";
+import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
 import { langgraphDetails } from "../../run/store/langgraph-thread-ids.ts";
 import { readCatalogEntry } from "./needs-cleanup.ts";
 import type { TrackedRun } from "./tracked-run.ts";
@@ -24,27 +25,32 @@ export async function saveStoppedText(
 ): Promise<RunRecord> {
   const { runId, threadId } = record.spec;
   const { status, owner, attempt } = record.state;
-  const received = tracked.events.uncommitted?.events.filter((event) => event.attempt === attempt) ?? [];
-  const stored = status === "running" && received.length > 0 && (await saver.get(threadId, ""));
-  if (!stored || owner === null) return record;
+  if (status !== "running" || owner === null) return record;
+  // Neither unreadable state nor text that the store refuses may keep the run from ending.
+  const write = await buildWrite(saver, tracked, record).catch((thrown: unknown) => {
+    if (!isUnreadable(thrown)) throw thrown;
+  });
+  if (!write) return record;
+  const claim = await saver.claim({ threadId, runId, attempt, owner, nonce: ids.next() });
+  if (claim.head.checkpointId !== write.checkpointId) return claim.record;
+  const [result] = await saver.putWrites([{ fence: claim.fence, writes: [write] }]);
+  if (!result!.ok && result!.error.retryable) throw result!.error;
+  return claim.record;
+}
+
+async function buildWrite(saver: Saver, tracked: TrackedRun, record: RunRecord): Promise<TaskWrites | undefined> {
+  const { runId, threadId } = record.spec;
+  const received = tracked.events.uncommitted?.events.filter(({ attempt }) => attempt === record.state.attempt) ?? [];
+  const stored = received.length > 0 && (await saver.get(threadId, ""));
+  if (!stored) return undefined;
   const { checkpointId, seq } = stored.checkpoint;
   const values = decodeChannelValues(stored.checkpoint);
   const isHosted = Object.hasOwn(values, langgraphDetails);
-  if (!isHosted && !(await readCatalogEntry(saver, record))?.messages) return record;
+  if (!isHosted && !(await readCatalogEntry(saver, record))?.messages) return undefined;
   const events = received.filter(({ stamp }) => stamp!.afterSeq >= seq);
   const drafts = collectText(events, isHosted, tracked.settings.keepStoppedText === "all").draftsAfter(values.messages);
-  if (drafts.length === 0) return record;
-  const claim = await saver.claim({ threadId, runId, attempt, owner, nonce: ids.next() });
-  if (claim.head.checkpointId !== checkpointId) return claim.record;
-  const write = buildStoppedWrite(
-    checkpointId,
-    runId,
-    drafts.map(isHosted ? toHostedStoppedMessage : toStoppedMessage),
-  );
-  const [result] = await saver.putWrites([{ fence: claim.fence, writes: [write] }]);
-  // Text that the store refuses must not keep the run from ending.
-  if (!result!.ok && result!.error.retryable) throw result!.error;
-  return claim.record;
+  if (drafts.length === 0) return undefined;
+  return buildStoppedWrite(checkpointId, runId, drafts.map(isHosted ? toHostedStoppedMessage : toStoppedMessage));
 }
 
 function collectText(events: readonly RunEvent[], isHosted: boolean, includesSubgraphs: boolean): StreamedText {

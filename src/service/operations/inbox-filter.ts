@@ -1,9 +1,9 @@
 /** A parent repeats the questions of the children that it waits for. An inbox lists each question once, at the top. */
 import { needsAnswer, pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { AgentmaticError } from "../../errors.ts";
 import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
 import { isChildQuestion, isChildThread } from "../../run/child-ids.ts";
+import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
 import { childIdPrefix } from "../../waits/children/child-documents.ts";
 import { readActiveWaits } from "../../waits/read-wait-status.ts";
 
@@ -29,7 +29,7 @@ export class InboxFilter {
       return answerable.length > 0 && !(answerable.every(needsAnswer) && (await this.#isRelayed(thread)));
     } catch (thrown) {
       // A thread that cannot be decoded or decrypted must not fail a search.
-      if (AgentmaticError.is(thrown, "DataLoss", "FailedPrecondition")) return true;
+      if (isUnreadable(thrown)) return true;
       throw thrown;
     }
   }

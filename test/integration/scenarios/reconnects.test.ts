@@ -11,7 +11,15 @@ import { ClusterConfig, langGraphFetch } from "../../../adapters/cluster/mod.ts"
 import { type FromLangGraphOptions, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { chatHandler } from "../../../src/ai-sdk/mod.ts";
 import { RecordStore } from "../../../src/langgraph-api/record-store.ts";
-import { Agent, CompiledGraph, createReactAgent, MemorySaver, MemoryStore, type TextUpdate } from "../../../src/mod.ts";
+import {
+  Agent,
+  AgentmaticError,
+  CompiledGraph,
+  createReactAgent,
+  MemorySaver,
+  MemoryStore,
+  type TextUpdate,
+} from "../../../src/mod.ts";
 import { stoppedNote } from "../../../src/run/events/message-chunk-type.ts";
 import { requestCancel } from "../../../src/run/lifecycle/state-transitions.ts";
 import { updateRunRecord } from "../../../src/run/store/update-run-record.ts";
@@ -265,6 +273,22 @@ describe.each(["native", "hosted"] as const)("a %s graph", (engine) => {
       expect(answersIn((await threads.getState<Wire>(threadId)).values.messages)).toEqual(["You owe 12", "120."]);
     },
   );
+});
+
+it("a run whose worker dies at the stop ends although its state is unreadable", async () => {
+  const scene = await setUp("native");
+  const { speaker, saver } = scene;
+  const { texts, ended } = await stockClients["useStream v1"](latestReplicaFetch(scene));
+  const settled = Promise.allSettled([ended]);
+  await speaker.say(1, "You");
+  await eventually(texts).toEqual(["You"]);
+  const { runId } = (await saver.listRuns({ statuses: ["running"], threadId, limit: 1 }))[0]!.spec;
+  await updateRunRecord(saver, runId, requestCancel);
+  using reads = vi.spyOn(MemorySaver.prototype, "get").mockRejectedValue(new AgentmaticError("DataLoss", "corrupt"));
+  scene.killOwner();
+  await eventually(async () => (await saver.getRun(runId))?.state.status).toBe("cancelled");
+  reads.mockRestore();
+  await settled;
 });
 
 it.each(faults)("streamText shows only the current response after %s", async (fault) => {
