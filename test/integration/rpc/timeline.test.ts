@@ -233,8 +233,10 @@ it("describes native and hosted graphs", async () => {
   ];
   expect(await dataApiOf(runs).listGraphs({})).toMatchObject([
     { name: "agent", inputs: expect.arrayContaining(["messages"]) },
+    { name: "blocked" },
     { name: "countdown", current: true, nodes: ["tick"], edges, inputs: ["left"] },
     { name: "hosted", nodes: ["reply"], inputs: ["messages"] },
+    { name: "manager" },
     { name: "parent" },
     { name: "stuck" },
     { name: "team", subgraphs: [{ path: "count", edges }] },
