@@ -20,6 +20,7 @@ const entries = [
   "test/e2e/cluster/langgraph-graphs.ts",
   "test/e2e/cluster/rollout-graphs.ts",
   "test/e2e/cluster/stream-graphs.ts",
+  "test/e2e/cluster/tree-graphs.ts",
   "test/e2e/cluster/version-graphs.ts",
   "test/e2e/cluster/support/coordinator-child.ts",
   "test/e2e/cluster/support/peer-child.ts",
