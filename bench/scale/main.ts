@@ -1,17 +1,18 @@
-/** `node bench/scale/main.ts search|backlog|fleet [SIZE]`. The size counts threads, queued runs or workers. */
+/** `node bench/scale/main.ts search|backlog|fleet|spread|children [SIZE]`. The size counts threads, runs or workers. */
 
 import process from "node:process";
 import { buildIfNeeded } from "../../scripts/build.ts";
 import { markdownTable, type Row } from "../e2e/harness/report.ts";
 import { backlog } from "./backlog.ts";
 import { BenchCluster } from "./bench-cluster.ts";
+import { children, spread } from "./children.ts";
 import { fleet } from "./fleet.ts";
 import { search } from "./search.ts";
 
 const [name = "", size] = process.argv.slice(2);
-const workload = new Map(Object.entries({ search, backlog, fleet })).get(name);
+const workload = new Map(Object.entries({ search, backlog, fleet, spread, children })).get(name);
 if (!workload || !/^[1-9]\d*$/.test(size ?? "1"))
-  throw new Error("Usage: node bench/scale/main.ts search|backlog|fleet [SIZE]");
+  throw new Error("Usage: node bench/scale/main.ts search|backlog|fleet|spread|children [SIZE]");
 
 const build = await buildIfNeeded();
 if (!build.ok) throw new Error(build.output);

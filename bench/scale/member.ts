@@ -13,8 +13,9 @@ if (role === "worker") {
     .addNode("sleep", ({ ms }) => sleep(ms, { worker: listen }))
     .addEdge(START, "sleep")
     .compile({ name: "sleep" });
+  const { fanOut, hash } = await import("./fan-out-graphs.ts");
   const store = new PostgresSaver({ url });
-  await serveWorker({ listen, graphs: [graph], store, slots: Number(rest[0]) });
+  await serveWorker({ listen, graphs: [graph, fanOut, hash], store, slots: Number(rest[0]) });
 } else {
   const { ClusterConfig, serveRuns } = await importBuilt("/cluster");
   const cluster = new ClusterConfig({ topology: "coordinator-worker", workers: rest, queue: { max: 1_000_000 } });
