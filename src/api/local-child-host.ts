@@ -199,6 +199,7 @@ export async function openEphemeralChildren(scope: RunScope, region: string): Pr
   const children = new RunChildren(() => writer);
   return {
     call: children.call.bind(children),
+    readUncountedUsage: () => writer.readUncountedUsage(),
     async cancel() {
       const log = await writer.open();
       const attached = log.state.children.filter(({ start, end }) => !start.detached && !end);

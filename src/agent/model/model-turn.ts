@@ -65,7 +65,7 @@ export async function runModelTurn(
   const offered = { ...(await offerTools(tools, target.settings ?? {}, context)), ...(await final?.format) };
 
   const send = async (first: ModelRequestOptions, request: ModelRequest, stream: AssistantMessageStream) => {
-    usage.checkBudget(first.price);
+    await usage.checkBudget(first.price);
     const others = fallbacks.map((fallback) => switchModel(first, fallback));
     const response = await requestWithFallbacks([first, ...others], request, stream, context);
     usage.record(stream.id, response.usage, response.result.usage);

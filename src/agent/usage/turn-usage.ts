@@ -4,7 +4,7 @@ import type { TaskContext } from "../../engine/tasks/task-context.ts";
 import type { Budget, NodeContext } from "../../graph/nodes/node-context.ts";
 import { checkBudget, checkUsageReported } from "./budget.ts";
 import { findUsageTracker, getBudgetStatus, type UsageTracker } from "./nested-usage-tracker.ts";
-import { addUsage, currentUsage, initialUsage, type Price, totalOf, type Usage } from "./token-usage.ts";
+import { addUsage, currentUsage, initialUsage, type Price, totalOf, type Usage, usageOfCounts } from "./token-usage.ts";
 
 export class TurnUsage {
   readonly #context: NodeContext;
@@ -32,12 +32,18 @@ export class TurnUsage {
   }
 
   /** Throws `BudgetExceeded` if another request would exceed the budget. */
-  checkBudget(price: Price | undefined): void {
+  async checkBudget(price: Price | undefined): Promise<void> {
+    const { chainLimits, taskAttempt } = this.#context as Partial<TaskContext>;
+    const chainBudget = chainLimits?.budget;
+    const children =
+      (chainBudget ?? this.#context.budget) && (await taskAttempt?.options.scope.childRuns?.readUncountedUsage());
     const { used, budget } = getBudgetStatus(this.#context, this.#agentUsage, this.#agentBudget);
     const lastInputTokens = used.lastInputTokens || this.#earlierInputTokens;
-    const chainBudget = (this.#context as Partial<TaskContext>).chainLimits?.budget;
+    const withChildren = children ? addUsage(used, usageOfCounts(this.#context, children.usage)) : used;
     this.#hasBudget = budget !== undefined || chainBudget !== undefined;
-    if (chainBudget) checkBudget(chainBudget, { ...totalOf(used), lastInputTokens }, price, "chainLimits.budget");
+    if (chainBudget)
+      checkBudget(chainBudget, { ...totalOf(withChildren), lastInputTokens }, price, "chainLimits.budget");
+    if (children?.runBudget) checkBudget(children.runBudget, withChildren, price);
     if (budget) checkBudget(budget, used, price);
   }
 

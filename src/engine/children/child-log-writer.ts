@@ -9,10 +9,10 @@ import { type ParentRef, priorities, type RunSpec } from "../../run/run-record.t
 import type { ZonedDocuments } from "../../run/store/document-index.ts";
 import { ChildLog } from "../../waits/children/child-log.ts";
 import type { InheritedLimits, LogEntry, Payload, StartEntry } from "../../waits/children/child-log-entries.ts";
-import { type Child, currentTry } from "../../waits/children/child-log-state.ts";
+import { addChildUsage, type Child, currentTry } from "../../waits/children/child-log-state.ts";
 import { lowestBudget } from "../../waits/children/child-run-request.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
-import type { RunScope } from "../execution/run-scope-types.ts";
+import type { RunScope, UncountedChildUsage } from "../execution/run-scope-types.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import { type ChildCall, maxChildDepth, maxChildren, type UsageOptions } from "./child-call-arguments.ts";
 
@@ -74,6 +74,15 @@ export class ChildLogWriter {
         this.callStore(() => log.refresh()).finally(() => this.#refreshing.delete(log)),
       );
     return this.#refreshing.get(log)!;
+  }
+
+  async readUncountedUsage(): Promise<UncountedChildUsage | undefined> {
+    const log = await this.open();
+    if (!log.state.isSettled) await this.refresh(log);
+    const parts = log.state.uncountedUsage;
+    if (parts.length === 0) return undefined;
+    const usage = parts.reduce((sum, part) => addChildUsage(sum, part));
+    return { usage, runBudget: this.#options.scope.settings.budget };
   }
 
   /** Stores the request for a child. Throws `ResourceExhausted` beyond the limits. */

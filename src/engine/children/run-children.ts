@@ -1,6 +1,6 @@
 /** Connects the tasks of one run attempt to their children. A task that has none gets its other results unchanged. */
 import { type GraphInterrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
-import type { CallKind, ChildRunAccess, ChildRunMethod } from "../execution/run-scope-types.ts";
+import type { CallKind, ChildRunAccess, ChildRunMethod, UncountedChildUsage } from "../execution/run-scope-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { ChildCalls } from "./child-calls.ts";
@@ -23,6 +23,11 @@ export class RunChildren implements ChildRunAccess {
 
   call(attempt: TaskAttempt, method: ChildRunMethod, args: readonly unknown[]): Promise<unknown> {
     return Reflect.apply(ChildCalls.prototype[method], this.#callsOf(attempt), args);
+  }
+
+  readUncountedUsage(): Promise<UncountedChildUsage | undefined> {
+    this.#writer ??= this.#openWriter();
+    return this.#writer.readUncountedUsage();
   }
 
   deliver<T>(attempt: TaskAttempt, kind: CallKind, work: Promise<T>): Promise<T> {

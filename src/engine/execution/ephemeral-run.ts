@@ -88,6 +88,7 @@ export async function runEphemeral(options: EphemeralRunOptions): Promise<Epheme
         result.catch(noop);
         return result;
       },
+      readUncountedUsage: async () => (await children)?.readUncountedUsage(),
     },
     ...identity,
     ...options.owner,

@@ -17,6 +17,7 @@ import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
 import type { Metrics } from "../../telemetry/metrics/metrics-interface.ts";
 import type { ContentRecorder } from "../../telemetry/tracing/content-recorder.ts";
 import type { Spans } from "../../telemetry/tracing/tracing-interface.ts";
+import type { ChildUsage } from "../../waits/children/child-log-entries.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";
 import type { DurableWaitManager } from "../waits/durable-wait-manager.ts";
@@ -108,6 +109,15 @@ export interface ChildRunAccess {
    * Work that stops to wait for children stays pending, and suspends the task as well.
    */
   deliver?<T>(attempt: object, kind: CallKind, work: Promise<T>): Promise<T>;
+  /** Returns undefined if there is no such usage. */
+  readUncountedUsage(): Promise<UncountedChildUsage | undefined>;
+}
+
+/** The usage of the finished children that were started outside an agent's tools, and so is in no agent's state. */
+export interface UncountedChildUsage {
+  readonly usage: ChildUsage;
+  /** The root graph's budget. That of a subgraph call does not cover these children. */
+  readonly runBudget: RunSettings["budget"];
 }
 
 export type CallKind = "task" | "subgraph" | "wait";

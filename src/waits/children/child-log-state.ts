@@ -61,6 +61,11 @@ export class ChildLogState {
     return { tokens: this.usage.inputTokens + this.usage.outputTokens, cost: this.usage.cost };
   }
 
+  /** The usage of each finished child that no agent has added to its own. */
+  get uncountedUsage(): ChildUsage[] {
+    return this.children.flatMap(({ start, end }) => (end?.usage && !start.isCountedByAgent ? end.usage : []));
+  }
+
   apply(entry: LogEntry): void {
     this.position++;
     if (entry.type === "origin") this.origins.set(entry.key, entry);

@@ -23,8 +23,8 @@ export async function readChildUsage(
   // A child that ended in its first run has not waited for children of its own.
   if (!isAccounted && end.runId === childId) return own;
   const parts = own ? [own] : isAccounted ? await readNestedAgents(saver, childId) : [];
-  const { children } = (await ChildLog.read(saver, { threadId: childId, runId: childId }, ports)).state;
-  for (const child of children) if (child.end?.usage && !child.start.isCountedByAgent) parts.push(child.end.usage);
+  const { state } = await ChildLog.read(saver, { threadId: childId, runId: childId }, ports);
+  for (const usage of state.uncountedUsage) parts.push(usage);
   return parts.length > 0 ? parts.reduce((sum, part) => addChildUsage(sum, part)) : undefined;
 }
 

@@ -314,6 +314,21 @@ describe.each(["local", "cluster"])("%s", (mode) => {
     expect(await app.start({ budget: { tokens: 1 } })).toEqual(["ok", "BudgetExceeded"]);
   });
 
+  test.each(["budget", "chainLimits"])("the parent's agent counts a plain node's child against %s", async (option) => {
+    const agent = createReactAgent({ name: "spender", llm: scriptedModel(["ok"]), tools: [] });
+    const input = { messages: [{ role: "user" as const, content: "hi" }] };
+    const parent = parentOf(async (ctx) => {
+      await ctx.runChild(agent, input);
+      return codeOf(ctx.invoke(agent, input).then(() => "ok"));
+    });
+    const limit = (tokens: number) =>
+      option === "budget" ? { budget: { tokens } } : { chainLimits: { budget: { tokens } } };
+    await using app = await deploy(mode, parent, [agent]);
+    expect(await app.start(limit(1))).toBe("BudgetExceeded");
+    expect(await app.invoke({}, limit(10_000))).toBe("ok");
+    if (mode === "local" && option === "budget") expect(await parent.invoke({}, limit(1))).toBe("BudgetExceeded");
+  });
+
   test("an agent inside a child counts towards the budget", async () => {
     const agent = createReactAgent({ name: "spender", llm: scriptedModel(["ok"]), tools: [] });
     const wrapper = entrypoint("wrapper", (content: string, ctx) =>
