@@ -9,6 +9,7 @@ import type { DocumentStore } from "../run/store/document-store-interface.ts";
 import { childPrefix, decodeChildDocument, threadKeyPrefix } from "../waits/children/child-documents.ts";
 import { ChildLog } from "../waits/children/child-log.ts";
 
+export const parentDeletedMessage = "The run was cancelled because its parent was deleted.";
 const concurrentChildren = 16;
 
 /** Yields the parent of each log whose keys have this prefix. It reads one document per log. */
@@ -40,7 +41,8 @@ export async function deleteChildLogs(
     hasLogs = true;
     const log = await unlessUnreadable(() => ChildLog.read(saver, parent, systemPorts));
     if (!log?.exists) continue;
-    if (!log.state.isSettled) await log.append([{ type: "close" }]).catch(ignoreNotFound);
+    // Even a child that has ended may have an admission in flight.
+    if (!log.state.isClosed) await log.append([{ type: "close" }]).catch(ignoreNotFound);
     const { children } = log.state;
     for (let start = 0; start < children.length; start += concurrentChildren)
       await Promise.all(children.slice(start, start + concurrentChildren).map((child) => deleteChild(log.idOf(child))));

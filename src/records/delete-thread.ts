@@ -28,7 +28,7 @@ import { documentConflict, type StoredDocument } from "../run/store/document-sto
 import { stateThreadOf } from "../run/store/langgraph-thread-ids.ts";
 import { eachRun, liveRuns } from "../run/store/run-store-interface.ts";
 import { updateRunRecord } from "../run/store/update-run-record.ts";
-import { deleteChildLogs } from "./child-logs.ts";
+import { deleteChildLogs, parentDeletedMessage } from "./child-logs.ts";
 import type { OwnedPolicy } from "./collection-policy.ts";
 import {
   factsOf,
@@ -165,7 +165,7 @@ export async function deleteChildThread(
   childId: string,
   ports: Pick<Ports, "clock" | "ids">,
 ): Promise<void> {
-  const error = { code: "Cancelled", message: "The run was cancelled because its parent was deleted." } as const;
+  const error = { code: "Cancelled", message: parentDeletedMessage } as const;
   const stopRuns = async (threadId: string) => {
     for await (const { spec } of liveRuns(saver, threadId))
       await updateRunRecord(saver, spec.runId, (current) => end(current, "cancelled", { checkpointId: null, error }));

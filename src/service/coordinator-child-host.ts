@@ -1,6 +1,5 @@
 /** Runs children through a coordinator's ordinary admission, queue and placement. */
 import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
-import { deleteChildThread } from "../records/delete-thread.ts";
 import type { BoundRequest } from "../run/runner-interface.ts";
 import type { RunChain } from "../waits/chain/run-chain.ts";
 import type { ChildHost } from "../waits/children/child-host.ts";
@@ -43,6 +42,5 @@ export function createChildHost(
     recover: async () => undefined,
     wake: (run) => chain.wake(run),
     cancel: async (run) => void (await chain.cancel(run)),
-    deleteThread: (threadId) => deleteChildThread(saver, threadId, ports),
   };
 }

@@ -13,6 +13,7 @@ import type { PeerProcess } from "../../run/peer-ownership-interface.ts";
 import { type HandoffReason, isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
 import type { RunEnd, ToCoordinator } from "../../run/worker-protocol-types.ts";
+import { isChildAdmission } from "../../waits/children/late-admissions.ts";
 import { FallbackVersionPlanner } from "../graph-versions/fallback-version-planner.ts";
 import { RunMover } from "../graph-versions/run-mover.ts";
 import { PerZoneInstances } from "../per-zone-instances.ts";
@@ -187,11 +188,11 @@ export class Dispatcher {
 
   /** Queues a newly accepted run, or reconciles it if its record already existed in another state. */
   begin(tracked: TrackedRun): void {
-    const { status, coordinator } = tracked.record.state;
-    // Reconciling checks that a scheduled run has not been overtaken by a deletion.
-    const isScheduled = tracked.record.spec.deletionMarkers !== undefined;
-    if (status === "queued" && coordinator === this.#options.coordinatorId && !isScheduled)
-      this.placer.enqueue(tracked);
+    const { spec, state } = tracked.record;
+    const { status, coordinator } = state;
+    // Reconciling checks that no deletion or cancellation has overtaken a scheduled run or a child.
+    const mayBeLate = spec.deletionMarkers !== undefined || isChildAdmission(spec);
+    if (status === "queued" && coordinator === this.#options.coordinatorId && !mayBeLate) this.placer.enqueue(tracked);
     else void this.reconciler.reconcile(tracked, "recovered");
   }
 

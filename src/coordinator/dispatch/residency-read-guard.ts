@@ -74,9 +74,18 @@ export class ResidencyReadGuard {
    * Returns the violation if the thread's rule, which another run may narrow at any time, excludes this process. Throws
    * store errors.
    */
-  async threadViolation(tracked: TrackedRun): Promise<AgentmaticError | undefined> {
+  threadViolation(tracked: TrackedRun): Promise<AgentmaticError | undefined> {
+    return this.#readerViolation(tracked.record.spec);
+  }
+
+  /** Like `threadViolation`, for the thread of a child's parent. */
+  parentViolation(child: RunSpec): Promise<AgentmaticError | undefined> {
+    return this.#readerViolation({ ...child, threadId: child.parent!.threadId });
+  }
+
+  async #readerViolation(spec: RunSpec): Promise<AgentmaticError | undefined> {
     try {
-      await this.#options.enforcer.checkRunReader(tracked.record.spec);
+      await this.#options.enforcer.checkRunReader(spec);
       return undefined;
     } catch (thrown) {
       return violationOrThrow(thrown);

@@ -8,6 +8,7 @@
 
 import { loadRunResult } from "../../checkpoint/load-run-result.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
+import { parentDeletedMessage } from "../../records/child-logs.ts";
 import { discardLateTick, lateTickMessage } from "../../records/discard-late-tick.ts";
 import { isLateTick } from "../../records/unscheduled-threads.ts";
 import { adopt, deadState, end as endState, handOff, isPoison } from "../../run/lifecycle/state-transitions.ts";
@@ -17,12 +18,14 @@ import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
 import { exponentialDelayMs } from "../../util/backoff.ts";
+import { isChildAdmission } from "../../waits/children/late-admissions.ts";
 import type { PerZoneInstances } from "../per-zone-instances.ts";
 import type { BacklogStats } from "../queue/backlog-stats.ts";
 import type { RecoverySweeper } from "../recovery/recovery-sweeper.ts";
 import type { ThroughputHistory } from "../throughput-history.ts";
 import type { WorkerLink } from "../workers/worker-link.ts";
 import { catchUp, waitForReconnection } from "./catch-up.ts";
+import { ChildAdmissionGuard } from "./child-admission-guard.ts";
 import { needsCleanup } from "./needs-cleanup.ts";
 import { Placer, type PlacerOptions, type UnplacedRunHandler } from "./placer.ts";
 import { placementBackoffMs, storeBackoff } from "./retry-delays.ts";
@@ -41,6 +44,7 @@ export interface RunReconcilerOptions extends Omit<PlacerOptions, "unplaced"> {
 
 export class RunReconciler implements UnplacedRunHandler {
   readonly #options: RunReconcilerOptions;
+  readonly #childGuard: ChildAdmissionGuard;
   /**
    * Created here because the two call each other: the placer receives runs to queue and returns those it cannot place.
    */
@@ -48,6 +52,7 @@ export class RunReconciler implements UnplacedRunHandler {
 
   constructor(options: RunReconcilerOptions) {
     this.#options = options;
+    this.#childGuard = new ChildAdmissionGuard(options);
     this.placer = new Placer({ ...options, unplaced: this });
   }
 
@@ -88,6 +93,7 @@ export class RunReconciler implements UnplacedRunHandler {
         ? await this.#options.residencyGuard.threadViolation(tracked)
         : undefined;
     const isLate = record?.spec.deletionMarkers && (await isLateTick(saver, record));
+    const withdrawal = record && isChildAdmission(record.spec) && (await this.#childGuard.check(record));
     // The run was cancelled or expired during the read, so the record may be stale.
     if (tracked.phase === "ended") return;
     if (!record)
@@ -106,7 +112,9 @@ export class RunReconciler implements UnplacedRunHandler {
     if (state.status === "queued") {
       if (!isOwner && !sweepers.forRun(record.spec.runId).isOrphaned(record, readStartMs))
         return this.#waitForOwner(tracked);
-      if (isLate) return await this.#discard(tracked);
+      if (isLate) return await this.#discardTick(tracked);
+      if (withdrawal === "deleted") return await this.#discardChild(tracked);
+      if (withdrawal === "cancelled") return await this.#recordCancellation(tracked, record);
       if (state.cancelRequested && !(await needsCleanup(saver, record)))
         return await this.#recordCancellation(tracked, record);
       // A dispatch may still be in flight to a slow worker. The hand-off makes that attempt stale.
@@ -143,7 +151,12 @@ export class RunReconciler implements UnplacedRunHandler {
     await this.#handOff(tracked, current, reason);
   }
 
-  async #discard(tracked: TrackedRun): Promise<void> {
+  async #discardChild(tracked: TrackedRun): Promise<void> {
+    await this.#childGuard.discard(tracked.record);
+    this.#fail(tracked, new AgentmaticError("Cancelled", parentDeletedMessage));
+  }
+
+  async #discardTick(tracked: TrackedRun): Promise<void> {
     await discardLateTick(this.#options.saver, this.#options.auditWriter, tracked.record);
     this.#fail(tracked, new AgentmaticError("Cancelled", lateTickMessage));
     this.reconcileNextOnThread(tracked.record.spec.threadId);

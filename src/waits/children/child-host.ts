@@ -27,6 +27,6 @@ export interface ChildHost {
   wake(run: RunRecord): Promise<void>;
   /** Cancels the run's chain. */
   cancel(run: RunRecord): Promise<void>;
-  /** Deletes a child that was admitted while its parent was being deleted. */
-  deleteThread(threadId: string): Promise<void>;
+  /** Deletes a child that was admitted while its parent was being deleted. A coordinator's dispatcher does that instead. */
+  deleteThread?(threadId: string): Promise<void>;
 }

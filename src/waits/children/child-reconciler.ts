@@ -3,7 +3,7 @@ import { loadRunResult } from "../../checkpoint/load-run-result.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
 import { ThreadRuleStore } from "../../residency/thread-rule-store.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
-import { isTerminal, keyOf, type ResidencyRule, type RunRecord } from "../../run/run-record.ts";
+import { isTerminal, keyOf, type ResidencyRule, type RunRecord, type RunSpec } from "../../run/run-record.ts";
 import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
 import { readLatestRun } from "../chain/read-chain.ts";
 import { executeCommand } from "./child-commands.ts";
@@ -14,6 +14,7 @@ import { type Child, currentTry } from "./child-log-state.ts";
 import { buildEndEntry, buildFailureEntry, buildQuestionEntries } from "./child-outcomes.ts";
 import { buildChildRequest } from "./child-run-request.ts";
 import type { InFlightChildren } from "./in-flight-children.ts";
+import { findWithdrawal } from "./late-admissions.ts";
 
 const batchSize = 64;
 /** Ends must be recorded even if the workers drain the queue as fast as it is filled. */
@@ -35,7 +36,7 @@ export class ChildReconciler {
   #entries: LogEntry[] = [];
   /** Admissions are stored with the next other entry, which halves the writes. */
   #mustAppend = false;
-  #admitted: Child[] = [];
+  #admitted: Pick<RunSpec, "runId" | "threadId">[] = [];
   #errors: unknown[] = [];
   #refusals = 0;
   /** Whether the last pass left a child waiting for room in the queue. */
@@ -181,7 +182,7 @@ export class ChildReconciler {
       const { saver, ports } = this.#host;
       this.#parentRule ??= new ThreadRuleStore(saver, ports.ids).get(this.#log.parent.threadId);
       const within = [request.within ?? [], (await this.#parentRule) ?? []].flat();
-      this.#admitted.push(child);
+      this.#admitted.push({ runId: request.runId!, threadId: childId });
       await this.#host.start({ ...request, within });
       this.#entries.push({ type: "admitted", ...currentTry(child) });
       this.#unplaceableSinceMs.delete(child.start.graph);
@@ -220,13 +221,11 @@ export class ChildReconciler {
     if (this.#admitted.length === 0) return;
     await log.refresh();
     await log.isDeleted();
-    for (const child of this.#admitted) {
-      const { end } = log.state.children[child.index]!;
-      if (log.state.isClosed) await host.deleteThread(log.idOf(child));
-      else if (end && end.runId === child.retryOf) {
-        const run = await host.saver.getRun(log.idOf(child));
-        if (run?.spec.parent) await host.cancel(run);
-      }
+    for (const admission of this.#admitted) {
+      const withdrawal = findWithdrawal(log, admission);
+      if (withdrawal === "deleted") await host.deleteThread?.(admission.threadId);
+      const run = withdrawal === "cancelled" ? await host.saver.getRun(admission.runId) : undefined;
+      if (run?.spec.parent) await host.cancel(run);
     }
     this.#admitted = [];
   }

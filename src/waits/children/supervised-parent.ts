@@ -14,6 +14,7 @@ import { ChildLog, minCheckIntervalMs } from "./child-log.ts";
 import { currentTry } from "./child-log-state.ts";
 import { ChildReconciler } from "./child-reconciler.ts";
 import type { InFlightChildren } from "./in-flight-children.ts";
+import { deleteOrphans } from "./late-admissions.ts";
 
 export interface SupervisionListener {
   /** Reports after each pass whether children are waiting for room in the queue. */
@@ -116,6 +117,7 @@ export class SupervisedParent {
     const checksParent = checksAll || changes.has("parent") || !this.#opened;
     const { log, reconciler } = await this.#open(checksParent);
     if (!log.exists && !checksAll) return undefined;
+    if (checksAll && (!log.exists || log.state.isClosed)) await deleteOrphans(this.#host, this.#parent);
     // A run sets a timer before it appends or waits. So timers are noted first, then the run is read, and then its effects.
     const timers = [...log.timers];
     const active = checksParent && (await activeRun(saver, this.#parent.threadId));

@@ -1,0 +1,71 @@
+/**
+ * Keeps a child that was cancelled or deleted during its admission from starting. The run stays queued until it is dealt with,
+ * so after a crash the coordinator that adopts it checks again.
+ */
+import type { Saver } from "../../checkpoint/saver.ts";
+import type { Ports } from "../../ports.ts";
+import { deleteChildThread, deleteRunDocuments } from "../../records/delete-thread.ts";
+import type { AuditWriter } from "../../residency/audit/audit-writer.ts";
+import type { ParentRef, RunRecord } from "../../run/run-record.ts";
+import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
+import { KeyedMutex } from "../../util/keyed-mutex.ts";
+import { ChildLog } from "../../waits/children/child-log.ts";
+import { findWithdrawal, type Withdrawal } from "../../waits/children/late-admissions.ts";
+import type { ResidencyReadGuard } from "./residency-read-guard.ts";
+
+export interface ChildAdmissionGuardOptions {
+  readonly saver: Saver;
+  readonly ports: Ports;
+  readonly auditWriter: AuditWriter;
+  readonly residencyGuard: ResidencyReadGuard;
+}
+
+export class ChildAdmissionGuard {
+  readonly #options: ChildAdmissionGuardOptions;
+  readonly #mutex: KeyedMutex = new KeyedMutex();
+  /** The log reads that have not begun, by parent run. Siblings share one. Joining one in flight could miss an entry. */
+  readonly #nextReads: Map<string, Promise<ChildLog>> = new Map();
+
+  constructor(options: ChildAdmissionGuardOptions) {
+    this.#options = options;
+  }
+
+  /** Takes a run for which `isChildAdmission` holds. It passes if this process cannot read the log. Throws store errors. */
+  async check({ spec, state }: RunRecord): Promise<Withdrawal | undefined> {
+    const parent = spec.parent!;
+    if (state.status !== "queued" || state.claimSeq !== null) return undefined;
+    if (await this.#options.residencyGuard.parentViolation(spec)) return undefined;
+    try {
+      return findWithdrawal(await this.#readLog(parent), spec);
+    } catch (thrown) {
+      if (isUnreadable(thrown)) return undefined;
+      throw thrown;
+    }
+  }
+
+  /** Deletes the child. If the run is all that its thread has, both go atomically. */
+  async discard(record: RunRecord): Promise<void> {
+    const { saver, ports, auditWriter } = this.#options;
+    const { runId, threadId } = record.spec;
+    await auditWriter.recordEnd(record, "cancelled");
+    if ((await saver.listRuns({ threadId, limit: 2 })).length > 1)
+      return await deleteChildThread(saver, threadId, ports);
+    await deleteRunDocuments(saver, runId);
+    await saver.deleteThread(threadId, runId);
+  }
+
+  #readLog(parent: ParentRef): Promise<ChildLog> {
+    const { saver, ports } = this.#options;
+    const key = `${parent.threadId}\n${parent.runId}`;
+    const read = () => {
+      this.#nextReads.delete(key);
+      return ChildLog.open(saver, parent, ports);
+    };
+    if (!this.#nextReads.has(key))
+      this.#nextReads.set(
+        key,
+        Promise.resolve().then(() => this.#mutex.run(key, read)),
+      );
+    return this.#nextReads.get(key)!;
+  }
+}
