@@ -1,8 +1,10 @@
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
+import type { Ports } from "../ports.ts";
 import type { AuditWriter } from "../residency/audit/audit-writer.ts";
 import { end } from "../run/lifecycle/state-transitions.ts";
 import type { RunRecord } from "../run/run-record.ts";
+import { storeTimerTask } from "../run/store/timer-documents.ts";
 import { readThreadRuns } from "../waits/chain/read-chain.ts";
 import { deleteRunDocuments } from "./delete-thread.ts";
 import { isLateTick } from "./unscheduled-threads.ts";
@@ -13,15 +15,23 @@ export const lateTickMessage = "The scheduled run was cancelled because its thre
  * Deletes a queued run for which `isLateTick` holds. If it has recreated its thread, it stays queued until the store deletes
  * both atomically, so after a crash the coordinator that adopts it calls this again. After an error, do the same.
  */
-export async function discardLateTick(saver: Saver, auditWriter: AuditWriter, record: RunRecord): Promise<void> {
-  const { runId, threadId } = record.spec;
+export async function discardLateTick(
+  saver: Saver,
+  auditWriter: AuditWriter,
+  record: RunRecord,
+  ports: Ports,
+): Promise<void> {
+  const { runId, threadId, createdAtMs } = record.spec;
   const outcome = { checkpointId: null, error: { code: "Cancelled", message: lateTickMessage } } as const;
   const cancel = (id: string) => auditWriter.change(id, (current) => end(current, "cancelled", outcome));
   await deleteRunDocuments(saver, runId);
   const ticks = record.active && (await readRunsIfRecreated(saver, threadId));
   if (!ticks) {
+    // The record holds the erased input, and cannot be deleted while its thread is busy.
+    const deleteTimer = await storeTimerTask(saver, record.spec, { kind: "discard", createdAtMs }, ports);
     await cancel(runId);
-    return await saver.deleteRun(runId).catch(ignoreBusy);
+    if (await deleteRunIfIdle(saver, runId)) await deleteTimer();
+    return;
   }
   for (const { spec } of ticks.filter(({ spec }) => spec.runId !== runId)) {
     await deleteRunDocuments(saver, spec.runId);
@@ -39,6 +49,13 @@ async function readRunsIfRecreated(saver: Saver, threadId: string): Promise<RunR
   return runs.length > 0 ? runs : undefined;
 }
 
-function ignoreBusy(thrown: unknown): void {
-  if (!AgentmaticError.is(thrown, "ThreadBusy")) throw thrown;
+/** Resolves with false if the run's thread is busy. */
+export async function deleteRunIfIdle(saver: Saver, runId: string): Promise<boolean> {
+  try {
+    await saver.deleteRun(runId);
+    return true;
+  } catch (thrown) {
+    if (AgentmaticError.is(thrown, "ThreadBusy")) return false;
+    throw thrown;
+  }
 }

@@ -3,6 +3,7 @@
 import { endInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import type { CoordinatorCore } from "../coordinator/coordinator-core.ts";
 import { needsCleanup } from "../coordinator/dispatch/needs-cleanup.ts";
+import { deleteRunIfIdle } from "../records/discard-late-tick.ts";
 import { ThreadHistory } from "../records/thread-history.ts";
 import { endedAsHeld, linkKindOf } from "../run/chain-links.ts";
 import { checkId } from "../run/ids.ts";
@@ -166,6 +167,8 @@ export class WaitingRuns {
     if (!isTerminal(state.status)) return false;
     if (task.kind === "cleanup") await this.#cleanUpDeadLetter(spec.runId);
     if (task.kind === "report-replaced") await this.#webhooks.storeIfReplaced(task.earlierRunId);
+    if (task.kind === "discard" && task.createdAtMs === spec.createdAtMs && state.claimSeq === null)
+      return await deleteRunIfIdle(saver, spec.runId);
     if (task.kind === "undo" && task.createdAtMs === spec.createdAtMs)
       return await new ThreadHistory(saver, spec.threadId, ports).finishUndo(spec.runId);
     return true;

@@ -157,7 +157,8 @@ export class RunReconciler implements UnplacedRunHandler {
   }
 
   async #discardTick(tracked: TrackedRun): Promise<void> {
-    await discardLateTick(this.#options.saver, this.#options.auditWriter, tracked.record);
+    const { saver, auditWriter, ports } = this.#options;
+    await discardLateTick(saver, auditWriter, tracked.record, ports);
     this.#fail(tracked, new AgentmaticError("Cancelled", lateTickMessage));
     this.reconcileNextOnThread(tracked.record.spec.threadId);
   }

@@ -31,7 +31,9 @@ export type TimerTask =
   /** Sends an earlier run's final webhook if this run replaced its question. */
   | { readonly kind: "report-replaced"; readonly earlierRunId: string }
   /** Deletes the run. `createdAtMs` tells it from a later run with its ID. */
-  | { readonly kind: "undo"; readonly createdAtMs: number };
+  | { readonly kind: "undo"; readonly createdAtMs: number }
+  /** Deletes the record of a run that never started. */
+  | { readonly kind: "discard"; readonly createdAtMs: number };
 
 /** How long a task is left to the process that stored it. */
 const taskDelayMs = 30_000;

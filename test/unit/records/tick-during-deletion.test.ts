@@ -114,6 +114,18 @@ test.each([deleteT, eraseMia])("other work on the thread is kept, without the ti
   expect(await saver.listRuns({ limit: 2 })).toMatchObject([{ spec: { runId: "new" } }]);
 });
 
+test("a tick beside other work is deleted although its coordinator dies after cancelling it", async () => {
+  const meanwhile = both(eraseMia, (saver) => seedRun(saver, { runId: "new", threadId: "t", atMs: 0 }));
+  const { calls } = await tick(meanwhile, "t");
+  const { cluster, saver } = await tick(meanwhile, "t", calls.indexOf("updateRun") + 1);
+  expect(await saver.listRuns({ limit: 2 })).toHaveLength(2);
+  const { coordinator } = cluster.addCoordinator();
+  new RunsService(coordinator).startTimers();
+  await cluster.settle(coordinator.connect());
+  await cluster.advance(60_000);
+  expect(await saver.listRuns({ limit: 2 })).toMatchObject([{ spec: { runId: "new" } }]);
+});
+
 test("deleting only the schedule, or erasing someone else, lets the tick finish", async () => {
   const { outcome } = await tick(
     both(deleteSchedule, (saver) => erase(saver, { user: "noah" }, { ports })),
