@@ -22,7 +22,8 @@ import {
   readChildResult,
 } from "./child-results.ts";
 import { ObservedPromise } from "./observed-promise.ts";
-import type { CallRef, ResultOrder } from "./result-order.ts";
+import { type CallRef, drainMicrotasks, type ResultOrder } from "./result-order.ts";
+import type { ResultSequencer } from "./result-sequencer.ts";
 
 export type WaiterLookup = (attempt: TaskAttempt) => ChildWaiter;
 
@@ -36,8 +37,6 @@ interface Ready extends Waiting {
   readonly result: Promise<ChildResult>;
 }
 
-/** Lets a result pass through several async functions before the next one is delivered. */
-const microtasksPerDelivery = 32;
 /** Lets code that the engine does not track, such as a file read, make its calls before the task is suspended. */
 const quietMs = 2;
 /** A task that cannot be suspended looks for results at intervals that grow to this. */
@@ -71,13 +70,14 @@ export class ChildWaiter {
   #isRunning = false;
   #areSiblingsBlocked = false;
 
-  constructor(attempt: TaskAttempt, writer: ChildLogWriter, order: ResultOrder, waiterOf: WaiterLookup) {
+  constructor(attempt: TaskAttempt, writer: ChildLogWriter, sequencer: ResultSequencer, waiterOf: WaiterLookup) {
     this.#attempt = attempt;
     this.#writer = writer;
-    this.#order = order;
+    this.#order = sequencer.order;
     this.#waiterOf = waiterOf;
     attempt.beforeSettling = (failure) => this.#beforeSettling(failure);
-    void this.track(() => order.storeDelivered());
+    sequencer.handOver(() => this.#wake());
+    void this.track(() => this.#order.storeDelivered());
   }
 
   /** Whether a durable call or subgraph of the task is in progress. */
@@ -124,13 +124,6 @@ export class ChildWaiter {
     for (const interrupt of interrupts) this.#deferred.push(interrupt);
     this.#wake();
     return new Promise(() => undefined);
-  }
-
-  /** Follows a replayed durable call, subgraph or wait, which may be the next in order. */
-  watch(work: Promise<unknown>): void {
-    const wake = () => this.#wake();
-    wake();
-    work.then(wake, wake);
   }
 
   /** Resolves when it is the turn of this result. */
@@ -181,7 +174,7 @@ export class ChildWaiter {
   async #run(): Promise<void> {
     const { waits, ports } = this.#attempt.options.scope;
     for (let pollMs = quietMs, quietAt = -1; !this.#isOver; ) {
-      await this.#drainMicrotasks();
+      await drainMicrotasks(() => this.#activity);
       this.#findResults();
       if (this.#isOver) break;
       const step = this.#order.advance(this.#ready.length > 0, this.#operations.size > 0);
@@ -224,13 +217,6 @@ export class ChildWaiter {
       waiter.#wake();
     }
     return false;
-  }
-
-  async #drainMicrotasks(): Promise<void> {
-    for (let seen = -1; seen !== this.#activity; ) {
-      seen = this.#activity;
-      for (let tick = 0; tick < microtasksPerDelivery; tick++) await undefined;
-    }
   }
 
   #findResults(): void {
@@ -306,6 +292,7 @@ export class ChildWaiter {
   async #recordUncaught(thrown: unknown, undelivered: readonly FoundChild[]): Promise<void> {
     const { ticket } = this.#attempt.options.scope;
     const cause = this.#failures.get(thrown) ?? this.#failures.get(readProperty(thrown, "cause"));
+    this.#attempt.repeatsFailure = cause?.child.uncaughtTicket !== undefined;
     const failures = [...this.#failures.values()];
     const failed = [...failures.slice(cause ? failures.indexOf(cause) : 0), ...undelivered];
     for (const { child } of failed) this.#writer.uncaughtKeys.add(child.start.key);

@@ -17,6 +17,9 @@ export interface CallRef {
 interface StoredOrder {
   readonly keys: string[];
   segments: number;
+  /** The last of `keys`, which wait for `lastWrite` to end. A crash must not leave a gap between segments. */
+  readonly queued: string[];
+  lastWrite?: Promise<void>;
 }
 
 interface HeldResult {
@@ -24,6 +27,8 @@ interface HeldResult {
   readonly release: () => void;
 }
 
+/** Lets a result pass through several async functions before the next one is delivered. */
+const microtasksPerDelivery = 32;
 /** Stands for the next result of a child. The child log has the order of those. */
 const childKey = "child";
 /** The orders in each superstep, which the retries of a task share. */
@@ -49,8 +54,18 @@ export class ResultOrder {
     this.#stored = readStoredOrder(attempt, this.#id);
   }
 
-  get isStored(): boolean {
-    return this.#stored.segments > 0;
+  get isReplaying(): boolean {
+    return this.#cursor < this.#stored.keys.length;
+  }
+
+  /** Whether an earlier execution finished the task's next durable call without storing an order. */
+  get isMissing(): boolean {
+    const { options, taskId } = this.#attempt;
+    return this.#stored.keys.length === 0 && options.calls.stored(`${taskId}/${this.#attempt.callCount}`) !== undefined;
+  }
+
+  get hasHeld(): boolean {
+    return this.#held.size > 0;
   }
 
   onCalled(kind: CallKind, work: Promise<unknown>): CallRef {
@@ -68,9 +83,10 @@ export class ResultOrder {
     this.#unstored.push(keyOf(call, hasFailed));
   }
 
-  /** Stores the order of those results. A single one has no order to keep. */
+  /** Stores the order of those results. */
   async storeDelivered(): Promise<void> {
-    if (this.#unstored.length > 1) await this.#store([]);
+    const { isAbandoned, options } = this.#attempt;
+    if (this.#unstored.length > 0 && !isAbandoned && !options.scope.cancellation.stopped) await this.#store([]);
   }
 
   /** Resolves at the result's turn. */
@@ -78,6 +94,17 @@ export class ResultOrder {
     const key = keyOf(call, hasFailed);
     if (this.#skipped.has(key)) return undefined;
     return new Promise((release) => this.#held.set(key, { call, release }));
+  }
+
+  /** For a task without children: delivers one held result, and says whether its turn was stored. */
+  releaseNext(): "stored" | "new" | undefined {
+    if (!this.hasHeld) return undefined;
+    const stored = this.#takeStoredTurn(false, false);
+    if (!stored && this.isReplaying) return undefined;
+    const key = stored ?? this.#held.keys().next().value!;
+    if (!stored) this.#unstored.push(key);
+    void this.#release(key);
+    return stored ? "stored" : "new";
   }
 
   releaseAll(): void {
@@ -91,14 +118,9 @@ export class ResultOrder {
    */
   advance(hasChildResult: boolean, isBusy: boolean): "child" | Promise<void> | undefined {
     if (!hasChildResult && this.#held.size === 0) return undefined;
-    for (const { keys } = this.#stored; this.#cursor < keys.length; ) {
-      const key = keys[this.#cursor]!;
-      const isPresent = key === childKey ? hasChildResult : this.#held.has(key);
-      if (!isPresent && (isBusy || this.#runningSubgraphs.has(key))) return undefined;
-      this.#cursor++;
-      if (isPresent) return key === childKey ? "child" : this.#release(key);
-      this.#skipped.add(key);
-    }
+    const stored = this.#takeStoredTurn(hasChildResult, isBusy);
+    if (stored) return stored === childKey ? "child" : this.#release(stored);
+    if (this.isReplaying) return undefined;
     if (hasChildResult) {
       this.#unstored.push(childKey);
       return "child";
@@ -108,6 +130,19 @@ export class ResultOrder {
     return due.length > 0 ? this.#store(due.map(([key]) => key)) : undefined;
   }
 
+  /** Moves past the next stored key whose result is present, unless an earlier one is still expected. */
+  #takeStoredTurn(hasChildResult: boolean, isBusy: boolean): string | undefined {
+    while (this.isReplaying) {
+      const key = this.#stored.keys[this.#cursor]!;
+      const isPresent = key === childKey ? hasChildResult : this.#held.has(key);
+      if (!isPresent && (isBusy || this.#runningSubgraphs.has(key))) break;
+      this.#cursor++;
+      if (isPresent) return key;
+      this.#skipped.add(key);
+    }
+    return undefined;
+  }
+
   async #release(key: string): Promise<void> {
     this.#held.get(key)!.release();
     this.#held.delete(key);
@@ -115,15 +150,33 @@ export class ResultOrder {
 
   /** The task may act on a result only once its turn is stored. */
   #store(next: readonly string[]): Promise<void> {
-    const { scope, location, task } = this.#attempt.options;
-    const result = [...this.#unstored, ...next];
-    for (const key of result) this.#stored.keys.push(key);
+    const stored = this.#stored;
+    const isWriteQueued = stored.queued.length > 0;
+    for (const key of [...this.#unstored, ...next]) {
+      stored.keys.push(key);
+      stored.queued.push(key);
+    }
     this.#cursor += this.#unstored.length;
     this.#unstored = [];
+    if (!isWriteQueued) stored.lastWrite = stored.lastWrite?.then(() => this.#writeSegment()) ?? this.#writeSegment();
+    return stored.lastWrite!;
+  }
+
+  #writeSegment(): Promise<void> {
+    const { scope, location, task } = this.#attempt.options;
+    const result = this.#stored.queued.splice(0);
     const { ns, checkpointId } = location;
     const taskId = `${this.#id}-${this.#stored.segments++}`;
     const data = encodeValue({ name: "order", result });
     return saveOrStopRun(scope, [{ ns, checkpointId, taskId, path: `${task.path}/order`, kind: "done", data }]);
+  }
+}
+
+/** Resolves once the task has stopped reacting to a result, as shown by a counter of its activity. */
+export async function drainMicrotasks(activity: () => number): Promise<void> {
+  for (let seen = -1; seen !== activity(); ) {
+    seen = activity();
+    for (let tick = 0; tick < microtasksPerDelivery; tick++) await undefined;
   }
 }
 
@@ -134,7 +187,7 @@ function keyOf({ kind, index }: CallRef, hasFailed = false): string {
 
 function readStoredOrder({ options: { calls } }: TaskAttempt, id: string): StoredOrder {
   const orders = storedOrders.get(calls.failureTracker) ?? new Map<string, StoredOrder>();
-  const order = orders.get(id) ?? { keys: [], segments: 0 };
+  const order = orders.get(id) ?? { keys: [], segments: 0, queued: [] };
   storedOrders.set(calls.failureTracker, orders.set(id, order));
   for (; ; order.segments++) {
     const segment = calls.stored(`${id}-${order.segments}`);

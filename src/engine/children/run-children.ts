@@ -1,4 +1,4 @@
-/** Connects the tasks of one run attempt to their children. A task that has none gets its other results unchanged. */
+/** Connects the tasks of one run attempt to their children. It also passes on their other results, in a repeatable order. */
 import { type GraphInterrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import type { CallKind, ChildRunAccess, ChildRunMethod, UncountedChildUsage } from "../execution/run-scope-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
@@ -7,10 +7,11 @@ import { ChildCalls } from "./child-calls.ts";
 import type { ChildLogWriter } from "./child-log-writer.ts";
 import { ChildWaiter } from "./child-waiter.ts";
 import { ObservedPromise } from "./observed-promise.ts";
-import { type CallRef, ResultOrder } from "./result-order.ts";
+import type { CallRef } from "./result-order.ts";
+import { ResultSequencer } from "./result-sequencer.ts";
 
 const callsByAttempt: WeakMap<TaskAttempt, ChildCalls> = new WeakMap();
-const orderByAttempt: WeakMap<TaskAttempt, ResultOrder> = new WeakMap();
+const sequencerByAttempt: WeakMap<TaskAttempt, ResultSequencer> = new WeakMap();
 
 export class RunChildren implements ChildRunAccess {
   readonly #openWriter: () => ChildLogWriter;
@@ -31,9 +32,7 @@ export class RunChildren implements ChildRunAccess {
   }
 
   deliver<T>(attempt: TaskAttempt, kind: CallKind, work: Promise<T>): Promise<T> {
-    const order = orderOf(attempt);
-    const call = order.onCalled(kind, work);
-    if (order.isStored) this.#callsOf(attempt).waiter.watch(work);
+    const call = sequencerOf(attempt).onCalled(kind, work);
     const result = work.then(
       (value) => waitForTurn(attempt, call, false)?.then(() => value) ?? value,
       (thrown: unknown) => {
@@ -61,15 +60,21 @@ export class RunChildren implements ChildRunAccess {
   #delayError(attempt: TaskAttempt, call: CallRef, thrown: unknown): Promise<void> | undefined {
     if (!isControlFlowException(thrown)) return waitForTurn(attempt, call, true);
     if (isChildWait(thrown)) return this.#callsOf(attempt).waiter.defer(thrown.interrupts);
-    return call.kind === "wait" && isGraphInterrupt(thrown)
-      ? callsByAttempt.get(attempt)?.waiter.holdInterrupt()
-      : undefined;
+    if (!isGraphInterrupt(thrown)) return undefined;
+    const waitForChildren = () =>
+      call.kind === "wait" ? callsByAttempt.get(attempt)?.waiter.holdInterrupt() : undefined;
+    return sequencerOf(attempt).holdInterrupt()?.then(waitForChildren) ?? waitForChildren();
   }
 
   #callsOf(attempt: TaskAttempt): ChildCalls {
     this.#writer ??= this.#openWriter();
     if (!callsByAttempt.has(attempt)) {
-      const waiter = new ChildWaiter(attempt, this.#writer, orderOf(attempt), (other) => this.#callsOf(other).waiter);
+      const waiter = new ChildWaiter(
+        attempt,
+        this.#writer,
+        sequencerOf(attempt),
+        (other) => this.#callsOf(other).waiter,
+      );
       callsByAttempt.set(attempt, new ChildCalls(attempt, this.#writer, waiter));
     }
     return callsByAttempt.get(attempt)!;
@@ -82,12 +87,10 @@ function isChildWait(thrown: unknown): thrown is GraphInterrupt {
 
 function waitForTurn(attempt: TaskAttempt, call: CallRef, hasFailed: boolean): Promise<void> | undefined {
   if (!attempt.options.scope.journal.persists) return undefined;
-  const calls = callsByAttempt.get(attempt);
-  if (!calls) orderOf(attempt).onDelivered(call, hasFailed);
-  return calls?.waiter.holdResult(call, hasFailed);
+  return (callsByAttempt.get(attempt)?.waiter ?? sequencerOf(attempt)).holdResult(call, hasFailed);
 }
 
-function orderOf(attempt: TaskAttempt): ResultOrder {
-  if (!orderByAttempt.has(attempt)) orderByAttempt.set(attempt, new ResultOrder(attempt));
-  return orderByAttempt.get(attempt)!;
+function sequencerOf(attempt: TaskAttempt): ResultSequencer {
+  if (!sequencerByAttempt.has(attempt)) sequencerByAttempt.set(attempt, new ResultSequencer(attempt));
+  return sequencerByAttempt.get(attempt)!;
 }

@@ -201,7 +201,7 @@ class DurableCall {
       async (retryAttempt, timeout) => {
         if (lastAttempt) {
           await lastAttempt.abandon();
-          await this.#countFailure();
+          if (!lastAttempt.repeatsFailure) await this.#countFailure();
         }
         const attempt = this.#startAttempt(retryAttempt);
         lastAttempt = attempt;

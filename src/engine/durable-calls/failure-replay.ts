@@ -33,6 +33,7 @@ export class FailureLog {
   /** How many of the failures the attempt has continued past. */
   #handled = 0;
   #persisting: Promise<unknown> | undefined;
+  #storeOrder: (() => Promise<void>) | undefined;
   #closed = false;
 
   /** The ID of the call or subgraph that failed last. */
@@ -49,8 +50,15 @@ export class FailureLog {
     if (!this.#closed) this.#failures.push(failure);
   }
 
+  /** Adds a write to the next `persist`. Like a caught failure, the order of results decides which calls follow. */
+  persistWithNextCall(storeOrder: () => Promise<void>): void {
+    this.#storeOrder = storeOrder;
+  }
+
   /** Stores the failures so far. The attempt's next call, subgraph or interrupt must wait for the result. */
   persist(): Promise<unknown> | undefined {
+    if (this.#storeOrder) this.#persisting = Promise.all([this.#persisting, this.#storeOrder()]);
+    this.#storeOrder = undefined;
     if (this.#handled < this.#failures.length) {
       const unstored = this.#failures.slice(this.#handled).filter(({ wasStored }) => !wasStored);
       this.#handled = this.#failures.length;

@@ -106,7 +106,10 @@ export async function callUserCode(
 async function handleThrown(plan: Plan, node: string, raw: unknown, attempt: TaskAttempt): Promise<unknown> {
   const thrown = toReadableError(raw);
   if (isGraphInterrupt(thrown) || thrown instanceof InvalidResumeValue) {
-    throw await mergeChildInterrupts(thrown, attempt.children);
+    const merged = await mergeChildInterrupts(thrown, attempt.children);
+    // Other branches may have continued meanwhile, and the replay needs the order in which they did.
+    await attempt.failures.persisting;
+    throw merged;
   }
   // A subgraph's Command for its parent is treated as this node's return value.
   if (thrown instanceof ParentCommand) return new Command(thrown.fields);

@@ -74,11 +74,13 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   timeout: TimeoutScope | undefined;
   /** Set if the attempt has streamed tokens that must be withdrawn when it is abandoned. */
   retractMessages: (() => void) | undefined;
-  /** Set once the attempt uses child runs. Its function's result or error is passed on when this resolves. */
+  /** Set once the attempt uses child runs or concurrent calls. Its function's result or error is passed on when this resolves. */
   beforeSettling: ((failure: { readonly thrown: unknown } | undefined) => Promise<void>) | undefined;
   onChildSettled: (() => void) | undefined;
   /** How many of `children` have not settled. */
   runningChildren = 0;
+  /** Set if the attempt only replayed the failure of a child, which an earlier execution has counted. */
+  repeatsFailure = false;
   /** Rejects the innermost call of `runSuspendable`. */
   #reject: ((thrown: unknown) => void) | undefined;
   // Interrupts, subgraphs and durable calls are identified by their order within the attempt.
@@ -124,6 +126,10 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   /** The durable calls and subgraphs that this attempt started. */
   get children(): readonly Promise<unknown>[] | undefined {
     return this.#children;
+  }
+
+  get callCount(): number {
+    return this.#callCount;
   }
 
   get isAbandoned(): boolean {
@@ -376,7 +382,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   /** Abandons the attempt and counts its failure, so that completed subgraphs run again in the retry. */
   async fail(thrown?: unknown): Promise<void> {
     await this.abandon(thrown);
-    await this.options.calls.countFailure(this.options.task);
+    if (!this.repeatsFailure) await this.options.calls.countFailure(this.options.task);
   }
 
   /** Returns a cancellation scope for child work that ends with this attempt. Pair it with `releaseChildScope`. */

@@ -1,10 +1,11 @@
 /** A parent runs again whenever it wakes. These are the programs whose results must not depend on that. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { install } from "../../../adapters/host/async-context.ts";
 import {
   Annotation,
   Command,
   entrypoint,
+  getConfig,
   MemorySaver,
   type NodeRunContext,
   START,
@@ -64,6 +65,89 @@ test.each([
 ])("concurrent pipelines keep their own results: %s", async (names) => {
   for (const unitMs of [10, 3_000])
     expect(await parentOf((ctx) => pipelines(ctx, names, unitMs))()).toEqual({ result: [4, 104, 204, 304] });
+});
+
+test.each(["task task", "task task task", "subgraph task subgraph", "task failure task"])(
+  "pipelines without children keep their results after a sleep, an interrupt and a retry: %s",
+  async (names) => {
+    const seen: number[][] = [];
+    const body = async (ctx: NodeRunContext) => {
+      seen.push(await pipelines(ctx, names, 10));
+      await ctx.sleep(hour);
+      ctx.interrupt("continue?");
+      if (ctx.retryAttempt === 1) throw new Error("down");
+    };
+    const invoke = parentOf(body, { retryPolicy });
+    await invoke();
+    await invoke(new Command({ resume: true }));
+    expect(seen).toEqual(Array(4).fill(items.map((item) => item * 100 + names.split(" ").length)));
+  },
+);
+
+test("pipelines without children keep their results after a crash at any write", async () => {
+  const graph = entrypoint("parent", (_: unknown, ctx) => pipelines(ctx, "task task", 10));
+  expect(await checkCrashes({ graph, input: {}, ports: virtualPorts })).toMatchObject({ values: [2, 102, 202, 302] });
+});
+
+test("a race between tasks keeps its winner, although their arguments change", async () => {
+  const invoke = parentOf(async (ctx) => {
+    const run = (ms: number, _nowMs: number) => delay(ctx, ms).then(() => ms);
+    const winner = await Promise.race([20, 10].map((ms) => ctx.task("run", run, ms, ctx.ports.clock.wallMs())));
+    await ctx.sleep(hour);
+    return winner;
+  });
+  expect(await invoke()).toEqual({ result: 10 });
+});
+
+test("a call that follows concurrent results starts even if it is not awaited", async () => {
+  const [checkpointer, ports, notify] = [new MemorySaver(), virtualPorts(), vi.fn()];
+  const putWrites = checkpointer.putWrites.bind(checkpointer);
+  checkpointer.putWrites = (request) => sleep(ports.timers, 5).then(() => putWrites(request));
+  const graph = entrypoint({ name: "parent", checkpointer, ports }, async (_: unknown, ctx) => {
+    await pipelines(ctx, "task", 10);
+    void ctx.task("notify", notify);
+  });
+  await ports.settle(graph.invoke({}, { threadId: "t" }));
+  expect(notify).toHaveBeenCalledOnce();
+});
+
+test("calls that were stored without an order, as by release 0.2, keep their positions", async () => {
+  const checkpointer = new MemorySaver();
+  const createGraph = (body: (call: (name: string) => Promise<string>) => Promise<unknown>) =>
+    entrypoint({ name: "parent", checkpointer }, async (_: unknown, ctx) => [
+      await body((name) => ctx.task(name, () => name)),
+      ctx.interrupt("continue?"),
+    ]);
+  // Release 0.2 delivered simultaneous results together, so the shorter promise chain made its call first.
+  await createGraph(async (call) => {
+    for (const name of ["a", "b", "b2", "a2"]) await call(name);
+  }).invoke({}, { threadId: "t" });
+  const graph = createGraph((call) =>
+    Promise.all([
+      call("a")
+        .then((name) => `${name}2`)
+        .then(String)
+        .then(call),
+      call("b").then(() => call("b2")),
+    ]),
+  );
+  expect(await graph.invoke(new Command({ resume: true }), { threadId: "t" })).toEqual([["a2", "b2"], true]);
+});
+
+test("only a call that follows concurrent results costs a further write", async () => {
+  const checkpointer = new MemorySaver();
+  const putWrites = vi.spyOn(checkpointer, "putWrites");
+  const counts = await entrypoint({ name: "count", checkpointer }, async (_: unknown, ctx) => {
+    const call = () => ctx.task("call", () => 1);
+    const counts: number[] = [];
+    for (const width of [1, 1, 3, 1, 1]) {
+      putWrites.mockClear();
+      await Promise.all(Array.from({ length: width }, call));
+      counts.push(putWrites.mock.calls.length);
+    }
+    return counts;
+  }).invoke({}, { threadId: "t" });
+  expect(counts).toEqual([1, 1, 3, 2, 1]);
 });
 
 test("pipelines keep their results after a crash at any write", async () => {
@@ -132,6 +216,23 @@ test("a node's retry policy runs only the failed children again", async () => {
   const invoke = parentOf((ctx) => Promise.all([0, 1].map((n) => ctx.runChild(graph, n))), { retryPolicy });
   expect(await invoke()).toEqual({ result: [0, 1] });
   expect(calls.toSorted()).toEqual([0, 1, 1, 1]);
+});
+
+test.each(["node", "task"])("a retried %s runs its subgraph once per attempt, however often it wakes", async (kind) => {
+  const { graph } = createFlaky(2);
+  let runs = 0;
+  const prepare = entrypoint("prepare", () => ++runs);
+  const body = async () => {
+    const ctx = getConfig() as NodeRunContext;
+    await ctx.invoke(prepare, {});
+    return await ctx.runChild(graph, 1);
+  };
+  const invoke =
+    kind === "node"
+      ? parentOf(body, { retryPolicy })
+      : parentOf((ctx) => ctx.task({ name: "call", retry: retryPolicy }, body));
+  expect(await invoke()).toEqual({ result: 1 });
+  expect(runs).toBe(3);
 });
 
 test("a task's retry policy limits the number of children across wakes", async () => {
