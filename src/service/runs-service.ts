@@ -67,7 +67,6 @@ import { checkSettings } from "../run/request/run-settings.ts";
 import { currentGraph, isTerminal, type RunRecord, type RunSpec } from "../run/run-record.ts";
 import { type BoundRequest, whenBusyNames } from "../run/runner-interface.ts";
 import { forkThreadRecord } from "../run/store/thread-record.ts";
-import { storeTimerTask } from "../run/store/timer-documents.ts";
 import type { Webhook } from "../run/store/webhook-documents.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { readAnswer } from "../waits/chain/approver-documents.ts";
@@ -89,6 +88,7 @@ import { Schedules } from "./schedules.ts";
 import { DataService } from "./thread-search-and-store-service.ts";
 import { WaitingRuns } from "./waiting-run-operations.ts";
 import { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
+import { storeReplacementTimer } from "./webhooks/replacement-timer.ts";
 import type { WebhookSettings } from "./webhooks/webhook-settings.ts";
 import { type WebhookNetwork, Webhooks } from "./webhooks/webhooks.ts";
 
@@ -569,10 +569,10 @@ export class RunsService implements RunsApi {
     if (!previous?.spec.webhook || previous.state.status === "succeeded") return await this.#coordinator.start(request);
     const { threadId, runId = newRunId(ports.ids, threadId, tenantOf(request.context ?? {})) } = request;
     checkId("runId", runId);
-    const task = { kind: "report-replaced", earlierRunId: previous.spec.runId } as const;
-    const deleteTimer = await storeTimerTask(this.#saver, { runId, threadId }, task, ports);
+    const earlierRunId = previous.spec.runId;
+    const deleteTimer = await storeReplacementTimer(this.#saver, { runId, threadId }, earlierRunId, ports);
     const handle = await this.#coordinator.start({ ...request, runId });
-    void this.#reportIfReplaced(task.earlierRunId, handle, deleteTimer);
+    void this.#reportIfReplaced(earlierRunId, handle, deleteTimer);
     return handle;
   }
 

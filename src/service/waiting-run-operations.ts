@@ -26,6 +26,7 @@ import type { CallerRule } from "./bind-caller-residency-rule.ts";
 import { createChildHost } from "./coordinator-child-host.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
 import type { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
+import { postponeReplacementTimer } from "./webhooks/replacement-timer.ts";
 
 export class WaitingRuns {
   readonly #coordinator: CoordinatorCore;
@@ -161,10 +162,14 @@ export class WaitingRuns {
     return enforcer.isInside(await enforcer.threadRule(threadId));
   }
 
-  /** Resolves with false if it is too early. */
+  /** Resolves with false if the timer must fire again. */
   async #finishTask({ spec, state }: RunRecord, task: TimerTask): Promise<boolean> {
     const { saver, ports } = this.#coordinator;
-    if (!isTerminal(state.status)) return false;
+    if (!isTerminal(state.status)) {
+      if (task.kind !== "report-replaced") return false;
+      await postponeReplacementTimer(saver, spec, task, ports.clock.wallMs());
+      return true;
+    }
     if (task.kind === "cleanup") await this.#cleanUpDeadLetter(spec.runId);
     if (task.kind === "report-replaced") await this.#webhooks.storeIfReplaced(task.earlierRunId);
     if (task.kind === "discard" && task.createdAtMs === spec.createdAtMs && state.claimSeq === null)

@@ -29,14 +29,19 @@ export type TimerTask =
   /** Calls the cleanup handler if the run was dead-lettered. */
   | { readonly kind: "cleanup" }
   /** Sends an earlier run's final webhook if this run replaced its question. */
-  | { readonly kind: "report-replaced"; readonly earlierRunId: string }
+  | {
+      readonly kind: "report-replaced";
+      readonly earlierRunId: string;
+      readonly id: string;
+      readonly storedAtMs: number;
+    }
   /** Deletes the run. `createdAtMs` tells it from a later run with its ID. */
   | { readonly kind: "undo"; readonly createdAtMs: number }
   /** Deletes the record of a run that never started. */
   | { readonly kind: "discard"; readonly createdAtMs: number };
 
 /** How long a task is left to the process that stored it. */
-const taskDelayMs = 30_000;
+export const taskDelayMs = 30_000;
 
 /** Returns a function that deletes the timer once the caller has done the task itself. */
 export async function storeTimerTask(

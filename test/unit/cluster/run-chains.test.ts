@@ -5,7 +5,7 @@ import { restrictToPrincipal } from "../../../src/auth/principal.ts";
 import { Annotation, Command, END, MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import type { JoinedEvent, RunView, SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { writeDocument } from "../../../src/run/store/collections.ts";
-import { encodeTimer } from "../../../src/run/store/timer-documents.ts";
+import { dueTimeOf, encodeTimer } from "../../../src/run/store/timer-documents.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
@@ -259,6 +259,27 @@ test("a replaced question is reported although the coordinator of the new input 
       .then(() => proc.kill()),
   );
   await cluster.advance(30_000);
+  await expect.poll(deliveredHooks, { interval: 2, timeout: 20_000 }).toEqual(["r interrupted", "r cancelled"]);
+});
+
+test.each([false, true])("queued input is rarely reread for its report (coordinator dies: %s)", async (dies) => {
+  const { cluster, webhooks, saver, settle, follow, deliveredHooks } = await start(["ask"]);
+  await follow();
+  await deliveredHooks();
+  cluster.world.endpoints.get("w0")!.proc.kill();
+  const { coordinator, proc } = cluster.addCoordinator();
+  const service = new RunsService(coordinator, { webhooks });
+  service.startTimers();
+  const { version } = cluster.plan;
+  await settle(service.submit({ graph: "script", version, threadId: "r", input: { steps: ["work"] } }));
+  const timers = () => settle(saver.listDocuments({ prefix: "timer/", limit: 9 }));
+  const firstDueMs = dueTimeOf((await timers())[0]!.key);
+  await cluster.advance(50_000);
+  expect((await timers()).map(({ key }) => dueTimeOf(key) - firstDueMs)).toEqual([90_000]);
+  if (dies) proc.kill();
+  await cluster.addWorker("w0");
+  await cluster.advance(dies ? 90_000 : 40_000);
+  expect(await timers()).toEqual([]);
   await expect.poll(deliveredHooks, { interval: 2, timeout: 20_000 }).toEqual(["r interrupted", "r cancelled"]);
 });
 
