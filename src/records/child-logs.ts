@@ -24,7 +24,7 @@ export async function* eachParent(store: DocumentStore, within: string = childPr
   }
 }
 
-/** Whether a child is unfinished, or a follow-up run has yet to start. */
+/** Whether a child is unfinished, or a follow-up run has yet to end. */
 export async function hasPendingChildren(saver: Saver, parent: ParentRef): Promise<boolean> {
   return (await unlessUnreadable(() => ChildLog.read(saver, parent, systemPorts)))?.state.isSettled === false;
 }

@@ -16,7 +16,7 @@ export function isFirstChildRun(runId: string): boolean {
 
 /** Whether a child's `followUp` started the run. */
 export function isFollowUpRun(runId: string): boolean {
-  return /~follow-up\d+$/.test(runId);
+  return /~follow-up\d+(-\d+)?$/.test(runId);
 }
 
 /** Whether a parent raised the interrupt for one of its children. */

@@ -42,7 +42,8 @@ export async function startBackgroundTask(
     const text = `The limit of ${maxBackgroundTasks} background tasks per user message is reached. Answer with what you have.`;
     throw new AgentmaticError("ResourceExhausted", text);
   }
-  const child = await call.startChild(graph, input, { ...options, detached: true, followUp: { messages: [] } });
+  const background = { ...options, detached: true, handleTaskId: call.taskId, followUp: { messages: [] } };
+  const child = await call.startChild(graph, input, background);
   call.recordBackgroundTask(child, task);
   return `Started background task ${call.toolCallId}. Its result will arrive in a later message.`;
 }

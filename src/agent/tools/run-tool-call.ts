@@ -56,7 +56,7 @@ export async function runToolCall(
     throw new AgentmaticError("Unsupported", text);
   }
   const tracker = new UsageTracker(context, call, budget);
-  const record: CallRecord = { toolCallId, toolName };
+  const record: CallRecord = { toolCallId, toolName, taskId: context.taskId };
   const toolContext = new ToolCallContext(record, context, tracker);
   let output: LanguageModelV4ToolResultOutput;
   try {

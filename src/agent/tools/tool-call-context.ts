@@ -12,6 +12,7 @@ import type { ToolRunContext } from "./tool.ts";
 export interface CallRecord {
   readonly toolCallId: string;
   readonly toolName: string;
+  readonly taskId: string;
   backgroundTask?: BackgroundTask;
 }
 
@@ -40,6 +41,11 @@ export class ToolCallContext implements ToolRunContext {
   get ownsConversation(): boolean {
     const { ns, host, threadId } = this.#node as TaskContext;
     return ns === "" && host !== undefined && !isChildThread(threadId);
+  }
+
+  /** The task whose result is this call's message. */
+  get taskId(): string {
+    return this.#call.taskId;
   }
 
   get retryAttempt(): number {

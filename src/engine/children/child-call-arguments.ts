@@ -13,7 +13,7 @@ import { checkCount, checkObject } from "../../run/request/field-validators.ts";
 import { checkMetadata } from "../../run/request/metadata.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { omitIdentity } from "../../waits/chain/inherit-context.ts";
-import type { ChildUsage } from "../../waits/children/child-log-entries.ts";
+import type { ChildUsage, StartEntry } from "../../waits/children/child-log-entries.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 
 /** The options through which agents account for their children. */
@@ -31,7 +31,7 @@ export interface ChildCall {
   readonly input: string;
   readonly extras: string | undefined;
   readonly followUp: string | undefined;
-  readonly options: ChildOptions & UsageOptions;
+  readonly options: ChildOptions & UsageOptions & Pick<StartEntry, "handleTaskId">;
 }
 
 export const maxChildDepth = 8;
@@ -110,7 +110,7 @@ function planOf(graph: unknown, scope: RunScope): Plan {
 
 function checkOptions(options: ChildCall["options"]): void {
   checkObject("options", options);
-  const { remainingBudget: _budget, onUsage: _listener, ...documented } = options;
+  const { remainingBudget: _budget, onUsage: _listener, handleTaskId: _task, ...documented } = options;
   checkNames("", documented, optionNames, {
     timeoutMs: "timeout",
     maxConcurrency: "concurrency",

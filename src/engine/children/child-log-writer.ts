@@ -88,7 +88,7 @@ export class ChildLogWriter {
   /** Stores the request for a child. Throws `ResourceExhausted` beyond the limits. */
   async start(scope: RunScope, call: ChildCall, identity: Pick<StartEntry, "key" | "site" | "trace">): Promise<Child> {
     const log = await this.open();
-    const { concurrency, detached, priority = this.#options.spec?.priority } = call.options;
+    const { concurrency, detached, handleTaskId, priority = this.#options.spec?.priority } = call.options;
     this.#checkLimits(log, call, identity.key);
     const [origin, input, extras, followUp] = await Promise.all([
       this.#storeOrigin(log, scope),
@@ -112,6 +112,7 @@ export class ChildLogWriter {
         followUp,
         concurrency,
         detached,
+        handleTaskId,
         isCountedByAgent: "remainingBudget" in call.options || undefined,
         priority,
       },

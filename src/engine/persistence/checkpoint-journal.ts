@@ -208,7 +208,8 @@ export class StoreJournal implements Journal {
     const { status, outcome } = finish;
     if (status !== "cancelled" || this.#rootId !== null) return finish;
     const { kind, chain } = this.options.claim.record.spec;
-    const isSkipped = (kind === "input" && !chain) || outcome.error?.details?.reason === "overtaken";
+    const reason = outcome.error?.details?.reason;
+    const isSkipped = (kind === "input" && !chain) || reason === "overtaken" || reason === "postponed";
     return isSkipped ? { ...finish, outcome: { ...outcome, skipped: true } } : finish;
   }
 

@@ -1,8 +1,10 @@
 /** Decides, under the run's claim, what happens to input or a state update that finds its thread in a durable wait. */
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
+import { isFollowUpRun } from "../../run/child-ids.ts";
 import { chainExpiryMs } from "../../run/request/chain-limits.ts";
 import type { RunSpec } from "../../run/run-record.ts";
+import { mustPostponeFollowUp, postponedReason } from "../../waits/children/follow-up-postponement.ts";
 import { type HeldRun, HeldRunQueue, isAbandoned } from "../../waits/held/held-run-queue.ts";
 import type { WaitInterrupt } from "../../waits/pending-waits.ts";
 import { readBlockingWait } from "../../waits/read-wait-status.ts";
@@ -33,6 +35,12 @@ export async function holdIfWaiting(
   const held = await callStore(() => queue.list());
   const own = held.find((run) => run.runId === runId || (chain?.link === "wake" && run.runId === chain.after));
   if (own && isAbandoned(own, createdAtMs)) cancellation.stop(abandonedError(own));
+  // Holding a follow-up behind a question would also hold the messages that may replace that question.
+  else if (
+    isFollowUpRun(chain?.link === "wake" ? chain.id : runId) &&
+    (await callStore(() => mustPostponeFollowUp(saver, head, ports.clock.wallMs())))
+  )
+    cancellation.stop(postponedError());
   cancellation.throwIfStopped();
   if (!blocking && held[0] === own) return false;
   const expiresAtMs = Math.min(createdAtMs + deadlineMs, chainExpiryMs(spec, settings) ?? Number.POSITIVE_INFINITY);
@@ -44,6 +52,11 @@ function waitingError({ kind, threadId }: RunSpec, { node, owner, wait }: WaitIn
   const fix = kind === "update" ? "invoke it with new Command({ update })" : 'pass whenBusy: "hold" or "interrupt"';
   const text = `Thread ${threadId} is waiting in node "${node}". Cancel run ${owner}, or ${fix}.`;
   return new AgentmaticError("ThreadBusy", text, { details: { waiting: wait.kind } });
+}
+
+function postponedError(): AgentmaticError {
+  const text = "the follow-up was postponed, because its thread has unfinished work";
+  return new AgentmaticError("Cancelled", text, { details: { reason: postponedReason } });
 }
 
 function abandonedError({ displaced }: HeldRun): AgentmaticError {

@@ -1,9 +1,10 @@
 /** Carries out a log's signals, answers and follow-ups. Each has a derived ID, so repeating it has no effect. */
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { needsAnswer, pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
+import { isHeldRun } from "../../run/chain-links.ts";
 import { deriveRunId } from "../../run/derive-run-id.ts";
-import { currentGraph } from "../../run/run-record.ts";
+import { currentGraph, isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
 import { readAnswer } from "../chain/approver-documents.ts";
 import { inheritOptions } from "../chain/inherit-options.ts";
@@ -13,6 +14,7 @@ import { sendSignal } from "../send-signal.ts";
 import type { ChildHost } from "./child-host.ts";
 import type { ChildLog } from "./child-log.ts";
 import { breakpointPrefix, type CommandEntry } from "./child-log-entries.ts";
+import { mustPostponeFollowUp, postponedReason } from "./follow-up-postponement.ts";
 
 type Command<Type> = Extract<CommandEntry, { readonly type: Type }>;
 
@@ -69,22 +71,33 @@ async function forwardAnswer(host: ChildHost, log: ChildLog, command: Command<"a
   }
 }
 
-/** New input would replace an open question, so the follow-up waits for a thread that is idle and has none. */
+/** The command stays open until its run has ended, because a run that another turn overtook postpones itself. */
 async function startFollowUp(host: ChildHost, log: ChildLog, command: Command<"follow-up">): Promise<boolean> {
-  const { saver } = host;
+  const { saver, ports } = host;
   const { threadId } = log.parent;
-  const runId = deriveRunId(log.idOf(command), `~follow-up${command.key}`);
   const parent = await saver.getRun(log.parent.runId);
-  if (parent?.spec.threadId !== threadId || (await saver.getRun(runId))) return true;
+  if (parent?.spec.threadId !== threadId) return true;
+  const { runId, run } = await findFollowUp(saver, log, command);
+  if (run) return isTerminal(run.state.status) && !isHeldRun(run);
   if (await activeRun(saver, threadId)) return false;
-  const head = await saver.get(threadId, "");
-  if (head && pendingInterrupts(head).some(needsAnswer)) {
-    const asking = await saver.getRun(head.checkpoint.runId);
-    if (asking && (await readLatestRun(saver, asking)).state.status === "interrupted") return false;
-  }
+  if (await mustPostponeFollowUp(saver, await saver.get(threadId, ""), ports.clock.wallMs())) return false;
   const { chain: _chain, webhook: _webhook, parent: _parent, ...options } = inheritOptions(parent.spec, "retry");
   const graph = await host.resolveGraph(parent.spec.graph.name, threadId, undefined);
   const input = await log.readEncoded(command.value);
   await host.start({ ...options, runId, threadId, graph, kind: "input", input, events: [], whenBusy: "hold" });
-  return true;
+  return false;
+}
+
+/** Returns the ID of the first try that was not postponed, and its run if it has been admitted. */
+async function findFollowUp(
+  saver: Saver,
+  log: ChildLog,
+  command: Command<"follow-up">,
+): Promise<{ readonly runId: string; readonly run: RunRecord | undefined }> {
+  for (let tries = 0; ; tries++) {
+    const runId = deriveRunId(log.idOf(command), `~follow-up${command.key}${tries > 0 ? `-${tries}` : ""}`);
+    const first = await saver.getRun(runId);
+    const run = first && isHeldRun(first) ? await readLatestRun(saver, first) : first;
+    if (run?.state.outcome?.error?.details?.reason !== postponedReason) return { runId, run };
+  }
 }

@@ -49,6 +49,8 @@ export interface StartEntry extends InheritedLimits {
   /** Set if the calling agent adds the child's usage to its own. */
   readonly isCountedByAgent?: true | undefined;
   readonly detached?: boolean | undefined;
+  /** A task of the root graph whose result holds the only handle. The child is detached only once that result is stored. */
+  readonly handleTaskId?: string | undefined;
   readonly priority?: Priority | undefined;
   readonly trace?: TraceContext | undefined;
 }

@@ -1,4 +1,6 @@
 /** Runs the passes for one parent, one at a time: it cascades the parent's end, reconciles its children and wakes it. */
+import { isDone } from "../../checkpoint/commit-types.ts";
+import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { canRetry } from "../../run/chain-links.ts";
 import type { ParentRef } from "../../run/run-record.ts";
@@ -11,6 +13,7 @@ import { readWaitStatus } from "../read-wait-status.ts";
 import { virtualPollIntervalMs } from "../timer-scheduler.ts";
 import type { ChildHost } from "./child-host.ts";
 import { ChildLog, minCheckIntervalMs } from "./child-log.ts";
+import type { StartEntry } from "./child-log-entries.ts";
 import { currentTry } from "./child-log-state.ts";
 import { ChildReconciler } from "./child-reconciler.ts";
 import type { InFlightChildren } from "./in-flight-children.ts";
@@ -158,13 +161,20 @@ export class SupervisedParent {
 
   async #cascade(log: ChildLog): Promise<void> {
     const { saver } = this.#host;
-    const attached = [...log.state.groups.values()]
+    const candidates = [...log.state.groups.values()]
       .flatMap((group) => [...group])
-      .filter(({ start, cancelled }) => !start.detached && !cancelled)
-      .map(currentTry);
-    const first = attached.length > 0 && (await saver.getRun(this.#parent.runId));
-    if (first && canRetry((await readLatestRun(saver, first)).state.status))
-      await log.append(attached.map((child) => ({ type: "cancel", ...child, cause: "cascade" })));
+      .filter(({ start, cancelled }) => (!start.detached || start.handleTaskId) && !cancelled)
+      .map((child) => ({ ...child }));
+    const first = candidates.length > 0 && (await saver.getRun(this.#parent.runId));
+    if (!first) return;
+    const { status, outcome } = (await readLatestRun(saver, first)).state;
+    if (!canRetry(status)) return;
+    const stoppedAt = candidates.some(({ start }) => start.detached)
+      ? await saver.get(this.#parent.threadId, "", outcome?.checkpointId || undefined)
+      : undefined;
+    const attached = candidates.filter(({ start }) => !start.detached || isHandleLost(start, stoppedAt));
+    if (attached.length > 0)
+      await log.append(attached.map((child) => ({ type: "cancel", ...currentTry(child), cause: "cascade" })));
   }
 
   /** Returns when to look again, or undefined if the thread is not waiting for these children. */
@@ -230,4 +240,10 @@ export class SupervisedParent {
       });
     return Math.min(retryMs * 2 ** (this.#failures - 1), this.#failures > 10 ? maxCheckIntervalMs : minCheckIntervalMs);
   }
+}
+
+/** Whether the parent stopped before it stored the child's only handle, so that nothing could collect the result. */
+function isHandleLost({ handleTaskId }: StartEntry, stoppedAt: StoredCheckpoint | undefined): boolean {
+  if (!stoppedAt || !handleTaskId?.startsWith(`${stoppedAt.checkpoint.checkpointId}|`)) return false;
+  return !stoppedAt.writes.some((write) => write.taskId === handleTaskId && isDone(write));
 }

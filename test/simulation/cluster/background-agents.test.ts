@@ -1,0 +1,148 @@
+/** The delivery of background results in virtual time: under crashes, beside unfinished turns, and after a stop. */
+import { expect, test } from "vitest";
+import { z } from "zod";
+import { textOf } from "../../../src/agent/messages.ts";
+import { Agent, type AgentMessage, Command, createReactAgent, MemorySaver, tool } from "../../../src/mod.ts";
+import { isFollowUpRun } from "../../../src/run/child-ids.ts";
+import { threadState } from "../../../src/service/response-views.ts";
+import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
+import { generator, givenSeed, isLong } from "../../support/seed.ts";
+import { ChaoticCluster } from "./chaotic-cluster.ts";
+import { Simulator } from "./simulated-cluster.ts";
+
+const thread = { threadId: "chat" };
+const input = z.object({});
+const nap = tool({ name: "nap", description: "Sleeps.", input, execute: (_, ctx) => ctx.sleep(10_000) });
+const pay = tool({ name: "pay", description: "Pays.", input, approval: true, execute: () => "paid" });
+const hang = tool({ name: "hang", description: "Hangs.", input, execute: () => new Promise(() => {}) });
+const researcher = Agent.builder("researcher")
+  .llm(scriptedModel(({ turn }) => (turn === 0 ? toolCall("nap", {}) : "facts")))
+  .tools([nap])
+  .build();
+
+/** The message "call A B" calls those tools, and "fail" fails once. */
+function createLead(options: object = {}) {
+  let failures = 0;
+  const llm = scriptedModel(({ prompt }) => {
+    const [verb, ...names] = textOf(prompt.at(-1) as AgentMessage).split(" ");
+    if (verb === "fail" && failures++ === 0) throw new Error("planned");
+    if (verb === "call") return names.map((name) => toolCall(name, name === "researcher" ? { task: "tea" } : {}));
+    return verb === "Background" ? "News." : "OK.";
+  });
+  const tools = [researcher.asTool({ runAs: "background" }), pay, hang];
+  return createReactAgent({ name: "lead", llm, tools, ...options });
+}
+
+const say = (content: string) => ({ messages: [{ role: "user" as const, content }] });
+
+function setUp() {
+  const [saver, ports] = [new MemorySaver(), virtualPorts()];
+  const lead = createLead({ checkpointer: saver, ports });
+  const invoke = (...[input, config]: Parameters<typeof lead.invoke>) =>
+    ports.settle(lead.invoke(input, { ...thread, ...config }).catch((thrown: unknown) => thrown));
+  const repliesAfter = async (delayMs: number) => {
+    await ports.advance(delayMs);
+    const { messages } = (await lead.getState(thread))!.values;
+    return messages.flatMap((message) => (message.role === "assistant" && textOf(message)) || []).join(" ");
+  };
+  return { saver, ports, lead, invoke, repliesAfter };
+}
+
+const unfinishedTurns = [
+  ["an approval request", "call pay", {}, new Command({ resume: true })],
+  ["a breakpoint", "hello", { interruptBefore: "*" }, null],
+  ["a failed turn", "fail", {}, null],
+] as const;
+
+test.each(unfinishedTurns)("a result waits behind %s", async (_name, text, config, resume) => {
+  const { invoke, repliesAfter } = setUp();
+  await invoke(say("call researcher"));
+  await invoke(say(text), config);
+  expect(await repliesAfter(30_000)).toBe("OK.");
+  await invoke(resume);
+  expect(await repliesAfter(30_000)).toBe("OK. OK. News.");
+});
+
+test("a result waits a day for the retry of a failed turn", async () => {
+  const { invoke, repliesAfter } = setUp();
+  await invoke(say("call researcher"));
+  await invoke(say("fail"));
+  expect(await repliesAfter(23 * 3_600_000)).toBe("OK.");
+  expect(await repliesAfter(6 * 3_600_000)).toBe("OK. News.");
+});
+
+test("a follow-up that another turn overtakes leaves that turn paused, and is repeated", async () => {
+  const { saver, lead, invoke, repliesAfter } = setUp();
+  const admit = saver.admit.bind(saver);
+  saver.admit = async (admission) => {
+    if (isFollowUpRun(admission.spec.runId)) {
+      saver.admit = admit;
+      await lead.invoke(say("hello"), { ...thread, interruptBefore: ["background"] });
+    }
+    return await admit(admission);
+  };
+  await invoke(say("call researcher"));
+  expect(await repliesAfter(30_000)).toBe("OK.");
+  await invoke(null);
+  expect(await repliesAfter(30_000)).toBe("OK. News.");
+  const followUps = (await saver.listRuns({ ...thread, limit: 9 })).filter(({ spec }) => isFollowUpRun(spec.runId));
+  expect(followUps.map(({ state }) => state.status).sort()).toEqual(["cancelled", "succeeded"]);
+});
+
+test("a stop before the tool's result is stored cancels the task, and continuing restarts it", async () => {
+  const { saver, ports, invoke, repliesAfter } = setUp();
+  const stop = new AbortController();
+  const put = saver.putDocument.bind(saver);
+  saver.putDocument = async (write) => {
+    await put(write);
+    if (!new TextDecoder().decode(write.value).includes('"type":"start"')) return;
+    stop.abort();
+    await new Promise<void>((resolve) => ports.timers.after(2_000, resolve));
+  };
+  expect(await invoke(say("call researcher"), { signal: stop.signal })).toMatchObject({ code: "Cancelled" });
+  expect(await repliesAfter(30_000)).toBe("");
+  expect(await saver.listRuns({ statuses: ["succeeded"], limit: 9 })).toEqual([]);
+  await invoke(null);
+  expect(await repliesAfter(30_000)).toBe("OK. News.");
+});
+
+test("a stop after the tool's result is stored leaves the task running", async () => {
+  const { ports, invoke, repliesAfter } = setUp();
+  const stop = new AbortController();
+  ports.timers.after(1_000, () => stop.abort());
+  await invoke(say("call researcher hang"), { signal: stop.signal });
+  await invoke(say("hello"));
+  expect(await repliesAfter(30_000)).toBe("OK. News.");
+});
+
+const replayed = givenSeed();
+const seeds = replayed === undefined ? Array.from({ length: isLong ? 40 : 4 }, (_, index) => index + 1) : [replayed];
+
+test.each(seeds)("each result enters the conversation once, whatever crashes (seed %i)", async (seed) => {
+  const sim = new Simulator(generator(seed));
+  const cluster = new ChaoticCluster(sim, { graphs: [createLead().plan, researcher.graph.plan], slots: 1 });
+  const saver = cluster.world.open();
+  const chaos = cluster.runChaos();
+  let isQuiet = false;
+  void (async () => {
+    for (const [index, text] of ["call researcher researcher", "hello", "hello"].entries()) {
+      const request = { ...thread, graph: "lead", runId: `turn-${index}`, input: say(text), maxAttempts: 100 };
+      await cluster.call((api) => api.submit({ ...request, whenBusy: "enqueue" }));
+      await sim.sleep(sim.between(0, 10_000));
+    }
+    await chaos;
+    do await sim.sleep(10_000);
+    while ((await saver.listDocuments({ prefix: "timer/", limit: 1 })).length > 0);
+    isQuiet = true;
+  })();
+  await sim.run(() => isQuiet, 400_000);
+
+  expect({ isQuiet, problems: sim.problems }).toEqual({ isQuiet: true, problems: [] });
+  const { values } = threadState((await saver.get(thread.threadId, ""))!, false);
+  const { messages } = values as unknown as { messages: AgentMessage[] };
+  const started = messages.flatMap(({ backgroundTask }) => backgroundTask?.child.runId ?? []);
+  const results = messages.flatMap(({ backgroundResult }) => backgroundResult ?? []);
+  expect(results.map(({ status }) => status)).toEqual(["succeeded", "succeeded"]);
+  expect(results.map(({ runId }) => runId).sort()).toEqual(started.sort());
+  expect(messages.at(-1)?.role).toBe("assistant");
+});
