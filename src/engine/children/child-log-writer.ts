@@ -1,5 +1,6 @@
 /** The store side of child runs during one run attempt. Its tasks share it, so that their requests share writes. */
 import { encodeJson, stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
+import type { AwaitedChildren } from "../../checkpoint/decode-stored-interrupts.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { graphRefOf } from "../../run/graph-version.ts";
@@ -8,7 +9,13 @@ import { hashJson } from "../../run/request/metadata.ts";
 import { type ParentRef, priorities, type RunSpec } from "../../run/run-record.ts";
 import type { ZonedDocuments } from "../../run/store/document-index.ts";
 import { ChildLog } from "../../waits/children/child-log.ts";
-import type { InheritedLimits, LogEntry, Payload, StartEntry } from "../../waits/children/child-log-entries.ts";
+import type {
+  ContinuedEntry,
+  InheritedLimits,
+  LogEntry,
+  Payload,
+  StartEntry,
+} from "../../waits/children/child-log-entries.ts";
 import { addChildUsage, type Child, currentTry } from "../../waits/children/child-log-state.ts";
 import { lowestBudget } from "../../waits/children/child-run-request.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
@@ -32,6 +39,8 @@ export interface ChildLogWriterOptions {
   readonly spec?: RunSpec;
   readonly listener: ChildRunListener;
 }
+
+const reportCheckMs = 500;
 
 export class ChildLogWriter {
   /** The keys of the children whose errors have failed an attempt of a task during this run attempt. */
@@ -137,6 +146,20 @@ export class ChildLogWriter {
   async append(log: ChildLog, entries: readonly LogEntry[]): Promise<void> {
     await this.#appendSilently(log, entries);
     this.#notify(log);
+  }
+
+  /** Wakes the parent if it may still be waiting for these children. It needs no lease, because the run has usually ended. */
+  async reportContinued(awaited: readonly AwaitedChildren[], entry: ContinuedEntry): Promise<void> {
+    const { store, scope } = this.#options;
+    for (const [runId, lists] of Map.groupBy(awaited, ({ parentRunId }) => parentRunId)) {
+      const log = await ChildLog.open(store, { threadId: scope.threadId, runId }, scope.ports);
+      const { children, isSettled } = log.state;
+      if (isSettled || lists.every(({ indexes }) => indexes.every((index) => children[index]?.end))) continue;
+      await retryStoreCall(scope.ports, () => log.append([entry]));
+      // A coordinator no longer listens to a run that has ended.
+      await log.setTimer(reportCheckMs);
+      this.#notify(log);
+    }
   }
 
   /** Call this before the run ends to wait for children of this log. */

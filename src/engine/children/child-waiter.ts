@@ -24,6 +24,7 @@ import {
 import { ObservedPromise } from "./observed-promise.ts";
 import { type CallRef, drainMicrotasks, type ResultOrder } from "./result-order.ts";
 import type { ResultSequencer } from "./result-sequencer.ts";
+import { listAwaitedChildren, restoreGrace, watchUntrackedWork } from "./untracked-work.ts";
 
 export type WaiterLookup = (attempt: TaskAttempt) => ChildWaiter;
 
@@ -66,6 +67,7 @@ export class ChildWaiter {
   /** The children that were unfinished when a wait interrupted the task. One that ends just afterwards must still wake it. */
   #racingWithWait: readonly Waiting[] = [];
   #activity = 0;
+  #idleSince = { activity: -1, atMs: 0 };
   #onActivity: ((value: true) => void) | undefined;
   #isRunning = false;
   #areSiblingsBlocked = false;
@@ -87,6 +89,7 @@ export class ChildWaiter {
 
   /** Runs a call that must finish before the task ends or is suspended. */
   track<T>(operation: () => Promise<T>): Promise<T> {
+    this.#attempt.onContinued?.();
     const work = this.#isOver ? Promise.reject(attemptEndedError()) : operation();
     const done = () => {
       this.#operations.delete(work);
@@ -122,6 +125,8 @@ export class ChildWaiter {
   /** Takes over the interrupts of a durable call or subgraph that is waiting for children. Never settles. */
   defer(interrupts: readonly Interrupt[]): Promise<never> {
     for (const interrupt of interrupts) this.#deferred.push(interrupt);
+    for (const { parentRunId } of this.#isOver ? [] : listAwaitedChildren(interrupts))
+      void this.track(async () => restoreGrace(this.#attempt, await this.#writer.open(parentRunId)));
     this.#wake();
     return new Promise(() => undefined);
   }
@@ -150,6 +155,7 @@ export class ChildWaiter {
     const after = (step: () => Promise<void>) =>
       void this.track(() => step().then(() => this.#classify(waiting))).catch(promise.reject);
     if (!this.#searched.has(log)) this.#searched.set(log, log.state.position);
+    restoreGrace(this.#attempt, log);
     this.#waiting.delete(waiting);
     if (waiting.onlyQuestions && child.questions.length === 0) promise.resolve(undefined);
     else if (this.#writer.needsRetry(log, child)) after(() => this.#writer.retry(scope, log, child, options));
@@ -184,6 +190,11 @@ export class ChildWaiter {
       }
       if (this.#operations.size > 0) break;
       const awaited = [...this.#waiting].filter(({ promise }) => this.#awaited.has(promise));
+      const graceMs = this.#remainingGraceMs();
+      if (graceMs > 0 && !this.#hasSettled) {
+        await this.#poll(Math.min(graceMs, maxPollMs));
+        continue;
+      }
       if (this.#heldInterrupts.length > 0 && this.#ready.length === 0) {
         this.#racingWithWait = awaited;
         for (const release of this.#heldInterrupts.splice(0)) release();
@@ -202,6 +213,12 @@ export class ChildWaiter {
     }
     this.#isRunning = false;
     if (this.#isOver) this.#order.releaseAll();
+  }
+
+  #remainingGraceMs(): number {
+    const nowMs = this.#attempt.options.scope.ports.clock.monotonicMs();
+    if (this.#idleSince.activity !== this.#activity) this.#idleSince = { activity: this.#activity, atMs: nowMs };
+    return Math.ceil(this.#idleSince.atMs + this.#attempt.graceMs - nowMs);
   }
 
   /** The durable calls of a task are suspended together, because one that is still running may need the result of another. */
@@ -262,7 +279,9 @@ export class ChildWaiter {
     const own = await buildChildInterrupts(this.#attempt, children, this.#writer);
     const hasMovedOn = activity !== this.#activity || this.#operations.size > 0 || this.hasOtherWork;
     if (hasMovedOn && awaited.length > 0) return await this.#run();
-    this.#attempt.suspend(new GraphInterrupt([...this.#deferred, ...own]));
+    const interrupts = [...this.#deferred, ...own];
+    this.#attempt.suspend(new GraphInterrupt(interrupts));
+    watchUntrackedWork(this.#attempt, interrupts, this.#writer);
   }
 
   /** Completes the calls that the task did not await. An interrupt is held back, and raised together with the children's. */

@@ -77,6 +77,10 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   /** Set once the attempt uses child runs or concurrent calls. Its function's result or error is passed on when this resolves. */
   beforeSettling: ((failure: { readonly thrown: unknown } | undefined) => Promise<void>) | undefined;
   onChildSettled: (() => void) | undefined;
+  /** Set once the attempt is suspended. Called if its function still makes a call or ends. */
+  onContinued: (() => void) | undefined;
+  /** How long to wait for work that the engine does not track, if an earlier execution was suspended during such work. */
+  graceMs = 0;
   /** How many of `children` have not settled. */
   runningChildren = 0;
   /** Set if the attempt only replayed the failure of a child, which an earlier execution has counted. */
@@ -304,6 +308,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   }
 
   #deliver<T>(kind: CallKind, work: Promise<T>): Promise<T> {
+    this.caller.onContinued?.();
     return this.options.scope.childRuns?.deliver?.(this.caller, kind, work) ?? work;
   }
 
@@ -325,6 +330,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
           if (this.#reject === reject) this.#reject = enclosing;
           pass(value);
         };
+        if (this.#reject === reject) this.onContinued?.();
         if (this.beforeSettling)
           this.beforeSettling(pass === reject ? { thrown: value } : undefined).then(finish, reject);
         else finish();

@@ -120,7 +120,15 @@ export type ChildEntry =
       readonly questions: readonly ChildQuestion[];
     });
 
+/** A task of the parent went on after its suspension. Its replays are suspended only after `graceMs` without activity. */
+export interface ContinuedEntry {
+  readonly type: "continued";
+  readonly task: string;
+  readonly graceMs: number;
+}
+
 export type LogEntry =
+  | ContinuedEntry
   | OriginEntry
   | StartEntry
   | ChildEntry

@@ -16,6 +16,7 @@ import type {
 export interface Child {
   readonly index: number;
   readonly start: StartEntry;
+  readonly startPosition: number;
   limits: InheritedLimits;
   retries: number;
   /** The unsuccessful run that the current try continues. */
@@ -34,12 +35,15 @@ export interface Child {
 export class ChildLogState {
   /** The number of entries applied. */
   position = 0;
+  lastEndPosition = 0;
+  lastContinuedPosition = 0;
   isClosed = false;
   usage: ChildUsage = { calls: 0, inputTokens: 0, outputTokens: 0, cost: 0 };
   readonly children: Child[] = [];
   readonly byKey: Map<string, Child> = new Map();
   readonly bySite: Map<string, Child[]> = new Map();
   readonly origins: Map<string, OriginEntry> = new Map();
+  readonly graceByTask: Map<string, number> = new Map();
   readonly counts: Record<"unfinished" | EndEntry["status"], number> = {
     unfinished: 0,
     succeeded: 0,
@@ -72,7 +76,10 @@ export class ChildLogState {
     else if (entry.type === "start") this.#start(entry);
     else if (entry.type === "handled") this.commands.delete(entry.key);
     else if (entry.type === "close") this.isClosed = true;
-    else {
+    else if (entry.type === "continued") {
+      this.graceByTask.set(entry.task, Math.max(entry.graceMs, this.graceByTask.get(entry.task) ?? 0));
+      this.lastContinuedPosition = this.position;
+    } else {
       const child = this.children[entry.index];
       if (child?.retries !== entry.retries) return;
       if (child.end) this.#applyToEnded(child, entry);
@@ -82,7 +89,15 @@ export class ChildLogState {
 
   #start(start: StartEntry): void {
     if (this.byKey.has(start.key)) return;
-    const child: Child = { index: this.children.length, start, limits: start, retries: 0, questions: [], revision: 0 };
+    const child: Child = {
+      index: this.children.length,
+      start,
+      startPosition: this.position,
+      limits: start,
+      retries: 0,
+      questions: [],
+      revision: 0,
+    };
     this.children.push(child);
     this.byKey.set(start.key, child);
     this.#open(child);
@@ -134,6 +149,7 @@ export class ChildLogState {
   #end(child: Child, entry: EndEntry): void {
     child.end = { ...entry, position: this.position };
     child.questions = [];
+    this.lastEndPosition = this.position;
     this.counts.unfinished--;
     this.counts[entry.status]++;
     this.groups.get(groupOf(child))!.delete(child);

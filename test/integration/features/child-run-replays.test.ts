@@ -200,6 +200,66 @@ test("tasks that wait for children keep the order of the tasks that follow them"
   expect(await parentOf((ctx) => Promise.all(items.map((n) => pipeline(ctx, n))))()).toEqual({ result: items });
 });
 
+const stuck = entrypoint("stuck", (_: unknown, ctx) => ctx.waitForSignal("go"));
+const fastAndStuck = (ctx: NodeRunContext) => [stages.child(ctx, 1, 10), ctx.runChild(stuck, {})];
+
+test.each<[string, (ctx: NodeRunContext) => Promise<unknown>]>([
+  ["Promise.race", (ctx) => Promise.race(fastAndStuck(ctx))],
+  ["Promise.any", (ctx) => Promise.any(fastAndStuck(ctx).map(async (child) => await child))],
+  [
+    "a race of tasks",
+    (ctx) =>
+      Promise.race([ctx.task("a", () => stages.child(ctx, 1, 10)), ctx.task("b", () => ctx.runChild(stuck, {}))]),
+  ],
+  [
+    "a race inside a task",
+    (ctx) => ctx.task("race", () => Promise.race(fastAndStuck(ctx)).then((n) => delay(ctx, 50).then(() => n))),
+  ],
+  ["a race against a timer", (ctx) => Promise.race([ctx.runChild(stuck, {}), delay(ctx, 500).then(() => 1)])],
+])("plain asynchronous work after %s finishes although the loser never does", async (_, race) => {
+  const invoke = parentOf(async (ctx) => {
+    const startMs = await ctx.task("start", () => ctx.ports.clock.wallMs());
+    const winner = await race(ctx);
+    await delay(ctx, 300);
+    const next = await stages.child(ctx, 2, 10);
+    await delay(ctx, 5_000);
+    return [winner, next, ctx.ports.clock.wallMs() - startMs < minute];
+  });
+  expect(await invoke()).toEqual({ result: [1, 2, true] });
+});
+
+test("plain asynchronous work reaches the call that another child is waiting for", async () => {
+  const invoke = parentOf(async (ctx) => {
+    const waiting = await ctx.startChild(stuck, {});
+    const signal = async () => {
+      const n = await stages.child(ctx, 1, 10);
+      await delay(ctx, 300);
+      await ctx.signalChild(waiting, "go", n);
+    };
+    return (await Promise.all([ctx.waitForChild(waiting), signal()]))[0];
+  });
+  expect(await invoke()).toEqual({ result: 1 });
+});
+
+test("plain asynchronous work that never reports back, as after a crash, is repeated", async () => {
+  let tries = 0;
+  const invoke = parentOf(async (ctx) => {
+    const winner = await Promise.race(fastAndStuck(ctx));
+    await (++tries === 1 ? new Promise(() => undefined) : delay(ctx, 300));
+    return winner;
+  });
+  expect(await invoke()).toEqual({ result: 1 });
+});
+
+test("a parent that only waits is suspended at once, and wakes only for results", async () => {
+  let executions = 0;
+  await parentOf((ctx) => {
+    executions++;
+    return Promise.all([10, minute].map(async (ms) => await stages.child(ctx, 1, ms)));
+  })();
+  expect(executions).toBe(3);
+});
+
 function createFlaky(failures: number) {
   const calls: number[] = [];
   const graph = entrypoint("flaky", async (n: number, ctx) => {

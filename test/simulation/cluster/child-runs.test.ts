@@ -1,6 +1,7 @@
 /** Trees of child runs on a simulated cluster whose processes crash and freeze and whose store fails. */
 import { expect, test } from "vitest";
 import { Annotation, entrypoint, Send, START, StateGraph } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
 import { threadState } from "../../../src/service/response-views.ts";
 import { readLatestRun } from "../../../src/waits/chain/read-chain.ts";
 import { generator, givenSeed, isLong } from "../../support/seed.ts";
@@ -32,6 +33,11 @@ const tree = new StateGraph({ results: Annotation<string[]>({ reducer: (a, b) =>
 const endless = entrypoint("endless", (depth: number, ctx) =>
   Promise.all([0, 1].map(() => ctx.runChild(depth > 0 ? "endless" : "listener", depth - 1))),
 );
+const racer = entrypoint("racer", async (_: unknown, ctx) => {
+  const winner = await Promise.race([ctx.runChild(leaf, 3), ctx.runChild(listener, 0)]);
+  await sleep(ctx.ports.timers, 2_000, ctx.signal);
+  return winner;
+});
 
 const replayed = givenSeed();
 const seeds = replayed === undefined ? Array.from({ length: isLong ? 150 : 5 }, (_, index) => index + 1) : [replayed];
@@ -39,7 +45,7 @@ const seeds = replayed === undefined ? Array.from({ length: isLong ? 150 : 5 }, 
 function start(seed: number) {
   const sim = new Simulator(generator(seed));
   const cluster = new ChaoticCluster(sim, {
-    graphs: [tree, branch, leaf, listener, endless].map(({ plan }) => plan),
+    graphs: [tree, branch, leaf, listener, endless, racer].map(({ plan }) => plan),
     slots: 1,
   });
   const runs = () => [...cluster.world.store.runs.values()];
@@ -59,6 +65,15 @@ test.each(seeds)("every child is admitted once, and its result is delivered once
     results: ["11,failed,13,first,second", "21,failed,23,first,second"],
   });
   expect(runs().filter(({ spec }) => spec.parent && spec.kind === "input")).toHaveLength(10);
+});
+
+test.each(seeds)("a plain timer after a race ends although the loser never does (seed %i)", async (seed) => {
+  const { sim, cluster, runs } = start(seed);
+  const hasSucceeded = () => runs().some(({ spec, state }) => spec.threadId === "root" && state.status === "succeeded");
+  void cluster.call((api) => api.submit({ graph: "racer", runId: "root", maxAttempts: 100 }));
+  await sim.run(hasSucceeded, 1_200_000);
+
+  expect({ hasSucceeded: hasSucceeded(), problems: sim.problems }).toEqual({ hasSucceeded: true, problems: [] });
 });
 
 test.each(seeds)("a cancellation reaches every descendant, and leaves no timer (seed %i)", async (seed) => {
