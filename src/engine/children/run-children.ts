@@ -7,7 +7,7 @@ import { ChildCalls } from "./child-calls.ts";
 import type { ChildLogWriter } from "./child-log-writer.ts";
 import { ChildWaiter } from "./child-waiter.ts";
 import { ObservedPromise } from "./observed-promise.ts";
-import type { CallRef } from "./result-order.ts";
+import { type CallRef, drainMicrotasks } from "./result-order.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
 
 const callsByAttempt: WeakMap<TaskAttempt, ChildCalls> = new WeakMap();
@@ -44,6 +44,11 @@ export class RunChildren implements ChildRunAccess {
     );
     result.catch(() => undefined);
     return kind === "subgraph" ? this.#suspendAwaitingCalls(attempt, work, result) : result;
+  }
+
+  async drain(attempt: TaskAttempt): Promise<void> {
+    await drainMicrotasks(() => 0);
+    await sequencerOf(attempt).holdInterrupt();
   }
 
   /** A durable call that awaits a suspended subgraph from outside itself would otherwise never end. */

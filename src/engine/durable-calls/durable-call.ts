@@ -210,6 +210,7 @@ class DurableCall {
         try {
           return await attempt.runSuspendable(async ? () => async.run(attempt.context, work) : work);
         } catch (thrown) {
+          if (isGraphInterrupt(thrown)) await attempt.finishCalls();
           await (isControlFlowException(thrown) ? attempt.failures.persisting : attempt.failures.retract(thrown));
           throw thrown;
         }

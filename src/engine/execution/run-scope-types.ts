@@ -109,6 +109,8 @@ export interface ChildRunAccess {
    * Work that stops to wait for children stays pending, and suspends the task as well.
    */
   deliver?<T>(attempt: object, kind: CallKind, work: Promise<T>): Promise<T>;
+  /** Resolves once the task has received the outcomes so far, and has made the calls that directly follow them. */
+  drain?(attempt: object): Promise<void>;
   /** Returns undefined if there is no such usage. */
   readUncountedUsage(): Promise<UncountedChildUsage | undefined>;
 }

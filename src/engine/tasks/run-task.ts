@@ -107,6 +107,7 @@ async function handleThrown(plan: Plan, node: string, raw: unknown, attempt: Tas
   const thrown = toReadableError(raw);
   if (isGraphInterrupt(thrown) || thrown instanceof InvalidResumeValue) {
     const merged = await mergeChildInterrupts(thrown, attempt.children);
+    await attempt.finishCalls();
     // Other branches may have continued meanwhile, and the replay needs the order in which they did.
     await attempt.failures.persisting;
     throw merged;

@@ -60,6 +60,10 @@ export interface TaskAttemptOptions {
   readonly state?: Readonly<Record<string, unknown>>;
 }
 
+/** How many calls in a row the other branches of an interrupted task may start, and for how long. They may be endless loops. */
+const maxLateRounds = 16;
+const maxLateMs = 1_000;
+
 /** The attempt whose function is executing synchronously. */
 let executing: TaskAttempt | undefined;
 
@@ -98,6 +102,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   #childScope: CancellationScope | undefined;
   #activeChildren = 0;
   #abandoned = false;
+  #refusesCalls = false;
 
   constructor(options: TaskAttemptOptions, createContext: (attempt: TaskAttempt) => Context) {
     this.options = options;
@@ -300,9 +305,35 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     return work;
   }
 
-  /** Like `trackChild`, for work that may wait for child runs. */
-  trackSuspendable<T>(kind: CallKind, work: Promise<T>): Promise<T> {
+  /**
+   * Waits for the calls of an interrupted attempt, including those that its other branches start meanwhile. Later calls are left
+   * to the replay, because one that outlived the run could not store its result.
+   */
+  async finishCalls(): Promise<void> {
+    const { childRuns, journal, ports } = this.options.scope;
+    if (!journal.persists) return;
+    const children = this.#children ?? [];
+    const untilMs = ports.clock.monotonicMs() + maxLateMs;
+    for (let round = 0, seen = 0; seen < children.length; round++) {
+      this.#refusesCalls = round >= maxLateRounds || ports.clock.monotonicMs() > untilMs;
+      const started = children.slice(seen);
+      seen = children.length;
+      await Promise.allSettled(started);
+      await childRuns?.drain?.(this);
+    }
+    this.#refusesCalls = true;
+  }
+
+  /** Starts and tracks a durable call or subgraph, which may wait for child runs. */
+  startCall<T>(kind: CallKind, start: () => Promise<T>): Promise<T> {
     const { caller } = this;
+    if ((caller.options.whole ?? caller).#refusesCalls) {
+      caller.onContinued?.();
+      const refusal = Promise.reject(graphEndedError);
+      refusal.catch(() => undefined);
+      return refusal;
+    }
+    const work = start();
     if (caller !== this) void caller.trackChild(work);
     return this.#deliver(kind, this.trackChild(work));
   }

@@ -174,12 +174,12 @@ export class TaskContext implements NodeContext, ChildRunContext {
     return createCallSpanStarter(scope, location, this.node, trace);
   }
   get invoke(): NodeContext["invoke"] {
-    return (graph, input) => this.#attempt.trackSuspendable("subgraph", this.#invoke(graph, input));
+    return (graph, input) => this.#attempt.startCall("subgraph", () => this.#invoke(graph, input));
   }
   get task(): NodeContext["task"] {
     return (nameOrOptions, run, ...args) => {
-      const work = this.#attempt.runDurableCall(parseTaskOptions(nameOrOptions), args, () => run(...args));
-      return this.#attempt.trackSuspendable("task", work) as Promise<Awaited<ReturnType<typeof run>>>;
+      const start = () => this.#attempt.runDurableCall(parseTaskOptions(nameOrOptions), args, () => run(...args));
+      return this.#attempt.startCall("task", start) as Promise<Awaited<ReturnType<typeof run>>>;
     };
   }
   get runChild(): ChildRunContext["runChild"] {

@@ -260,6 +260,24 @@ test("a parent that only waits is suspended at once, and wakes only for results"
   expect(executions).toBe(3);
 });
 
+test.each(["node", "task"])("tasks that start after another branch of a %s has interrupted run once", async (kind) => {
+  const started: number[] = [];
+  const body = () => {
+    const ctx = getConfig() as NodeRunContext;
+    const work = async () => {
+      for (let n = 0; n < 30; n++) await ctx.task("work", () => delay(ctx, started.push(n)));
+    };
+    return Promise.all([work(), Promise.resolve().then(() => ctx.interrupt("continue?"))]);
+  };
+  const invoke = parentOf((ctx) => (kind === "node" ? body() : ctx.task("outer", body)));
+  await invoke();
+  // The other branch goes on, as it may notify the approver, but a long loop does not hold up the interrupt.
+  expect(started.length).toBeGreaterThan(2);
+  expect(started.length).toBeLessThan(30);
+  await invoke(new Command({ resume: true }));
+  expect(started).toEqual([...Array(30).keys()]);
+});
+
 function createFlaky(failures: number) {
   const calls: number[] = [];
   const graph = entrypoint("flaky", async (n: number, ctx) => {
