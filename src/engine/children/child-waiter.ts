@@ -183,14 +183,16 @@ export class ChildWaiter {
       await drainMicrotasks(() => this.#activity);
       this.#findResults();
       if (this.#isOver) break;
-      const step = this.#order.advance(this.#ready.length > 0, this.#operations.size > 0);
+      const graceMs = this.#remainingGraceMs();
+      // Untracked work may still lead to the call whose stored turn is next.
+      const isBusy = this.#operations.size > 0 || (graceMs > 0 && this.#order.isReplaying);
+      const step = this.#order.advance(this.#ready.length > 0, isBusy);
       if (step) {
         await (step === "child" ? this.#deliverNext() : step);
         continue;
       }
       if (this.#operations.size > 0) break;
       const awaited = [...this.#waiting].filter(({ promise }) => this.#awaited.has(promise));
-      const graceMs = this.#remainingGraceMs();
       if (graceMs > 0 && !this.#hasSettled) {
         await this.#poll(Math.min(graceMs, maxPollMs));
         continue;

@@ -1,19 +1,18 @@
 /** Implements `ctx.task`. The result of each durable call is stored and replayed when the enclosing task runs again. */
-import { decodeValue, encodeValue, stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
+import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
-import type { CallOptions } from "../../graph/nodes/durable-task-options.ts";
 import { asyncContext, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import type { TraceContext } from "../../run/run-record.ts";
-import { hash } from "../../util/string-hash.ts";
 import { createEvent, isStreamed } from "../events/stream-events.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { applyPolicies } from "../tasks/apply-policies.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
-import type { ContextTask, DurableCalls, TaskAttempt } from "../tasks/task-attempt.ts";
+import type { ContextTask, DurableCalls, KeyedCallOptions, TaskAttempt } from "../tasks/task-attempt.ts";
 import { startAttempt } from "../tasks/task-context.ts";
 import { tagCallError } from "../tasks/wrap-node-errors.ts";
+import { hashArguments } from "./call-matcher.ts";
 import { FailureReplay, saveOrStopRun } from "./failure-replay.ts";
 import type { FailureTracker, PrecedingFailure } from "./failure-tracker.ts";
 
@@ -33,12 +32,15 @@ interface StoredCall {
   readonly name: string;
   readonly result: unknown;
   readonly after?: PrecedingFailure;
+  /** See `CallMatcher`. A call after a failure has none, because a retry may rightly make it at another position. */
+  readonly key?: string;
 }
 
 /** The results of a superstep's durable calls, both stored ones and those from earlier retries in this process. */
 export class CallResults {
   readonly #stored: ReadonlyMap<string, TaskWrites>;
   #recent: Map<string, () => StoredCall> | undefined;
+  #indexes: Map<string, number> | undefined;
 
   constructor(stored: ReadonlyMap<string, TaskWrites>) {
     this.#stored = stored;
@@ -49,6 +51,18 @@ export class CallResults {
     if (recent) return recent();
     const stored = this.#stored.get(id);
     return stored && (decodeValue(stored.data) as StoredCall);
+  }
+
+  /** The positions of the finished calls within their tasks, by key. */
+  get indexes(): Map<string, number> {
+    if (this.#indexes) return this.#indexes;
+    this.#indexes = new Map();
+    for (const id of this.#stored.keys()) {
+      const index = /\/(\d+)\+*$/.exec(id)?.[1];
+      const key = index && this.find(id)?.key;
+      if (key) this.#indexes.set(key, Number(index));
+    }
+    return this.#indexes;
   }
 
   remember(id: string, read: () => StoredCall): void {
@@ -63,6 +77,7 @@ export function createDurableCalls(
 ): DurableCalls {
   return {
     stored: (id) => options.results.find(id),
+    indexOf: (key) => options.results.indexes.get(key),
     failureTracker: options.failureTracker,
     countFailure: (task) => countFailure(options, task),
     isOver: () => false,
@@ -83,7 +98,7 @@ export async function countFailure(
 
 class DurableCall {
   readonly #options: DurableCallOptions;
-  readonly #callOptions: CallOptions;
+  readonly #callOptions: KeyedCallOptions;
   readonly #args: readonly unknown[];
   readonly #parent: TaskAttempt;
   readonly #index: number;
@@ -95,7 +110,7 @@ class DurableCall {
     options: DurableCallOptions,
     parent: TaskAttempt,
     index: number,
-    callOptions: CallOptions,
+    callOptions: KeyedCallOptions,
     args: readonly unknown[],
   ) {
     this.#options = options;
@@ -183,7 +198,7 @@ class DurableCall {
 
   async #execute(work: () => unknown): Promise<unknown> {
     const { scope, location, results } = this.#options;
-    const { name } = this.#callOptions;
+    const { name, key } = this.#callOptions;
     const parent = this.#parent;
     const { resumedCount } = parent;
     let lastAttempt: TaskAttempt | undefined;
@@ -220,7 +235,7 @@ class DurableCall {
     // A timed-out attempt and its retry may both finish the same call. The first result wins.
     const first = results.find(this.#id);
     if (first) return first.result;
-    const call: StoredCall = this.#after ? { name, result, after: this.#after } : { name, result };
+    const call: StoredCall = this.#after ? { name, result, after: this.#after } : { name, result, ...(key && { key }) };
     if (scope.journal.persists) await this.#save(call);
     else results.remember(this.#id, () => call);
     this.#emitUpdate(result, false);
@@ -231,6 +246,7 @@ class DurableCall {
     const { results } = this.#options;
     const data = encodeValue(call, `task "${call.name}"`);
     results.remember(this.#id, () => decodeValue(data) as StoredCall);
+    if (call.key) results.indexes.set(call.key, this.#index);
     await saveOrStopRun(this.#options.scope, [{ ...this.#writeLocation(), kind: "done", data }]);
   }
 
@@ -296,15 +312,6 @@ class DurableCall {
     if (!this.#isStreamed || !scope.wants("updates")) return;
     const data = cached ? { result, cached } : { result };
     scope.emit(createEvent(scope, location.ns, "updates", { node: this.#callOptions.name, taskId: this.#id, data }));
-  }
-}
-
-/** Hashes call arguments. All unserializable arguments hash to the empty string. */
-function hashArguments(args: readonly unknown[]): string {
-  try {
-    return hash(stringifyTagged(args, "args"));
-  } catch {
-    return "";
   }
 }
 

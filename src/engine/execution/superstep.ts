@@ -133,6 +133,10 @@ export class Superstep implements DurableCalls {
     return this.#durableCalls.call(from, attempt, index, options, args, work);
   }
 
+  indexOf(key: string): number | undefined {
+    return this.#durableCalls.indexOf(key);
+  }
+
   stored(id: string): ReturnType<DurableCalls["stored"]> {
     return this.#durableCalls.stored(id);
   }

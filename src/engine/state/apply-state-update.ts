@@ -141,6 +141,7 @@ function startRoutingAttempt(node: string, from: Snapshot, scope: RunScope, plan
       failureTracker: new FailureTracker([]),
       countFailure: () => Promise.resolve(),
       stored: () => undefined,
+      indexOf: () => undefined,
       isOver: () => false,
     },
   });

@@ -9,6 +9,7 @@ import {
 } from "../../graph/nodes/node-context.ts";
 import type { TimeoutScope } from "../../policy/timeout.ts";
 import type { TraceContext } from "../../run/run-record.ts";
+import { CallMatcher, type FinishedCalls } from "../durable-calls/call-matcher.ts";
 import { FailureLog, FailureReplay } from "../durable-calls/failure-replay.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";
@@ -25,18 +26,18 @@ export type ContextTask = Pick<Task, "id" | "index" | "path" | "isErrorHandler">
   readonly node: { readonly name: string };
 };
 
+export type KeyedCallOptions = CallOptions & { readonly key?: string | undefined };
+
 /** Runs durable calls. All tasks of a superstep share one instance, because few tasks make any calls. */
-export interface DurableCalls {
+export interface DurableCalls extends FinishedCalls {
   call(
     from: Pick<TaskAttemptOptions, "task" | "trace">,
     parent: TaskAttempt,
     index: number,
-    options: CallOptions,
+    options: KeyedCallOptions,
     args: readonly unknown[],
     work: () => unknown,
   ): Promise<unknown>;
-  /** Returns the finished call with this ID, if an earlier attempt or run stored one. */
-  stored(id: string): { readonly name: string; readonly result: unknown } | undefined;
   readonly failureTracker: FailureTracker;
   /** Counts a failed attempt of a task or durable call, and persists the count. */
   countFailure(task: ContextTask): Promise<void>;
@@ -96,6 +97,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   #subgraphCount = 0;
   #callCount = 0;
   #resumedCount = 0;
+  #matcher: CallMatcher | undefined;
   #children: Promise<unknown>[] | undefined;
   readonly #subgraphs: Promise<unknown>[] = [];
   /** Cancels the work that this attempt started. Exists while `#activeChildren` is positive. */
@@ -217,9 +219,15 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
 
   /** Implements `ctx.task`. */
   runDurableCall(call: CallOptions, args: readonly unknown[], work: () => unknown): Promise<unknown> {
-    // A retry may have reached the same call, which must not run twice.
-    if (this.#abandoned) return Promise.reject(attemptEndedError());
-    return this.options.calls.call(this.options, this, this.#callCount++, call, args, work);
+    const start = (key?: string) =>
+      this.startCall("task", () => {
+        // A retry may have reached the same call, which must not run twice.
+        if (this.#abandoned) return Promise.reject(attemptEndedError());
+        return this.options.calls.call(this.options, this, this.#callCount++, { ...call, key }, args, work);
+      });
+    if (this.isOver) return start();
+    this.#matcher ??= new CallMatcher(this);
+    return this.#matcher.admit(call.name, args, start);
   }
 
   /** Runs a subgraph node, or a graph passed to `ctx.invoke`. */

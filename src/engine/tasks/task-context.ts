@@ -178,8 +178,8 @@ export class TaskContext implements NodeContext, ChildRunContext {
   }
   get task(): NodeContext["task"] {
     return (nameOrOptions, run, ...args) => {
-      const start = () => this.#attempt.runDurableCall(parseTaskOptions(nameOrOptions), args, () => run(...args));
-      return this.#attempt.startCall("task", start) as Promise<Awaited<ReturnType<typeof run>>>;
+      const result = this.#attempt.runDurableCall(parseTaskOptions(nameOrOptions), args, () => run(...args));
+      return result as Promise<Awaited<ReturnType<typeof run>>>;
     };
   }
   get runChild(): ChildRunContext["runChild"] {

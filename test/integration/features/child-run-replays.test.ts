@@ -278,6 +278,79 @@ test.each(["node", "task"])("tasks that start after another branch of a %s has i
   expect(started).toEqual([...Array(30).keys()]);
 });
 
+/** Each branch makes its call after a plain timer. `delays` has the timers of the first and the second execution. */
+function reorderedCalls(delays: number[][], run: (n: number) => unknown) {
+  return parentOf(async (ctx) => {
+    const results = await Promise.all(
+      delays.shift()!.map((ms, n) => delay(ctx, ms).then(() => ctx.task("run", run, n))),
+    );
+    await ctx.sleep(hour);
+    return results;
+  })();
+}
+
+test.each(["30 20 10", "20 30 10", "10 30 20"])(
+  "calls keep their results after plain timers of %s ms",
+  async (replay) => {
+    const run = vi.fn((n: number) => n);
+    expect(await reorderedCalls([[10, 20, 30], replay.split(" ").map(Number)], run)).toEqual({ result: [0, 1, 2] });
+    expect(run).toHaveBeenCalledTimes(3);
+  },
+);
+
+test("a call whose result went to another one fails", async () => {
+  await expect(
+    reorderedCalls(
+      [
+        [10, 20],
+        [minute, 20],
+      ],
+      String,
+    ),
+  ).rejects.toThrow('task "run" was given to an earlier call');
+});
+
+test("calls keep their positions if a measured duration equals an earlier call's", async () => {
+  const durations = [1, 2, 0, 1];
+  const invoke = parentOf(async (ctx) => {
+    const results = [
+      await ctx.task("log", String, durations.shift()),
+      await ctx.task("log", String, durations.shift()),
+    ];
+    await ctx.sleep(hour);
+    return results;
+  });
+  expect(await invoke()).toEqual({ result: ["1", "2"] });
+});
+
+test("a new call does not take the result of a slower branch after a wake", async () => {
+  const run = vi.fn((n: number) => n);
+  const pipeline = async (ctx: NodeRunContext, n: number) => {
+    await stages.child(ctx, n, n * minute);
+    await delay(ctx, 400 - n * 100);
+    return await ctx.task("run", () => run(n));
+  };
+  expect(await parentOf((ctx) => Promise.all(items.map((n) => pipeline(ctx, n))))()).toEqual({ result: items });
+  expect(run).toHaveBeenCalledTimes(4);
+});
+
+test.each(["sequential", "concurrent"])(
+  "%s calls keep their positions if a timestamp equals a later call's",
+  async (kind) => {
+    const times = [1, 2, 2, 2, 2, 2, 2, 2, 3];
+    const invoke = parentOf(async (ctx) => {
+      const call = (n: number) => ctx.task("log", (_time?: number) => n, times.shift());
+      const results =
+        kind === "concurrent" ? await Promise.all([0, 1, 2].map(call)) : [await call(0), await call(1), await call(2)];
+      expect(results).toEqual([0, 1, 2]);
+      await ctx.sleep(hour);
+      await ctx.sleep(hour);
+    });
+    await invoke();
+    expect(times).toEqual([]);
+  },
+);
+
 function createFlaky(failures: number) {
   const calls: number[] = [];
   const graph = entrypoint("flaky", async (n: number, ctx) => {
