@@ -43,7 +43,19 @@ const quietMs = 2;
 /** A task that cannot be suspended looks for results at intervals that grow to this. */
 const maxPollMs = 500;
 /** The durable calls of each attempt that have nothing to do but wait for children. */
-const blockedCalls: WeakMap<TaskAttempt, Set<ChildWaiter>> = new WeakMap();
+const blockedCalls: WeakMap<TaskAttempt, Map<TaskAttempt, ChildWaiter>> = new WeakMap();
+/** The durable calls of each attempt that await other calls or subgraphs of it, and how many. */
+const dependentCalls: WeakMap<TaskAttempt, Map<TaskAttempt, number>> = new WeakMap();
+
+/** Notes that a durable call awaits a sibling, so that the sibling does not in turn wait for it before suspending. */
+export function markBlockedUntil(call: TaskAttempt, sibling: Promise<unknown>): void {
+  const task = call.options.within?.attempt;
+  if (!task) return;
+  const counts = dependentCalls.get(task) ?? new Map<TaskAttempt, number>();
+  dependentCalls.set(task, counts.set(call, (counts.get(call) ?? 0) + 1));
+  const done = () => (counts.get(call)! > 1 ? counts.set(call, counts.get(call)! - 1) : counts.delete(call));
+  sibling.then(done, done);
+}
 
 export class ChildWaiter {
   readonly #attempt: TaskAttempt;
@@ -227,11 +239,12 @@ export class ChildWaiter {
   #hasRunningSibling(): boolean {
     const task = this.#attempt.options.within?.attempt;
     if (!task || this.#areSiblingsBlocked) return false;
-    const blocked = blockedCalls.get(task) ?? new Set();
-    blockedCalls.set(task, blocked.add(this));
-    if (task.runningChildren > blocked.size) return true;
+    const blocked = blockedCalls.get(task) ?? new Map<TaskAttempt, ChildWaiter>();
+    blockedCalls.set(task, blocked.set(this.#attempt, this));
+    const dependents = [...(dependentCalls.get(task)?.keys() ?? [])];
+    if (task.runningChildren > blocked.size + dependents.filter((call) => !blocked.has(call)).length) return true;
     blockedCalls.delete(task);
-    for (const waiter of blocked) {
+    for (const waiter of blocked.values()) {
       waiter.#areSiblingsBlocked = true;
       waiter.#wake();
     }
@@ -251,7 +264,7 @@ export class ChildWaiter {
     if (!this.#isSorted) this.#ready.sort((a, b) => b.position - a.position);
     this.#isSorted = true;
     const ready = this.#ready.pop()!;
-    if (this.#attempt.parent) blockedCalls.get(this.#attempt.parent)?.delete(this);
+    if (this.#attempt.parent) blockedCalls.get(this.#attempt.parent)?.delete(this.#attempt);
     const result = await ready.result;
     const usage = ready.child.end?.usage;
     if (usage) ready.options.onUsage?.(usage);

@@ -1,19 +1,23 @@
-/** A promise that reports whenever someone begins to wait for it. Its rejection is never reported as unhandled. */
+/** A promise that reports whenever someone begins to wait for it, or for one derived with `then`, `catch` or `finally`. */
 export class ObservedPromise<T> extends Promise<T> {
   resolve!: (value: T) => void;
   reject!: (reason: unknown) => void;
   #onAwaited: (() => void) | undefined;
+  /** The original promise and all that derive from it. */
+  #related: Promise<unknown>[] = [];
 
-  static override get [Symbol.species](): PromiseConstructor {
-    return Promise;
-  }
-
+  /** The rejection of this promise is never reported as unhandled. */
   static create<T>(onAwaited: () => void): ObservedPromise<T> {
     let settlers!: Pick<ObservedPromise<T>, "resolve" | "reject">;
     const promise = new ObservedPromise<T>((resolve, reject) => {
       settlers = { resolve, reject };
     });
-    void Promise.prototype.then.call(promise, undefined, () => undefined);
+    // A subclass takes further microtasks to await, so a settled one would lose `Promise.race` to a later native promise.
+    const makeNative = () => {
+      for (const related of promise.#related.splice(0)) Object.setPrototypeOf(related, Promise.prototype);
+    };
+    void Promise.prototype.then.call(promise, makeNative, makeNative);
+    promise.#related.push(promise);
     promise.#onAwaited = onAwaited;
     return Object.assign(promise, settlers);
   }
@@ -24,6 +28,10 @@ export class ObservedPromise<T> extends Promise<T> {
     onRejected?: ((reason: unknown) => Rejected | PromiseLike<Rejected>) | null,
   ): Promise<Fulfilled | Rejected> {
     this.#onAwaited?.();
-    return super.then(onFulfilled, onRejected);
+    const derived = super.then(onFulfilled, onRejected) as ObservedPromise<Fulfilled | Rejected>;
+    derived.#onAwaited = this.#onAwaited;
+    derived.#related = this.#related;
+    this.#related.push(derived);
+    return derived;
   }
 }

@@ -5,7 +5,7 @@ import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { ChildCalls } from "./child-calls.ts";
 import type { ChildLogWriter } from "./child-log-writer.ts";
-import { ChildWaiter } from "./child-waiter.ts";
+import { ChildWaiter, markBlockedUntil } from "./child-waiter.ts";
 import { ObservedPromise } from "./observed-promise.ts";
 import { type CallRef, drainMicrotasks } from "./result-order.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
@@ -31,7 +31,8 @@ export class RunChildren implements ChildRunAccess {
     return this.#writer.readUncountedUsage();
   }
 
-  deliver<T>(attempt: TaskAttempt, kind: CallKind, work: Promise<T>): Promise<T> {
+  deliver<T>(owner: TaskAttempt, kind: CallKind, work: Promise<T>): Promise<T> {
+    const attempt = owner.caller;
     const call = sequencerOf(attempt).onCalled(kind, work);
     const result = work.then(
       (value) => waitForTurn(attempt, call, false)?.then(() => value) ?? value,
@@ -43,7 +44,9 @@ export class RunChildren implements ChildRunAccess {
       },
     );
     result.catch(() => undefined);
-    return kind === "subgraph" ? this.#suspendAwaitingCalls(attempt, work, result) : result;
+    // Observing takes further microtasks, which would reorder the calls that releases before 0.3 stored.
+    const mayWait = kind === "subgraph" || (kind === "task" && !isLastCallStored(owner));
+    return mayWait ? this.#suspendAwaitingCalls(owner, work, result) : result;
   }
 
   async drain(attempt: TaskAttempt): Promise<void> {
@@ -51,12 +54,13 @@ export class RunChildren implements ChildRunAccess {
     await sequencerOf(attempt).holdInterrupt();
   }
 
-  /** A durable call that awaits a suspended subgraph from outside itself would otherwise never end. */
+  /** A durable call that awaits a suspended call or subgraph from outside itself would otherwise never end. */
   #suspendAwaitingCalls<T>(attempt: TaskAttempt, work: Promise<T>, result: Promise<T>): Promise<T> {
     const observed = ObservedPromise.create<T>(() => {
       const { caller } = attempt;
-      if (caller !== attempt)
-        work.catch((thrown: unknown) => isChildWait(thrown) && this.#callsOf(caller).waiter.defer(thrown.interrupts));
+      if (caller === attempt) return;
+      markBlockedUntil(caller, work);
+      work.catch((thrown: unknown) => isChildWait(thrown) && this.#callsOf(caller).waiter.defer(thrown.interrupts));
     });
     result.then(observed.resolve, observed.reject);
     return observed;
@@ -84,6 +88,10 @@ export class RunChildren implements ChildRunAccess {
     }
     return callsByAttempt.get(attempt)!;
   }
+}
+
+function isLastCallStored({ options, taskId, callCount }: TaskAttempt): boolean {
+  return options.calls.stored(`${taskId}/${callCount - 1}`) !== undefined;
 }
 
 function isChildWait(thrown: unknown): thrown is GraphInterrupt {

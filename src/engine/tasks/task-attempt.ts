@@ -348,7 +348,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
 
   #deliver<T>(kind: CallKind, work: Promise<T>): Promise<T> {
     this.caller.onContinued?.();
-    return this.options.scope.childRuns?.deliver?.(this.caller, kind, work) ?? work;
+    return this.options.scope.childRuns?.deliver?.(this, kind, work) ?? work;
   }
 
   /** Calls user code in such a way that `suspend` can end the call from outside. */

@@ -183,6 +183,16 @@ const relay = entrypoint("relay", (n: number, ctx) => stages.child(ctx, n, minut
 test.each<[string, (ctx: NodeRunContext) => Promise<unknown>]>([
   ["child", (ctx) => stages.child(ctx, 1, minute)],
   ["subgraph with a child", (ctx) => ctx.invoke(relay, 1)],
+  ["promise derived from a child", (ctx) => stages.child(ctx, 1, minute).then(Number).catch(String)],
+  ["promise derived from a subgraph", (ctx) => ctx.invoke(relay, 1).finally(() => undefined)],
+  ["task with a child", (ctx) => ctx.task("call", () => stages.child(ctx, 1, minute))],
+  [
+    "chain of tasks",
+    (ctx) => {
+      const first = ctx.task("first", () => stages.child(ctx, 1, minute));
+      return ctx.task("second", () => delay(ctx, 10).then(() => first));
+    },
+  ],
 ])("a task that awaits a %s from outside itself is suspended", async (_, start) => {
   let executions = 0;
   const invoke = parentOf((ctx) => {
@@ -350,6 +360,16 @@ test.each(["sequential", "concurrent"])(
     expect(times).toEqual([]);
   },
 );
+
+test.each(["task", "subgraph"] as const)("a finished %s wins a race against a resolved promise", async (kind) => {
+  const invoke = parentOf(async (ctx) => {
+    const call = stages[kind](ctx, 1, 10);
+    const derived = call.then(String);
+    await delay(ctx, 20);
+    return await Promise.all([call, derived].map((each) => Promise.race([each, Promise.resolve("pending")])));
+  });
+  expect(await invoke()).toEqual({ result: [1, "1"] });
+});
 
 function createFlaky(failures: number) {
   const calls: number[] = [];
