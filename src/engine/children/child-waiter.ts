@@ -101,7 +101,7 @@ export class ChildWaiter {
 
   /** Runs a call that must finish before the task ends or is suspended. */
   track<T>(operation: () => Promise<T>): Promise<T> {
-    this.#attempt.onContinued?.();
+    if (this.#attempt.onContinued) return this.#attempt.leaveToReplay();
     const work = this.#isOver ? Promise.reject(attemptEndedError()) : operation();
     const done = () => {
       this.#operations.delete(work);

@@ -29,10 +29,11 @@ export function watchUntrackedWork(
   writer: ChildLogWriter,
 ): void {
   const awaited = listAwaitedChildren(interrupts);
+  if (awaited.length === 0) return;
   const { clock } = attempt.options.scope.ports;
   const idleSinceMs = clock.monotonicMs() - attempt.graceMs;
   attempt.onContinued = () => {
-    attempt.onContinued = undefined;
+    attempt.onContinued = () => undefined;
     const elapsedMs = clock.monotonicMs() - idleSinceMs;
     if (elapsedMs >= maxGraceMs || attempt.signal.aborted) return;
     const graceMs = Math.min(maxGraceMs, Math.ceil(minGraceMs + 2 * elapsedMs));

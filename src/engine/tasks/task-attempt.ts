@@ -82,7 +82,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   /** Set once the attempt uses child runs or concurrent calls. Its function's result or error is passed on when this resolves. */
   beforeSettling: ((failure: { readonly thrown: unknown } | undefined) => Promise<void>) | undefined;
   onChildSettled: (() => void) | undefined;
-  /** Set once the attempt is suspended. Called if its function still makes a call or ends. */
+  /** Set once the attempt is suspended to wait for children. Called if its function still makes a call or ends. */
   onContinued: (() => void) | undefined;
   /** How long to wait for work that the engine does not track, if an earlier execution was suspended during such work. */
   graceMs = 0;
@@ -160,6 +160,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
 
   /** Runs a durable wait, which takes the task's next interrupt positions before its first await. */
   wait<T>(run: (nextSite: () => InterruptSite) => Promise<T>): Promise<T> {
+    if (this.caller.onContinued) return this.caller.leaveToReplay();
     const work = run(() => this.#interruptSite(this.#interruptCount++));
     // A durable call passes on only its first interrupt, but concurrent waits must all start now.
     for (let attempt = this.parent; attempt; attempt = attempt.parent) void attempt.trackChild(work);
@@ -225,7 +226,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
         if (this.#abandoned) return Promise.reject(attemptEndedError());
         return this.options.calls.call(this.options, this, this.#callCount++, { ...call, key }, args, work);
       });
-    if (this.isOver) return start();
+    if (this.isOver || this.caller.onContinued) return start();
     this.#matcher ??= new CallMatcher(this);
     return this.#matcher.admit(call.name, args, start);
   }
@@ -335,8 +336,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   /** Starts and tracks a durable call or subgraph, which may wait for child runs. */
   startCall<T>(kind: CallKind, start: () => Promise<T>): Promise<T> {
     const { caller } = this;
+    if (caller.onContinued) return caller.leaveToReplay();
     if ((caller.options.whole ?? caller).#refusesCalls) {
-      caller.onContinued?.();
       const refusal = Promise.reject(graphEndedError);
       refusal.catch(() => undefined);
       return refusal;
@@ -347,7 +348,6 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   }
 
   #deliver<T>(kind: CallKind, work: Promise<T>): Promise<T> {
-    this.caller.onContinued?.();
     return this.options.scope.childRuns?.deliver?.(this, kind, work) ?? work;
   }
 
@@ -386,6 +386,12 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   suspend(thrown: unknown): void {
     this.#abandoned = true;
     this.#reject?.(thrown);
+  }
+
+  /** The result of a call that a suspended attempt makes. A rejection would run `catch` blocks, or be unhandled. */
+  leaveToReplay(): Promise<never> {
+    this.onContinued?.();
+    return new Promise(() => undefined);
   }
 
   /** The durable call from within which this attempt's `ctx` is being used, or else this attempt. */

@@ -371,6 +371,17 @@ test.each(["task", "subgraph"] as const)("a finished %s wins a race against a re
   expect(await invoke()).toEqual({ result: [1, "1"] });
 });
 
+test.each(["task", "subgraph", "child"] as const)("a %s that a suspended node starts does not fail", async (kind) => {
+  const onError = vi.fn();
+  const invoke = parentOf(async (ctx) => {
+    await Promise.race(fastAndStuck(ctx));
+    await delay(ctx, 300);
+    return await stages[kind](ctx, 2, 10).catch(onError);
+  });
+  expect(await invoke()).toEqual({ result: 2 });
+  expect(onError).not.toHaveBeenCalled();
+});
+
 function createFlaky(failures: number) {
   const calls: number[] = [];
   const graph = entrypoint("flaky", async (n: number, ctx) => {
