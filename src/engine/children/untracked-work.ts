@@ -30,12 +30,14 @@ export function watchUntrackedWork(
 ): void {
   const awaited = listAwaitedChildren(interrupts);
   if (awaited.length === 0) return;
+  // A signal that is first read after the run has ended is aborted, although nothing was cancelled.
+  const { signal } = attempt;
   const { clock } = attempt.options.scope.ports;
   const idleSinceMs = clock.monotonicMs() - attempt.graceMs;
   attempt.onContinued = () => {
     attempt.onContinued = () => undefined;
     const elapsedMs = clock.monotonicMs() - idleSinceMs;
-    if (elapsedMs >= maxGraceMs || attempt.signal.aborted) return;
+    if (elapsedMs >= maxGraceMs || signal.aborted) return;
     const graceMs = Math.min(maxGraceMs, Math.ceil(minGraceMs + 2 * elapsedMs));
     // A report that is lost is repeated after the parent's next wake, which `readChildWaitDueMs` schedules.
     writer

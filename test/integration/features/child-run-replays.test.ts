@@ -238,6 +238,22 @@ test.each<[string, (ctx: NodeRunContext) => Promise<unknown>]>([
   expect(await invoke()).toEqual({ result: [1, 2, true] });
 });
 
+const raceThenTimer = async (ctx: NodeRunContext) => {
+  const winner = await Promise.race(fastAndStuck(ctx));
+  await sleep(ctx.ports.timers, 300);
+  return winner;
+};
+const racer = entrypoint("racer", (_: unknown, ctx) => raceThenTimer(ctx));
+
+test.each([
+  ["a node", () => parentOf(raceThenTimer)],
+  ["a node with policies", () => parentOf(raceThenTimer, { timeout: minute, retryPolicy })],
+  ["a subgraph", () => parentOf((ctx) => ctx.invoke(racer, {}), { timeout: minute })],
+  ["a child", () => parentOf((ctx) => ctx.runChild(racer, {}))],
+])("a timer without a signal finishes after a race in %s", async (_, create) => {
+  expect(await create()()).toEqual({ result: 1 });
+});
+
 test("plain asynchronous work reaches the call that another child is waiting for", async () => {
   const invoke = parentOf(async (ctx) => {
     const waiting = await ctx.startChild(stuck, {});
