@@ -79,6 +79,7 @@ export class ChildWaiter {
   /** The children that were unfinished when a wait interrupted the task. One that ends just afterwards must still wake it. */
   #racingWithWait: readonly Waiting[] = [];
   #activity = 0;
+  #deliveredCount = 0;
   #idleSince = { activity: -1, atMs: 0 };
   #onActivity: ((value: true) => void) | undefined;
   #isRunning = false;
@@ -193,6 +194,7 @@ export class ChildWaiter {
     const { waits, ports } = this.#attempt.options.scope;
     for (let pollMs = quietMs, quietAt = -1; !this.#isOver; ) {
       await drainMicrotasks(() => this.#activity);
+      this.#attempt.isUnordered = this.#attempt.graceMs > 0 && this.#deliveredCount > 1;
       this.#findResults();
       if (this.#isOver) break;
       const graceMs = this.#remainingGraceMs();
@@ -201,6 +203,7 @@ export class ChildWaiter {
       const step = this.#order.advance(this.#ready.length > 0, isBusy);
       if (step) {
         await (step === "child" ? this.#deliverNext() : step);
+        this.#attempt.isUnordered = false;
         continue;
       }
       if (this.#operations.size > 0) break;
@@ -269,6 +272,8 @@ export class ChildWaiter {
     const usage = ready.child.end?.usage;
     if (usage) ready.options.onUsage?.(usage);
     this.#activity++;
+    this.#deliveredCount++;
+    this.#attempt.isUnordered = false;
     if ("output" in result) return ready.promise.resolve(result.output);
     this.#failures.set(result.error, ready);
     ready.promise.reject(result.error);

@@ -19,6 +19,7 @@ interface CallingAttempt {
   readonly taskId: string;
   readonly callCount: number;
   readonly graceMs: number;
+  readonly isUnordered: boolean;
   readonly timeout: object | undefined;
   trackChild<T>(work: Promise<T>): Promise<T>;
 }
@@ -37,6 +38,7 @@ export class CallMatcher {
   readonly #attempt: CallingAttempt;
   readonly #occurrences: Map<string, number> = new Map();
   readonly #held: Map<Call, () => void> = new Map();
+  readonly #unorderedNames: Set<string> = new Set();
   #isReleasing = false;
   #hasTimedOut = false;
   #cancelTimer: (() => void) | undefined;
@@ -48,6 +50,11 @@ export class CallMatcher {
   /** Calls `start`, which takes the attempt's next position, when it is this call's turn. */
   admit<T>(name: string, args: readonly unknown[], start: (key: string | undefined) => Promise<T>): Promise<T> {
     const key = this.#nextKey(name, args);
+    if (!key && this.#attempt.isUnordered) {
+      if (this.#unorderedNames.has(name)) throw ambiguousError(name);
+      // Calls that are made together come from one branch.
+      queueMicrotask(() => this.#unorderedNames.add(name));
+    }
     const call = { name, key, storedIndex: key ? this.#attempt.options.calls.indexOf(key) : undefined };
     const run = () => (this.#isTooLate(call) ? Promise.reject(swappedError(name)) : start(key));
     if (this.#held.size === 0 && !this.#isEarly(call)) return run();
@@ -129,6 +136,11 @@ export function hashArguments(args: readonly unknown[]): string {
   } catch {
     return "";
   }
+}
+
+function ambiguousError(name: string): AgentmaticError {
+  const text = `Calls of task "${name}" follow child runs and a plain fetch or timer, so a replay could mix up their results. Pass an argument that tells them apart, as in ctx.task("${name}", fn, item), or put the fetch or timer in a task.`;
+  return new AgentmaticError("FailedPrecondition", text);
 }
 
 function swappedError(name: string): AgentmaticError {

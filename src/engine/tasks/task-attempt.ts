@@ -86,6 +86,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   onContinued: (() => void) | undefined;
   /** How long to wait for work that the engine does not track, if an earlier execution was suspended during such work. */
   graceMs = 0;
+  /** Set while a call would come from such work, in any of several branches that children's results have continued. */
+  isUnordered = false;
   /** How many of `children` have not settled. */
   runningChildren = 0;
   /** Set if the attempt only replayed the failure of a child, which an earlier execution has counted. */

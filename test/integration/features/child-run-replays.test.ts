@@ -354,7 +354,7 @@ test("a new call does not take the result of a slower branch after a wake", asyn
   const pipeline = async (ctx: NodeRunContext, n: number) => {
     await stages.child(ctx, n, n * minute);
     await delay(ctx, 400 - n * 100);
-    return await ctx.task("run", () => run(n));
+    return await ctx.task(`run-${n}`, () => run(n));
   };
   expect(await parentOf((ctx) => Promise.all(items.map((n) => pipeline(ctx, n))))()).toEqual({ result: items });
   expect(run).toHaveBeenCalledTimes(4);
@@ -396,6 +396,19 @@ test.each(["task", "subgraph", "child"] as const)("a %s that a suspended node st
   });
   expect(await invoke()).toEqual({ result: 2 });
   expect(onError).not.toHaveBeenCalled();
+});
+
+test("tasks without arguments may precede a plain timer in pipelines of children, but not follow it", async () => {
+  const invoke = (finish: (ctx: NodeRunContext, n: number) => Promise<number>) =>
+    parentOf((ctx) =>
+      Promise.all(items.map((n) => stages.child(ctx, n, n < 3 ? 10 : minute).then(() => finish(ctx, n)))),
+    )();
+  const timer = (ctx: NodeRunContext, n: number) => delay(ctx, 400 - n * 100).then(() => n);
+  expect(await invoke(async (ctx, n) => timer(ctx, await stages.task(ctx, await stages.task(ctx, n, 1), 1)))).toEqual({
+    result: items,
+  });
+  expect(await invoke(async (ctx, n) => ctx.task("run", Number, await timer(ctx, n)))).toEqual({ result: items });
+  await expect(invoke(async (ctx, n) => stages.task(ctx, await timer(ctx, n), 1))).rejects.toThrow("tells them apart");
 });
 
 function createFlaky(failures: number) {
