@@ -706,10 +706,10 @@ let runnerModule:
   | Promise<[typeof import("../local/local-runner.ts"), typeof import("./local-child-host.ts")]>
   | undefined;
 
-/** Clears a failed import so that the next run retries it, for example after a network error in a browser. */
 const openChildRuns: NonNullable<EphemeralRunOptions["openChildRuns"]> = async (scope, region) =>
   (await import("./local-child-host.ts")).openEphemeralChildren(scope, region);
 
+/** Clears a failed import so that the next run retries it, for example after a network error in a browser. */
 function clearFailedImport(thrown: unknown): never {
   runnerModule = undefined;
   throw thrown;

@@ -29,8 +29,8 @@ const backlogPhases: ReadonlySet<TrackedPhase> = new Set(["waiting", "queued", "
 /** In these phases, no worker can be asked for earlier events. */
 const workerlessPhases: ReadonlySet<TrackedPhase> = new Set(["waiting", "queued", "proposed"]);
 
-/** Serves the subscriptions to no kind, which end at once. */
-const noEvents = new RunEventStream("", () => {});
+/** Serves the subscriptions to no kind, which end at once. Marked as pure, or web clients would bundle the engine. */
+const noEvents = /* @__PURE__ */ new RunEventStream("", () => {});
 
 export interface DispatchLatency {
   readonly queuedMs: number;

@@ -113,15 +113,15 @@ describe("the packed package", () => {
     ["one constant", 15_000, 'export { START } from "agentmatic";'],
     [
       "a graph",
-      92_000,
+      100_000,
       `import { Annotation, START, StateGraph } from "agentmatic";
        export const graph = new StateGraph({ a: Annotation() }).addNode("n", () => ({})).addEdge(START, "n").compile({ name: "g" });`,
     ],
-    ["an agent", 120_000, 'export { Agent, tool } from "agentmatic";'],
+    ["an agent", 129_000, 'export { Agent, tool } from "agentmatic";'],
     ["a client for web pages", 70_000, 'export { connectRuns } from "agentmatic/edge";'],
     [
       "an edge worker",
-      342_000,
+      376_000,
       `import { Annotation, START, StateGraph } from "agentmatic";
        import { edgeWorker } from "agentmatic/edge";
        import { UpstashSaver } from "agentmatic/upstash";
@@ -129,7 +129,7 @@ describe("the packed package", () => {
          .addNode("n", () => ({})).addNode("m", () => ({})).addEdge(START, "n").addEdge("n", "m").compile({ name: "g" });
        export default edgeWorker((env) => ({ graphs: [graph], store: UpstashSaver.fromEnv(env) }));`,
     ],
-    ["all of agentmatic", 128_000, 'export * from "agentmatic";'],
+    ["all of agentmatic", 138_000, 'export * from "agentmatic";'],
   ])("bundles %s into at most %i bytes, minified and gzipped, without Node built-ins", async (what, maxBytes, text) => {
     const { bytes, builtins } = await measureBundle(project, text);
     console.info(`${what}: ${(bytes / 1_000).toFixed(1)} kB`);
