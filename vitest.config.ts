@@ -20,6 +20,7 @@ export default defineConfig({
     // Timeouts only catch hangs. Speed is measured in bench/.
     testTimeout: 120_000,
     hookTimeout: 120_000,
+    expect: { poll: { timeout: 30_000 } },
     // Projects start in alphabetical order, so the slow end-to-end files do not finish last.
     projects: [
       {

@@ -1,9 +1,12 @@
 /** Finds free ports outside the ephemeral range, so that a restarted process can reuse its port. */
 import { createServer } from "node:net";
 
-/** Below the range of ephemeral ports on Linux (from 32768) and macOS (from 49152). */
-const first = 10_000;
-const last = 32_000;
+// Each test process takes its ports in turn from a range of its own, so that none is given away while its server is down.
+// The ranges lie between 10080, which `fetch` refuses, and the ephemeral ports of Linux (from 32768) and macOS.
+const rangeCount = 8;
+const rangeSize = 2_700;
+const first = 10_100 + (Number(process.env.VITEST_POOL_ID ?? 0) % rangeCount) * rangeSize;
+let taken = Math.floor(Math.random() * rangeSize);
 
 /** Returns distinct loopback addresses that are currently free. */
 export async function freeAddresses(count: number): Promise<string[]> {
@@ -18,7 +21,7 @@ export async function freeAddresses(count: number): Promise<string[]> {
  */
 export async function freePort(): Promise<number> {
   for (;;) {
-    const port = first + Math.floor(Math.random() * (last - first));
+    const port = first + (taken++ % rangeSize);
     if (await isFree(port)) return port;
   }
 }

@@ -10,6 +10,7 @@ import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { lockHolders, SqliteSaver, stuckHolders } from "../../../../adapters/sqlite/mod.ts";
 import { type Saver, systemPorts } from "../../../../src/mod.ts";
 import { bundled, isBundled } from "../../../support/bundle.ts";
+import { freePort } from "../../../support/free-port.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { type Child, start } from "../../../support/process.ts";
 import { waitForWorker } from "../../../support/readiness.ts";
@@ -120,7 +121,8 @@ export class Cluster {
 
   async startWorker(options: WorkerOptions = {}): Promise<WorkerProcess> {
     const {
-      listen = "127.0.0.1:0",
+      // Tests restart workers at the same address. Several processes need a port each, so they choose their own.
+      listen = `127.0.0.1:${options.processes === undefined ? await freePort() : 0}`,
       slots = 16,
       program = workerFile,
       graphs = graphsFile,
