@@ -25,6 +25,7 @@ export const fieldLimits: Readonly<Record<string, number>> = {
   ...limitFields(
     maxNameLength,
     "as_node",
+    "call_id",
     "caller",
     "user",
     "checkpoint_id",

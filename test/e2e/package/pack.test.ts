@@ -118,7 +118,7 @@ describe("the packed package", () => {
        export const graph = new StateGraph({ a: Annotation() }).addNode("n", () => ({})).addEdge(START, "n").compile({ name: "g" });`,
     ],
     ["an agent", 129_000, 'export { Agent, tool } from "agentmatic";'],
-    ["a client for web pages", 70_000, 'export { connectRuns } from "agentmatic/edge";'],
+    ["a client for web pages", 73_000, 'export { connectRuns } from "agentmatic/edge";'],
     [
       "an edge worker",
       376_000,

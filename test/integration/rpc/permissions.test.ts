@@ -27,6 +27,7 @@ const routes: Record<string, Action> = {
   "POST /runs/:id/move": "run",
   "GET /runs/:id/result": "read",
   "GET /runs/:id/events": "read",
+  "GET /runs/:id/children": "read",
   "GET /threads": "read",
   "POST /threads/:id/resume": "run",
   "GET /threads/:id/state": "read",
