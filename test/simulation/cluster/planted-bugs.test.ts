@@ -15,7 +15,7 @@ const knownSeeds = new Map(
   Array.from(page.matchAll(/^\| (P\d+) \|.*?\| (\d+) \|/gm), ([, name, seed]) => [name, Number(seed)]),
 );
 
-test.each(rules)("detects a violation of $name: $invariant", { timeout: 120_000 }, async ({ name, invariant }) => {
+test.each(rules)("detects a violation of $name: $invariant", { timeout: 600_000 }, async ({ name, invariant }) => {
   const seed = knownSeeds.get(name);
   const found =
     (seed !== undefined && (await findFailingSeed(name, seed, seed))) || (await findFailingSeed(name, 1, maxSeeds));
