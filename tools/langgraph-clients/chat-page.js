@@ -26,7 +26,9 @@ function Chat() {
   };
   function send() {
     if (!view.question) return stream.submit({ messages: [{ type: "human", content: text }] });
-    return isV1 ? stream.submit(undefined, { command: { resume: text } }) : stream.respond(text);
+    if (isV1) return stream.submit(undefined, { command: { resume: text } });
+    // A reopened page shows the question before its replay arrives. Until then, `respond` throws without the ID.
+    return stream.respond(text, { interruptId: stream.interrupt.id });
   }
   return h(
     "main",

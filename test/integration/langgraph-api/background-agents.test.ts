@@ -23,6 +23,8 @@ it("shows a background agent's approval and result in an open page, and does not
   await page.respondAll({ [shown().interrupts[0].id]: true });
   await until(() => searches.length > 0 && !shown().isLoading, { what: "an idle page" });
   await page.submit(userInput("hello"));
+  // A late copy of the previous run's end can resolve `submit` early.
+  await until(() => answersIn(shown().messages).includes("Re: hello"), { what: "the reply" });
   finishSearches();
   await until(() => answersIn(shown().messages).at(-1) === "News: facts on paid" && !shown().isLoading, {
     what: "the result",

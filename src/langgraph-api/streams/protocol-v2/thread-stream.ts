@@ -92,8 +92,12 @@ export async function* streamThreadV2(
         // Clients ignore events that are older than the state they have loaded.
         const timestamp = isHistory ? run.createdAtMs : call.ports.clock.wallMs();
         unsent.push(...toWire(run, events, timestamp));
-        // Older SDKs take the first end as that of their own run, so the missed ones follow it.
-        if (events.at(-1)?.key === "end") unsent.push(...missedEnds.splice(0));
+        const last = events.at(-1);
+        if (last?.key === "end") {
+          // Older SDKs take the first end as that of their own run, so the missed ones follow it.
+          unsent.push(...missedEnds.splice(0));
+          if (isUseStream(subscription)) unsent.push(...toWire(run, [flushEventAfter(last)], timestamp));
+        }
         if (unsent.length > (isFinished ? maxBatchEvents : 0)) yield unsent.splice(0);
       }
     }
@@ -110,6 +114,14 @@ function firstToReplay(runs: readonly FoundRun[]): number {
   let first = runs.findIndex(({ status }) => !isTerminal(status));
   while (first > 0 && detailsOf(runs[first]!).wasQueued) first--;
   return first;
+}
+
+/**
+ * `useStream` pauses between the events of a run that it did not start, and a run's end does not resume it. That end would
+ * stay queued until the next `submit()`, which would take it for its own. This event resumes it and belongs to no message.
+ */
+function flushEventAfter(end: SequencedEvent): SequencedEvent {
+  return { key: "flush", seq: end.seq + 1, method: "messages", namespace: [], data: { event: "usage" } };
 }
 
 function matches(

@@ -3,6 +3,7 @@ import { Client as SdkClient } from "@langchain/langgraph-sdk";
 import { until } from "../../../support/wait.ts";
 import { collect, type Wire } from "../../langgraph-api/test-cluster.ts";
 import { context } from "../deployment.ts";
+import { trackRunEnds } from "../run-end-tracker.ts";
 import { clientOptions, graphName, openStreamController, threadId } from "../stock-clients.ts";
 import { approveAll, type Driver, input, toShown } from "./driver.ts";
 
@@ -43,10 +44,11 @@ export const langGraphV2: Driver = {
   },
   connect(deployment, user) {
     let page: Wire;
+    const connections = trackRunEnds(deployment.fetchAs(user));
     const act = async (action: () => Promise<void>, answered: readonly string[] = []) => {
-      page ??= await openStreamController(deployment.fetchAs(user));
+      page ??= await openStreamController(connections.send);
       await action();
-      // The status and the content arrive on separate connections, and a new page first replays earlier runs.
+      await connections.waitForRunEnd();
       const settled = async () => {
         const { error, isLoading, messages, interrupts } = page.rootStore.getSnapshot();
         if (error) throw error;
