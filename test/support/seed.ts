@@ -10,6 +10,11 @@ export function givenSeed(): number | undefined {
   return seed;
 }
 
+/** Only long runs explore new seeds, so that the other tiers give the same result for the same commit. */
+export function chooseSeed(): number {
+  return givenSeed() ?? (isLong ? Math.floor(Math.random() * 2 ** 30) : 1);
+}
+
 /** Reads AGENTMATIC_TEST_PATH, fast-check's path to one counterexample of a seed. */
 export function givenPath(): string | undefined {
   return process.env.AGENTMATIC_TEST_PATH || undefined;
@@ -36,10 +41,10 @@ export function generator(seed: number): () => number {
 }
 
 /**
- * Runs a randomized test with AGENTMATIC_TEST_SEED or a fresh seed. On failure, adds the replay command to the error.
+ * Runs a randomized test with the seed of `chooseSeed`. On failure, adds the replay command to the error.
  */
 export async function replayable(body: (random: () => number, seed: number) => unknown): Promise<void> {
-  const seed = givenSeed() ?? Math.floor(Math.random() * 2 ** 31);
+  const seed = chooseSeed();
   try {
     await body(generator(seed), seed);
   } catch (error) {

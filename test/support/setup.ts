@@ -1,10 +1,11 @@
 // Runs before each test file.
 import { createRequire } from "node:module";
 import { relative, sep } from "node:path";
+import { configureGlobal } from "fast-check";
 import { afterAll, expect, vi } from "vitest";
 import { restoreEnvironment } from "./environment.ts";
 import { root } from "./imports.ts";
-import { givenSeed } from "./seed.ts";
+import { chooseSeed } from "./seed.ts";
 import { requirePackages } from "./tools.ts";
 
 // Tests use disposable stacks, which Node 22 does not have.
@@ -26,9 +27,4 @@ afterAll(() => {
 });
 
 // fast-check prints the seed of a failing run. Set AGENTMATIC_TEST_SEED to replay it.
-
-const seed = givenSeed();
-if (seed !== undefined) {
-  const { configureGlobal } = await import("fast-check");
-  configureGlobal({ seed });
-}
+configureGlobal({ seed: chooseSeed() });

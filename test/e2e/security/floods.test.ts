@@ -10,7 +10,7 @@ import { promisify } from "node:util";
 import { gzip } from "node:zlib";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { runtimes } from "../../support/runtimes.ts";
-import { givenSeed, isLong, sampled } from "../../support/seed.ts";
+import { chooseSeed, isLong, sampled } from "../../support/seed.ts";
 import { certificate } from "../../support/tls.ts";
 import { until } from "../../support/wait.ts";
 import { Attacker, executePath, openStreamFrame } from "./attacker.ts";
@@ -233,7 +233,7 @@ describe("a worker with TLS withstands", () => {
 });
 
 const others = runtimes().slice(1);
-const seed = givenSeed() ?? (isLong ? Math.floor(Math.random() * 2 ** 31) : 1);
+const seed = chooseSeed();
 const chosen = isLong ? others : others.filter((_, index) => index === seed % others.length);
 if (!isLong) console.info(`Testing one other runtime, chosen by AGENTMATIC_TEST_SEED=${seed}`);
 

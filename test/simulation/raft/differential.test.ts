@@ -1,13 +1,13 @@
 // @tier integration
 import { describe, expect, it } from "vitest";
-import { givenSeed, isLong } from "../../support/seed.ts";
+import { chooseSeed, givenSeed, isLong } from "../../support/seed.ts";
 import { playHistory } from "./differential/history-generator.ts";
 import { Oracle } from "./differential/oracle.ts";
 import { differenceText, shrink } from "./differential/shrink.ts";
 
 const stepsPerHistory = 600;
 const seed = givenSeed();
-const firstSeed = seed ?? Math.floor(Math.random() * 2 ** 30);
+const firstSeed = chooseSeed();
 // An explicit seed replays one history. The default takes about 8 seconds of CPU, and the long tier 15 minutes.
 const count = seed !== undefined ? 1 : isLong ? 25_000 : 200;
 

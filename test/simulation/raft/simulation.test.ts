@@ -1,12 +1,12 @@
-// Uses new random seeds each time. AGENTMATIC_TEST_SEED=n replays one seed, or sets the first seed if
+// AGENTMATIC_TEST_SEED=n replays one seed, or sets the first seed if
 // AGENTMATIC_TEST_SEEDS gives a count.
 import { setImmediate } from "node:timers/promises";
 import { expect, test } from "vitest";
-import { givenSeed, isLong } from "../../support/seed.ts";
+import { chooseSeed, givenSeed, isLong } from "../../support/seed.ts";
 import { runSimulation } from "./sim/run-simulation.ts";
 
 const replaySeed = givenSeed();
-const first = replaySeed ?? Math.floor(Math.random() * 2 ** 30);
+const first = chooseSeed();
 const quickCount = 200;
 /** The default takes a few seconds of CPU, and the long tier several hours. */
 const count = Number(

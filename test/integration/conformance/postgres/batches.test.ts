@@ -15,7 +15,7 @@ import {
   taskWrites,
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { isLong } from "../../../support/seed.ts";
+import { chooseSeed, isLong } from "../../../support/seed.ts";
 import { PostgresFixture } from "./fixture.ts";
 
 const threads = 48;
@@ -44,8 +44,8 @@ async function countDeadlocks(fixture: PostgresFixture): Promise<number> {
 }
 
 test("P18: shuffled batches from three pools never deadlock or store a zombie's entries", async () => {
-  const seed = Number(process.env.SEED ?? Math.floor(Math.random() * 2 ** 31));
-  console.log(`replay with SEED=${seed}`);
+  const seed = chooseSeed();
+  console.log(`replay with AGENTMATIC_TEST_SEED=${seed}`);
   const next = seeded(seed);
   await using fixture = await PostgresFixture.open();
   const savers = [

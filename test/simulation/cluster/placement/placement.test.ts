@@ -42,8 +42,11 @@ test("permits: prevent herding when the coordinators' view is a second old", () 
       const { rejections, accepted } = simulate({ ...small, seed, delayMs: 1_000, ...scenario });
       return rejections / accepted;
     };
-    expect(rejectionRate({})).toBeLessThan(0.1);
-    expect(rejectionRate({ divide: (free, count) => Array.from({ length: count }, () => free) })).toBeGreaterThan(0.1);
+    const withPermits = rejectionRate({});
+    expect(withPermits).toBeLessThan(0.1);
+    expect(rejectionRate({ divide: (free, count) => Array.from({ length: count }, () => free) })).toBeGreaterThan(
+      1.5 * withPermits,
+    );
   }));
 
 test("permits: give nearly all slots to a coordinator that receives all the runs", () =>
