@@ -45,7 +45,7 @@ export type AgentMessage = Exclude<LanguageModelV4Message, { role: "system" }> &
   };
 };
 
-/** A task that a sub-agent works on while the conversation goes on. */
+/** A task that a sub-agent works on while the conversation continues. */
 export interface BackgroundTask {
   readonly toolName: string;
   readonly toolCallId: string;

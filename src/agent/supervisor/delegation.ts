@@ -11,7 +11,7 @@ import { startBackgroundTask } from "./background-tasks.ts";
 export interface DelegationOptions {
   /**
    * `subgraph`, the default, runs it inside the caller's run. `child` runs it on any worker that serves it, while the caller
-   * waits without a slot. With `background`, the caller goes on, and the result enters its conversation later.
+   * waits without a slot. With `background`, the caller continues, and the result enters its conversation later.
    */
   readonly runAs?: "subgraph" | "child" | "background";
   /** The options of each child run. */

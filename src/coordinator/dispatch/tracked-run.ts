@@ -41,7 +41,7 @@ export interface DispatchLatency {
 export class TrackedRun {
   readonly #backlog: BacklogStats;
   readonly #result: PromiseWithResolvers<RunEnd> = Promise.withResolvers();
-  // These two are created on first use, because nobody follows most runs of a large backlog.
+  // These two are created on first use, because most runs of a large backlog have no subscriber.
   #events: RunEventStream | undefined;
   #avoidedWorkers: Set<string> | undefined;
   #phase: TrackedPhase = "checking";

@@ -1,5 +1,5 @@
 /**
- * The engine cannot see a plain `fetch` or timer, so it may suspend a task in the middle of one. The task's code then goes on,
+ * The engine cannot see a plain `fetch` or timer, so it may suspend a task in the middle of one. The task's code then continues,
  * and reveals that with its next call or its end. This is logged, which wakes the parent, and the replay waits long enough.
  */
 import type { AwaitedChildren, Wait } from "../../checkpoint/decode-stored-interrupts.ts";

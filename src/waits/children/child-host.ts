@@ -22,7 +22,7 @@ export interface ChildHost {
   capacity(queueKey: string, inFlight: number): number;
   /** Admits and executes a run. Repeating the call does neither twice. */
   start(request: BoundRequest): Promise<void>;
-  /** Makes sure that an unfinished or sleeping run goes on, although the process that started it may have died. */
+  /** Makes sure that an unfinished or sleeping run continues, although the process that started it may have died. */
   recover(run: RunRecord): Promise<void>;
   wake(run: RunRecord): Promise<void>;
   /** Cancels the run's chain. */

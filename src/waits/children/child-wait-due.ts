@@ -49,6 +49,6 @@ export async function readChildWaitDueMs(
   if (failures > 0 && 2 * failures > failuresInLogs) return 0;
   const delayMs = minDelayMs + delayPerChildMs * awaited.length;
   if (ended.length === 0) return askedMs + delayMs;
-  // Some results may be enough to go on. The delay doubles for as long as waking starts no new child.
+  // Some results may be enough to continue. The delay doubles for as long as waking starts no new child.
   return Math.min(askedMs + delayMs, sinceMs + Math.max(delayMs, sinceMs - lastStartMs));
 }

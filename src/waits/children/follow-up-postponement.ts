@@ -1,4 +1,4 @@
-/** A follow-up is new input that nobody sent, so it must not replace work that someone can still continue. */
+/** A follow-up is automatically submitted input, so it must not replace work that someone can still continue. */
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { isTerminal } from "../../run/run-record.ts";
 import { currentRunOf, readLatestRun, readThreadRuns } from "../chain/read-chain.ts";
