@@ -15,6 +15,8 @@ export interface TimeoutPolicy {
 export interface TimeoutScope {
   /** Aborts on timeout or when the parent signal aborts. */
   readonly signal: AbortSignal;
+  /** The shorter of the run and idle timeouts. */
+  readonly limitMs?: number;
   heartbeat(): void;
   /** Reports implicit activity, which resets the idle timeout if `refreshOn` is `auto`. */
   progress(): void;
@@ -115,7 +117,8 @@ class TimeoutWatchdog {
     const heartbeat = idleTimeout === undefined ? noop : this.#heartbeat;
     const progress = refreshOn === "auto" ? heartbeat : noop;
     const pauseIdleTimeout = idleTimeout === undefined ? noop : this.#pauseIdle;
-    this.scope = { signal: this.#controller.signal, heartbeat, progress, pauseIdleTimeout };
+    const limitMs = Math.min(runTimeout ?? dayMs, idleTimeout ?? dayMs);
+    this.scope = { signal: this.#controller.signal, limitMs, heartbeat, progress, pauseIdleTimeout };
   }
 
   /** Cancels the timers and calls `settle`. Repeated calls are harmless because a promise settles only once. */

@@ -8,6 +8,8 @@ import { readProperty } from "../../util/read-property.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
 import type { ChildLog } from "../../waits/children/child-log.ts";
 import { currentTry } from "../../waits/children/child-log-state.ts";
+import { drainMicrotasks } from "../durable-calls/call-timing.ts";
+import { markRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
@@ -22,7 +24,7 @@ import {
   readChildResult,
 } from "./child-results.ts";
 import { ObservedPromise } from "./observed-promise.ts";
-import { type CallRef, drainMicrotasks, type ResultOrder } from "./result-order.ts";
+import type { CallRef, ResultOrder } from "./result-order.ts";
 import type { ResultSequencer } from "./result-sequencer.ts";
 import { listAwaitedChildren, restoreGrace, watchUntrackedWork } from "./untracked-work.ts";
 
@@ -42,6 +44,7 @@ interface Ready extends Waiting {
 const quietMs = 2;
 /** A task that cannot be suspended looks for results at intervals that grow to this. */
 const maxPollMs = 500;
+const stallWarningMs = 60_000;
 /** The durable calls of each attempt that have nothing to do but wait for children. */
 const blockedCalls: WeakMap<TaskAttempt, Map<TaskAttempt, ChildWaiter>> = new WeakMap();
 /** The durable calls of each attempt that await other calls or subgraphs of it, and how many. */
@@ -84,6 +87,7 @@ export class ChildWaiter {
   #onActivity: ((value: true) => void) | undefined;
   #isRunning = false;
   #areSiblingsBlocked = false;
+  #hasWarned = false;
 
   constructor(attempt: TaskAttempt, writer: ChildLogWriter, sequencer: ResultSequencer, waiterOf: WaiterLookup) {
     this.#attempt = attempt;
@@ -197,7 +201,7 @@ export class ChildWaiter {
       this.#attempt.isUnordered = this.#attempt.graceMs > 0 && this.#deliveredCount > 1;
       this.#findResults();
       if (this.#isOver) break;
-      const graceMs = this.#remainingGraceMs();
+      const graceMs = Math.ceil(this.#attempt.graceMs - this.#idleMs());
       // Untracked work may still lead to the call whose stored turn is next.
       const isBusy = this.#operations.size > 0 || (graceMs > 0 && this.#order.isReplaying);
       const step = this.#order.advance(this.#ready.length > 0, isBusy);
@@ -221,6 +225,7 @@ export class ChildWaiter {
       if (!waits && this.#isInterrupted) return await this.#suspend([]);
       if (this.hasOtherWork || !waits || this.#hasRunningSibling()) {
         pollMs = Math.min(maxPollMs, Math.ceil(pollMs * (waits ? 4 : 1.2)));
+        if (waits && this.hasOtherWork) this.#warnIfStalled();
         await this.#poll(pollMs);
       } else if (quietAt === this.#activity || ports.timers.virtual) return await this.#suspend(awaited);
       else {
@@ -232,10 +237,20 @@ export class ChildWaiter {
     if (this.#isOver) this.#order.releaseAll();
   }
 
-  #remainingGraceMs(): number {
+  #idleMs(): number {
     const nowMs = this.#attempt.options.scope.ports.clock.monotonicMs();
     if (this.#idleSince.activity !== this.#activity) this.#idleSince = { activity: this.#activity, atMs: nowMs };
-    return Math.ceil(this.#idleSince.atMs + this.#attempt.graceMs - nowMs);
+    return nowMs - this.#idleSince.atMs;
+  }
+
+  /** A durable call that awaits a child through a native promise cannot be told from one that is busy. */
+  #warnIfStalled(): void {
+    if (this.#hasWarned || this.#idleMs() < stallWarningMs) return;
+    this.#hasWarned = true;
+    const { scope, task } = this.#attempt.options;
+    const text =
+      "A parent keeps its slot because a task is running; if the task awaits a child, await that child first";
+    scope.ports.logger.log("warn", text, { runId: scope.runId, node: task.node.name });
   }
 
   /** The durable calls of a task are suspended together, because one that is still running may need the result of another. */
@@ -273,6 +288,7 @@ export class ChildWaiter {
     if (usage) ready.options.onUsage?.(usage);
     this.#activity++;
     this.#deliveredCount++;
+    this.#attempt.callTiming.onActivity();
     this.#attempt.isUnordered = false;
     if ("output" in result) return ready.promise.resolve(result.output);
     this.#failures.set(result.error, ready);
@@ -331,7 +347,7 @@ export class ChildWaiter {
   async #recordUncaught(thrown: unknown, undelivered: readonly FoundChild[]): Promise<void> {
     const { ticket } = this.#attempt.options.scope;
     const cause = this.#failures.get(thrown) ?? this.#failures.get(readProperty(thrown, "cause"));
-    this.#attempt.repeatsFailure = cause?.child.uncaughtTicket !== undefined;
+    if (cause?.child.uncaughtTicket !== undefined) markRepeatedFailure(thrown);
     const failures = [...this.#failures.values()];
     const failed = [...failures.slice(cause ? failures.indexOf(cause) : 0), ...undelivered];
     for (const { child } of failed) this.#writer.uncaughtKeys.add(child.start.key);

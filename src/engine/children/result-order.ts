@@ -27,8 +27,6 @@ interface HeldResult {
   readonly release: () => void;
 }
 
-/** Lets a result pass through several async functions before the next one is delivered. */
-const microtasksPerDelivery = 32;
 /** Stands for the next result of a child. The child log has the order of those. */
 const childKey = "child";
 /** The orders in each superstep, which the retries of a task share. */
@@ -169,14 +167,6 @@ export class ResultOrder {
     const taskId = `${this.#id}-${this.#stored.segments++}`;
     const data = encodeValue({ name: "order", result });
     return saveOrStopRun(scope, [{ ns, checkpointId, taskId, path: `${task.path}/order`, kind: "done", data }]);
-  }
-}
-
-/** Resolves once the task has stopped reacting to a result, as shown by a counter of its activity. */
-export async function drainMicrotasks(activity: () => number): Promise<void> {
-  for (let seen = -1; seen !== activity(); ) {
-    seen = activity();
-    for (let tick = 0; tick < microtasksPerDelivery; tick++) await undefined;
   }
 }
 

@@ -3,9 +3,10 @@
  * before the task's next call or interrupt. Sequential calls are neither delayed nor cause a write.
  */
 import { isGraphInterrupt } from "../../graph/nodes/node-context.ts";
+import { drainMicrotasks } from "../durable-calls/call-timing.ts";
 import type { CallKind } from "../execution/run-scope-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import { type CallRef, drainMicrotasks, ResultOrder } from "./result-order.ts";
+import { type CallRef, ResultOrder } from "./result-order.ts";
 
 export class ResultSequencer {
   readonly order: ResultOrder;

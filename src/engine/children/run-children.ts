@@ -1,5 +1,6 @@
 /** Connects the tasks of one run attempt to their children. It also passes on their other results, in a repeatable order. */
 import { type GraphInterrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
+import { drainMicrotasks } from "../durable-calls/call-timing.ts";
 import type { CallKind, ChildRunAccess, ChildRunMethod, UncountedChildUsage } from "../execution/run-scope-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
@@ -7,7 +8,7 @@ import { ChildCalls } from "./child-calls.ts";
 import type { ChildLogWriter } from "./child-log-writer.ts";
 import { ChildWaiter, markBlockedUntil } from "./child-waiter.ts";
 import { ObservedPromise } from "./observed-promise.ts";
-import { type CallRef, drainMicrotasks } from "./result-order.ts";
+import type { CallRef } from "./result-order.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
 
 const callsByAttempt: WeakMap<TaskAttempt, ChildCalls> = new WeakMap();
@@ -43,7 +44,7 @@ export class RunChildren implements ChildRunAccess {
         return this.#delayError(attempt, call, thrown)?.then(rethrow) ?? rethrow();
       },
     );
-    result.catch(() => undefined);
+    result.then(owner.callTiming.onActivity, owner.callTiming.onActivity);
     // Observing takes further microtasks, which would reorder the calls that releases before 0.3 stored.
     const mayWait = kind === "subgraph" || (kind === "task" && !isLastCallStored(owner));
     return mayWait ? this.#suspendAwaitingCalls(owner, work, result) : result;

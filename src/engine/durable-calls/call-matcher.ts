@@ -1,62 +1,92 @@
 /**
- * Keeps durable calls at their stored positions when untracked work, such as a `fetch`, makes concurrent branches reach them in
- * another order. Arguments may change between executions, as timestamps do, so they only delay a call and never identify it.
+ * Keeps durable calls and subgraphs at their stored positions when untracked work, such as a `fetch`, makes concurrent branches
+ * reach them in another order. Arguments may change between executions, as timestamps do, so they only delay a call and never
+ * identify it. They have no effect in a task without untracked work between its calls.
  */
 import { stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
 import { AgentmaticError } from "../../errors.ts";
+import type { TimeoutScope } from "../../policy/timeout.ts";
 import { hash } from "../../util/string-hash.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
+import type { CallTiming, CallTimingTracker } from "./call-timing.ts";
+
+/** What is stored with a call, so that a replay can recognize it. */
+export interface CallSignature {
+  /** A hash of the sequence, name and arguments, numbered among equal calls. Absent without serializable arguments. */
+  readonly key?: string;
+  readonly timing?: CallTiming;
+}
+
+/** The signatures of a sequence's stored calls. */
+export interface StoredSignatures {
+  readonly indexByKey: Map<string, number>;
+  readonly timings: Set<CallTiming>;
+}
 
 export interface FinishedCalls {
   /** Returns the finished call with this ID, if an earlier attempt or run stored one. */
-  stored(id: string): { readonly name: string; readonly result: unknown; readonly key?: string } | undefined;
-  /** Returns the position of the finished call with this key. */
-  indexOf(key: string): number | undefined;
+  stored(id: string): ({ readonly name: string; readonly result: unknown } & CallSignature) | undefined;
+  signaturesOf(sequenceId: string): StoredSignatures;
+}
+
+/** The durable calls or the subgraphs of an attempt. The n-th is stored as `${id}/${n}`. */
+interface CallSequence {
+  readonly id: string;
+  readonly kind: "task" | "graph";
+  nextIndex(): number;
 }
 
 interface CallingAttempt {
   readonly options: { readonly scope: RunScope; readonly calls: FinishedCalls };
-  readonly taskId: string;
-  readonly callCount: number;
+  readonly callTiming: CallTimingTracker;
+  readonly isExecuting: boolean;
+  readonly runningChildren: number;
   readonly graceMs: number;
   readonly isUnordered: boolean;
-  readonly timeout: object | undefined;
+  readonly timeout: TimeoutScope | undefined;
   trackChild<T>(work: Promise<T>): Promise<T>;
 }
 
-interface Call {
+interface Call extends CallSignature {
   readonly name: string;
-  /** A hash of the task, name and arguments, numbered among equal calls. Absent without serializable arguments. */
-  readonly key: string | undefined;
   readonly storedIndex: number | undefined;
+  /** The first call has no timing, but after an `await` it too may follow untracked work. */
+  readonly isFirstAfterAwait: boolean;
 }
 
 /** How long calls wait for an earlier one before they take their positions in the order of arrival. */
 const maxHoldMs = 3_000;
+/** The part of an attempt's timeout that this wait may use. */
+const maxTimeoutShare = 0.25;
 
 export class CallMatcher {
   readonly #attempt: CallingAttempt;
+  readonly #sequence: CallSequence;
+  readonly #signatures: StoredSignatures;
   readonly #occurrences: Map<string, number> = new Map();
   readonly #held: Map<Call, () => void> = new Map();
+  readonly #keylessNames: Set<string> = new Set();
   readonly #unorderedNames: Set<string> = new Set();
   #isReleasing = false;
   #hasTimedOut = false;
+  #hasWarned = false;
   #cancelTimer: (() => void) | undefined;
 
-  constructor(attempt: CallingAttempt) {
+  constructor(attempt: CallingAttempt, sequence: CallSequence) {
     this.#attempt = attempt;
+    this.#sequence = sequence;
+    this.#signatures = attempt.options.calls.signaturesOf(sequence.id);
   }
 
-  /** Calls `start`, which takes the attempt's next position, when it is this call's turn. */
-  admit<T>(name: string, args: readonly unknown[], start: (key: string | undefined) => Promise<T>): Promise<T> {
-    const key = this.#nextKey(name, args);
-    if (!key && this.#attempt.isUnordered) {
-      if (this.#unorderedNames.has(name)) throw ambiguousError(name);
-      // Calls that are made together come from one branch.
-      queueMicrotask(() => this.#unorderedNames.add(name));
-    }
-    const call = { name, key, storedIndex: key ? this.#attempt.options.calls.indexOf(key) : undefined };
-    const run = () => (this.#isTooLate(call) ? Promise.reject(swappedError(name)) : start(key));
+  /** Calls `start`, which takes the sequence's next position, when it is this call's turn. */
+  admit<T>(name: string, args: readonly unknown[], start: (signature: CallSignature) => Promise<T>): Promise<T> {
+    const isFirstAfterAwait = this.#attempt.callTiming.isFirstCall && !this.#attempt.isExecuting;
+    const signature = this.#createSignature(name, args);
+    const { key } = signature;
+    if (!key) this.#checkKeylessCall(name);
+    const storedIndex = key ? this.#signatures.indexByKey.get(key) : undefined;
+    const call = { ...signature, name, storedIndex, isFirstAfterAwait };
+    const run = () => this.#reportSwap(call) ?? start(signature);
     if (this.#held.size === 0 && !this.#isEarly(call)) return run();
     const turn = new Promise<void>((release) => this.#held.set(call, release));
     this.#releaseNext();
@@ -71,35 +101,80 @@ export class CallMatcher {
     return result;
   }
 
+  #createSignature(name: string, args: readonly unknown[]): CallSignature {
+    const { callTiming, runningChildren } = this.#attempt;
+    const timing = callTiming.isDelayed && (runningChildren > 0 ? "concurrent" : "delayed");
+    callTiming.onActivity();
+    if (timing) this.#signatures.timings.add(timing);
+    const key = this.#nextKey(name, args);
+    return { ...(key && { key }), ...(timing && { timing }) };
+  }
+
   #nextKey(name: string, args: readonly unknown[]): string | undefined {
-    const hashed = args.length > 0 && this.#attempt.options.scope.journal.persists && hashArguments(args);
+    const hashed = args.length > 0 && hashArguments(args);
     if (!hashed) return undefined;
-    const content = hash(`${this.#attempt.taskId}/${name}/${hashed}`);
+    const content = hash(`${this.#sequence.id}/${name}/${hashed}`);
     const occurrence = this.#occurrences.get(content) ?? 0;
     this.#occurrences.set(content, occurrence + 1);
     return `${content}.${occurrence}`;
   }
 
-  /** The stored call at the attempt's next position. */
-  get #expected(): ReturnType<FinishedCalls["stored"]> {
-    const { options, taskId, callCount } = this.#attempt;
-    return options.calls.stored(`${taskId}/${callCount}`);
+  /** Calls of one name without arguments cannot be put back in order. */
+  #checkKeylessCall(name: string): void {
+    if (this.#keylessNames.has(name) && this.#expected?.timing === "concurrent") this.#warn(name);
+    this.#keylessNames.add(name);
+    if (!this.#attempt.isUnordered || this.#sequence.kind !== "task") return;
+    if (this.#unorderedNames.has(name)) throw ambiguousError(name);
+    // Calls that are made together come from one branch.
+    queueMicrotask(() => this.#unorderedNames.add(name));
   }
 
-  #isEarly({ key, storedIndex }: Call): boolean {
-    const { callCount, graceMs, options, timeout } = this.#attempt;
+  /** The stored call at the next position. */
+  get #expected(): ReturnType<FinishedCalls["stored"]> {
+    return this.#attempt.options.calls.stored(`${this.#sequence.id}/${this.#sequence.nextIndex()}`);
+  }
+
+  get #mayBeReordered(): boolean {
+    return this.#signatures.timings.size > 0 || this.#attempt.graceMs > 0;
+  }
+
+  get #wasSuspended(): boolean {
+    return this.#attempt.graceMs > 0 || this.#attempt.options.scope.waits?.hasAwaitedChildren === true;
+  }
+
+  #isEarly({ key, storedIndex, isFirstAfterAwait }: Call): boolean {
+    const { options, timeout } = this.#attempt;
     if (this.#hasTimedOut) return false;
-    if (storedIndex !== undefined) return storedIndex > callCount && this.#expected?.key !== key;
+    if (storedIndex !== undefined)
+      return this.#mayBeReordered && storedIndex > this.#sequence.nextIndex() && this.#expected?.key !== key;
     // Unknown arguments have usually just changed. If branches were cut short, the call may be a new one instead.
-    const wasCutShort = graceMs > 0 || (options.scope.attempt > 1 && !timeout);
-    return wasCutShort && this.#expected?.key !== undefined;
+    const wasCutShort = this.#wasSuspended || (options.scope.attempt > 1 && !timeout);
+    return wasCutShort && (this.#mayBeReordered || isFirstAfterAwait) && this.#expected?.key !== undefined;
   }
 
   #isTooLate({ key, storedIndex }: Call): boolean {
-    if (storedIndex === undefined || storedIndex >= this.#attempt.callCount) return false;
+    if (!this.#mayBeReordered || storedIndex === undefined || storedIndex >= this.#sequence.nextIndex()) return false;
     // Changing arguments may be equal by chance. A real swap also had an early call, or pushes one past the stored positions.
     const expected = this.#expected;
     return !expected || (this.#hasTimedOut && expected.key !== key);
+  }
+
+  /** Without evidence of concurrent branches, a swap looks the same as a correct loop whose random arguments repeat. */
+  #reportSwap(call: Call): Promise<never> | undefined {
+    if (!this.#isTooLate(call)) return undefined;
+    if (this.#signatures.timings.has("concurrent") || this.#wasSuspended)
+      return Promise.reject(swappedError(this.#sequence.kind, call.name));
+    this.#warn(call.name);
+    return undefined;
+  }
+
+  #warn(name: string): void {
+    if (this.#hasWarned) return;
+    this.#hasWarned = true;
+    const { ports, runId } = this.#attempt.options.scope;
+    const text =
+      "A replay may have swapped the results of calls that follow a plain fetch or timer; put that in a task";
+    ports.logger.log("warn", text, { runId, [this.#sequence.kind]: name });
   }
 
   #releaseNext(): void {
@@ -112,8 +187,9 @@ export class CallMatcher {
       this.#held.get(next)!();
       return;
     }
-    const { options, graceMs } = this.#attempt;
-    this.#cancelTimer = options.scope.ports.timers.after(Math.max(maxHoldMs, graceMs), () => {
+    const { options, graceMs, timeout } = this.#attempt;
+    const holdMs = timeout?.limitMs ? Math.min(maxHoldMs, timeout.limitMs * maxTimeoutShare) : maxHoldMs;
+    this.#cancelTimer = options.scope.ports.timers.after(Math.max(holdMs, graceMs), () => {
       this.#hasTimedOut = true;
       this.#releaseNext();
     });
@@ -122,6 +198,7 @@ export class CallMatcher {
   #findNext(): Call | undefined {
     const held = [...this.#held.keys()];
     const expected = this.#expected;
+    if (!this.#mayBeReordered) return this.#isEarly(held[0]!) ? undefined : held[0];
     if (this.#hasTimedOut || !expected) return held.find((call) => !this.#isEarly(call));
     const named = held.filter(({ name }) => name === expected.name);
     const next = named.find(({ key }) => key === expected.key) ?? named[0];
@@ -143,7 +220,7 @@ function ambiguousError(name: string): AgentmaticError {
   return new AgentmaticError("FailedPrecondition", text);
 }
 
-function swappedError(name: string): AgentmaticError {
-  const text = `Nondeterministic replay: the stored result of task "${name}" was given to an earlier call with other arguments. Call tasks in the same order every time: in concurrent branches, put each fetch or timer in a task.`;
+function swappedError(kind: CallSequence["kind"], name: string): AgentmaticError {
+  const text = `Nondeterministic replay: the stored result of ${kind} "${name}" was given to an earlier call with other arguments. Make calls in the same order every time: in concurrent branches, put each fetch or timer in a task.`;
   return new AgentmaticError("FailedPrecondition", text);
 }

@@ -9,11 +9,11 @@ import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { applyPolicies } from "../tasks/apply-policies.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
-import type { ContextTask, DurableCalls, KeyedCallOptions, TaskAttempt } from "../tasks/task-attempt.ts";
+import type { ContextTask, DurableCalls, MatchedCallOptions, TaskAttempt } from "../tasks/task-attempt.ts";
 import { startAttempt } from "../tasks/task-context.ts";
 import { tagCallError } from "../tasks/wrap-node-errors.ts";
-import { hashArguments } from "./call-matcher.ts";
-import { FailureReplay, saveOrStopRun } from "./failure-replay.ts";
+import { type CallSignature, hashArguments, type StoredSignatures } from "./call-matcher.ts";
+import { FailureReplay, isRepeatedFailure, saveOrStopRun } from "./failure-replay.ts";
 import type { FailureTracker, PrecedingFailure } from "./failure-tracker.ts";
 
 export interface DurableCallOptions {
@@ -27,20 +27,21 @@ export interface DurableCallOptions {
 
 /** A task that makes more calls than this is assumed to be in an endless loop. */
 const maxCallsPerTask = 10_000;
+/** Captures the position at the end of a call's ID. */
+const callIdPattern = /\/(\d+)\+*$/;
 
-interface StoredCall {
+/** A call after a failure has no signature, because a retry may rightly make it at another position. */
+interface StoredCall extends CallSignature {
   readonly name: string;
   readonly result: unknown;
   readonly after?: PrecedingFailure;
-  /** See `CallMatcher`. A call after a failure has none, because a retry may rightly make it at another position. */
-  readonly key?: string;
 }
 
 /** The results of a superstep's durable calls, both stored ones and those from earlier retries in this process. */
 export class CallResults {
   readonly #stored: ReadonlyMap<string, TaskWrites>;
   #recent: Map<string, () => StoredCall> | undefined;
-  #indexes: Map<string, number> | undefined;
+  #signatures: Map<string, StoredSignatures> | undefined;
 
   constructor(stored: ReadonlyMap<string, TaskWrites>) {
     this.#stored = stored;
@@ -53,16 +54,30 @@ export class CallResults {
     return stored && (decodeValue(stored.data) as StoredCall);
   }
 
-  /** The positions of the finished calls within their tasks, by key. */
-  get indexes(): Map<string, number> {
-    if (this.#indexes) return this.#indexes;
-    this.#indexes = new Map();
-    for (const id of this.#stored.keys()) {
-      const index = /\/(\d+)\+*$/.exec(id)?.[1];
-      const key = index && this.find(id)?.key;
-      if (key) this.#indexes.set(key, Number(index));
+  signaturesOf(sequenceId: string): StoredSignatures {
+    if (!this.#signatures) {
+      this.#signatures = new Map();
+      for (const id of this.#stored.keys()) if (callIdPattern.test(id)) this.#addSignature(id, this.find(id) ?? {});
     }
-    return this.#indexes;
+    if (!this.#signatures.has(sequenceId))
+      this.#signatures.set(sequenceId, { indexByKey: new Map(), timings: new Set() });
+    return this.#signatures.get(sequenceId)!;
+  }
+
+  /** Remembers a call, and returns the data to store for it. */
+  encode(id: string, call: StoredCall): Uint8Array {
+    const data = encodeValue(call, `task "${call.name}"`);
+    this.remember(id, () => decodeValue(data) as StoredCall);
+    this.#addSignature(id, call);
+    return data;
+  }
+
+  #addSignature(id: string, { key, timing }: CallSignature): void {
+    const position = callIdPattern.exec(id);
+    if (!position) return;
+    const { indexByKey, timings } = this.signaturesOf(id.slice(0, position.index));
+    if (key) indexByKey.set(key, Number(position[1]));
+    if (timing) timings.add(timing);
   }
 
   remember(id: string, read: () => StoredCall): void {
@@ -77,7 +92,12 @@ export function createDurableCalls(
 ): DurableCalls {
   return {
     stored: (id) => options.results.find(id),
-    indexOf: (key) => options.results.indexes.get(key),
+    signaturesOf: (sequenceId) => options.results.signaturesOf(sequenceId),
+    saveSignature: ({ id, path }, name, signature) => {
+      const { ns, checkpointId } = options.location;
+      const data = options.results.encode(id, { name, result: null, ...signature });
+      return saveOrStopRun(options.scope, [{ ns, checkpointId, taskId: id, path, kind: "done", data }]);
+    },
     failureTracker: options.failureTracker,
     countFailure: (task) => countFailure(options, task),
     isOver: () => false,
@@ -98,7 +118,7 @@ export async function countFailure(
 
 class DurableCall {
   readonly #options: DurableCallOptions;
-  readonly #callOptions: KeyedCallOptions;
+  readonly #callOptions: MatchedCallOptions;
   readonly #args: readonly unknown[];
   readonly #parent: TaskAttempt;
   readonly #index: number;
@@ -110,7 +130,7 @@ class DurableCall {
     options: DurableCallOptions,
     parent: TaskAttempt,
     index: number,
-    callOptions: KeyedCallOptions,
+    callOptions: MatchedCallOptions,
     args: readonly unknown[],
   ) {
     this.#options = options;
@@ -163,8 +183,8 @@ class DurableCall {
         : undefined;
       const error = interrupts ? null : errorValue(AgentmaticError.from(thrown));
       this.#emitTaskEvent({ result: {}, interrupts: interrupts ?? [], error });
-      if (!isControlFlowException(thrown) && !scope.cancellation.stopped && !this.#parent.isAbandoned)
-        await this.#countFailure();
+      const isNewFailure = !isControlFlowException(thrown) && !isRepeatedFailure(thrown);
+      if (isNewFailure && !scope.cancellation.stopped && !this.#parent.isAbandoned) await this.#countFailure();
       if (!isControlFlowException(thrown)) failureReplay.record(thrown);
       throw interrupts ? thrown : tagCallError(thrown, name);
     }
@@ -198,7 +218,7 @@ class DurableCall {
 
   async #execute(work: () => unknown): Promise<unknown> {
     const { scope, location, results } = this.#options;
-    const { name, key } = this.#callOptions;
+    const { name, signature } = this.#callOptions;
     const parent = this.#parent;
     const { resumedCount } = parent;
     let lastAttempt: TaskAttempt | undefined;
@@ -235,7 +255,7 @@ class DurableCall {
     // A timed-out attempt and its retry may both finish the same call. The first result wins.
     const first = results.find(this.#id);
     if (first) return first.result;
-    const call: StoredCall = this.#after ? { name, result, after: this.#after } : { name, result, ...(key && { key }) };
+    const call: StoredCall = this.#after ? { name, result, after: this.#after } : { name, result, ...signature };
     if (scope.journal.persists) await this.#save(call);
     else results.remember(this.#id, () => call);
     this.#emitUpdate(result, false);
@@ -243,10 +263,7 @@ class DurableCall {
   }
 
   async #save(call: StoredCall): Promise<void> {
-    const { results } = this.#options;
-    const data = encodeValue(call, `task "${call.name}"`);
-    results.remember(this.#id, () => decodeValue(data) as StoredCall);
-    if (call.key) results.indexes.set(call.key, this.#index);
+    const data = this.#options.results.encode(this.#id, call);
     await saveOrStopRun(this.#options.scope, [{ ...this.#writeLocation(), kind: "done", data }]);
   }
 

@@ -5,6 +5,7 @@
  * (docs/decisions/0006).
  */
 import type { TaskWrites } from "../../checkpoint/saver.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
@@ -55,6 +56,11 @@ export class FailureLog {
     this.#storeOrder = storeOrder;
   }
 
+  /** Makes the attempt's next call wait for a write that has already started. */
+  waitBeforeNextCall(write: Promise<void>): void {
+    this.#persisting = Promise.all([this.#persisting, write]);
+  }
+
   /** Stores the failures so far. The attempt's next call, subgraph or interrupt must wait for the result. */
   persist(): Promise<unknown> | undefined {
     if (this.#storeOrder) this.#persisting = Promise.all([this.#persisting, this.#storeOrder()]);
@@ -99,6 +105,17 @@ function collectCauses(thrown: unknown): ReadonlySet<unknown> {
     if (Array.isArray(errors)) for (const error of errors) causes.add(error);
   }
   return causes;
+}
+
+const repeatedFailures: WeakSet<object> = new WeakSet();
+
+/** Marks an error that only replays the failure of a child run. An earlier execution has already counted it. */
+export function markRepeatedFailure(thrown: unknown): void {
+  if (isObject(thrown)) repeatedFailures.add(thrown);
+}
+
+export function isRepeatedFailure(thrown: unknown): boolean {
+  return [...collectCauses(thrown)].some((cause) => isObject(cause) && repeatedFailures.has(cause));
 }
 
 export interface FailureReplayOptions {

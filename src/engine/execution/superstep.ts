@@ -8,6 +8,7 @@ import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context
 import type { StateDiffTracker } from "../../telemetry/tracing/state-diff-tracker.ts";
 import { noSpan, noSpans, type Span } from "../../telemetry/tracing/tracing-interface.ts";
 import { CallResults, countFailure, createDurableCalls } from "../durable-calls/durable-call.ts";
+import { isRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { buildFailureWrite, FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { createEvent, emitEarlyUpdate, isStreamed, visibleInput, visibleResult } from "../events/stream-events.ts";
 import { nodeAttributes } from "../events/tracing-span-attributes.ts";
@@ -133,8 +134,12 @@ export class Superstep implements DurableCalls {
     return this.#durableCalls.call(from, attempt, index, options, args, work);
   }
 
-  indexOf(key: string): number | undefined {
-    return this.#durableCalls.indexOf(key);
+  signaturesOf(sequenceId: string): ReturnType<DurableCalls["signaturesOf"]> {
+    return this.#durableCalls.signaturesOf(sequenceId);
+  }
+
+  saveSignature(...args: Parameters<DurableCalls["saveSignature"]>): Promise<void> {
+    return this.#durableCalls.saveSignature(...args);
   }
 
   stored(id: string): ReturnType<DurableCalls["stored"]> {
@@ -384,7 +389,7 @@ export class Superstep implements DurableCalls {
   #recordError(task: Task, error: AgentmaticError): void {
     const { scope, location } = this.#options;
     if (!scope.journal.persists || scope.cancellation.stopped) return;
-    if (this.#failureTracker)
+    if (this.#failureTracker && !isRepeatedFailure(error))
       this.#errors = [...this.#errors, ...this.#failureTracker.countTaskFailure(this.#writeLocation(task))];
     if (location.ns !== "" || task.node.onError) return;
     const failure = { error: errorValue(error), attempts: 0 };

@@ -141,7 +141,8 @@ function startRoutingAttempt(node: string, from: Snapshot, scope: RunScope, plan
       failureTracker: new FailureTracker([]),
       countFailure: () => Promise.resolve(),
       stored: () => undefined,
-      indexOf: () => undefined,
+      signaturesOf: () => ({ indexByKey: new Map(), timings: new Set() }),
+      saveSignature: () => Promise.resolve(),
       isOver: () => false,
     },
   });

@@ -9,8 +9,9 @@ import {
 } from "../../graph/nodes/node-context.ts";
 import type { TimeoutScope } from "../../policy/timeout.ts";
 import type { TraceContext } from "../../run/run-record.ts";
-import { CallMatcher, type FinishedCalls } from "../durable-calls/call-matcher.ts";
-import { FailureLog, FailureReplay } from "../durable-calls/failure-replay.ts";
+import { CallMatcher, type CallSignature, type FinishedCalls } from "../durable-calls/call-matcher.ts";
+import { CallTimingTracker } from "../durable-calls/call-timing.ts";
+import { FailureLog, FailureReplay, isRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";
 import type { ActivityListener, CallKind, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
@@ -26,7 +27,7 @@ export type ContextTask = Pick<Task, "id" | "index" | "path" | "isErrorHandler">
   readonly node: { readonly name: string };
 };
 
-export type KeyedCallOptions = CallOptions & { readonly key?: string | undefined };
+export type MatchedCallOptions = CallOptions & { readonly signature?: CallSignature | undefined };
 
 /** Runs durable calls. All tasks of a superstep share one instance, because few tasks make any calls. */
 export interface DurableCalls extends FinishedCalls {
@@ -34,10 +35,12 @@ export interface DurableCalls extends FinishedCalls {
     from: Pick<TaskAttemptOptions, "task" | "trace">,
     parent: TaskAttempt,
     index: number,
-    options: KeyedCallOptions,
+    options: MatchedCallOptions,
     args: readonly unknown[],
     work: () => unknown,
   ): Promise<unknown>;
+  /** Stores the signature of a subgraph call, whose result is in the subgraph's own checkpoints. */
+  saveSignature(call: Pick<ContextTask, "id" | "path">, name: string, signature: CallSignature): Promise<void>;
   readonly failureTracker: FailureTracker;
   /** Counts a failed attempt of a task or durable call, and persists the count. */
   countFailure(task: ContextTask): Promise<void>;
@@ -90,8 +93,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   isUnordered = false;
   /** How many of `children` have not settled. */
   runningChildren = 0;
-  /** Set if the attempt only replayed the failure of a child, which an earlier execution has counted. */
-  repeatsFailure = false;
+  #thrown: unknown;
   /** Rejects the innermost call of `runSuspendable`. */
   #reject: ((thrown: unknown) => void) | undefined;
   // Interrupts, subgraphs and durable calls are identified by their order within the attempt.
@@ -99,7 +101,9 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   #subgraphCount = 0;
   #callCount = 0;
   #resumedCount = 0;
-  #matcher: CallMatcher | undefined;
+  #callTiming: CallTimingTracker | undefined;
+  #taskMatcher: CallMatcher | undefined;
+  #subgraphMatcher: CallMatcher | undefined;
   #children: Promise<unknown>[] | undefined;
   readonly #subgraphs: Promise<unknown>[] = [];
   /** Cancels the work that this attempt started. Exists while `#activeChildren` is positive. */
@@ -143,6 +147,21 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
 
   get callCount(): number {
     return this.#callCount;
+  }
+
+  get callTiming(): CallTimingTracker {
+    this.#callTiming ??= new CallTimingTracker();
+    return this.#callTiming;
+  }
+
+  /** Whether the attempt only replayed the failure of a child run, at any depth. */
+  get repeatsFailure(): boolean {
+    return isRepeatedFailure(this.#thrown);
+  }
+
+  /** True until the attempt's function reaches its first `await`. */
+  get isExecuting(): boolean {
+    return executing === this;
   }
 
   get isAbandoned(): boolean {
@@ -222,15 +241,39 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
 
   /** Implements `ctx.task`. */
   runDurableCall(call: CallOptions, args: readonly unknown[], work: () => unknown): Promise<unknown> {
-    const start = (key?: string) =>
+    const start = (signature?: CallSignature) =>
       this.startCall("task", () => {
         // A retry may have reached the same call, which must not run twice.
         if (this.#abandoned) return Promise.reject(attemptEndedError());
-        return this.options.calls.call(this.options, this, this.#callCount++, { ...call, key }, args, work);
+        return this.options.calls.call(this.options, this, this.#callCount++, { ...call, signature }, args, work);
       });
-    if (this.isOver || this.caller.onContinued) return start();
-    this.#matcher ??= new CallMatcher(this);
-    return this.#matcher.admit(call.name, args, start);
+    if (!this.#matchesCalls) return start();
+    this.#taskMatcher ??= new CallMatcher(this, { id: this.taskId, kind: "task", nextIndex: () => this.#callCount });
+    return this.#taskMatcher.admit(call.name, args, start);
+  }
+
+  /** Implements `ctx.invoke`. */
+  invokeSubgraph({ plan: given, subgraphState, own }: Nestable, input: unknown): Promise<unknown> {
+    const plan = given as Plan;
+    const start = () => this.startCall("subgraph", () => this.runSubgraph(plan, subgraphState, input, own));
+    // A call before the function's first await always has the same position.
+    if (!this.#matchesCalls || this.isExecuting) return start();
+    const { calls, task } = this.options;
+    const sequence = { id: `${task.id}/subgraphs`, kind: "graph", nextIndex: () => this.#subgraphCount } as const;
+    this.#subgraphMatcher ??= new CallMatcher(this, sequence);
+    return this.#subgraphMatcher.admit(plan.name, [input], (signature) => {
+      const call = { id: `${sequence.id}/${this.#subgraphCount}`, path: `${task.path}/subgraphs` };
+      const isNew = this.#matchesCalls && this.failures.lastId === undefined && !calls.stored(call.id);
+      if (isNew) this.failures.waitBeforeNextCall(calls.saveSignature(call, plan.name, signature));
+      return start();
+    });
+  }
+
+  /** Whether a call would start now, and could be replayed. */
+  get #matchesCalls(): boolean {
+    const { caller, options } = this;
+    const isRefused = this.isOver || caller.onContinued || (caller.options.whole ?? caller).#refusesCalls;
+    return options.scope.journal.persists && !isRefused;
   }
 
   /** Runs a subgraph node, or a graph passed to `ctx.invoke`. */
@@ -379,7 +422,10 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
       this.#reject = reject;
       Promise.resolve(result).then(
         (value) => settle(resolve, value),
-        (thrown: unknown) => settle(reject, thrown),
+        (thrown: unknown) => {
+          this.#thrown = thrown;
+          settle(reject, thrown);
+        },
       );
     });
   }

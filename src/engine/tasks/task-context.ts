@@ -1,6 +1,6 @@
 /** The `ctx` argument of nodes, edges and tools: a stateless view of a `TaskAttempt`. */
 
-import { AgentmaticError } from "../../errors.ts";
+import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { ChildRunContext } from "../../graph/nodes/child-runs.ts";
 import { parseTaskOptions } from "../../graph/nodes/durable-task-options.ts";
@@ -174,7 +174,7 @@ export class TaskContext implements NodeContext, ChildRunContext {
     return createCallSpanStarter(scope, location, this.node, trace);
   }
   get invoke(): NodeContext["invoke"] {
-    return (graph, input) => this.#attempt.startCall("subgraph", () => this.#invoke(graph, input));
+    return (graph, input) => this.#invoke(graph, input);
   }
   get task(): NodeContext["task"] {
     return (nameOrOptions, run, ...args) => {
@@ -246,10 +246,10 @@ export class TaskContext implements NodeContext, ChildRunContext {
 
   #invoke(graph: Nestable, input: unknown): Promise<unknown> {
     if (typeof (graph?.plan as Partial<Plan> | undefined)?.nodes?.get !== "function") {
-      return Promise.reject(new AgentmaticError("InvalidArgument", "graph: must be a compiled graph"));
+      return this.#attempt.trackChild(Promise.reject(invalid("graph", "must be a compiled graph")));
     }
     this.#attempt.progress();
-    return this.#attempt.runSubgraph(graph.plan as Plan, graph.subgraphState, input, graph.own);
+    return this.#attempt.invokeSubgraph(graph, input);
   }
 
   #stream(data: unknown): void {

@@ -62,6 +62,11 @@ export class DurableWaitManager {
     this.#ports = ports;
   }
 
+  /** Whether an earlier run was suspended to wait for children. */
+  get hasAwaitedChildren(): boolean {
+    return this.#inherited.some(({ wait }) => wait.kind === "child");
+  }
+
   /** Returns the wait that an earlier execution stored under this interrupt ID. */
   find(id: string): StoredWait | undefined {
     return this.#stored.get(id);

@@ -1,5 +1,5 @@
 /** A parent runs again whenever it wakes. These are the programs whose results must not depend on that. */
-import { expect, test, vi } from "vitest";
+import { beforeEach, describe, expect, test, vi } from "vitest";
 import { install } from "../../../adapters/host/async-context.ts";
 import {
   Annotation,
@@ -14,6 +14,7 @@ import {
 import { sleep } from "../../../src/ports.ts";
 import { isChildThread } from "../../../src/run/child-ids.ts";
 import { checkCrashes, virtualPorts } from "../../../src/testing/mod.ts";
+import { generator } from "../../support/seed.ts";
 
 install();
 
@@ -23,8 +24,12 @@ const delay = (ctx: NodeRunContext, ms: number) => sleep(ctx.ports.timers, ms, c
 const slow = entrypoint("slow", ({ n, ms }: { n: number; ms: number }, ctx) => delay(ctx, ms).then(() => n));
 const retryPolicy = { maxAttempts: 3, logWarning: false };
 
+const log = vi.fn();
+const warnings = () => log.mock.calls.filter(([level]) => level === "warn").map(([, , fields]) => fields);
+beforeEach(() => void log.mockClear());
+
 function parentOf(body: (ctx: NodeRunContext) => unknown, options: object = {}) {
-  const ports = virtualPorts();
+  const ports = Object.assign(virtualPorts(), { logger: { log } });
   const graph = new StateGraph({ result: Annotation<unknown>() })
     .addNode("body", async (_, ctx) => ({ result: await body(ctx) }), options)
     .addEdge(START, "body")
@@ -324,16 +329,83 @@ test.each(["30 20 10", "20 30 10", "10 30 20"])(
   },
 );
 
-test("a call whose result went to another one fails", async () => {
-  await expect(
-    reorderedCalls(
-      [
-        [10, 20],
-        [minute, 20],
-      ],
-      String,
-    ),
-  ).rejects.toThrow('task "run" was given to an earlier call');
+const lateFirstCall = () => [
+  [10, 20],
+  [minute, 20],
+];
+
+test("a call whose result went to an overlapping one fails", async () => {
+  const overlap = () => delay(getConfig() as NodeRunContext, 100);
+  await expect(reorderedCalls(lateFirstCall(), overlap)).rejects.toThrow('task "run" was given to an earlier call');
+});
+
+test("a possible swap between calls that never overlapped logs a warning", async () => {
+  await reorderedCalls(lateFirstCall(), String);
+  expect(warnings()).toMatchObject([{ task: "run" }]);
+});
+
+test("the replay of overlapping calls without arguments logs a warning", async () => {
+  await parentOf(async (ctx) => {
+    await Promise.all(items.map((n) => delay(ctx, n * 10).then(() => stages.task(ctx, n, 100))));
+    await ctx.sleep(hour);
+  })();
+  expect(warnings()).toMatchObject([{ task: "stage" }]);
+});
+
+test.each([
+  ["subgraph", "sleep"],
+  ["subgraph", "child"],
+  ["task", "child"],
+])("each %s keeps its result when plain timers reorder them before a %s", async (kind, wait) => {
+  let executions = 0;
+  const run = vi.fn((n: number) => n);
+  const echo = entrypoint("echo", run);
+  const invoke = parentOf(async (ctx) => {
+    const isFirst = executions++ === 0;
+    const branch = async (n: number) => {
+      await delay(ctx, 10 * (isFirst ? n + 1 : 4 - n));
+      const echoed = (await (kind === "task" ? ctx.task("echo", run, n) : ctx.invoke(echo, n))) as number;
+      return wait === "child" ? await stages.child(ctx, echoed, minute) : echoed;
+    };
+    const results = await Promise.all(items.map(branch));
+    await ctx.sleep(hour);
+    return results;
+  });
+  expect(await invoke()).toEqual({ result: items });
+  expect(run).toHaveBeenCalledTimes(4);
+});
+
+type Call = (n: number) => Promise<unknown>;
+
+async function inTurn(call: Call) {
+  const results = [];
+  for (const n of items) results.push(await call(n));
+  return results;
+}
+
+describe.each(["task", "subgraph"])("a %s whose random arguments repeat keeps its position", (kind) => {
+  test.each<[string, (call: Call, ctx: NodeRunContext) => Promise<unknown>, number]>([
+    ["in a loop", inTurn, 0],
+    ["in Promise.all", (call) => Promise.all(items.map(call)), 0],
+    ["in pipelines", (call, ctx) => Promise.all(items.map((n) => stages.task(ctx, n, 50 - n * 10).then(call))), 0],
+    ["in a loop with plain timers", (call, ctx) => inTurn((n) => delay(ctx, 10).then(() => call(n))), 300],
+  ])("%s", async (_, callAll, maxReplayMs) => {
+    for (let seed = 0; seed < 8; seed++) {
+      const random = generator(seed);
+      const body = async (ctx: NodeRunContext) => {
+        await delay(ctx, 1);
+        const startMs = ctx.ports.clock.wallMs();
+        const results = await callAll((n) => {
+          const [run, argument] = [(_: number) => n, Math.floor(random() * 3)];
+          return kind === "task" ? ctx.task("run", run, argument) : ctx.invoke(entrypoint("run", run), argument);
+        }, ctx);
+        await ctx.sleep(minute);
+        expect(ctx.ports.clock.wallMs() - startMs).toBeLessThanOrEqual(maxReplayMs);
+        return results;
+      };
+      expect(await parentOf(body, { timeout: 1_000 })()).toEqual({ result: items });
+    }
+  });
 });
 
 test("calls keep their positions if a measured duration equals an earlier call's", async () => {
@@ -411,6 +483,15 @@ test("tasks without arguments may precede a plain timer in pipelines of children
   await expect(invoke(async (ctx, n) => stages.task(ctx, await timer(ctx, n), 1))).rejects.toThrow("tells them apart");
 });
 
+test("a task that hides its wait for a child finishes, and logs that it keeps the slot", async () => {
+  const invoke = parentOf((ctx) => {
+    const results = Promise.all([stages.child(ctx, 1, 2 * minute)]);
+    return ctx.task("collect", () => results);
+  });
+  expect(await invoke()).toEqual({ result: [1] });
+  expect(warnings()).toMatchObject([{ node: "body" }]);
+});
+
 function createFlaky(failures: number) {
   const calls: number[] = [];
   const graph = entrypoint("flaky", async (n: number, ctx) => {
@@ -444,6 +525,23 @@ test.each(["node", "task"])("a retried %s runs its subgraph once per attempt, ho
       : parentOf((ctx) => ctx.task({ name: "call", retry: retryPolicy }, body));
   expect(await invoke()).toEqual({ result: 1 });
   expect(runs).toBe(3);
+});
+
+test.each(["task", "subgraph"])("a child that fails inside a %s restarts subgraphs once per attempt", async (kind) => {
+  const { graph } = createFlaky(2);
+  const runs = { outer: 0, inner: 0 };
+  const prepare = entrypoint("prepare", (level: keyof typeof runs) => ++runs[level]);
+  const nested = async () => {
+    const ctx = getConfig() as NodeRunContext;
+    await ctx.invoke(prepare, "inner");
+    return await ctx.runChild(graph, 1);
+  };
+  const body = async (ctx: NodeRunContext) => {
+    await ctx.invoke(prepare, "outer");
+    return await (kind === "task" ? ctx.task("nested", nested) : ctx.invoke(entrypoint("nested", nested), {}));
+  };
+  expect(await parentOf(body, { retryPolicy })()).toEqual({ result: 1 });
+  expect(runs).toEqual({ outer: 3, inner: 3 });
 });
 
 test("a task's retry policy limits the number of children across wakes", async () => {
