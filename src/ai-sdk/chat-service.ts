@@ -143,7 +143,7 @@ export class ChatService {
   }
 
   async #answerInterrupts(thread: ChatThread, submission: ResumeSubmission, client: ChatClient): Promise<Response> {
-    const conversation = await thread.load();
+    const conversation = await thread.loadQuestions();
     if (conversation.waits?.some((wait) => isStaffApproval(wait) && submission.decisions.has(wait.id)))
       throw staffOnlyError();
     const answers = conversation.interrupts
@@ -155,7 +155,9 @@ export class ChatService {
         "This chat has no pending interrupt or tool approval that matches the answer. Reload the chat.",
       );
     const run = await thread.resume(Object.fromEntries(answers), hasNestedApproval(conversation));
-    return this.#follow(thread, conversation, run, { ...client, decisions: submission.decisions });
+    // A wake run may come first, and the new run does not stream its results.
+    const isNewRun = !conversation.runId && !conversation.waits?.length;
+    return this.#follow(thread, conversation, run, { ...client, submission, isNewRun });
   }
 
   #follow(

@@ -19,7 +19,7 @@ import { liveRuns } from "../run/store/run-store-interface.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { closesQuestions } from "../waits/chain/answer-binding.ts";
 import { currentRunOf, readCurrentRun, readThreadRuns } from "../waits/chain/read-chain.ts";
-import { buildWakeRequest } from "../waits/wake-run-request.ts";
+import { buildWakeRequest, wakeInputOf } from "../waits/wake-run-request.ts";
 import { ChatLoadMarker } from "./chat-load-marker.ts";
 import { type AfterWait, followChatWait } from "./follow-chat-wait.ts";
 import { messagesOf, messageWrites } from "./messages-from-state-update.ts";
@@ -119,6 +119,15 @@ export class ChatThread {
     return runs.length === 0 ? await this.#withPausedRun(stored) : withUnfinishedRuns(stored, runs);
   }
 
+  /** Like `load`, but questions stay open while a sleep, signal or child has woken another task of the answer. */
+  async loadQuestions(): Promise<ChatConversation> {
+    const conversation = await this.load();
+    const run = conversation.runId && (await this.#thread.saver.getRun(conversation.runId));
+    if (!run || !isWake(run)) return conversation;
+    const { interrupts, waits = [] } = await this.loadCheckpoint();
+    return { ...conversation, interrupts, waits };
+  }
+
   async #loadSteered(live: readonly RunRecord[]): Promise<ChatConversation> {
     const held = await this.#heldRuns();
     const stored = await this.loadCheckpoint();
@@ -199,10 +208,15 @@ export class ChatThread {
     const config = this.isStaff
       ? { threadId, ...ownerOf(this.#config), ...(residency && { residency }) }
       : this.#config;
-    const options = { ...config, whenBusy: "reject", ...(subgraphs && { subgraphs }) } as const;
-    return this.#record(
-      await this.#graph.start(new Command({ resume }), options, eventKinds, delivery, this.#settings),
-    );
+    const start = (whenBusy: "reject" | "enqueue") => {
+      const options = { ...config, whenBusy, ...(subgraphs && { subgraphs }) };
+      return this.#graph.start(new Command({ resume }), options, eventKinds, delivery, this.#settings);
+    };
+    const run = await start("reject").catch(async (thrown: unknown) => {
+      if (!AgentmaticError.is(thrown, "ThreadBusy") || !(await this.#unfinishedRuns()).every(isWake)) throw thrown;
+      return await start("enqueue");
+    });
+    return this.#record(run);
   }
 
   /** Yields a run's converted events from its start, and returns its end, or undefined if `signal` aborts. */
@@ -301,6 +315,10 @@ export class ChatThread {
     }
     return runs.sort((a, b) => a.ticket - b.ticket);
   }
+}
+
+function isWake({ spec }: RunRecord): boolean {
+  return wakeInputOf(spec)?.cancel === false;
 }
 
 function withUnfinishedRuns(

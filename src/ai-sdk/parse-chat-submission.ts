@@ -24,6 +24,10 @@ export interface ResumeSubmission {
   readonly outputs: ReadonlyMap<unknown, unknown>;
   /** The answers to other interrupts, by interrupt ID. */
   readonly values: ReadonlyMap<string, unknown>;
+  /** The interrupts that the page shows. */
+  readonly shownInterruptIds: ReadonlySet<unknown>;
+  /** The tool calls whose results the page still awaits. */
+  readonly openCallIds: ReadonlySet<unknown>;
 }
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -45,6 +49,8 @@ export function parseChatSubmission(body: Fields): MessageSubmission | ResumeSub
       decisions: new Map(parts.flatMap(parseDecision)),
       outputs: new Map(parts.flatMap(parseOutput)),
       values: new Map(Object.entries(resume)),
+      shownInterruptIds: new Set(parts.map((part) => (isObject(part.approval) ? part.approval.id : part.id))),
+      openCallIds: new Set(parts.filter(isOpenCall).map(({ toolCallId }) => toolCallId)),
     };
   }
   if (role !== "user") throw invalid("message.role", "must be user or assistant");
@@ -74,6 +80,10 @@ function parseDecision({ state, approval }: Fields, index: number): [string, Dec
   if (typeof id !== "string" || typeof approved !== "boolean")
     throw invalid(`message.parts[${index}].approval`, "must have an id, and approved must be true or false");
   return [[id, { approved, ...(typeof reason === "string" && { reason }) }]];
+}
+
+function isOpenCall({ state, preliminary }: Fields): boolean {
+  return state === "input-available" || state === "approval-responded" || preliminary === true;
 }
 
 function parseOutput({ state, toolCallId, output = null, errorText = "" }: Fields): [unknown, unknown][] {

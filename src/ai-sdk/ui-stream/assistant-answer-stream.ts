@@ -1,3 +1,4 @@
+import type { AgentMessage } from "../../agent/messages.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { eventStreamHeaders, serverSentEvents } from "../../http/server-sent-events.ts";
 import { systemPorts } from "../../ports.ts";
@@ -6,7 +7,7 @@ import type { RunEvent } from "../../run/events/run-event.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import type { AnswerErrorReporter } from "../answer-error-reporter.ts";
 import type { ChatThread } from "../chat-thread.ts";
-import type { Decision } from "../parse-chat-submission.ts";
+import { answerTo, type ResumeSubmission } from "../parse-chat-submission.ts";
 import {
   type ChatConversation,
   currentTurn,
@@ -37,7 +38,7 @@ export interface AnswerOptions extends Visibility, ChatClient {
   /** The run that holds this request's steering message. */
   readonly queuedRunId?: string;
   /** Set if the request answers interrupts. The client then already shows the stored part of the answer. */
-  readonly decisions?: ReadonlyMap<string, Decision>;
+  readonly submission?: ResumeSubmission;
 }
 
 /** `Bun.serve` closes a connection after 10 s of silence. */
@@ -64,17 +65,22 @@ export class AssistantAnswerStream {
   readonly #reading: AbortController = new AbortController();
 
   constructor(thread: ChatThread, conversation: ChatConversation, options: AnswerOptions) {
-    const { cursor = { answerId: lastTurn(conversation).answerId, steps: 0, nestedCalls: [] }, decisions } = options;
+    const { cursor = { answerId: lastTurn(conversation).answerId, steps: 0, nestedCalls: [] }, submission } = options;
     this.#thread = thread;
     this.#options = options;
     this.#answerId = cursor.answerId;
     if (!undeliveredQuestion(conversation, cursor.answerId)) this.#questionIds = deliveredQuestionIds(conversation);
     const encoder = new AnswerEncoder(cursor, options, options.reconnects);
+    if (submission) {
+      const shown = selectShown(conversation, submission);
+      encoder.writeStored(shown);
+      encoder.writer.writeInterrupts(shown.interrupts, submission.decisions);
+      encoder.take();
+    }
     const start = encoder.startEvent();
     encoder.writeStored(conversation);
-    encoder.writer.writeInterrupts(conversation.interrupts, decisions);
-    const stored = encoder.take();
-    this.#opening = decisions ? encoder.startEvent() : start + stored;
+    if (!submission) encoder.writer.writeInterrupts(conversation.interrupts);
+    this.#opening = start + encoder.take();
     this.#encoder = encoder;
   }
 
@@ -176,6 +182,20 @@ export class AssistantAnswerStream {
     // Without waits, either a wake run has already ended them or the run stopped at a breakpoint.
     return waits.length > 0 ? this.#options.maxWaitMs : 0;
   }
+}
+
+/** Leaves out the results and questions that other tasks have stored since the page's last response ended. */
+function selectShown(conversation: ChatConversation, submission: ResumeSubmission): ChatConversation {
+  const { openCallIds, shownInterruptIds } = submission;
+  const { messages, interrupts } = conversation;
+  const lastResponse = messages.findLastIndex(({ role }) => role === "assistant");
+  const isMissed = ({ role, content }: AgentMessage) =>
+    role === "tool" && content.some((part) => part.type === "tool-result" && openCallIds.has(part.toolCallId));
+  return {
+    ...conversation,
+    messages: messages.filter((message, index) => index <= lastResponse || !isMissed(message)),
+    interrupts: interrupts.filter((each) => shownInterruptIds.has(each.id) || answerTo(each, submission) !== undefined),
+  };
 }
 
 function deliveredQuestionIds({ messages, undelivered = 0 }: ChatConversation): ReadonlySet<string | undefined> {

@@ -26,6 +26,8 @@ export type RunDetails = {
   readonly ordinal?: number;
   /** True if the run was enqueued while an earlier one was unfinished. */
   readonly wasQueued?: boolean;
+  /** Whether the run answers an interrupt. */
+  readonly isAnswer?: boolean;
   /** The checkpoint that a hosted graph continues from without changing it. */
   readonly resumedFrom?: string;
   /** The IDs of the interrupts that the run answers. */

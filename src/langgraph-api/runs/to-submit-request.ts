@@ -51,6 +51,7 @@ export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
     subgraphs,
     ordinal,
     wasQueued: (draft.isThreadBusy && strategy === "enqueue") || undefined,
+    isAnswer: fields.object("command")?.resume !== undefined || undefined,
   });
   const breakpoints = (name: string) => {
     const nodes = fields.strings(name);

@@ -56,3 +56,11 @@ it("staff retry from a newly loaded v2 page", () =>
     engine: "native",
     stages: [[["retry"]], [["approval"]]],
   }));
+
+it("a v2 page that approves while another task is awake reports its own run's failure", () =>
+  checkScenario({
+    driver: "useChat",
+    staffDriver: "langGraphV2",
+    engine: "native",
+    stages: [[["child-run-awaited-later"], ["child-run-awaited-later", "approval"]], [["retry"]]],
+  }));

@@ -80,12 +80,14 @@ export async function* streamThreadV2(
       if (index < first) continue;
       const isFinished = isTerminal(run.status);
       const isHistory = isReplay && isFinished && index < runs.length - 1;
+      // A run that has asked a question is running again whenever a sleep or a child wakes another of its tasks.
+      const isAnswered = isReplay && index < runs.length - 1 && detailsOf(runs[index + 1]!).isAnswer;
       const showsMessages = !isHistory && channels.includes("messages");
       // A resumed native run may have only tokens before its first commit, and would be `running` too late.
       const isLifecycleOnly = watchesLifecycle && call.graphs.get(run.graph.name)?.plan.hosted === true;
       const encoded = encodeRun(call, run, { ordinal, showsMessages, isLifecycleOnly }, signal);
       for await (const events of onlyAppendsText(channels) ? keepTokenBoundaries(call, run, encoded) : encoded) {
-        if (isHistory && isUseStream(subscription) && events.at(-1)?.key === "end") {
+        if ((isHistory || isAnswered) && isUseStream(subscription) && events.at(-1)?.key === "end") {
           const end = toWire(run, events.splice(-1));
           if (isLifecycleWatcher(channels)) missedEnds.push(...end);
         }
