@@ -2,18 +2,23 @@ import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { systemPorts } from "../../../src/mod.ts";
+import { type Saver, systemPorts } from "../../../src/mod.ts";
 import { buildGraph } from "../../fixtures/child-runs/graph.ts";
+import { buildGraph as buildBranches } from "../../fixtures/replay-order/graph.ts";
 import { until } from "../../support/wait.ts";
 
-test("a new process finishes a stored tree, and starts no child again", async () => {
+/** Opens a copy of a fixture, and waits for its parent to finish. */
+async function finishParent(
+  fixture: string,
+  build: (saver: Saver) => ReturnType<typeof buildGraph | typeof buildBranches>,
+) {
   const folder = await mkdtemp(join(tmpdir(), "agentmatic-children-"));
   const path = join(folder, "store.db");
-  await writeFile(path, gunzipSync(await readFile(join(import.meta.dirname, "../../fixtures/child-runs/store.db.gz"))));
+  await writeFile(path, gunzipSync(await readFile(join(import.meta.dirname, `../../fixtures/${fixture}/store.db.gz`))));
   const saver = new SqliteSaver({ path });
-  const graph = buildGraph(saver, systemPorts);
+  const graph = build(saver);
   onTestFinished(async () => {
     await graph.stopTimers();
     await saver.close();
@@ -21,9 +26,23 @@ test("a new process finishes a stored tree, and starts no child again", async ()
   });
   await graph.startTimers();
   const result = async () => (await graph.getState({ threadId: "parent" }))?.values;
-  await until(result, { what: "the parent" });
-  expect(await result()).toEqual([3_000, 5, 4]);
+  return { saver, result: await until(result, { what: "the parent" }) };
+}
+
+test("a new process finishes a stored tree, and starts no child again", async () => {
+  const { saver, result } = await finishParent("child-runs", (store) => buildGraph(store, systemPorts));
+  expect(result).toEqual([3_000, 5, 4]);
   expect((await saver.listRuns({ limit: 99 })).filter(({ spec }) => spec.parent && spec.kind === "input")).toHaveLength(
     3,
   );
+});
+
+test("a new process gives stored results to branches that arrive in another order", async () => {
+  const run = vi.fn();
+  const { result } = await finishParent("replay-order", (store) => buildBranches(store, systemPorts, [20, 1], run));
+  expect(result).toEqual([
+    [0, 0],
+    [1, 1],
+  ]);
+  expect(run).not.toHaveBeenCalled();
 });
