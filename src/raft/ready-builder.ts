@@ -51,14 +51,14 @@ export class ReadyBuilder {
     // after a crash that the previous change is committed (see `hasUnappliedChange`).
     const isHardNew = !isSame(hard, mustSync ? this.#durableHardState : this.#hardState);
     const ready: Ready = {
-      ...((soft.role !== this.#softState.role || soft.leader !== this.#softState.leader) && { softState: soft }),
-      ...(isHardNew && { hardState: hard }),
-      ...(tail.snapshot && { snapshot: tail.snapshot }),
       entries,
       committed: state.log.unapplied(state.settings.committedBytesMax),
       messages: state.outbox,
       readStates: state.readStates,
       mustSync,
+      ...((soft.role !== this.#softState.role || soft.leader !== this.#softState.leader) && { softState: soft }),
+      ...(isHardNew && { hardState: hard }),
+      ...(tail.snapshot && { snapshot: tail.snapshot }),
     };
     state.outbox = [];
     state.forwardedBytes = 0;

@@ -31,7 +31,7 @@ export class UnstableLog {
 
   term(index: number): number | undefined {
     if (index === this.#snapshot?.index) return this.#snapshot.term;
-    return this.#entries[index - this.#start]?.term;
+    return index < this.#start ? undefined : this.#entries[index - this.#start]?.term;
   }
 
   /** Returns entries in `[low, high)`. The whole range must be unpersisted. */
