@@ -20,7 +20,13 @@ export interface CallSignature {
 /** The signatures of a sequence's stored calls. */
 export interface StoredSignatures {
   readonly indexByKey: Map<string, number>;
+  readonly timingByIndex: Map<number, CallTiming>;
+  /** Also has the timings of this execution's calls. */
   readonly timings: Set<CallTiming>;
+}
+
+export function emptySignatures(): StoredSignatures {
+  return { indexByKey: new Map(), timingByIndex: new Map(), timings: new Set() };
 }
 
 export interface FinishedCalls {
@@ -37,7 +43,7 @@ interface CallSequence {
 }
 
 interface CallingAttempt {
-  readonly options: { readonly scope: RunScope; readonly calls: FinishedCalls };
+  readonly options: { readonly scope: RunScope; readonly calls: FinishedCalls; readonly retryAttempt: number };
   readonly callTiming: CallTimingTracker;
   readonly isExecuting: boolean;
   readonly runningChildren: number;
@@ -52,6 +58,8 @@ interface Call extends CallSignature {
   readonly storedIndex: number | undefined;
   /** The first call has no timing, but after an `await` it too may follow untracked work. */
   readonly isFirstAfterAwait: boolean;
+  /** Counts the calls that were made synchronously with this one, as by `items.map`. */
+  readonly batch: { size: number };
 }
 
 /** How long calls wait for an earlier one before they take their positions in the order of arrival. */
@@ -67,6 +75,7 @@ export class CallMatcher {
   readonly #held: Map<Call, () => void> = new Map();
   readonly #keylessNames: Set<string> = new Set();
   readonly #unorderedNames: Set<string> = new Set();
+  #batch: Call["batch"] | undefined;
   #isReleasing = false;
   #hasTimedOut = false;
   #hasWarned = false;
@@ -85,7 +94,7 @@ export class CallMatcher {
     const { key } = signature;
     if (!key) this.#checkKeylessCall(name);
     const storedIndex = key ? this.#signatures.indexByKey.get(key) : undefined;
-    const call = { ...signature, name, storedIndex, isFirstAfterAwait };
+    const call = { ...signature, name, storedIndex, isFirstAfterAwait, batch: this.#joinBatch() };
     const run = () => this.#reportSwap(call) ?? start(signature);
     if (this.#held.size === 0 && !this.#isEarly(call)) return run();
     const turn = new Promise<void>((release) => this.#held.set(call, release));
@@ -101,9 +110,20 @@ export class CallMatcher {
     return result;
   }
 
+  #joinBatch(): Call["batch"] {
+    if (!this.#batch) {
+      this.#batch = { size: 0 };
+      queueMicrotask(() => {
+        this.#batch = undefined;
+      });
+    }
+    this.#batch.size++;
+    return this.#batch;
+  }
+
   #createSignature(name: string, args: readonly unknown[]): CallSignature {
     const { callTiming, runningChildren } = this.#attempt;
-    const timing = callTiming.isDelayed && (runningChildren > 0 ? "concurrent" : "delayed");
+    const timing = callTiming.classify(runningChildren > 0);
     callTiming.onActivity();
     if (timing) this.#signatures.timings.add(timing);
     const key = this.#nextKey(name, args);
@@ -135,36 +155,45 @@ export class CallMatcher {
   }
 
   get #mayBeReordered(): boolean {
-    return this.#signatures.timings.size > 0 || this.#attempt.graceMs > 0;
+    const { timings } = this.#signatures;
+    return timings.has("delayed") || timings.has("concurrent") || this.#attempt.graceMs > 0;
   }
 
   get #wasSuspended(): boolean {
     return this.#attempt.graceMs > 0 || this.#attempt.options.scope.waits?.hasAwaitedChildren === true;
   }
 
-  #isEarly({ key, storedIndex, isFirstAfterAwait }: Call): boolean {
-    const { options, timeout } = this.#attempt;
+  #isEarly({ key, storedIndex, isFirstAfterAwait, batch }: Call): boolean {
     if (this.#hasTimedOut) return false;
-    if (storedIndex !== undefined)
-      return this.#mayBeReordered && storedIndex > this.#sequence.nextIndex() && this.#expected?.key !== key;
-    // Unknown arguments have usually just changed. If branches were cut short, the call may be a new one instead.
-    const wasCutShort = this.#wasSuspended || (options.scope.attempt > 1 && !timeout);
-    return wasCutShort && (this.#mayBeReordered || isFirstAfterAwait) && this.#expected?.key !== undefined;
+    const mayHaveOvertaken = this.#mayBeReordered || isFirstAfterAwait;
+    if (storedIndex === undefined) {
+      // Unknown arguments have usually just changed. If branches were cut short, the call may be a new one instead.
+      const { scope, retryAttempt } = this.#attempt.options;
+      const wasCutShort = this.#wasSuspended || scope.attempt > 1 || retryAttempt > 1;
+      return wasCutShort && mayHaveOvertaken && this.#expected?.key !== undefined;
+    }
+    if (storedIndex <= this.#sequence.nextIndex() || this.#expected?.key === key) return false;
+    // Calls that are made together in both executions keep their order, whatever their arguments.
+    return this.#wereTogetherUpTo(storedIndex) ? mayHaveOvertaken && batch.size === 1 : this.#mayBeReordered;
   }
 
-  #isTooLate({ key, storedIndex }: Call): boolean {
-    if (!this.#mayBeReordered || storedIndex === undefined || storedIndex >= this.#sequence.nextIndex()) return false;
-    // Changing arguments may be equal by chance. A real swap also had an early call, or pushes one past the stored positions.
-    const expected = this.#expected;
-    return !expected || (this.#hasTimedOut && expected.key !== key);
+  /** Whether the stored calls from the next position to `last` began without untracked work between them. */
+  #wereTogetherUpTo(last: number): boolean {
+    for (let index = this.#sequence.nextIndex() + 1; index <= last; index++)
+      if (this.#signatures.timingByIndex.get(index) !== "overlapping") return false;
+    return true;
   }
 
   /** Without evidence of concurrent branches, a swap looks the same as a correct loop whose random arguments repeat. */
-  #reportSwap(call: Call): Promise<never> | undefined {
-    if (!this.#isTooLate(call)) return undefined;
-    if (this.#signatures.timings.has("concurrent") || this.#wasSuspended)
-      return Promise.reject(swappedError(this.#sequence.kind, call.name));
-    this.#warn(call.name);
+  #reportSwap({ name, key, storedIndex }: Call): Promise<never> | undefined {
+    if (storedIndex === undefined || storedIndex >= this.#sequence.nextIndex()) return undefined;
+    const expected = this.#expected;
+    if (expected?.key === key) return undefined;
+    // A real swap also had an early call, or pushes one past the stored positions.
+    const isLikely = this.#mayBeReordered && (!expected || this.#hasTimedOut);
+    if (isLikely && (this.#signatures.timings.has("concurrent") || this.#wasSuspended))
+      return Promise.reject(swappedError(this.#sequence.kind, name));
+    this.#warn(name);
     return undefined;
   }
 
@@ -172,8 +201,7 @@ export class CallMatcher {
     if (this.#hasWarned) return;
     this.#hasWarned = true;
     const { ports, runId } = this.#attempt.options.scope;
-    const text =
-      "A replay may have swapped the results of calls that follow a plain fetch or timer; put that in a task";
+    const text = "A replay may have swapped the results of calls; put each fetch, timer or random choice in a task";
     ports.logger.log("warn", text, { runId, [this.#sequence.kind]: name });
   }
 
@@ -201,7 +229,10 @@ export class CallMatcher {
     if (!this.#mayBeReordered) return this.#isEarly(held[0]!) ? undefined : held[0];
     if (this.#hasTimedOut || !expected) return held.find((call) => !this.#isEarly(call));
     const named = held.filter(({ name }) => name === expected.name);
-    const next = named.find(({ key }) => key === expected.key) ?? named[0];
+    const [first] = named;
+    const keepsBatchOrder = first && first.batch.size > 1 && this.#wereTogetherUpTo(this.#sequence.nextIndex() + 1);
+    if (keepsBatchOrder && !this.#isEarly(first)) return first;
+    const next = named.find(({ key }) => key === expected.key) ?? first;
     return next && !this.#isEarly(next) ? next : undefined;
   }
 }

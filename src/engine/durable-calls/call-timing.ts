@@ -3,8 +3,8 @@
  * call or result, so each replay makes it at the same position.
  */
 
-/** `delayed`: the call followed untracked work. `concurrent`: it also overlapped another call. */
-export type CallTiming = "delayed" | "concurrent";
+/** A `delayed` call followed untracked work, an `overlapping` one began while another was running, and a `concurrent` one did both. */
+export type CallTiming = "delayed" | "overlapping" | "concurrent";
 
 /** Lets a result pass through several async functions. */
 const microtasksPerResult = 32;
@@ -17,9 +17,10 @@ export class CallTimingTracker {
     return this.#activity === 0;
   }
 
-  /** Whether untracked work has passed since the attempt's last call or result. False before its first call. */
-  get isDelayed(): boolean {
-    return !this.isFirstCall && !this.#isReacting;
+  /** Returns the timing of a call that is made now. The first call is never delayed, because nothing precedes it. */
+  classify(overlaps: boolean): CallTiming | undefined {
+    if (this.isFirstCall || this.#isReacting) return overlaps ? "overlapping" : undefined;
+    return overlaps ? "concurrent" : "delayed";
   }
 
   /** Notes a call, or the delivery of a result. */

@@ -12,7 +12,7 @@ import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import type { ContextTask, DurableCalls, MatchedCallOptions, TaskAttempt } from "../tasks/task-attempt.ts";
 import { startAttempt } from "../tasks/task-context.ts";
 import { tagCallError } from "../tasks/wrap-node-errors.ts";
-import { type CallSignature, hashArguments, type StoredSignatures } from "./call-matcher.ts";
+import { type CallSignature, emptySignatures, hashArguments, type StoredSignatures } from "./call-matcher.ts";
 import { FailureReplay, isRepeatedFailure, saveOrStopRun } from "./failure-replay.ts";
 import type { FailureTracker, PrecedingFailure } from "./failure-tracker.ts";
 
@@ -59,8 +59,7 @@ export class CallResults {
       this.#signatures = new Map();
       for (const id of this.#stored.keys()) if (callIdPattern.test(id)) this.#addSignature(id, this.find(id) ?? {});
     }
-    if (!this.#signatures.has(sequenceId))
-      this.#signatures.set(sequenceId, { indexByKey: new Map(), timings: new Set() });
+    if (!this.#signatures.has(sequenceId)) this.#signatures.set(sequenceId, emptySignatures());
     return this.#signatures.get(sequenceId)!;
   }
 
@@ -75,9 +74,12 @@ export class CallResults {
   #addSignature(id: string, { key, timing }: CallSignature): void {
     const position = callIdPattern.exec(id);
     if (!position) return;
-    const { indexByKey, timings } = this.signaturesOf(id.slice(0, position.index));
-    if (key) indexByKey.set(key, Number(position[1]));
-    if (timing) timings.add(timing);
+    const { indexByKey, timingByIndex, timings } = this.signaturesOf(id.slice(0, position.index));
+    const index = Number(position[1]);
+    if (key) indexByKey.set(key, index);
+    if (!timing) return;
+    timingByIndex.set(index, timing);
+    timings.add(timing);
   }
 
   remember(id: string, read: () => StoredCall): void {

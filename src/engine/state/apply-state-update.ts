@@ -4,6 +4,7 @@ import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { Command } from "../../graph/command.ts";
 import { END, type Plan, type PlanNode, START } from "../../graph/execution-plan.ts";
+import { emptySignatures } from "../durable-calls/call-matcher.ts";
 import { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import type { GraphLoop, LoopResult } from "../execution/graph-loop.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
@@ -141,7 +142,7 @@ function startRoutingAttempt(node: string, from: Snapshot, scope: RunScope, plan
       failureTracker: new FailureTracker([]),
       countFailure: () => Promise.resolve(),
       stored: () => undefined,
-      signaturesOf: () => ({ indexByKey: new Map(), timings: new Set() }),
+      signaturesOf: emptySignatures,
       saveSignature: () => Promise.resolve(),
       isOver: () => false,
     },

@@ -256,13 +256,15 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   invokeSubgraph({ plan: given, subgraphState, own }: Nestable, input: unknown): Promise<unknown> {
     const plan = given as Plan;
     const start = () => this.startCall("subgraph", () => this.runSubgraph(plan, subgraphState, input, own));
-    // A call before the function's first await always has the same position.
-    if (!this.#matchesCalls || this.isExecuting) return start();
+    if (!this.#matchesCalls) return start();
     const { calls, task } = this.options;
-    const sequence = { id: `${task.id}/subgraphs`, kind: "graph", nextIndex: () => this.#subgraphCount } as const;
-    this.#subgraphMatcher ??= new CallMatcher(this, sequence);
+    // A failure restarts completed subgraphs, so their signatures no longer apply.
+    const id = `${task.id}/subgraphs-${this.#failureCount}`;
+    // Nothing can overtake a call before the function's first await, so it needs no write.
+    if (this.isExecuting && calls.signaturesOf(id).indexByKey.size === 0) return start();
+    this.#subgraphMatcher ??= new CallMatcher(this, { id, kind: "graph", nextIndex: () => this.#subgraphCount });
     return this.#subgraphMatcher.admit(plan.name, [input], (signature) => {
-      const call = { id: `${sequence.id}/${this.#subgraphCount}`, path: `${task.path}/subgraphs` };
+      const call = { id: `${id}/${this.#subgraphCount}`, path: `${task.path}/subgraphs` };
       const isNew = this.#matchesCalls && this.failures.lastId === undefined && !calls.stored(call.id);
       if (isNew) this.failures.waitBeforeNextCall(calls.saveSignature(call, plan.name, signature));
       return start();

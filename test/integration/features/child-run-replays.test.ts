@@ -375,6 +375,36 @@ test.each([
   expect(run).toHaveBeenCalledTimes(4);
 });
 
+describe.each(["task", "subgraph"])("each %s keeps its result", (kind) => {
+  const run = vi.fn((n: number) => delay(getConfig() as NodeRunContext, 15).then(() => n));
+  const echo = entrypoint("echo", run);
+  const call = (ctx: NodeRunContext, n: number) => (kind === "task" ? ctx.task("echo", run, n) : ctx.invoke(echo, n));
+  beforeEach(() => void run.mockClear());
+
+  test.each([0, 1])("if only execution %i misses a cache", async (cold) => {
+    let executions = 0;
+    const invoke = parentOf(async (ctx) => {
+      const isCold = executions++ === cold;
+      const lookUp = (n: number) => (isCold ? delay(ctx, 40 - 10 * n) : Promise.resolve());
+      const results = await Promise.all(items.map((n) => lookUp(n).then(() => call(ctx, n))));
+      await ctx.sleep(minute);
+      return results;
+    });
+    expect(await invoke()).toEqual({ result: items });
+  });
+
+  test("if the branch that failed comes first in the retry", async () => {
+    const branch = async (ctx: NodeRunContext, n: number) => {
+      await delay(ctx, (ctx.retryAttempt === 1 ? [10, 50] : [20, 10])[n]!);
+      if (ctx.retryAttempt === 1 && n === 1) throw new Error("down");
+      return await call(ctx, n);
+    };
+    const invoke = parentOf((ctx) => Promise.all([branch(ctx, 0), branch(ctx, 1)]), { retryPolicy });
+    expect(await invoke()).toEqual({ result: [0, 1] });
+    expect(run).toHaveBeenCalledTimes(kind === "task" ? 2 : 3);
+  });
+});
+
 type Call = (n: number) => Promise<unknown>;
 
 async function inTurn(call: Call) {
@@ -387,6 +417,15 @@ describe.each(["task", "subgraph"])("a %s whose random arguments repeat keeps it
   test.each<[string, (call: Call, ctx: NodeRunContext) => Promise<unknown>, number]>([
     ["in a loop", inTurn, 0],
     ["in Promise.all", (call) => Promise.all(items.map(call)), 0],
+    [
+      "in Promise.all after a plain timer",
+      (call, ctx) =>
+        stages
+          .task(ctx, 0, 1)
+          .then(() => delay(ctx, 10))
+          .then(() => Promise.all(items.map(call))),
+      10,
+    ],
     ["in pipelines", (call, ctx) => Promise.all(items.map((n) => stages.task(ctx, n, 50 - n * 10).then(call))), 0],
     ["in a loop with plain timers", (call, ctx) => inTurn((n) => delay(ctx, 10).then(() => call(n))), 300],
   ])("%s", async (_, callAll, maxReplayMs) => {
