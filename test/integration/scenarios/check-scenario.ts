@@ -54,7 +54,8 @@ async function followWork(deployment: Deployment, submitter: Client, approver: C
     } catch (thrown) {
       if (/quota|BudgetExceeded/.test(String(thrown)) && retries-- > 0) [client, call] = [approver, approver.retry!];
       else if (client.rejoin && deployment.work.reached.has("replica-change") && rejoins-- > 0) call = client.rejoin;
-      else throw thrown;
+      // A child can replace the replica while an answer is on its way, which the user then sends again.
+      else if (!String(thrown).includes("Unavailable") || rejoins-- <= 0) throw thrown;
     }
   }
 }
