@@ -4,6 +4,7 @@ import { givenSeed, isLong } from "../../support/seed.ts";
 import { torture } from "./torture.ts";
 
 const seedCount = isLong ? 4_000 : 12;
+const timeout = isLong ? 3_600_000 : 600_000;
 const replaySeed = givenSeed();
 const seeds = replaySeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [replaySeed];
 
@@ -12,7 +13,7 @@ test.each([
   ["peers with consensus", { peers: true }],
   ["request-scoped coordinators", { requestScoped: true }],
   ["call-per-run transport", { callPerRun: true }],
-])(`%s: every accepted run finishes exactly once (${seeds.length} seeds)`, { timeout: 600_000 }, async (_, options) => {
+])(`%s: every accepted run finishes exactly once (${seeds.length} seeds)`, { timeout }, async (_, options) => {
   const failed: string[] = [];
   let starts = 0;
   for (const seed of seeds) {

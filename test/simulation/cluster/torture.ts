@@ -22,6 +22,8 @@ const faultPhaseMs = 15_000;
 /** All runs must finish within this time after the faults stop. */
 const recoveryPhaseMs = 30_000;
 const maxAttempts = 30;
+/** The default `maxAttempts`. One seed in thousands takes this many workers from one run, which is then rightly dead-lettered. */
+const deadLetterLosses = 5;
 const takeoverMs = 3_000;
 const addresses = ["w0", "w1", "w2"];
 
@@ -470,8 +472,10 @@ class Torture {
       const status = this.status(runId);
       const allowed = ["succeeded", ...(request.cancelled ? ["cancelled"] : [])];
       if (request.graph === "ask" && !request.resume) allowed.push("interrupted");
+      const { state } = this.cluster.store.runs.get(runId)!;
+      const losses = state.history.filter(({ worker, reason }) => worker && (reason === "lost" || reason === "silent"));
+      if (new Set(losses.map(({ worker }) => worker)).size >= deadLetterLosses) allowed.push("dead");
       if (!allowed.includes(status)) {
-        const { state } = this.cluster.store.runs.get(runId)!;
         sim.reportProblem(`${runId} is ${status}: ${JSON.stringify(state.outcome)} ${JSON.stringify(state.history)}`);
       }
       const stored = await saver.get(threadId, "");

@@ -12,7 +12,7 @@ import {
   requireRun,
 } from "../../../../src/testing/conformance/fixtures.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
-import { createDatabase } from "../../../support/postgres.ts";
+import { startPostgres } from "../../../support/postgres.ts";
 import { PostgresFixture } from "./fixture.ts";
 
 /** Creates a database in which every session starts with the setting. */
@@ -145,13 +145,12 @@ test("reads pruned commits with standard_conforming_strings off", async () => {
 });
 
 test("rejects an ID outside the database's encoding without failing other admissions", async () => {
-  const url = new URL(await createDatabase());
-  const admin = postgres(url.href, { max: 1 });
-  const name = `${url.pathname.slice(1)}_latin`;
-  await admin`CREATE DATABASE ${admin(name)} ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0`;
+  // Dropping a database from the shared server would first sync the files of every other test.
   await using stack = new AsyncDisposableStack();
-  stack.defer(() => admin`DROP DATABASE ${admin(name)} WITH (FORCE)`.then(() => admin.end()));
-  url.pathname = name;
+  const url = new URL(stack.adopt(await startPostgres(), (server) => server.stop()).url);
+  const admin = stack.adopt(postgres(url.href, { max: 1 }), (sql) => sql.end());
+  await admin`CREATE DATABASE latin ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0`;
+  url.pathname = "latin";
   const saver = stack.use(new PostgresSaver({ url: url.href }));
   await saver.setup();
   const [latin, other] = await Promise.allSettled(["é", "語"].map((threadId) => admitRun(saver, { threadId })));
