@@ -1,6 +1,6 @@
 // Runs the quick tier, the integration tier (--integration), or both without sampling (--long).
 // --deploy runs the tests that build images and install the chart, and --models those that run real models.
-// Any other argument is passed to vitest, and skips the static checks.
+// Any other argument is passed to vitest. All but --shard=I/N skip the static checks.
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, relative, sep } from "node:path";
@@ -30,6 +30,7 @@ const shown = { tests: 5, lines: 3, chars: 200 } as const;
 const modes = ["long", "integration", "deploy", "models"] as const;
 const args = process.argv.slice(2);
 const vitestArgs = args.filter((arg) => !modes.some((name) => arg === `--${name}`));
+const isFiltered = vitestArgs.some((arg) => !arg.startsWith("--shard="));
 const mode = modes.find((name) => args.includes(`--${name}`)) ?? "quick";
 process.env.AGENTMATIC_TEST_TIER = mode === "long" ? "" : mode;
 if (mode === "long") process.env.AGENTMATIC_TEST_LONG = "1";
@@ -50,7 +51,7 @@ function selectStages(): Stage[] {
   if (mode === "deploy") return fullBuild;
   if (mode === "models") return [{ name: "models", work: async () => install(["models"]) }];
   // In a filtered run, each test installs the tools it needs on first use.
-  if (vitestArgs.length > 0) return mode === "quick" ? [build] : fullBuild;
+  if (isFiltered) return mode === "quick" ? [build] : fullBuild;
   if (mode === "quick") return [...sourceChecks, build];
   return mode === "long" ? [...sourceChecks, ...packageChecks] : [...packageChecks];
 }
@@ -64,7 +65,7 @@ async function runTests(): Promise<Counts> {
     const env = { AGENTMATIC_TEST_INSTALL_LOG: installLog };
     const runVitest = () => command("vitest", ["run", ...reporters, ...vitestArgs], { show: true, env });
     let { ok } = await runVitest();
-    if (!ok && vitestArgs.length > 0 && existsSync(installLog)) {
+    if (!ok && isFiltered && existsSync(installLog)) {
       console.log("Installing tools during the run may have caused timeouts. Running the selected tests once more.");
       ({ ok } = await runVitest());
     }

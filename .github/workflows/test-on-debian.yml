@@ -8,6 +8,10 @@ on:
         description: The npm script to run
         type: string
         required: true
+      shard:
+        description: The part of the test files to run
+        type: string
+        default: 1/1
       timeout-minutes:
         type: number
         default: 60
@@ -36,6 +40,7 @@ jobs:
       - run: git config --global --add safe.directory '*'
       - run: apt-get update && apt-get install --yes --no-install-recommends python3-venv
       - run: npm ci
-      - run: npm run "$SCRIPT"
+      - run: npm run "$SCRIPT" -- --shard="$SHARD"
         env:
           SCRIPT: ${{ inputs.script }}
+          SHARD: ${{ inputs.shard }}

@@ -19,10 +19,16 @@ jobs:
     with:
       script: test:models
 
+  # The whole suite takes longer than a job may run.
   long:
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2, 3, 4, 5, 6]
     uses: ./.github/workflows/test-on-debian.yml
     with:
       script: test:long
+      shard: ${{ matrix.shard }}/6
       timeout-minutes: 360
 
   # Covers what test:deploy cannot: Docker, Compose and the official base images.
