@@ -3,7 +3,8 @@ import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 
 setFlagsFromString("--expose-gc");
-const gc = runInNewContext("gc") as () => void;
+const { Bun } = globalThis as { Bun?: { gc(isSynchronous: boolean): void } };
+const gc = Bun ? () => Bun.gc(true) : (runInNewContext("gc") as () => void);
 
 /**
  * Collects several times. V8 frees array buffers on a background thread that only the next collection waits for, a
