@@ -160,11 +160,11 @@ async function runScenario(
   return { results: [...results, [Object.keys(last!.checkpoint.channel_versions).sort(), history]], faultPointCount };
 }
 
-async function expectSameResultAtEveryFault(graph: Graph, count: number, fault: Fault): Promise<void> {
+async function expectSameResultAtEveryFault(graph: Graph, count: number, fault: Fault, samples = 4): Promise<void> {
   const { results, faultPointCount } = await runScenario(graph, fault);
   expect(results).toHaveLength(count + 1);
   const faultPoints = Array.from({ length: faultPointCount }, (_, index) => index + 1);
-  for (const faultPoint of sampled(faultPoints, 4, count))
+  for (const faultPoint of sampled(faultPoints, Math.min(samples, faultPointCount), count))
     expect((await runScenario(graph, fault, faultPoint)).results, `fault at point ${faultPoint}`).toEqual(results);
 }
 
@@ -208,3 +208,6 @@ it.runIf(RunControl)("keeps a resume value if the attempt is drained before usin
   expect(await graph.invoke(answer, { threadId: "t" })).toEqual({ log: ["resumed", "pay? yes"] });
   expect(attempts).toBe(3);
 });
+
+it("keeps a resumed node's update in the history, wherever an attempt is killed", () =>
+  expectSameResultAtEveryFault(...graphs["several interrupts in one node"]!, "killed", Number.POSITIVE_INFINITY));

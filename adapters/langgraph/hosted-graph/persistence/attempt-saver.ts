@@ -89,6 +89,8 @@ export class AttemptSaver extends AgentmaticSaver {
   readonly #loopIds: Map<string, string> = new Map();
   /** Records which task took an unkeyed resume value. Later progress must not be stored before that. */
   #delivery: Promise<void> | undefined;
+  /** By checkpoint ID. These writes wait for a marker, and a crash would lose them if the next checkpoint came first. */
+  readonly #resumedTaskWrites: Map<string, Promise<void>[]> = new Map();
   #isClosed = false;
   #hasWritten = false;
   #failure: { readonly thrown: unknown } | undefined;
@@ -119,7 +121,13 @@ export class AttemptSaver extends AgentmaticSaver {
   }
 
   override async putWrites(config: RunnableConfig, writes: PendingWrite[], taskId: string, path = ""): Promise<void> {
-    if (!this.#isClosed) await this.#trackInFlight(this.#putWrites(config, writes, taskId, path));
+    if (this.#isClosed) return;
+    const stored = this.#trackInFlight(this.#putWrites(config, writes, taskId, path));
+    if (writes.some(([channel]) => channel === RESUME)) {
+      const checkpointId: string = config.configurable?.checkpoint_id;
+      this.#resumedTaskWrites.set(checkpointId, [...(this.#resumedTaskWrites.get(checkpointId) ?? []), stored]);
+    }
+    await stored;
   }
 
   /** Waits for writes in flight, and ignores later ones. After an abort or an error, LangGraph does not wait for its tasks. */
@@ -175,10 +183,11 @@ export class AttemptSaver extends AgentmaticSaver {
     newVersions: ChannelVersions,
   ): Promise<RunnableConfig> {
     if (this.#delivery) await this.#delivery;
-    const config = await this.#trackWrite(super.put(parentConfig, checkpoint, metadata, newVersions));
     const { checkpoint_ns: ns, checkpoint_id: parentId } = parentConfig.configurable ?? {};
-    if (ns) return config;
     const loopId = this.#loopIds.get(parentId) ?? parentId;
+    for (const stored of this.#resumedTaskWrites.get(loopId) ?? []) await stored;
+    const config = await this.#trackWrite(super.put(parentConfig, checkpoint, metadata, newVersions));
+    if (ns) return config;
     const writes = this.#rootWrites.get(loopId) ?? [];
     this.#rootWrites.delete(loopId);
     if (metadata.source === "loop") this.raisedInterrupts.clear();
