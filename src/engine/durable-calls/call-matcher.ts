@@ -1,7 +1,7 @@
 /**
  * Keeps durable calls and subgraphs at their stored positions when untracked work, such as a `fetch`, makes concurrent branches
  * reach them in another order. Arguments may change between executions, as timestamps do, so they only delay a call and never
- * identify it. They have no effect in a task without untracked work between its calls.
+ * identify it. They reorder nothing in a task without untracked work between its calls.
  */
 import { stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
 import { AgentmaticError } from "../../errors.ts";
