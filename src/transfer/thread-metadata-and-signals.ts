@@ -1,5 +1,5 @@
 /** Transfers the documents that belong to a thread: its metadata and its unconsumed signals. */
-import type { EncodedValues, Saver } from "../checkpoint/saver.ts";
+import type { EncodedValues, Saver, ThreadHead } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { deleteIfUnchanged, putIfAbsent } from "../run/store/document-scans-and-updates.ts";
@@ -18,8 +18,35 @@ const kinds = [
   { name: "inbox", prefix: inboxPrefix, decode: decodeInbox },
 ] as const;
 
+const maxReadAttempts = 100;
+
+/**
+ * Reads a thread's head with its documents. A signal that is consumed in between would be in both the state and the inbox, or
+ * in neither, so the read is then repeated. Throws `Conflict` if that keeps happening.
+ */
+export async function readHeadAndDocuments(
+  saver: Saver,
+  threadId: string,
+): Promise<{ head: ThreadHead | undefined; documents: EncodedValues | undefined }> {
+  const signalIds = ({ inbox }: EncodedValues = {}) =>
+    decodeInbox(inbox && { key: inboxPrefix + threadId, version: "", value: inbox }).signals.map(({ id }) => id);
+  let documents = await readThreadDocuments(saver, threadId);
+  for (let attempt = 0; attempt < maxReadAttempts; attempt++) {
+    const head = await saver.head(threadId);
+    const later = await readThreadDocuments(saver, threadId);
+    const remaining = new Set(signalIds(later));
+    const hasNewDocument = kinds.some(({ name }) => later?.[name] && !documents?.[name]);
+    if (!hasNewDocument && signalIds(documents).every((id) => remaining.has(id))) return { head, documents };
+    documents = later;
+  }
+  throw new AgentmaticError(
+    "Conflict",
+    `Thread ${threadId} kept consuming signals while it was being read. Try again.`,
+  );
+}
+
 /** Returns undefined if the thread has none. */
-export async function readThreadDocuments(saver: Saver, threadId: string): Promise<EncodedValues | undefined> {
+async function readThreadDocuments(saver: Saver, threadId: string): Promise<EncodedValues | undefined> {
   let documents: EncodedValues | undefined;
   for (const { name, prefix, decode } of kinds) {
     try {

@@ -7,7 +7,7 @@ import { importGraph } from "../../run/lifecycle/claim-only-runs.ts";
 import type { Owner } from "../../run/owner.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { maxRunsPerQuery, type RunQuery } from "../../run/store/run-store-interface.ts";
-import { readThreadDocuments } from "../thread-metadata-and-signals.ts";
+import { readHeadAndDocuments } from "../thread-metadata-and-signals.ts";
 import type { ExportRecord } from "./export-record-types.ts";
 
 /** Pages are small enough to fit in memory when each commit or run holds a megabyte. */
@@ -22,7 +22,7 @@ const pageBytes = 8 * 1024 * 1024;
  * pruned or deleted during the read.
  */
 export async function* readThread(saver: Saver, threadId: string): AsyncGenerator<ExportRecord, void> {
-  const head = await saver.head(threadId);
+  const { head, documents } = await readHeadAndDocuments(saver, threadId);
   if (!head) throw new AgentmaticError("NotFound", `Thread ${threadId} does not exist or has no checkpoints.`);
   const { checkpointId, seq: last, runId } = head;
   // Prefer the thread's rule to its last run's, because it may have been narrowed since that run.
@@ -37,7 +37,6 @@ export async function* readThread(saver: Saver, threadId: string): AsyncGenerato
   }
   const callerFields = callers.size > 0 ? { callers: [...callers].sort() } : {};
   const owners = distinctOwners(runOwners);
-  const documents = await readThreadDocuments(saver, threadId);
   yield {
     type: "thread",
     threadId,

@@ -16,13 +16,13 @@ const builder = new StateGraph({ payload: Annotation<unknown>() })
   .addEdge(START, "wait");
 
 /** Leaves thread `t` asleep in the source, with metadata and an unconsumed signal. */
-async function setUp() {
+async function setUp(graph = builder) {
   const [source, target, ports] = [new MemorySaver(), new MemorySaver(), virtualPorts()];
-  const original = builder.compile({ checkpointer: source, ports });
+  const original = graph.compile({ checkpointer: source, ports });
   await source.putDocument({ ...encodeThreadRecord("t", record), version: "1", expected: null });
   await original.invoke({}, detached);
   await original.signal("t", "go", "first", { idempotencyKey: "k" });
-  return { source, target, ports, original, imported: builder.compile({ checkpointer: target, ports }) };
+  return { source, target, ports, original, imported: graph.compile({ checkpointer: target, ports }) };
 }
 
 test("an imported thread keeps its metadata, signals and wake time", async () => {
@@ -44,6 +44,30 @@ test("an import keeps the signals that reached the target first", async () => {
   await copyThread(source, "t", { to: target });
   expect(await new SignalInbox(target, "t", ports).list()).toMatchObject([{ payload: "first" }, { payload: "second" }]);
 });
+
+test.each(["getDocument", "head", "listRuns", "commits"] as const)(
+  "a signal that is consumed after the export's first %s call reaches the copy once",
+  async (method) => {
+    const twoSteps = new StateGraph({ payload: Annotation<unknown>() })
+      .addNode("sleep", (_, ctx) => ctx.sleep(60_000))
+      .addNode("receive", async (_, ctx) => ({ payload: await ctx.waitForSignal("go") }))
+      .addEdge(START, "sleep")
+      .addEdge("sleep", "receive");
+    for (const graph of [builder, twoSteps]) {
+      const { source, target, ports, imported } = await setUp(graph as never);
+      vi.spyOn(source, method).mockImplementationOnce(async (...args: unknown[]) => {
+        const result = await Reflect.apply(MemorySaver.prototype[method], source, args);
+        await ports.advance(70_000);
+        return result;
+      });
+      await copyThread(source, "t", { to: target });
+      await imported.invoke(null, detached);
+      await ports.advance(70_000);
+      expect((await imported.getState({ threadId: "t" }))?.values).toEqual({ payload: "first" });
+      for (const saver of [source, target]) expect(await new SignalInbox(saver, "t", ports).list()).toEqual([]);
+    }
+  },
+);
 
 test("a failed import leaves no documents", async () => {
   const { source, target } = await setUp();
