@@ -6,9 +6,11 @@ import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { AuditRecordStore } from "../residency/audit/audit-record-store.ts";
-import { baseRunId } from "../run/chain-links.ts";
+import { baseRunId, linkKindOf } from "../run/chain-links.ts";
 import { zoned, zoneOf } from "../run/ids.ts";
 import { invokeGraph } from "../run/lifecycle/claim-only-runs.ts";
+import { findRollback } from "../run/lifecycle/multitask-strategies.ts";
+import { undoneCheckpointOf } from "../run/lifecycle/undo-updates.ts";
 import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import { isTerminal, type RunRecord } from "../run/run-record.ts";
 import { noHead } from "../run/store/thread-claim-types.ts";
@@ -48,25 +50,32 @@ export class ThreadHistory {
   }
 
   /**
-   * Deletes a run with its wake runs, retries and checkpoints. If it was the last to execute, `restore` must first commit
-   * a copy of the checkpoint before it. The run's own record goes last, so the call can be repeated after a crash.
+   * Deletes a run with its wake runs, retries and checkpoints, and the runs that it rolled back. If it was the last to
+   * execute, `restore` must first commit a copy of the checkpoint before it. The run's own record goes last, so the call
+   * can be repeated after a crash.
    */
   async deleteRun(runId: string, restore: Restore): Promise<void> {
     const saver = this.#saver;
     const runs = await loadThreadRuns(saver, this.#threadId);
     if (runs.some(({ state }) => !isTerminal(state.status))) throw busy("has an unfinished run");
     const own = runs.filter(({ spec }) => spec.runId === runId || baseRunId(spec.runId) === runId);
-    const isLatest = own.includes(runs.find(hasStarted)!);
-    if (isLatest) checkUndoable(own.at(-1)!);
-    if (!isLatest && own.some(hasStarted)) await this.#checkUnused(own, runs);
-    for (const { spec } of own) {
-      if (spec.residency) await new AuditRecordStore(saver, this.#ports).attribute(spec);
-      await deleteRunDocuments(saver, spec.runId);
-    }
-    await deleteHistoryDocuments(saver, this.#threadId, idsOf(own));
-    if (isLatest) await this.#undo(own, restore);
+    const first = own.at(-1);
+    if (!first) return;
+    const latest = runs.find((run) => hasStarted(run) && !isUndo(run));
+    const isLatest = latest !== undefined && own.includes(latest);
+    if (isLatest) checkUndoable(first);
+    // The updates that undid later runs hold copies of this run's state.
+    const copies = isLatest ? runs.filter((run) => run.ticket > first.ticket && isUndo(run)) : [];
+    const rollback = hasStarted(first) ? await findRollback(saver, first) : undefined;
+    const rolledBack = runs.filter(({ spec }) => rollback?.runIds.has(spec.runId));
+    // A later rollback leads to an earlier one, so the oldest goes first. A continuation records the end of its chain, and stays.
+    const deleted = [...copies, ...rolledBack.filter(({ spec }) => !linkKindOf(spec)).reverse(), ...own];
+    if (!isLatest && own.some(hasStarted)) await this.#checkUnused(deleted, runs);
+    await this.#deleteDocuments(deleted);
+    if (isLatest) await this.#undo(first, [...copies, ...own, ...rolledBack], restore);
     const claims = await loadDeletableClaims(saver, this.#threadId);
-    for (const { spec } of own) for (const id of [...claimIdsOf(spec, claims), spec.runId]) await saver.deleteRun(id);
+    for (const { spec } of deleted)
+      for (const id of [...claimIdsOf(spec, claims), spec.runId]) await saver.deleteRun(id);
   }
 
   /** Completes the deletion of a thread's first run after a crash. Resolves with false while the thread is busy. */
@@ -92,23 +101,33 @@ export class ThreadHistory {
     );
   }
 
-  async #undo(own: readonly RunRecord[], restore: Restore): Promise<void> {
+  async #deleteDocuments(runs: readonly RunRecord[]): Promise<void> {
+    for (const { spec } of runs) {
+      if (spec.residency) await new AuditRecordStore(this.#saver, this.#ports).attribute(spec);
+      await deleteRunDocuments(this.#saver, spec.runId);
+    }
+    await deleteHistoryDocuments(this.#saver, this.#threadId, idsOf(runs));
+  }
+
+  /** `undone` has every run whose checkpoints must not become current again, with the oldest last. */
+  async #undo(run: RunRecord, undone: readonly RunRecord[], restore: Restore): Promise<void> {
     const saver = this.#saver;
     const companion = await findCompanionThread(saver, this.#threadId);
     const claims = companion ? await loadThreadRuns(saver, companion) : [];
-    const writers = own.flatMap(({ spec }) => [spec.runId, ...claimIdsOf(spec, claims)]);
+    const writers = undone.flatMap(({ spec }) => [spec.runId, ...claimIdsOf(spec, claims)]);
     const previous = await findCheckpointOfOthers(saver, companion ?? this.#threadId, writers);
     const head = await saver.head(this.#threadId);
-    await this.#checkLatest(own[0]!);
+    await this.#checkLatest(undone);
     if (previous !== undefined) await restore(previous, head?.checkpointId ?? undefined);
-    else if (own.at(-1)!.state.base) {
+    else if (undone.at(-1)!.state.base) {
       const text =
         "The state before this run has been deleted, so the run cannot be undone. Delete the thread instead.";
       throw new AgentmaticError("FailedPrecondition", text);
-    } else await this.#clear(own, companion);
+    } else await this.#clear(run, undone, companion);
   }
 
-  async #checkLatest({ ticket }: RunRecord, placeholderId?: string): Promise<void> {
+  async #checkLatest(undone: readonly RunRecord[], placeholderId?: string): Promise<void> {
+    const ticket = undone.reduce((newest, run) => Math.max(newest, run.ticket), 0);
     const isNewer = (run: RunRecord) =>
       run.ticket > ticket && run.spec.runId !== placeholderId && (hasStarted(run) || !isTerminal(run.state.status));
     if ((await loadThreadRuns(this.#saver, this.#threadId)).some(isNewer)) throw busy("has started another run");
@@ -118,15 +137,15 @@ export class ThreadHistory {
    * Empties the thread while a placeholder run keeps others from starting. The thread's metadata, residency rule and
    * schedules are documents, which stay.
    */
-  async #clear(own: readonly RunRecord[], companion: string | undefined): Promise<void> {
+  async #clear(run: RunRecord, undone: readonly RunRecord[], companion: string | undefined): Promise<void> {
     const [saver, threadId] = [this.#saver, this.#threadId];
     const runId = zoned(zoneOf(threadId), this.#ports.ids.next());
     const fields = { runId, threadId, graph: invokeGraph, input: encodeValue(null), maxSteps: 1, maxAttempts: 1 };
     const spec = buildRunSpec({ ...fields, kind: "update" }, this.#ports);
     const { record } = await saver.admit({ spec, coordinator: null, whenBusy: "reject" });
     try {
-      await this.#checkLatest(own[0]!, runId);
-      const deleteTimer = companion && (await this.#deleteCompanion(companion, own.at(-1)!));
+      await this.#checkLatest(undone, runId);
+      const deleteTimer = companion && (await this.#deleteCompanion(companion, run));
       await saver.deleteThread(threadId, runId);
       // A timer whose run is gone deletes itself.
       if (deleteTimer) await deleteTimer().catch(() => undefined);
@@ -185,6 +204,10 @@ function idsOf(runs: readonly RunRecord[]): string[] {
 
 function hasStarted({ state }: RunRecord): boolean {
   return state.base !== undefined;
+}
+
+function isUndo({ spec }: RunRecord): boolean {
+  return undoneCheckpointOf(spec) !== undefined;
 }
 
 function busy(reason: string): AgentmaticError {

@@ -15,6 +15,7 @@ import { submittedRunId } from "../../run/chain-links.ts";
 import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
+import { undoneCheckpointOf } from "../../run/lifecycle/undo-updates.ts";
 import { ownerOf } from "../../run/owner.ts";
 import { chainExpiryMs } from "../../run/request/chain-limits.ts";
 import { type RunSettings, readSettings } from "../../run/request/run-settings.ts";
@@ -25,7 +26,6 @@ import { type Metrics, noMetrics } from "../../telemetry/metrics/metrics-interfa
 import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-id-attributes.ts";
 import { noSpan, noSpans, type Span, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
-import { readProperty } from "../../util/read-property.ts";
 import { findStaleAnswer } from "../../waits/chain/answer-binding.ts";
 import { submittedGraph, wakeInputOf } from "../../waits/wake-run-request.ts";
 import { ChildLogWriter, type ChildRunListener } from "../children/child-log-writer.ts";
@@ -251,10 +251,9 @@ class RunAttempt {
     if (error) throw error;
   }
 
-  /** An update that undoes a run names the checkpoint that it replaces, so that it cannot undo a later run too. */
   #checkUpdateCondition(): void {
     const { record, head } = this.#options.claim;
-    const expected = readProperty(decodeValue(record.spec.input), "ifCheckpointId");
+    const expected = undoneCheckpointOf(record.spec);
     if (expected === undefined || expected === head.checkpointId || head.runId === record.spec.runId) return;
     throw new AgentmaticError("ThreadBusy", "Another run has changed the thread, so nothing was undone.");
   }

@@ -91,6 +91,69 @@ describe.each(["hosted", "native"])("a %s graph", (graph) => {
     expect(await runs.wait(id, graph, say("d"))).toEqual({ log: ["a", "done", "b", "done", "d", "done"] });
   });
 
+  it("undoes several runs, newest first", async () => {
+    const id = await newThread();
+    const words = ["first word", "second word", "third word"];
+    for (const word of words) await runs.wait(id, graph, say(word));
+    for (const { run_id } of await runs.list(id)) {
+      await runs.delete(id, run_id);
+      expect(JSON.stringify(await threads.getHistory(id, { limit: 50 }))).not.toContain(words.pop());
+      expect((await logOf(id)) ?? []).toEqual(words.flatMap((word) => [word, "done"]));
+    }
+    expect(await runs.wait(id, graph, say("a"))).toEqual({ log: ["a", "done"] });
+  });
+
+  it.each([0, 1, 2])("repeats a second undo that failed after deleting %i records", async (count) => {
+    const id = await newThread();
+    for (const word of ["a", "b", "c"]) await runs.wait(id, graph, say(word));
+    const [last, middle] = await runs.list(id);
+    await runs.delete(id, last!.run_id);
+    const { deleteRun } = MemorySaver.prototype;
+    let calls = 0;
+    using _delete = vi.spyOn(MemorySaver.prototype, "deleteRun").mockImplementation(async (runId) => {
+      if (calls++ === count) throw new Error("the store is down");
+      return await deleteRun.call(cluster.saver, runId);
+    });
+    await runs.delete(id, middle!.run_id).catch(() => runs.delete(id, middle!.run_id));
+    expect([await statuses(id), await logOf(id)]).toEqual([["success"], ["a", "done"]]);
+  });
+
+  it("keeps a state update that followed the deleted run", async () => {
+    const id = await newThread();
+    for (const word of ["a", "b"]) await runs.wait(id, graph, say(word));
+    await threads.updateState(id, { values: { log: ["edit"] } });
+    await runs.delete(id, (await runs.list(id))[0]!.run_id);
+    expect(await logOf(id)).toContain("edit");
+  });
+
+  it("undoes a run that started from an earlier checkpoint", async () => {
+    const id = await newThread();
+    await runs.wait(id, graph, say("a"));
+    const { checkpoint } = await threads.getState(id);
+    await runs.wait(id, graph, say("b"));
+    await runs.wait(id, graph, { ...say("c"), checkpointId: checkpoint.checkpoint_id! });
+    await runs.delete(id, (await runs.list(id))[0]!.run_id);
+    expect(await logOf(id)).toEqual(["a", "done", "b", "done"]);
+  });
+
+  it.each([
+    [[], []],
+    [["a"], []],
+    [["a"], ["c"]],
+  ])("does not restore runs that the rollback strategy displaced between %j and %j", async (earlier, later) => {
+    const id = await newThread();
+    for (const word of earlier) await runs.wait(id, graph, say(word));
+    const before = await logOf(id);
+    for (const word of ["x", "y"]) {
+      await runs.create(id, graph, { input: { log: [word, "hang"] }, multitaskStrategy: "rollback" });
+      await expect.poll(() => logOf(id), eventually).toContain(word);
+    }
+    for (const word of ["b", ...later]) await runs.wait(id, graph, { ...say(word), multitaskStrategy: "rollback" });
+    for (const { run_id } of (await runs.list(id, { limit: 1 + later.length })).reverse())
+      await runs.delete(id, run_id);
+    expect([await statuses(id), await logOf(id)]).toEqual([earlier.map(() => "success"), before]);
+  });
+
   it("applies a command in supersteps", async () => {
     const updates = [{ values: null, asNode: "work", command: { update: { log: ["a"] }, goto: "work" } }];
     const { thread_id } = await threads.create({ graphId: graph, supersteps: [{ updates }] });
