@@ -9,6 +9,7 @@ import { type Call, type CallRequest, mapRunViews, type ResultMappers, withMiddl
 import { withRetryKey } from "../run/api/retry-keys.ts";
 import type { RunsApi, RunView, ScheduleView, ThreadState } from "../run/api/runs-api.ts";
 import type { ThreadView } from "../run/api/thread-search-and-store-api.ts";
+import { isChildThread } from "../run/child-ids.ts";
 import { annotateForkError, mapErrorRunId } from "../run/errors/idempotent-retry-advice.ts";
 import { checkId, withoutZone, zoned, zoneOf } from "../run/ids.ts";
 import { checkTenant, ownerInTenant } from "../run/owner.ts";
@@ -131,6 +132,7 @@ export class TenantNamespace {
   readonly toStoredId = (id: string): string => {
     // An empty or non-string ID is passed on so that validation rejects it.
     if (typeof id !== "string" || id === "") return id;
+    if (this.#isHandleId(id)) return id;
     const zone = zoneOf(id);
     return zoned(zone, `${this.#prefix}${withoutZone(id)}`);
   };
@@ -138,9 +140,15 @@ export class TenantNamespace {
   readonly has = (id: string): boolean => withoutZone(id).startsWith(this.#prefix);
 
   readonly toTenantId = (id: string): string => {
-    const zone = zoneOf(id);
-    return this.has(id) ? zoned(zone, withoutZone(id).slice(this.#prefix.length)) : id;
+    if (!this.has(id)) return id;
+    const own = zoned(zoneOf(id), withoutZone(id).slice(this.#prefix.length));
+    return this.#isHandleId(own) ? id : own;
   };
+
+  /** A child's handle reaches the tenant inside a graph's state, with the stored ID. */
+  #isHandleId(id: string): boolean {
+    return this.has(id) && isChildThread(id);
+  }
 
   readonly run = (view: RunView): RunView => ({
     ...view,
