@@ -6,7 +6,6 @@ import { maxEncodedValueBytes } from "../../src/checkpoint/codec/state-codec.ts"
 import { defaultMaxCommitBytes } from "../../src/checkpoint/size-limits.ts";
 import { defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "../../src/coordinator/options.ts";
 import { defaultMaxQueued } from "../../src/coordinator/queue/limits.ts";
-import { maxChildDepth, maxChildren } from "../../src/engine/children/child-call-arguments.ts";
 import { writeRetryMs } from "../../src/engine/persistence/store-retry.ts";
 import { defaultMaxFanOut, defaultMaxSteps } from "../../src/graph/execution-plan.ts";
 import { maxNamespaceDepth } from "../../src/long-term-store/item-record.ts";
@@ -15,6 +14,7 @@ import { maxCauses } from "../../src/run/errors/serialize-error-cause.ts";
 import { maxUnreadBytes } from "../../src/run/events/run-event.ts";
 import { maxIdBytes } from "../../src/run/ids.ts";
 import { defaultMaxAttempts, maxSettingsBytes } from "../../src/run/request/build-run-spec.ts";
+import { maxChildDepth, maxChildren } from "../../src/run/request/child-options.ts";
 import { maxInputValues } from "../../src/run/request/input-limits.ts";
 import { historyMax } from "../../src/run/run-record.ts";
 import { maxKeys } from "../../src/savers/encryption/key-ring.ts";

@@ -59,6 +59,11 @@ export function selectEndedWaits(
   });
 }
 
+/** New input replaces an unanswered interrupt whether or not it has a deadline. */
+export function blocksInput({ wait }: WaitInterrupt): boolean {
+  return wait.kind !== "deadline" && !wait.replaceable;
+}
+
 export function awaitsSignal(waits: readonly WaitInterrupt[]): boolean {
   return waits.some(({ wait }) => wait.kind === "signal");
 }

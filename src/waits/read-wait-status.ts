@@ -8,6 +8,7 @@ import { readChildWaitDueMs } from "./children/child-wait-due.ts";
 import { HeldRunQueue, isAbandoned } from "./held/held-run-queue.ts";
 import {
   awaitsSignal,
+  blocksInput,
   earliestDueMs,
   pendingWaits,
   raisedWaits,
@@ -74,10 +75,7 @@ export async function readBlockingWait(
   { kind, threadId }: RunSpec,
   head: StoredCheckpoint | undefined,
 ): Promise<WaitInterrupt | undefined> {
-  // New input replaces an unanswered interrupt whether or not it has a deadline.
-  return (await readActiveWaits(store, threadId, head)).find(
-    ({ wait }) => kind === "update" || (wait.kind !== "deadline" && !wait.replaceable),
-  );
+  return (await readActiveWaits(store, threadId, head)).find((wait) => kind === "update" || blocksInput(wait));
 }
 
 /** Returns the pending waits that a wake run will still end. There are none after a cancellation or failure. */

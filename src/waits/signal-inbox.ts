@@ -140,5 +140,5 @@ function checkCapacity(signals: readonly StoredSignal[]): void {
   if (signals.length === 1) return;
   if (signals.length <= maxPendingSignals && encodeValue(signals, "signal").length <= maxPendingBytes) return;
   const text = `A thread holds at most ${maxPendingSignals} unconsumed signals of ${maxPendingBytes} bytes in total. Send this one again after the graph has consumed some.`;
-  throw new AgentmaticError("ResourceExhausted", text);
+  throw new AgentmaticError("ResourceExhausted", text, { details: { limit: "signals" } });
 }

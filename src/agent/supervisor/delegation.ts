@@ -2,6 +2,7 @@
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
 import type { ChildGraph, ChildOptions } from "../../graph/nodes/child-runs.ts";
 import type { Nestable } from "../../graph/nodes/node-context.ts";
+import { checkChildLimits } from "../../run/request/child-options.ts";
 import { checkObject, checkOneOf } from "../../run/request/field-validators.ts";
 import type { ToolContext, ToolPolicies } from "../tools/tool.ts";
 import type { ToolCallContext } from "../tools/tool-call-context.ts";
@@ -42,6 +43,7 @@ export function checkDelegation({ runAs, child }: DelegationOptions, prefix: str
   if (child === undefined) return;
   checkObject(`${prefix}child`, child);
   checkNames(`${prefix}child.`, child, childNames, { timeoutMs: "timeout" });
+  checkChildLimits(child, `${prefix}child.`);
   if ((runAs ?? "subgraph") === "subgraph") throw invalid(`${prefix}child`, 'requires runAs: "child" or "background"');
 }
 

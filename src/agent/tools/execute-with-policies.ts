@@ -93,6 +93,8 @@ function executeWithRetries(
 
 /** Returns true for errors and interrupts that must reach the run's caller instead of the model. */
 export function isRunLevelError(thrown: unknown): boolean {
+  // A child run's own budget says nothing about its caller's.
+  if (AgentmaticError.is(thrown, "BudgetExceeded") && thrown.details.limit === "child") return false;
   if (
     isGraphInterrupt(thrown) ||
     AgentmaticError.is(unwrapBlockedRequest(thrown), "BudgetExceeded", "ResidencyViolation")

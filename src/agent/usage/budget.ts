@@ -83,7 +83,9 @@ function checkRemaining(field: string, kind: "tokens" | "cost", allowed: number,
   if (used < allowed && used + next <= allowed) return;
   const more = used < allowed ? `, and the next call takes at least ${rounded(next)}` : "";
   const text = `${field}.${kind} is ${rounded(allowed)}, but the run has used ${rounded(used)}${more}. Raise the budget to continue.`;
-  throw new AgentmaticError("BudgetExceeded", text, { details: { kind, used, allowed } });
+  throw new AgentmaticError("BudgetExceeded", text, {
+    details: { kind, used, allowed, ...(field !== "budget" && { limit: "chain" }) },
+  });
 }
 
 /** Removes floating-point noise for display. */

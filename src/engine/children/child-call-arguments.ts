@@ -8,8 +8,8 @@ import { expandRule, narrowRule } from "../../residency/rule.ts";
 import { Zones } from "../../residency/zones.ts";
 import { checkId, checkName } from "../../run/ids.ts";
 import { checkRunOptions } from "../../run/request/build-run-spec.ts";
-import { checkRunBudget } from "../../run/request/chain-limits.ts";
-import { checkCount, checkObject } from "../../run/request/field-validators.ts";
+import { checkChildLimits } from "../../run/request/child-options.ts";
+import { checkObject } from "../../run/request/field-validators.ts";
 import { checkMetadata } from "../../run/request/metadata.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { omitIdentity } from "../../waits/chain/inherit-context.ts";
@@ -33,10 +33,6 @@ export interface ChildCall {
   readonly followUp: string | undefined;
   readonly options: ChildOptions & UsageOptions & Pick<StartEntry, "handleTaskId">;
 }
-
-export const maxChildDepth = 8;
-export const maxChildren = 20_000;
-const maxTimeoutMs = 1e13;
 
 const optionNames: OptionNames<ChildOptions> = {
   id: true,
@@ -117,13 +113,11 @@ function checkOptions(options: ChildCall["options"]): void {
     key: "id",
     runId: "id",
   });
-  const { id, concurrency, detached = false, timeout, context, metadata, budget } = options;
+  const { id, detached = false, context, metadata } = options;
   if (id !== undefined && (typeof id !== "string" || id === "")) throw invalid("id", "must be a non-empty string");
   if (typeof detached !== "boolean") throw invalid("detached", "must be true or false");
-  if (concurrency !== undefined) checkCount("concurrency", concurrency, 1, maxChildren);
-  if (timeout !== undefined) checkCount("timeout", timeout, 1, maxTimeoutMs);
   if (context !== undefined) checkObject("context", context);
   if (metadata !== undefined) checkMetadata(metadata);
-  if (budget !== undefined) checkRunBudget("budget", budget);
+  checkChildLimits(options, "");
   checkRunOptions(options);
 }

@@ -5,9 +5,12 @@ import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import { graphRefOf } from "../../run/graph-version.ts";
 import { ownerOf } from "../../run/owner.ts";
+import { chainExpiryMs } from "../../run/request/chain-limits.ts";
+import { maxChildDepth, maxChildren } from "../../run/request/child-options.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import { type ParentRef, priorities, type RunSpec } from "../../run/run-record.ts";
 import type { ZonedDocuments } from "../../run/store/document-index.ts";
+import { lowestBudget } from "../../waits/children/child-limits.ts";
 import { ChildLog } from "../../waits/children/child-log.ts";
 import type {
   ContinuedEntry,
@@ -17,11 +20,10 @@ import type {
   StartEntry,
 } from "../../waits/children/child-log-entries.ts";
 import { addChildUsage, type Child, currentTry } from "../../waits/children/child-log-state.ts";
-import { lowestBudget } from "../../waits/children/child-run-request.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope, UncountedChildUsage } from "../execution/run-scope-types.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
-import { type ChildCall, maxChildDepth, maxChildren, type UsageOptions } from "./child-call-arguments.ts";
+import type { ChildCall, UsageOptions } from "./child-call-arguments.ts";
 
 /** Connects an attempt to the process that supervises its children. */
 export interface ChildRunListener {
@@ -106,7 +108,7 @@ export class ChildLogWriter {
       call.followUp && this.writePayload(log, call.followUp),
     ]);
     const graph = { graph: call.graph, version: call.plan && graphRefOf(call.plan).version };
-    const limits = inheritLimits(scope, log, call.options);
+    const limits = inheritLimits(scope, this.#options.spec, log, call.options);
     const atMs = scope.ports.clock.wallMs();
     await this.append(log, [
       {
@@ -138,9 +140,41 @@ export class ChildLogWriter {
     return cancelled === "cascade" || (isRetry && uncaughtTicket !== undefined && uncaughtTicket < scope.ticket);
   }
 
-  retry(scope: RunScope, log: ChildLog, child: Child, { remainingBudget }: UsageOptions): Promise<void> {
-    const limits = inheritLimits(scope, log, { remainingBudget, detached: child.start.detached === true });
-    return this.append(log, [{ type: "retry", ...currentTry(child), ...limits }]);
+  async retry(scope: RunScope, log: ChildLog, child: Child, options: UsageOptions): Promise<void> {
+    await this.append(log, [
+      { type: "retry", ...currentTry(child), ...(await this.storeInherited(scope, log, child, options)) },
+    ]);
+  }
+
+  /** Returns this run's context and limits, for a child that it continues. */
+  async storeInherited(
+    scope: RunScope,
+    log: ChildLog,
+    { start }: Child,
+    { remainingBudget }: UsageOptions,
+  ): Promise<InheritedLimits & { readonly origin: string }> {
+    const limits = inheritLimits(scope, this.#options.spec, log, {
+      remainingBudget,
+      detached: start.detached === true,
+    });
+    return { ...limits, origin: await this.#storeOrigin(log, scope) };
+  }
+
+  /**
+   * Lets new input replace a parent that waits only for its children's questions, and cancels those that are attached to it.
+   * Returns false, and cancels nothing, if an awaited child is working.
+   */
+  async discardQuestions(parentRunId: string, awaited: readonly AwaitedChildren[]): Promise<boolean> {
+    const entries: LogEntry[] = [];
+    for (const list of awaited) {
+      const { children } = (await this.open(list.parentRunId)).state;
+      const unfinished = list.indexes.flatMap((index) => children[index] ?? []).filter(({ end }) => !end);
+      if (unfinished.some(({ questions, cancelled }) => !cancelled && questions.length === 0)) return false;
+      for (const child of list.parentRunId === parentRunId ? unfinished : [])
+        if (!child.start.detached) entries.push({ type: "cancel", ...currentTry(child), cause: "cascade" });
+    }
+    if (entries.length > 0) await this.append(await this.open(parentRunId), entries);
+    return true;
   }
 
   async append(log: ChildLog, entries: readonly LogEntry[]): Promise<void> {
@@ -265,6 +299,7 @@ export class ChildLogWriter {
 
 function inheritLimits(
   { settings, deadlineMs, ports: { clock } }: RunScope,
+  spec: RunSpec | undefined,
   { state }: ChildLog,
   { remainingBudget, detached }: ChildCall["options"],
 ): InheritedLimits {
@@ -274,5 +309,11 @@ function inheritLimits(
     (remainingBudget?.[kind] ?? Number.POSITIVE_INFINITY) + state.spent[kind],
   ]);
   if (detached || deadlineMs === undefined) return { sharedBudget };
-  return { sharedBudget, expiresAtMs: Math.ceil(clock.wallMs() + deadlineMs - clock.monotonicMs()) };
+  const atMs = Math.ceil(clock.wallMs() + deadlineMs - clock.monotonicMs());
+  if (spec?.deadlineMs === undefined) return { sharedBudget, expiresAtMs: atMs };
+  return {
+    sharedBudget,
+    expiresAtMs: chainExpiryMs(spec, settings),
+    runDeadline: { atMs, timeoutMs: spec.deadlineMs },
+  };
 }

@@ -11,6 +11,7 @@ import { type Child, currentTry } from "../../waits/children/child-log-state.ts"
 import { interruptId } from "../interrupts/resume-values.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { tagSubgraphError } from "../tasks/wrap-node-errors.ts";
+import type { UsageOptions } from "./child-call-arguments.ts";
 import type { ChildLogWriter } from "./child-log-writer.ts";
 
 export interface FoundChild {
@@ -56,6 +57,11 @@ export async function buildChildInterrupts(
     position: state.position,
     atMs: scope.ports.clock.wallMs(),
   }));
+  const rejections = awaited.flatMap(({ child }) =>
+    child.questions.flatMap((question) =>
+      question.rejection ? [[questionId(attempt, question), question.rejection]] : [],
+    ),
+  );
   const questions = await Promise.all(
     awaited.flatMap(({ log, child }) =>
       child.questions.map(async (question) => ({
@@ -72,7 +78,8 @@ export async function buildChildInterrupts(
   while (scope.resumeValues.has(waitId())) index++;
   const replaceable = awaited.every(({ onlyQuestions }) => onlyQuestions);
   const wait: Wait = { kind: "child", children, ...(replaceable && { replaceable }) };
-  return [...questions, { id: waitId(), node, value: { type: "children", count: awaited.length }, wait }];
+  const rejected = rejections.length > 0 && { rejectedAnswers: Object.fromEntries(rejections) };
+  return [...questions, { id: waitId(), node, value: { type: "children", count: awaited.length, ...rejected }, wait }];
 }
 
 /** Returns the child's open questions that the parent has been given an answer to. */
@@ -82,18 +89,22 @@ export function answeredQuestions(attempt: TaskAttempt, { questions }: Child): C
 
 export async function forwardAnswers(
   attempt: TaskAttempt,
-  { log, child }: FoundChild,
+  { log, child, onlyQuestions, options }: FoundChild & { readonly options: UsageOptions },
   writer: ChildLogWriter,
 ): Promise<void> {
-  const { resumeValues, runId } = attempt.options.scope;
+  const { scope } = attempt.options;
+  const { resumeValues, runId } = scope;
   const answered = answeredQuestions(attempt, child);
   const values = Object.fromEntries(
     answered.map((question) => [question.id, resumeValues.get(questionId(attempt, question))]),
   );
   const questions = answered.map(({ key }) => key);
   const value = await writer.writePayload(log, stringifyTagged(values, "resume"));
+  // A later turn may be another user's, and has a budget of its own.
+  const isOwnChild = !onlyQuestions && log.parent.runId === scope.submittedRunId;
+  const settings = isOwnChild && { inherited: await writer.storeInherited(scope, log, child, options) };
   await writer.append(log, [
-    { type: "answer", ...currentTry(child), key: questions[0]!, questions, value, answeredIn: runId },
+    { type: "answer", ...currentTry(child), key: questions[0]!, questions, value, answeredIn: runId, ...settings },
   ]);
 }
 

@@ -1,4 +1,6 @@
 /** Connects the tasks of one run attempt to their children. It also passes on their other results, in a repeatable order. */
+
+import type { AwaitedChildren } from "../../checkpoint/decode-stored-interrupts.ts";
 import { type GraphInterrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { drainMicrotasks } from "../durable-calls/call-timing.ts";
 import type { CallKind, ChildRunAccess, ChildRunMethod, UncountedChildUsage } from "../execution/run-scope-types.ts";
@@ -30,6 +32,10 @@ export class RunChildren implements ChildRunAccess {
   readUncountedUsage(): Promise<UncountedChildUsage | undefined> {
     this.#writer ??= this.#openWriter();
     return this.#writer.readUncountedUsage();
+  }
+
+  discardQuestions(parentRunId: string, awaited: readonly AwaitedChildren[]): Promise<boolean> {
+    return this.#openWriter().discardQuestions(parentRunId, awaited);
   }
 
   deliver<T>(owner: TaskAttempt, kind: CallKind, work: Promise<T>): Promise<T> {

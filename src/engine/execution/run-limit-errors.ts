@@ -1,6 +1,7 @@
 /** Builds the errors for runs that exceed their superstep limit or deadline. */
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
+import type { RunSpec } from "../../run/run-record.ts";
 import { describeLocation } from "../state/apply-channel-writes.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { Task } from "../tasks/plan-superstep-tasks.ts";
@@ -25,8 +26,10 @@ export function deadlineError(plan: Plan, limitMs: number, { next, sends }: Snap
   return new AgentmaticError("DeadlineExceeded", text, { details: { graph: plan.name, node: scheduled[0] ?? "" } });
 }
 
-export function chainTimeoutError(plan: Plan): AgentmaticError {
-  const text = `graph "${plan.name}": the work did not end within chainLimits.timeoutMs of its submission; resume it with a higher limit to continue`;
+export function chainTimeoutError(plan: Plan, { parent }: RunSpec): AgentmaticError {
+  const text = parent
+    ? `graph "${plan.name}": the child run did not end within its own or its parent's timeout`
+    : `graph "${plan.name}": the work did not end within chainLimits.timeoutMs of its submission; resume it with a higher limit to continue`;
   return new AgentmaticError("DeadlineExceeded", text, { details: { graph: plan.name, limit: "chain" } });
 }
 

@@ -1,6 +1,7 @@
 /** The state and services that the root graph and all subgraphs of one run attempt share. */
 
 import type { FailureCount } from "../../checkpoint/checkpoint-body.ts";
+import type { AwaitedChildren } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { StreamedText } from "../../checkpoint/streamed-text.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
@@ -111,6 +112,8 @@ export interface ChildRunAccess {
   deliver?<T>(attempt: object, kind: CallKind, work: Promise<T>): Promise<T>;
   /** Resolves once the task has received the outcomes so far, and has made the calls that directly follow them. */
   drain?(attempt: object): Promise<void>;
+  /** Cancels an earlier chain's awaited children if they all wait for answers, and returns whether they do. */
+  discardQuestions?(parentRunId: string, awaited: readonly AwaitedChildren[]): Promise<boolean>;
   /** Returns undefined if there is no such usage. */
   readUncountedUsage(): Promise<UncountedChildUsage | undefined>;
 }

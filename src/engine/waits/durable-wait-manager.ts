@@ -5,6 +5,7 @@
 import { withWrites } from "../../checkpoint/apply-commit-to-checkpoint.ts";
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import {
+  needsAnswer,
   type OpenInterrupt,
   readInterrupts,
   readResumeValues,
@@ -16,6 +17,8 @@ import type { Saver, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { wakeRunId } from "../../run/chain-links.ts";
+import { chainExpiryMs, workExpiryMs } from "../../run/request/chain-limits.ts";
+import type { ChildRunSettings } from "../../run/request/run-settings.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import { writeDocument } from "../../run/store/collections.ts";
 import { encodeTimer } from "../../run/store/timer-documents.ts";
@@ -51,11 +54,10 @@ export class DurableWaitManager {
   readonly #stored: Map<string, StoredWait> = new Map();
   /** The waits of earlier runs, whose timer this run may make unnecessary. */
   readonly #inherited: WaitInterrupt[] = [];
-  readonly #expiresAtMs: number | undefined;
+  readonly #settings: ChildRunSettings;
 
-  /** `expiresAtMs` is when the chain times out. */
-  constructor(saver: Saver, spec: RunSpec, journal: Journal, ports: Ports, expiresAtMs?: number) {
-    this.#expiresAtMs = expiresAtMs;
+  constructor(saver: Saver, spec: RunSpec, journal: Journal, ports: Ports, settings: ChildRunSettings = {}) {
+    this.#settings = settings;
     this.#saver = saver;
     this.#spec = spec;
     this.#journal = journal;
@@ -158,22 +160,26 @@ export class DurableWaitManager {
    */
   async setTimers(writes: readonly TaskWrites[]): Promise<readonly TaskWrites[]> {
     const owner = this.#spec.runId;
-    const waits = writes.flatMap((write) => (write.kind === "interrupt" ? this.withExpiry(readInterrupts(write)) : []));
-    const dueMs = earliestDueMs(waits);
+    const interrupts = writes.flatMap((write) => (write.kind === "interrupt" ? readInterrupts(write) : []));
+    const isAsking = interrupts.some(needsAnswer);
+    const dueMs = earliestDueMs(this.withExpiry(interrupts, isAsking));
     const timer = Number.isFinite(dueMs) && (await this.#setTimer(dueMs));
     // The immediate timer finds the signals that arrive before the final commit.
     if (awaitsSignal(raisedWaits({ writes }))) await this.#setTimer(this.#ports.clock.wallMs());
     const own = (raised: StoredInterrupt) => (raised.wait ? { ...raised, owner, ...(timer && { timer }) } : raised);
     return writes.map((write) => {
       if (write.kind !== "interrupt") return write;
-      return { ...write, data: encodeValue(this.withExpiry(readInterrupts(write)).map(own), "interrupt") };
+      return { ...write, data: encodeValue(this.withExpiry(readInterrupts(write), isAsking).map(own), "interrupt") };
     });
   }
 
   /** Turns every interrupt into a wait if the chain has a timeout, so that a timer enforces it. */
-  withExpiry<T extends OpenInterrupt>(interrupts: readonly T[]): readonly T[] {
-    const expiresAtMs = this.#expiresAtMs;
-    if (expiresAtMs === undefined) return interrupts;
+  withExpiry<T extends OpenInterrupt>(
+    interrupts: readonly T[],
+    isAsking: boolean = interrupts.some(needsAnswer),
+  ): readonly T[] {
+    const expiresAtMs = (isAsking ? chainExpiryMs : workExpiryMs)(this.#spec, this.#settings);
+    if (!Number.isFinite(expiresAtMs)) return interrupts;
     return interrupts.map((raised) => ({ ...raised, wait: { kind: "deadline", ...raised.wait, expiresAtMs } }));
   }
 

@@ -1,12 +1,15 @@
 /** Decides, under the run's claim, what happens to input or a state update that finds its thread in a durable wait. */
+
+import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { isFollowUpRun } from "../../run/child-ids.ts";
+import { submittedRunId } from "../../run/chain-links.ts";
+import { isChildQuestion, isFollowUpRun } from "../../run/child-ids.ts";
 import { chainExpiryMs } from "../../run/request/chain-limits.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import { mustPostponeFollowUp, postponedReason } from "../../waits/children/follow-up-postponement.ts";
 import { type HeldRun, HeldRunQueue, isAbandoned } from "../../waits/held/held-run-queue.ts";
-import type { WaitInterrupt } from "../../waits/pending-waits.ts";
+import { blocksInput, pendingWaits, type WaitInterrupt } from "../../waits/pending-waits.ts";
 import { readBlockingWait } from "../../waits/read-wait-status.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
@@ -21,15 +24,17 @@ export async function holdIfWaiting(
   saver: Saver,
   spec: RunSpec,
   head: StoredCheckpoint | undefined,
-  { ports, settings, cancellation }: RunScope,
+  scope: RunScope,
 ): Promise<boolean> {
+  const { ports, settings, cancellation } = scope;
   const { runId, threadId, chain, createdAtMs, deadlineMs = Number.POSITIVE_INFINITY } = spec;
   const callStore = <T>(call: () => Promise<T>) => asInfrastructureCall(retryStoreCall(ports, call));
   const queue = new HeldRunQueue(saver, threadId, ports.ids);
   if (spec.displaces) return await callStore(() => queue.displaceAll()).then(() => false);
   const blocking = head?.writes.length && (await callStore(() => readBlockingWait(saver, spec, head)));
   if (!spec.holdable) {
-    if (blocking) throw waitingError(spec, blocking);
+    if (blocking && (spec.kind === "update" || !(await discardChildQuestions(saver, head, scope))))
+      throw waitingError(spec, blocking);
     return false;
   }
   const held = await callStore(() => queue.list());
@@ -46,6 +51,21 @@ export async function holdIfWaiting(
   const expiresAtMs = Math.min(createdAtMs + deadlineMs, chainExpiryMs(spec, settings) ?? Number.POSITIVE_INFINITY);
   await callStore(() => queue.add(Number.isFinite(expiresAtMs) ? { runId, expiresAtMs } : { runId }, own?.runId));
   return true;
+}
+
+/** New input replaces a child's unanswered question like any other. Returns false if the thread waits for more than that. */
+async function discardChildQuestions(
+  saver: Saver,
+  head: StoredCheckpoint,
+  { childRuns, ports }: RunScope,
+): Promise<boolean> {
+  const waits = pendingWaits(head).filter(blocksInput);
+  const isAsking = pendingInterrupts(head).some(({ id }) => isChildQuestion(id));
+  if (!isAsking || !childRuns?.discardQuestions || waits.some(({ wait, owner }) => !wait.children || !owner))
+    return false;
+  const waiting = await asInfrastructureCall(retryStoreCall(ports, () => saver.getRun(waits[0]!.owner!)));
+  const awaited = waits.flatMap(({ wait }) => wait.children!);
+  return !waiting || (await childRuns.discardQuestions(submittedRunId(waiting.spec), awaited));
 }
 
 function waitingError({ kind, threadId }: RunSpec, { node, owner, wait }: WaitInterrupt): AgentmaticError {

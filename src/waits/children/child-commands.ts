@@ -2,7 +2,7 @@
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { isHeldRun } from "../../run/chain-links.ts";
+import { isHeldRun, wakeRunId } from "../../run/chain-links.ts";
 import { deriveRunId } from "../../run/derive-run-id.ts";
 import { currentGraph, isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
@@ -11,9 +11,12 @@ import { inheritOptions } from "../chain/inherit-options.ts";
 import { readLatestRun } from "../chain/read-chain.ts";
 import { readWaitStatus } from "../read-wait-status.ts";
 import { sendSignal } from "../send-signal.ts";
+import { maxPendingBytes, maxPendingSignals } from "../signal-inbox.ts";
 import type { ChildHost } from "./child-host.ts";
 import type { ChildLog } from "./child-log.ts";
-import { breakpointPrefix, type CommandEntry } from "./child-log-entries.ts";
+import { breakpointPrefix, type ChildTry, type CommandEntry } from "./child-log-entries.ts";
+import { buildFailureEntry } from "./child-outcomes.ts";
+import { answerRunId, buildAnswerOptions } from "./child-run-request.ts";
 import { mustPostponeFollowUp, postponedReason } from "./follow-up-postponement.ts";
 
 type Command<Type> = Extract<CommandEntry, { readonly type: Type }>;
@@ -27,7 +30,46 @@ export async function executeCommand(host: ChildHost, log: ChildLog, command: Co
   return true;
 }
 
+/** A signal waits for room in a full inbox. If the child awaits one that is stuck there, none will come, so the child fails. */
 async function forwardSignal(host: ChildHost, log: ChildLog, command: Command<"signal">): Promise<void> {
+  const send = () =>
+    sendToChild(host, log, command).catch((thrown: unknown) => {
+      if (AgentmaticError.is(thrown, "ResourceExhausted") && thrown.details.limit === "signals") return thrown;
+      throw thrown;
+    });
+  const full = await send();
+  if (!full) return;
+  const stuck = await findRunAwaitingUnsentSignal(host, log, command);
+  if (!stuck) throw full;
+  // The child may have emptied its inbox just before it began to wait.
+  if (!(await send())) return;
+  const message = `it awaits a signal, but its inbox is full of others that it has not consumed. The limit is ${maxPendingSignals} signals of ${maxPendingBytes} bytes in total.`;
+  const failure = await buildFailureEntry(
+    log,
+    { index: command.index, retries: command.retries },
+    { code: "ResourceExhausted", message },
+  );
+  await host.cancel(stuck);
+  await log.append([{ ...failure, runId: wakeRunId(stuck.spec.runId) }]);
+}
+
+async function findRunAwaitingUnsentSignal(
+  { saver, ports }: ChildHost,
+  log: ChildLog,
+  { index }: ChildTry,
+): Promise<RunRecord | undefined> {
+  const first = await saver.getRun(log.idOf({ index }));
+  const run = first && (await readLatestRun(saver, first));
+  const status = run && (await readWaitStatus(saver, run, ports));
+  if (status?.kind !== "waiting" || status.waits.some(({ wait }) => wait.kind !== "signal")) return undefined;
+  const awaited = new Set(status.waits.map(({ wait }) => wait.signal));
+  const commands = [...log.state.commands.values()];
+  return commands.some((each) => each.type === "signal" && each.index === index && awaited.has(each.name))
+    ? run
+    : undefined;
+}
+
+async function sendToChild(host: ChildHost, log: ChildLog, command: Command<"signal">): Promise<void> {
   const { saver, ports } = host;
   const { owner } = log.state.origins.get(log.state.children[command.index]!.start.origin)!;
   const { memoryScope: _scope, ...sender } = owner;
@@ -57,7 +99,8 @@ async function forwardAnswer(host: ChildHost, log: ChildLog, command: Command<"a
   const subject = approver?.subject ?? approver?.user ?? approver?.caller;
   try {
     await host.start({
-      runId: deriveRunId(threadId, `~answer-${command.key}`),
+      ...(command.inherited && (await buildAnswerOptions(host, log, log.state.children[command.index]!, first))),
+      runId: answerRunId(threadId, command.key),
       threadId,
       graph: await host.resolveGraph(name, threadId, version),
       kind: "resume",
@@ -67,7 +110,8 @@ async function forwardAnswer(host: ChildHost, log: ChildLog, command: Command<"a
     });
   } catch (thrown) {
     const isCancelled = AgentmaticError.is(thrown, "FailedPrecondition") && thrown.details.reason === "cancelled";
-    if (!isCancelled) throw thrown;
+    // Another process has admitted the answer, with the limits of another moment.
+    if (!isCancelled && !AgentmaticError.is(thrown, "AlreadyExists")) throw thrown;
   }
 }
 

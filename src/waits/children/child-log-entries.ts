@@ -26,7 +26,10 @@ export interface OriginEntry {
 
 /** The parent's limits at the time of a call. */
 export interface InheritedLimits {
+  /** When the parent's chain times out. */
   readonly expiresAtMs?: number | undefined;
+  /** When the parent's run times out. Unlike the chain's timeout, it does not cover questions. */
+  readonly runDeadline?: { readonly atMs: number; readonly timeoutMs: number } | undefined;
   /** The most that all children in the log may have used together. */
   readonly sharedBudget?: Partial<Spend> | undefined;
 }
@@ -96,12 +99,20 @@ export interface ChildQuestion {
   /** Changes if the child rejects an answer, so that the parent asks again. */
   readonly key: string;
   readonly value: Payload;
+  /** Why the child rejected the last answer. */
+  readonly rejection?: string | undefined;
 }
 
 /** Work for the supervisor, which it confirms with a `handled` entry. */
 export type CommandEntry = ChildTry & { readonly key: string; readonly value: Payload } & (
     | { readonly type: "signal"; readonly name: string }
-    | { readonly type: "answer"; readonly questions: readonly string[]; readonly answeredIn: string }
+    | {
+        readonly type: "answer";
+        readonly questions: readonly string[];
+        readonly answeredIn: string;
+        /** The context and limits of the parent's run that answered, which replace those of the call. */
+        readonly inherited?: InheritedLimits & { readonly origin: string };
+      }
     | { readonly type: "follow-up" }
   );
 
@@ -112,7 +123,7 @@ export type ChildEntry =
   | (ChildTry & { readonly type: "cancel"; readonly cause: "call" | "cascade" })
   /** The child's error failed a task of the parent's run with this ticket. */
   | (ChildTry & { readonly type: "uncaught"; readonly ticket: number })
-  | (ChildTry & InheritedLimits & { readonly type: "retry" })
+  | (ChildTry & InheritedLimits & { readonly type: "retry"; readonly origin?: string })
   | (ChildTry & {
       readonly type: "questions";
       readonly revision: number;

@@ -18,6 +18,7 @@ export interface Child {
   readonly start: StartEntry;
   readonly startPosition: number;
   limits: InheritedLimits;
+  origin: string;
   retries: number;
   /** The unsuccessful run that the current try continues. */
   retryOf?: string | undefined;
@@ -27,6 +28,7 @@ export interface Child {
   /** `position` is the entry's place in the log, which is the order of delivery. */
   end?: (EndEntry & { readonly position: number }) | undefined;
   questions: readonly ChildQuestion[];
+  lastAnswerKey?: string;
   asked?: { readonly position: number; readonly atMs: number };
   /** Counts the changes to `questions`, so that an outdated observation cannot reopen one. */
   revision: number;
@@ -37,6 +39,7 @@ export class ChildLogState {
   position = 0;
   lastEndPosition = 0;
   lastContinuedPosition = 0;
+  lastQuestionPosition = 0;
   isClosed = false;
   usage: ChildUsage = { calls: 0, inputTokens: 0, outputTokens: 0, cost: 0 };
   readonly children: Child[] = [];
@@ -94,6 +97,7 @@ export class ChildLogState {
       start,
       startPosition: this.position,
       limits: start,
+      origin: start.origin,
       retries: 0,
       questions: [],
       revision: 0,
@@ -120,12 +124,19 @@ export class ChildLogState {
       if (child.cancelled !== "call") child.cancelled = entry.cause;
       this.cancelling.add(child);
     } else if (entry.type === "answer") {
+      if (!this.commandKeys.has(entry.key)) {
+        child.limits = entry.inherited ?? child.limits;
+        child.origin = entry.inherited?.origin ?? child.origin;
+        child.lastAnswerKey = entry.key;
+        this.lastQuestionPosition = this.position;
+      }
       this.#addCommand(entry);
       child.questions = child.questions.filter(({ key }) => !entry.questions.includes(key));
       child.revision++;
     } else if (entry.type === "questions" && entry.revision === child.revision) {
       if (entry.questions.some(({ key }) => !child.questions.some((known) => known.key === key))) this.#followUp(child);
       child.questions = entry.questions;
+      this.lastQuestionPosition = this.position;
       child.asked = { position: this.position, atMs: entry.atMs };
       child.revision++;
     }
@@ -142,6 +153,7 @@ export class ChildLogState {
     child.retryOf = runId;
     child.isAdmitted = false;
     child.limits = entry;
+    child.origin = entry.origin ?? child.origin;
     child.end = child.cancelled = child.uncaughtTicket = undefined;
     this.#open(child);
   }

@@ -6,23 +6,37 @@ import { AgentmaticError, type ErrorValue, errorValue } from "../../errors.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import type { RunRecord } from "../../run/run-record.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
+import { readProperty } from "../../util/read-property.ts";
 import { readLatestRun } from "../chain/read-chain.ts";
 import type { ChildHost } from "./child-host.ts";
+import { attributeBudgetError } from "./child-limits.ts";
 import type { ChildLog } from "./child-log.ts";
 import { breakpointPrefix, type ChildTry, type EndEntry, type LogEntry } from "./child-log-entries.ts";
 import { type Child, currentTry } from "./child-log-state.ts";
+import { answerRunId, readExtras } from "./child-run-request.ts";
 import { readChildUsage } from "./read-child-usage.ts";
 
 /** Keeps an entry within one document. The parent asks the others once these are answered. */
 const maxQuestions = 20;
 const maxInlineQuestionChars = 400;
+const maxRejectionChars = 300;
+
+interface OpenQuestion {
+  readonly id: string;
+  readonly value: unknown;
+  /** Set if the question comes from a descendant that rejected an answer. */
+  readonly rejection?: string | undefined;
+}
 
 export async function buildEndEntry(host: ChildHost, log: ChildLog, child: ChildTry, end: RunEnd): Promise<EndEntry> {
   const { runId, status } = end;
   const values = end.live?.values ?? (end.values ? decodeValue(end.values) : {});
   const fields = { runId, usage: await readChildUsage(host, log, child, end, values) };
   if (status !== "succeeded") {
-    const error = end.error ?? { code: "Internal", message: `The run ended as ${status} without an error.` };
+    let error: ErrorValue = end.error ?? { code: "Internal", message: `The run ended as ${status} without an error.` };
+    const failed = log.state.children[child.index]!;
+    if (error.code === "BudgetExceeded")
+      error = attributeBudgetError(error, log.state, failed, await readExtras(log, failed));
     return {
       ...(await buildFailureEntry(log, child, error)),
       ...fields,
@@ -59,8 +73,13 @@ export async function buildQuestionEntries(
   const open = await readOpenQuestions(saver, paused);
   const findKnown = (id: string) => known.find((question) => question.id === id);
   if (open.length === known.length && open.every(({ id }) => findKnown(id))) return [];
-  const describe = async ({ id, value }: (typeof open)[number]) => ({
+  const answer = child.lastAnswerKey && (await saver.getRun(answerRunId(log.idOf(child), child.lastAnswerKey)));
+  const error = answer ? answer.state.outcome?.error : undefined;
+  const ownRejection = (id: string) =>
+    error?.details?.field === `resume.${id}` ? error.message.replace(`resume.${id}: `, "") : undefined;
+  const describe = async ({ id, value, rejection = ownRejection(id) }: OpenQuestion) => ({
     id,
+    rejection: rejection?.slice(0, maxRejectionChars),
     key: hashJson([log.idOf(child), id, revision], 16),
     value: await log.writePayload(stringifyTagged(value, "interrupt"), maxInlineQuestionChars),
   });
@@ -69,11 +88,17 @@ export async function buildQuestionEntries(
 }
 
 /** A breakpoint raises no interrupt, so it gets a question of its own. The parent would otherwise wait without a reason. */
-async function readOpenQuestions(saver: Saver, paused: RunRecord): Promise<{ id: string; value: unknown }[]> {
+async function readOpenQuestions(saver: Saver, paused: RunRecord): Promise<OpenQuestion[]> {
   const { runId, threadId, graph } = paused.spec;
   const head = await saver.get(threadId, "");
   const interrupts = head ? pendingInterrupts(head) : [];
-  if (!head || interrupts.length > 0) return interrupts.filter(needsAnswer).slice(0, maxQuestions);
+  if (!head || interrupts.length > 0) {
+    const rejected: Record<string, string> = {};
+    for (const { value, wait } of interrupts)
+      if (wait?.kind === "child") Object.assign(rejected, readProperty(value, "rejectedAnswers"));
+    const questions = interrupts.filter(needsAnswer).slice(0, maxQuestions);
+    return questions.map(({ id, value }) => ({ id, value, rejection: rejected[id] }));
+  }
   if ((await readLatestRun(saver, paused)).spec.runId !== runId) return [];
   return [{ id: breakpointPrefix + runId, value: { type: "breakpoint", graph: graph.name, threadId } }];
 }

@@ -1,5 +1,6 @@
 import { describe, expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
+import { scopeRunsToTenant } from "../../../src/auth/tenant-isolation.ts";
 import type { Plan } from "../../../src/graph/execution-plan.ts";
 import {
   type AgentmaticError,
@@ -20,6 +21,7 @@ import {
   tool,
 } from "../../../src/mod.ts";
 import { deleteThread } from "../../../src/records/delete-thread.ts";
+import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
 import { encrypted, RegionalSaver } from "../../../src/savers/mod.ts";
 import { RunExpiry } from "../../../src/savers/retention/run-expiry.ts";
 import { ThreadExpiry } from "../../../src/savers/retention/thread-expiry.ts";
@@ -73,6 +75,7 @@ async function deploy(
     graph.invoke(input as never, { threadId: "t", ...config });
   return {
     saver,
+    service,
     children,
     invoke,
     start: (config: InvokeConfig = {}) => invoke({}, { runId: "r", ...config }),
@@ -234,8 +237,98 @@ describe.each(["local", "cluster"])("%s", (mode) => {
     );
     const asked = { __interrupt__: [{ value: "price?" }, { wait: { kind: "child" } }] };
     expect(await app.start()).toMatchObject(asked);
-    expect(await app.invoke(new Command({ resume: "cheap" }))).toMatchObject(asked);
+    const again = (await app.invoke(new Command({ resume: "cheap" }))) as {
+      __interrupt__: { id: string; value: unknown }[];
+    };
+    expect(again).toMatchObject(asked);
+    const [question, wait] = again.__interrupt__;
+    expect(wait!.value).toMatchObject({
+      rejectedAnswers: { [question!.id]: expect.stringMatching(/^Invalid input: expected number/) },
+    });
     expect(await app.invoke(new Command({ resume: 7 }))).toBe(7);
+  });
+
+  test("the context of an answer or a retry reaches a grandchild", async () => {
+    const login = entrypoint("login", (_: unknown, ctx) => {
+      ctx.interrupt("sure?");
+      if (ctx.context.token !== "third") throw new Error(`${ctx.context.token} has expired`);
+      return ctx.context;
+    });
+    const relay = entrypoint("relay", (_: unknown, ctx) => ctx.runChild(login, 0, { context: { own: 1 } }));
+    await using app = await deploy(
+      mode,
+      parentOf((ctx) => ctx.runChild(relay, 0)),
+      [relay, login],
+    );
+    await app.start({ context: { token: "first", dropped: 1 } });
+    await expect(app.invoke(new Command({ resume: 1 }), { context: { token: "second" } })).rejects.toThrow(
+      "second has expired",
+    );
+    expect(await app.invoke(null, { context: { token: "third" } })).toEqual({ token: "third", own: 1 });
+  });
+
+  test("a later turn answers a child without giving it its own context", async () => {
+    const reveal = entrypoint("reveal", (_: unknown, ctx) => ctx.interrupt("sure?") && ctx.context);
+    await using app = await deploy(
+      mode,
+      parentOf((ctx) => (ctx.previous ? ctx.waitForChild(ctx.previous as ChildHandle) : ctx.startChild(reveal, 0))),
+      [reveal],
+    );
+    await app.start({ context: { token: "mia" } });
+    await app.invoke({}, { context: { token: "bo" } });
+    expect(await app.invoke(new Command({ resume: 1 }))).toEqual({ token: "mia" });
+  });
+
+  test("new input replaces a child's question, unless a sibling is still working", async () => {
+    await using app = await deploy(
+      mode,
+      parentOf((ctx, input) =>
+        Array.isArray(input) ? Promise.all(input.map((name) => ctx.runChild(name, "?"))) : input,
+      ),
+    );
+    await app.invoke(["asker"], { runId: "r" });
+    expect(await app.invoke("never mind")).toBe("never mind");
+    await app.untilChildren(["cancelled"]);
+    await app.invoke(["asker", "listener"], { runId: "second" });
+    expect(await codeOf(app.invoke("never mind"))).toBe("ThreadBusy");
+    await app.untilChildren(["interrupted", "interrupted"], "second");
+  });
+
+  test("signals wait for room in a child's inbox, and fail a child that can never make any", async () => {
+    const reader = entrypoint("reader", async (_: unknown, ctx) => {
+      for (const _ of range(4)) await ctx.waitForSignal("page");
+      return await ctx.waitForSignal("go");
+    });
+    const feed = async (ctx: NodeRunContext, graph: string) => {
+      const child = await ctx.startChild(graph, 0);
+      for (const _ of range(4)) await ctx.signalChild(child, "page", "x".repeat(20_000));
+      await ctx.signalChild(child, "go", "done");
+      return await codeOf(ctx.waitForChild(child));
+    };
+    await using app = await deploy(
+      mode,
+      parentOf(async (ctx) => [await feed(ctx, "reader"), await feed(ctx, "listener")]),
+      [reader],
+    );
+    expect(await app.start()).toEqual(["done", "ResourceExhausted"]);
+  });
+
+  test("a child that is deleted while it runs passes the residency audit", async () => {
+    const [started, gate] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    const busy = entrypoint("busy", () => {
+      started.resolve();
+      return gate.promise;
+    });
+    await using app = await deploy(
+      mode,
+      parentOf((ctx) => ctx.startChild(busy, 0)),
+      [busy],
+    );
+    using _release = { [Symbol.dispose]: gate.resolve };
+    const { runId } = (await app.start({ residency: "eu" })) as ChildHandle;
+    await started.promise;
+    await deleteThread(app.saver, "t");
+    expect(await auditRun(app.saver, runId)).toMatchObject({ status: "gone", problems: [] });
   });
 
   test("a follow-up run collects a background result", async () => {
@@ -403,6 +496,22 @@ test("a fan-out neither fails on a small queue nor keeps another tenant out", as
   expect(await large).toHaveLength(40);
 });
 
+test.each(["r", "acme/r"])("only its own tenant can use the ID in the handle of a child of %s", async (runId) => {
+  await using app = await deploy(
+    "cluster",
+    parentOf((ctx) => ctx.startChild(listener, 0)),
+  );
+  const runsOf = (tenant: string) => scopeRunsToTenant(app.service!, tenant, systemPorts.ids);
+  const stored = `acme/${runId}`;
+  const handle = (await app.start({ runId: stored, threadId: stored, tenant: "acme" })) as ChildHandle;
+  await app.untilChildren(["interrupted"], stored);
+  expect(await codeOf(runsOf("globex").cancel(handle.runId))).toBe("NotFound");
+  const view = await runsOf("acme").get(handle.runId);
+  expect(await runsOf("acme").get(view.runId)).toEqual(view);
+  await runsOf("acme").cancel(handle.runId);
+  await app.untilChildren(["cancelled"], stored);
+});
+
 test("a pool that alone serves a graph runs it in the parent's zone, on an encrypted store", async () => {
   const stores = { eu: new MemoryStore(), us: new MemoryStore() };
   const open = (zone: "eu" | "us") => new MemorySaver({ store: stores[zone], zone, region: `${zone}-west-1` });
@@ -473,6 +582,49 @@ describe("in virtual time", () => {
       code: "DeadlineExceeded",
     });
     expect(await run((ctx) => ctx.runChild(sleeper, 2 * hour, { detached: true }), { timeout: hour })).toBe(2 * hour);
+  });
+
+  describe("with a day between a question and its answer", () => {
+    const relay = entrypoint("relay", (name: string, ctx) => ctx.runChild(name, "?"));
+    async function answerLate(body: (ctx: NodeRunContext) => unknown, config: InvokeConfig, answers = [7]) {
+      const ports = virtualPorts();
+      const graph = entrypoint({ name: "parent", checkpointer: new MemorySaver(), ports }, (_: unknown, ctx) =>
+        body(ctx),
+      );
+      await ports.settle(graph.invoke(0, { threadId: "t", ...config }));
+      await ports.advance(24 * hour);
+      for (const resume of answers) await ports.settle(graph.invoke(new Command({ resume }), { threadId: "t" }));
+      return (await graph.getState({ threadId: "t" }))?.values;
+    }
+
+    test("the parent's timeout ends neither the child that asks nor those queued behind it", async () => {
+      const body = (ctx: NodeRunContext) =>
+        Promise.all(["asker", "echo"].map((name) => ctx.runChild(relay, name, { concurrency: 1 })));
+      expect(await answerLate(body, { timeout: hour })).toEqual([7, "?"]);
+    });
+
+    test("the question's own timeout gives its default answer", async () => {
+      const patient = entrypoint("patient", (_: unknown, ctx) =>
+        ctx.interrupt("?", { timeoutMs: 2 * hour, onTimeout: 1 }),
+      );
+      expect(await answerLate((ctx) => ctx.runChild(relay, patient.plan.name), { timeout: hour }, [])).toBe(1);
+    });
+
+    test("the parent's timeout starts again at the answer", async () => {
+      const stuck = entrypoint("stuck", (_: unknown, ctx) => ctx.interrupt("?") && ctx.waitForSignal("never"));
+      expect(await answerLate((ctx) => codeOf(ctx.runChild(stuck, 0)), { timeout: hour })).toBe("DeadlineExceeded");
+    });
+
+    test("the child's own timeout covers the question, and does not start again", async () => {
+      const slow = entrypoint("slow", (_: unknown, ctx) =>
+        ctx.sleep(ctx.interrupt<number>("?") * hour).then(() => "ok"),
+      );
+      const within = (hours: number) => (ctx: NodeRunContext) =>
+        codeOf(ctx.runChild(slow, 0, { timeout: hours * hour }));
+      expect(await answerLate(within(1), {}, [])).toBe("DeadlineExceeded");
+      expect(await answerLate(within(30), {})).toBe("DeadlineExceeded");
+      expect(await answerLate(within(32), {})).toBe("ok");
+    });
   });
 
   test("a race does not wait for its loser, and a child runs beside a sleep", async () => {

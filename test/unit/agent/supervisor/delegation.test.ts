@@ -68,6 +68,27 @@ describe("a sub-agent as a child run", () => {
     },
   );
 
+  it("reports its own exhausted budget to the model, but not the caller's", async () => {
+    const { lead, finishSearches } = setUp({ runAs: "child", child: { budget: { tokens: 150 } } });
+    finishSearches();
+    expect((await lead.invoke("research tea", thread)).text).toContain("budget.tokens of 150 is exhausted");
+    await expect(lead.invoke("research tea", { threadId: "c2", budget: { tokens: 250 } })).rejects.toThrow(
+      "parent's budget.tokens",
+    );
+  });
+
+  it("gets the budget that an approval sets", async () => {
+    const { lead, finishSearches } = setUp({ runAs: "child" });
+    finishSearches();
+    await lead.invoke("research paid", { ...thread, budget: { tokens: 250 } });
+    const { text } = await lead.invoke(new Command({ resume: true }), { ...thread, budget: { tokens: 10_000 } });
+    expect(text).toBe("Re: facts on paid");
+  });
+
+  it("has its limits checked when the tool is built", () => {
+    expect(() => setUp({ runAs: "child", child: { timeout: -1 } })).toThrow("child.timeout");
+  });
+
   it("ends at the tool's timeout", async () => {
     const { lead } = setUp({ runAs: "child", timeoutMs: 50 });
     expect((await lead.invoke("research tea", thread)).text).toMatch(/deadline|time/i);
