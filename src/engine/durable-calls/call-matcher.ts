@@ -58,8 +58,14 @@ interface Call extends CallSignature {
   readonly storedIndex: number | undefined;
   /** The first call has no timing, but after an `await` it too may follow untracked work. */
   readonly isFirstAfterAwait: boolean;
-  /** Counts the calls that were made synchronously with this one, as by `items.map`. */
-  readonly batch: { size: number };
+  readonly batch: Batch;
+}
+
+/** Calls that were made synchronously, as by `items.map`. */
+interface Batch {
+  size: number;
+  started: number;
+  lastStoredIndex: number;
 }
 
 /** How long calls wait for an earlier one before they take their positions in the order of arrival. */
@@ -75,7 +81,7 @@ export class CallMatcher {
   readonly #held: Map<Call, () => void> = new Map();
   readonly #keylessNames: Set<string> = new Set();
   readonly #unorderedNames: Set<string> = new Set();
-  #batch: Call["batch"] | undefined;
+  #batch: Batch | undefined;
   #isReleasing = false;
   #hasTimedOut = false;
   #hasWarned = false;
@@ -94,8 +100,11 @@ export class CallMatcher {
     const { key } = signature;
     if (!key) this.#checkKeylessCall(name);
     const storedIndex = key ? this.#signatures.indexByKey.get(key) : undefined;
-    const call = { ...signature, name, storedIndex, isFirstAfterAwait, batch: this.#joinBatch() };
-    const run = () => this.#reportSwap(call) ?? start(signature);
+    const call = { ...signature, name, storedIndex, isFirstAfterAwait, batch: this.#joinBatch(storedIndex) };
+    const run = () => {
+      call.batch.started++;
+      return this.#reportSwap(call) ?? start(signature);
+    };
     if (this.#held.size === 0 && !this.#isEarly(call)) return run();
     const turn = new Promise<void>((release) => this.#held.set(call, release));
     this.#releaseNext();
@@ -110,14 +119,15 @@ export class CallMatcher {
     return result;
   }
 
-  #joinBatch(): Call["batch"] {
+  #joinBatch(storedIndex = -1): Batch {
     if (!this.#batch) {
-      this.#batch = { size: 0 };
+      this.#batch = { size: 0, started: 0, lastStoredIndex: -1 };
       queueMicrotask(() => {
         this.#batch = undefined;
       });
     }
     this.#batch.size++;
+    this.#batch.lastStoredIndex = Math.max(this.#batch.lastStoredIndex, storedIndex);
     return this.#batch;
   }
 
@@ -174,7 +184,12 @@ export class CallMatcher {
     }
     if (storedIndex <= this.#sequence.nextIndex() || this.#expected?.key === key) return false;
     // Calls that are made together in both executions keep their order, whatever their arguments.
-    return this.#wereTogetherUpTo(storedIndex) ? mayHaveOvertaken && batch.size === 1 : this.#mayBeReordered;
+    return this.#wereTogetherUpTo(storedIndex) ? mayHaveOvertaken && this.#isLaterPart(batch) : this.#mayBeReordered;
+  }
+
+  /** Whether the stored calls were made together with others, which a branch that is now slower has yet to make. */
+  #isLaterPart({ size, started, lastStoredIndex }: Batch): boolean {
+    return lastStoredIndex >= this.#sequence.nextIndex() + size - started && this.#wereTogetherUpTo(lastStoredIndex);
   }
 
   /** Whether the stored calls from the next position to `last` began without untracked work between them. */
@@ -232,7 +247,8 @@ export class CallMatcher {
     const [first] = named;
     const keepsBatchOrder = first && first.batch.size > 1 && this.#wereTogetherUpTo(this.#sequence.nextIndex() + 1);
     if (keepsBatchOrder && !this.#isEarly(first)) return first;
-    const next = named.find(({ key }) => key === expected.key) ?? first;
+    const next =
+      named.find(({ key, batch }) => key === expected.key && !(keepsBatchOrder && batch === first.batch)) ?? first;
     return next && !this.#isEarly(next) ? next : undefined;
   }
 }
