@@ -6,6 +6,7 @@ import { type Ports, systemPorts } from "../ports.ts";
 import { ThreadRuleStore } from "../residency/thread-rule-store.ts";
 import { checkCopy, newRunId, zoneOf } from "../run/ids.ts";
 import { langgraphThread } from "../run/store/langgraph-thread-ids.ts";
+import { checkNoChildrenInStep } from "./export/check-child-runs.ts";
 import type { ExportRecord } from "./export/export-record-types.ts";
 import { parseRecord, serializeRecord } from "./export/json-lines.ts";
 import { readThread } from "./export/read-thread.ts";
@@ -15,12 +16,13 @@ import { type ImportedThread, type ImportOptions, writeThread } from "./import/w
  * Yields a thread and its history as JSON lines, without line endings. The output is unencrypted even if the saver is
  * encrypted.
  *
- * @throws `NotFound` if the thread has no commits, `ThreadBusy` if it is only partly imported, or `Conflict` if it is
- * pruned or deleted during the export.
+ * @throws `NotFound` if the thread has no commits, `ThreadBusy` if it is only partly imported, `Conflict` if it is
+ * pruned or deleted during the export, or `FailedPrecondition` if it is in a step with child runs.
  * @example
  * await importThread(target, exportThread(source, "t1"));
  */
 export async function* exportThread(saver: Saver, threadId: string): AsyncGenerator<string, void> {
+  await checkNoChildrenInStep(saver, threadId);
   for await (const part of readThread(saver, threadId)) yield serializeRecord(part);
 }
 
@@ -57,6 +59,7 @@ export async function copyThread(
   if (zoneOf(threadId) !== "") checkCopy(threadId, others.threadId ?? threadId);
   const companion = to === saver ? await findCompanionThread(saver, threadId) : undefined;
   if (companion !== undefined) return await copyWithCompanion(saver, threadId, companion, others);
+  await checkNoChildrenInStep(saver, threadId);
   return await writeThread(to, readThread(saver, threadId), others);
 }
 
