@@ -66,10 +66,9 @@ export class ThreadHistory {
     if (isLatest) checkUndoable(first);
     // The updates that undid later runs hold copies of this run's state.
     const copies = isLatest ? runs.filter((run) => run.ticket > first.ticket && isUndo(run)) : [];
-    const rollback = hasStarted(first) ? await findRollback(saver, first) : undefined;
-    const rolledBack = runs.filter(({ spec }) => rollback?.runIds.has(spec.runId));
-    // A later rollback leads to an earlier one, so the oldest goes first. A continuation records the end of its chain, and stays.
-    const deleted = [...copies, ...rolledBack.filter(({ spec }) => !linkKindOf(spec)).reverse(), ...own];
+    const rolledBack = await findRolledBack(saver, first, runs);
+    // A later rollback leads to an earlier one, so the oldest goes first.
+    const deleted = [...copies, ...rolledBack.toReversed(), ...own];
     if (!isLatest && own.some(hasStarted)) await this.#checkUnused(deleted, runs);
     await this.#deleteDocuments(deleted);
     if (isLatest) await this.#undo(first, [...copies, ...own, ...rolledBack], restore);
@@ -176,12 +175,26 @@ export class ThreadHistory {
 }
 
 /** A restored checkpoint has lost its interrupts, and the results of tasks and subgraph steps that finished before them. */
-function checkUndoable({ spec, state }: RunRecord): void {
-  if (!state.base || (spec.kind !== "resume" && decodeValue(spec.input) !== null)) return;
+function checkUndoable(run: RunRecord): void {
+  if (!isContinuation(run)) return;
   throw new AgentmaticError(
     "FailedPrecondition",
     "This run continued an earlier one, so undoing it could repeat finished steps. It has stopped, and its state is kept. To go back anyway, start a run from an earlier checkpoint.",
   );
+}
+
+/** Throws `FailedPrecondition` if one of them continued another run, with which it shares a checkpoint. */
+async function findRolledBack(saver: Saver, run: RunRecord, runs: readonly RunRecord[]): Promise<RunRecord[]> {
+  const rollback = hasStarted(run) ? await findRollback(saver, run) : undefined;
+  const rolledBack = runs.filter(({ spec }) => rollback?.runIds.has(spec.runId));
+  if (!rolledBack.some((each) => linkKindOf(each.spec) || isContinuation(each))) return rolledBack;
+  const text =
+    "This run rolled back a resumed run, whose writes could return if it were deleted. Delete the thread instead.";
+  throw new AgentmaticError("FailedPrecondition", text);
+}
+
+function isContinuation({ spec, state }: RunRecord): boolean {
+  return Boolean(state.base) && (spec.kind === "resume" || decodeValue(spec.input) === null);
 }
 
 /** Returns the ID of the newest checkpoint that none of these runs wrote. */

@@ -176,7 +176,7 @@ async function applyCancelAction(
 ): Promise<void> {
   const undone: FoundRun[] = [];
   for await (const run of runs) {
-    if (action === "interrupt") await cancelRun(call, run);
+    if (action === "interrupt" || run.status === "interrupted") await cancelRun(call, run);
     else if (["queued", "running", "cancelled"].includes(run.status)) undone.push(run);
   }
   await rollBackRuns(call, undone);

@@ -154,6 +154,16 @@ describe.each(["hosted", "native"])("a %s graph", (graph) => {
     expect([await statuses(id), await logOf(id)]).toEqual([earlier.map(() => "success"), before]);
   });
 
+  it("refuses to delete a run that rolled back a resumed run", async () => {
+    const id = await newThread();
+    await runs.wait(id, graph, { ...say("a"), interruptBefore: ["work"] });
+    const { run_id } = await runs.create(id, graph, { command: { update: { log: ["hang"] } } });
+    await expect.poll(() => runs.get(id, run_id), eventually).toMatchObject({ status: "running" });
+    await runs.wait(id, graph, { ...say("b"), multitaskStrategy: "rollback" });
+    await expect(runs.delete(id, (await runs.list(id))[0]!.run_id)).rejects.toMatchObject({ status: 422 });
+    expect(await logOf(id)).toEqual(["a", "b", "done"]);
+  });
+
   it("applies a command in supersteps", async () => {
     const updates = [{ values: null, asNode: "work", command: { update: { log: ["a"] }, goto: "work" } }];
     const { thread_id } = await threads.create({ graphId: graph, supersteps: [{ updates }] });
@@ -200,6 +210,13 @@ describe("a delayed run", () => {
     const { run_id } = await runs.create(id, "approval", { command: { resume: "yes" }, afterSeconds: 0.01 });
     expect(await runs.join(id, run_id)).toEqual({ log: ["a", "draft", "answer: yes"] });
   });
+});
+
+it("closes the question of a paused run that is rolled back", async () => {
+  const id = await newThread();
+  await runs.wait(id, "approval", say("a"));
+  await runs.cancel(id, (await runs.list(id))[0]!.run_id, true, "rollback");
+  await expect(runs.wait(id, "approval", { command: { resume: "yes" } })).rejects.toThrow("cancelled");
 });
 
 it("refuses to undo an answer", async () => {
