@@ -23,3 +23,8 @@ export function isFollowUpRun(runId: string): boolean {
 export function isChildQuestion(interruptId: string): boolean {
   return /\/child-[^/|]+!0$/.test(interruptId);
 }
+
+/** Whether the interrupt is a parent's wait for its children. */
+export function isChildWaitId(interruptId: string): boolean {
+  return /\/children!\d+$/.test(interruptId);
+}

@@ -124,7 +124,7 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
     const given = await decodeRunSettings(this.#run);
     const configurable = { ...given.config.configurable, ...(await readClientUpdate(this.#run))?.configurable };
     const requested = { ...given.config, configurable, ...localOptions.get(given.client?.localId) };
-    const config = given.client ? requested : withServerFields(requested, this.#run.scope.attempt);
+    const config = given.client ? requested : withServerFields(requested, this.#run.scope);
     const store = new AgentmaticStore(context.store, storeOptions);
     const resolved = await source
       .resolve(

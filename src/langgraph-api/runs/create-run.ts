@@ -20,6 +20,7 @@ import { toStoredId } from "../request/zone-prefixed-ids.ts";
 import { allEventKinds, readStreamModes, toEventKinds } from "../streams/stream-modes.ts";
 import { findThread, tryCreateThread } from "../threads/thread-access.ts";
 import { restartTtl } from "../threads/thread-ttl.ts";
+import { isAwaitingChildren } from "../threads/thread-views.ts";
 import { cancelRun, rollBackRuns } from "./cancel-runs.ts";
 import { newDelayedRunId } from "./delayed-run-ids.ts";
 import { type FoundRun, listPendingDelayedRuns, listRunRecords, toDelayedRun, waitUntilAdmitted } from "./find-runs.ts";
@@ -83,6 +84,8 @@ export async function createRun(
     threadMetadata: existing?.metadata,
     ordinal,
     isThreadBusy: existing?.status === "busy",
+    isAwaitingChildren:
+      existing !== undefined && fields.value("input") !== undefined && (await isAwaitingChildren(call, existing)),
     ...modes,
   };
   const request = toSubmitRequest(call, { ...draft, runId });

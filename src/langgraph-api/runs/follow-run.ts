@@ -4,6 +4,7 @@
  */
 import type { InterruptView, RunView } from "../../run/api/runs-api.ts";
 import { baseRunId } from "../../run/chain-links.ts";
+import { isChildWaitId } from "../../run/child-ids.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { isTerminal } from "../../run/run-record.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
@@ -34,7 +35,8 @@ export async function withLatestStatus({ runs }: ApiCall, run: RunView): Promise
 export function isQuestion({ id, value }: InterruptView): boolean {
   const isNative = id.includes("!");
   if (!isNative || !isObject(value)) return true;
-  return !["children:type,count", "sleep:type,untilMs", "signal:type,name", "signal:type,name,untilMs"].includes(
+  if (value.type === "children" && isChildWaitId(id)) return false;
+  return !["sleep:type,untilMs", "signal:type,name", "signal:type,name,untilMs"].includes(
     `${value.type}:${Object.keys(value)}`,
   );
 }

@@ -32,6 +32,8 @@ export interface RunDraft {
   readonly threadMetadata?: JsonObject | undefined;
   readonly ordinal?: number;
   readonly isThreadBusy?: boolean;
+  /** Child runs count as running work, behind which the default strategy queues. */
+  readonly isAwaitingChildren?: boolean;
 }
 
 /** The worker reads a hosted graph's options from these context keys, including who the user is. */
@@ -82,7 +84,8 @@ export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
       fields.string("checkpoint_id") ??
       config.nested("configurable").string("checkpoint_id"),
     // Clients see a waiting thread as busy, so a run that asks for the queue also waits for that.
-    whenBusy: fields.string("multitask_strategy") === "enqueue" ? "hold" : strategy,
+    whenBusy:
+      strategy === "enqueue" && (fields.string("multitask_strategy") || draft.isAwaitingChildren) ? "hold" : strategy,
     maxSteps: config.integer("recursion_limit", 1) ?? config.integer("recursionLimit", 1),
     webhook: fields.string("webhook"),
     context: call.context,

@@ -2,6 +2,7 @@
 
 import type { ThreadState } from "../../run/api/runs-api.ts";
 import type { ThreadView } from "../../run/api/thread-search-and-store-api.ts";
+import { isChildWaitId } from "../../run/child-ids.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
 import { ttlKey, ttlOf } from "../../run/store/thread-record.ts";
 import { toClientValues } from "../graphs/message-conversion.ts";
@@ -52,6 +53,13 @@ export async function toWireThread(call: ApiCall, thread: ThreadView): Promise<R
 export async function withClientStatus(call: ApiCall, thread: ThreadView): Promise<ThreadView> {
   if (thread.status !== "interrupted" || graphOfThread(call, thread)?.plan.hosted) return thread;
   return withWaitStatus(thread, await call.runs.getState({ threadId: thread.threadId }).catch(ignoreNotFound));
+}
+
+/** Whether the thread's work is going on in child runs, and needs no answer. */
+export async function isAwaitingChildren(call: ApiCall, thread: ThreadView): Promise<boolean> {
+  if (thread.status === "idle" || graphOfThread(call, thread)?.plan.hosted) return false;
+  const { interrupts = [] } = (await call.runs.getState({ threadId: thread.threadId }).catch(ignoreNotFound)) ?? {};
+  return interrupts.some(({ id }) => isChildWaitId(id)) && !interrupts.some(isQuestion);
 }
 
 /** A thread that only sleeps or awaits a signal is busy. */

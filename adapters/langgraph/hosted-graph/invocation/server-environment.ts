@@ -2,6 +2,7 @@
 import type { BaseStore, InMemoryStore } from "@langchain/langgraph-checkpoint";
 import type { LongTermStore } from "../../../../src/long-term-store/long-term-store.ts";
 import { type AmbientRun, ambientRun } from "../../../../src/residency/ambient-run.ts";
+import { isChildThread } from "../../../../src/run/child-ids.ts";
 import { readEnvironmentVariable } from "../../../../src/util/optional-runtime-apis.ts";
 import { readProperty } from "../../../../src/util/read-property.ts";
 import { langGraphVersion } from "../../../host/config/langgraph-version.ts";
@@ -21,10 +22,14 @@ const uuidPattern = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 /** What replaces a store in each run, or undefined if it had items at its first run. Later runs must not switch stores. */
 const replacements: WeakMap<BaseStore, WeakMap<AmbientRun, BaseStore> | undefined> = new WeakMap();
 
-/** Changes only the runs of the LangGraph API, which have an assistant. */
-export function withServerFields(config: InvocationConfig, attempt: number): InvocationConfig {
+/** Changes only the runs of the LangGraph API, which have an assistant, and their children, which inherit only the user. */
+export function withServerFields(
+  config: InvocationConfig,
+  { threadId, attempt }: { readonly threadId: string; readonly attempt: number },
+): InvocationConfig {
   const { assistant_id: assistantId, run_id: runId, langgraph_auth_user_id: userId } = config.configurable;
-  if (assistantId === undefined) return config;
+  const configurable = { ...(userId !== undefined && { user_id: userId }), ...config.configurable };
+  if (assistantId === undefined) return isChildThread(threadId) ? { ...config, configurable } : config;
   const metadata = {
     ...(config.metadata as object | undefined),
     run_attempt: attempt,
@@ -36,7 +41,7 @@ export function withServerFields(config: InvocationConfig, attempt: number): Inv
   return {
     ...config,
     metadata,
-    configurable: { ...(userId !== undefined && { user_id: userId }), ...config.configurable },
+    configurable,
     // Clients attach feedback to the trace by the run's ID. A later attempt is a separate trace.
     ...(attempt === 1 && uuidPattern.test(String(runId)) && { runId }),
   };
