@@ -109,13 +109,20 @@ export function retryable({ retryOn }: RetryPolicy, error: unknown): boolean {
 
 function matches(matcher: ErrorClass | ErrorName, error: unknown): boolean {
   const cause = unwrapNodeError(error);
-  if (typeof matcher === "function") return isInstanceOf(error, matcher) || isInstanceOf(cause, matcher);
+  if (typeof matcher === "function")
+    return isInstanceOf(error, matcher) || isInstanceOf(cause, matcher) || isChildErrorOf(matcher, error);
   // `fetch` puts the system error code in the `cause` of its TypeError.
   const named = [cause, readProperty(cause, "cause")];
   if (codeOf(error) === matcher) return true;
   return named.some(
     (candidate) => readProperty(candidate, "name") === matcher || readProperty(candidate, "code") === matcher,
   );
+}
+
+/** The error of a child run is a copy, whose stack starts with the name of the original's class. */
+function isChildErrorOf({ name }: ErrorClass, error: unknown): boolean {
+  if (readProperty(readProperty(error, "details"), "childRunId") === undefined) return false;
+  return String(readProperty(unwrapNodeError(error), "stack")).startsWith(`${name}:`);
 }
 
 export interface RetryOptions {

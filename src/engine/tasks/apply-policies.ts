@@ -5,6 +5,7 @@ import { type BreakerPolicy, breakersOf } from "../../policy/circuit-breaker.ts"
 import type { LimitPolicy } from "../../policy/rate-limit/limit-policy.ts";
 import { type RetryPolicy, withRetry } from "../../policy/retry.ts";
 import { type TimeoutPolicy, type TimeoutScope, withTimeout } from "../../policy/timeout.ts";
+import { isRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import type { EndSpan } from "../events/timeline-recorder.ts";
 import { isNonRetryable } from "./control-flow-exceptions.ts";
 import { type PolicyTarget, runWithCache } from "./node-cache.ts";
@@ -34,7 +35,8 @@ export async function applyPolicies<T>(target: PolicyTarget<T>, policies: TaskPo
     );
   };
   // Aborted clients throw their own errors, such as "socket hang up", which must not count against the circuit breaker.
-  const neutral = (thrown: unknown): boolean => cancellation.stopped || isNonRetryable(thrown);
+  const neutral = (thrown: unknown): boolean =>
+    cancellation.stopped || isNonRetryable(thrown) || isRepeatedFailure(thrown);
   const runWithBreaker = (attempt: number): Promise<T> =>
     breaker
       ? breakersOf(ports.clock).run(breaker, () => runWithTimeout(attempt), { ports, neutral })

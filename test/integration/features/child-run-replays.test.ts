@@ -590,6 +590,26 @@ test("a task's retry policy limits the number of children across wakes", async (
   expect(calls).toEqual([1, 1, 1]);
 });
 
+test("a circuit breaker counts each failed child once", async () => {
+  const { graph } = createFlaky(3);
+  const policies = {
+    retryPolicy: { ...retryPolicy, maxAttempts: 4 },
+    circuitBreaker: { service: "flaky", failures: 4 },
+  };
+  expect(await parentOf((ctx) => ctx.runChild(graph, 1), policies)()).toEqual({ result: 1 });
+});
+
+test.each([TypeError, class QuotaError extends Error {}])(
+  "retryOn matches a child's $name by its class",
+  async (Class) => {
+    const work = vi.fn().mockRejectedValueOnce(new Class("first")).mockRejectedValue(new RangeError("second"));
+    const graph = entrypoint("picky", () => work());
+    const invoke = parentOf((ctx) => ctx.runChild(graph, 1), { retryPolicy: { ...retryPolicy, retryOn: [Class] } });
+    await expect(invoke()).rejects.toThrow("second");
+    expect(work).toHaveBeenCalledTimes(2);
+  },
+);
+
 test("a child's breakpoint becomes a question of its parent", async () => {
   const careful = new StateGraph({ n: Annotation<number>() })
     .addNode("set", () => ({ n: 1 }))
@@ -617,3 +637,31 @@ test("two graphs with one name are refused instead of being mixed up", async () 
 test("an application's thread is not mistaken for a child's", () => {
   expect(["bo~c0123456789ab-1", "bo~conversations-1"].map(isChildThread)).toEqual([true, false]);
 });
+
+test.each([
+  ["ba", true],
+  ["ba", false],
+  ["acb", true],
+  ["cba", false],
+])(
+  "branches that once continued together keep their results in the order %s (earlier task: %s)",
+  async (order, hasEarlier) => {
+    let isReplay = false;
+    const names = [...order].sort();
+    const invoke = parentOf(async (ctx) => {
+      if (hasEarlier) await ctx.task("first", () => 1);
+      const shared = delay(ctx, 5);
+      const branch = async (name: string) => {
+        await (isReplay ? delay(ctx, 10 * (1 + order.indexOf(name))) : shared);
+        return Promise.all(items.map((n) => ctx.task("echo", (text: string) => text, name + n)));
+      };
+      const results = await Promise.all(names.map(branch));
+      return ctx.interrupt("?") && results;
+    });
+    await invoke();
+    isReplay = true;
+    expect(await invoke(new Command({ resume: 1 }))).toEqual({
+      result: names.map((name) => items.map((n) => name + n)),
+    });
+  },
+);
