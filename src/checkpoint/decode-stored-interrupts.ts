@@ -16,7 +16,7 @@ export interface Wait {
   readonly signal?: string;
   /** Shared by the waits of one race, which all close when one of them ends. */
   readonly race?: string;
-  /** When `chainLimits.timeoutMs` fails the work if it is still waiting, in Unix milliseconds. */
+  /** When `chainLimits.timeoutMs`, or for children the run's timeout, fails the work if it is still waiting, in Unix milliseconds. */
   readonly expiresAtMs?: number;
   /** Stored with a `child` wait, and not shown to callers. */
   readonly children?: readonly AwaitedChildren[];

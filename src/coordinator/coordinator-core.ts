@@ -484,7 +484,12 @@ export class CoordinatorCore implements Runner {
     this.#consensus?.assertAvailable();
     this.#checkQueueCapacity(keyOf(spec));
     if (this.#fleet.isMisconfigured) throw misconfigurationError(this.#fleet.connectionProblems(), spec);
-    if (mayWaitForWorker || !this.#fleet.allWorkersReached) return;
+    if (!mayWaitForWorker) this.checkPlaceable(spec);
+  }
+
+  /** Throws if every worker is known, and none of them could execute the run. */
+  checkPlaceable(spec: RunSpec): void {
+    if (!this.#fleet.allWorkersReached) return;
     const problem = unplaceableError(this.workers(), this.#dispatcher.placer.placeable({ spec }));
     if (problem) throw problem;
   }

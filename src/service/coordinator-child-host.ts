@@ -34,6 +34,7 @@ export function createChildHost(
       // The key's other queued runs, perhaps for a pool that is down, must not keep these children out.
       return Math.min(maxQueuedChildren, Math.ceil(limit * queueShare)) - Math.min(waiting, inFlight);
     },
+    checkPlaceable: (spec) => coordinator.checkPlaceable(spec),
     async start(request) {
       if (request.streams) await accept({ ...request, events: [...request.streams, "updates"], earlyUpdates: true });
       else (await coordinator.start(request)).end.catch(() => undefined);

@@ -137,7 +137,11 @@ export class ChildLogWriter {
     if (!end || end.status === "succeeded" || cancelled === "call" || log.parent.runId !== scope.submittedRunId)
       return false;
     const isRetry = spec?.chain?.link === "retry" || spec?.chain?.link === "continue";
-    return cancelled === "cascade" || (isRetry && uncaughtTicket !== undefined && uncaughtTicket < scope.ticket);
+    const hasFailedParent =
+      uncaughtTicket === undefined
+        ? end.timedOutWithParent && scope.waits?.hasChildWaitExpired
+        : uncaughtTicket < scope.ticket;
+    return cancelled === "cascade" || (isRetry && hasFailedParent === true);
   }
 
   async retry(scope: RunScope, log: ChildLog, child: Child, options: UsageOptions): Promise<void> {
@@ -169,7 +173,7 @@ export class ChildLogWriter {
     for (const list of awaited) {
       const { children } = (await this.open(list.parentRunId)).state;
       const unfinished = list.indexes.flatMap((index) => children[index] ?? []).filter(({ end }) => !end);
-      if (unfinished.some(({ questions, cancelled }) => !cancelled && questions.length === 0)) return false;
+      if (unfinished.some(isWorking)) return false;
       for (const child of list.parentRunId === parentRunId ? unfinished : [])
         if (!child.start.detached) entries.push({ type: "cancel", ...currentTry(child), cause: "cascade" });
     }
@@ -297,6 +301,11 @@ export class ChildLogWriter {
   }
 }
 
+/** A child that a concurrency limit holds back has no work to lose. */
+function isWorking({ start, isAdmitted, questions, cancelled }: Child): boolean {
+  return !cancelled && questions.length === 0 && (isAdmitted === true || start.concurrency === undefined);
+}
+
 function inheritLimits(
   { settings, deadlineMs, ports: { clock } }: RunScope,
   spec: RunSpec | undefined,
@@ -309,11 +318,6 @@ function inheritLimits(
     (remainingBudget?.[kind] ?? Number.POSITIVE_INFINITY) + state.spent[kind],
   ]);
   if (detached || deadlineMs === undefined) return { sharedBudget };
-  const atMs = Math.ceil(clock.wallMs() + deadlineMs - clock.monotonicMs());
-  if (spec?.deadlineMs === undefined) return { sharedBudget, expiresAtMs: atMs };
-  return {
-    sharedBudget,
-    expiresAtMs: chainExpiryMs(spec, settings),
-    runDeadline: { atMs, timeoutMs: spec.deadlineMs },
-  };
+  if (spec) return { sharedBudget, expiresAtMs: chainExpiryMs(spec, settings), timeoutMs: spec.deadlineMs };
+  return { sharedBudget, expiresAtMs: Math.ceil(clock.wallMs() + deadlineMs - clock.monotonicMs()) };
 }

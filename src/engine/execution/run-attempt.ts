@@ -17,8 +17,8 @@ import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
 import { undoneCheckpointOf } from "../../run/lifecycle/undo-updates.ts";
 import { ownerOf } from "../../run/owner.ts";
-import { workExpiryMs } from "../../run/request/chain-limits.ts";
-import { type ChildRunSettings, type RunSettings, readSettings } from "../../run/request/run-settings.ts";
+import { chainExpiryMs } from "../../run/request/chain-limits.ts";
+import { type RunSettings, readSettings } from "../../run/request/run-settings.ts";
 import { isTerminal, type ResidencyRule, type TraceContext } from "../../run/run-record.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
@@ -120,7 +120,7 @@ const defaultSettings: RunSettings = Object.freeze({});
 class RunAttempt {
   readonly #options: RunAttemptOptions;
   readonly #cancellation: CancellationScope;
-  readonly #settings: ChildRunSettings & Pick<Plan, "tools">;
+  readonly #settings: RunSettings & Pick<Plan, "tools">;
   readonly #scope: RunScope;
   readonly #journal: StoreJournal;
   readonly #runtime: GraphRuntime;
@@ -170,7 +170,7 @@ class RunAttempt {
       checkLease: createLeaseCheck(lease, cancellation),
       draining: options.draining,
       saver: options.saver,
-      waits: new DurableWaitManager(options.saver, spec, this.#journal, ports, this.#settings),
+      waits: new DurableWaitManager(options.saver, spec, this.#journal, ports, chainExpiryMs(spec, this.#settings)),
       documents: options.documents,
       childRuns:
         listener &&
@@ -290,7 +290,7 @@ class RunAttempt {
     const { plan, ports, claim, untilMs } = this.#options;
     const { clock } = ports;
     const { deadlineMs = Number.POSITIVE_INFINITY, createdAtMs } = claim.record.spec;
-    const expiryMs = workExpiryMs(claim.record.spec, this.#settings);
+    const expiryMs = chainExpiryMs(claim.record.spec, this.#settings) ?? Number.POSITIVE_INFINITY;
     if (!Number.isFinite(Math.min(deadlineMs, expiryMs))) return undefined;
     const runMs = untilMs === undefined ? createdAtMs + deadlineMs - clock.wallMs() : untilMs - clock.monotonicMs();
     // The process that admitted a wake run for the expiry may have a clock that is ahead of this one.

@@ -16,9 +16,7 @@ import {
 import type { Saver, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import { wakeRunId } from "../../run/chain-links.ts";
-import { chainExpiryMs, workExpiryMs } from "../../run/request/chain-limits.ts";
-import type { ChildRunSettings } from "../../run/request/run-settings.ts";
+import { linkKindOf, wakeRunId } from "../../run/chain-links.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import { writeDocument } from "../../run/store/collections.ts";
 import { encodeTimer } from "../../run/store/timer-documents.ts";
@@ -46,6 +44,8 @@ export interface StoredWait {
   readonly timedOut: boolean;
 }
 
+const never = Number.POSITIVE_INFINITY;
+
 export class DurableWaitManager {
   readonly #saver: Saver;
   readonly #spec: RunSpec;
@@ -54,10 +54,13 @@ export class DurableWaitManager {
   readonly #stored: Map<string, StoredWait> = new Map();
   /** The waits of earlier runs, whose timer this run may make unnecessary. */
   readonly #inherited: WaitInterrupt[] = [];
-  readonly #settings: ChildRunSettings;
+  readonly #expiresAtMs: number | undefined;
+  /** When each wait for children times out. A wake run does not start that time again. */
+  readonly #childExpiries: Map<string, number> = new Map();
 
-  constructor(saver: Saver, spec: RunSpec, journal: Journal, ports: Ports, settings: ChildRunSettings = {}) {
-    this.#settings = settings;
+  /** `expiresAtMs` is when the chain times out. */
+  constructor(saver: Saver, spec: RunSpec, journal: Journal, ports: Ports, expiresAtMs?: number) {
+    this.#expiresAtMs = expiresAtMs;
     this.#saver = saver;
     this.#spec = spec;
     this.#journal = journal;
@@ -69,6 +72,11 @@ export class DurableWaitManager {
     return this.#inherited.some(({ wait }) => wait.kind === "child");
   }
 
+  /** Whether such a wait had timed out when this run was admitted. */
+  get hasChildWaitExpired(): boolean {
+    return earliestDueMs(this.#inherited.filter(({ wait }) => wait.kind === "child")) <= this.#spec.createdAtMs;
+  }
+
   /** Returns the wait that an earlier execution stored under this interrupt ID. */
   find(id: string): StoredWait | undefined {
     return this.#stored.get(id);
@@ -78,7 +86,9 @@ export class DurableWaitManager {
   index(writes: readonly TaskWrites[]): void {
     for (const raised of raisedWaits({ writes })) {
       // This run may have a different timeout.
-      const { expiresAtMs: _earlier, ...wait } = raised.wait;
+      const { expiresAtMs, ...wait } = raised.wait;
+      if (expiresAtMs && wait.kind === "child" && linkKindOf(this.#spec) === "wake")
+        this.#childExpiries.set(raised.id, expiresAtMs);
       this.#stored.set(raised.id, { wait, timedOut: false });
       this.#inherited.push(raised);
     }
@@ -143,6 +153,7 @@ export class DurableWaitManager {
     // An earlier attempt may have crashed between the two steps.
     await this.#removeDeliveredSignals(answered.writes);
     const waits = pendingWaits(answered);
+    this.#checkChildTimeouts(waits);
     const signals = awaitsSignal(waits) ? await this.#callStore(() => this.#inbox.list()) : [];
     // Use the run's admission time as the current time. It comes from the clock that fired the timer, and it does not
     // expire an interrupt whose answer was submitted in time but is still queued.
@@ -173,14 +184,23 @@ export class DurableWaitManager {
     });
   }
 
-  /** Turns every interrupt into a wait if the chain has a timeout, so that a timer enforces it. */
+  /**
+   * Turns every interrupt into a wait if the chain has a timeout, so that a timer enforces it. The run's own timeout covers a
+   * wait for children, as it would cover subgraphs, unless the thread is waiting for an answer.
+   */
   withExpiry<T extends OpenInterrupt>(
     interrupts: readonly T[],
     isAsking: boolean = interrupts.some(needsAnswer),
   ): readonly T[] {
-    const expiresAtMs = (isAsking ? chainExpiryMs : workExpiryMs)(this.#spec, this.#settings);
-    if (!Number.isFinite(expiresAtMs)) return interrupts;
-    return interrupts.map((raised) => ({ ...raised, wait: { kind: "deadline", ...raised.wait, expiresAtMs } }));
+    const { createdAtMs, deadlineMs = never } = this.#spec;
+    return interrupts.map((raised) => {
+      const isTimed = raised.wait?.kind === "child" && !isAsking;
+      const runEndMs = isTimed
+        ? Math.min(Math.ceil(createdAtMs + deadlineMs), this.#childExpiries.get(raised.id) ?? never)
+        : never;
+      const expiresAtMs = Math.min(this.#expiresAtMs ?? never, runEndMs);
+      return expiresAtMs === never ? raised : { ...raised, wait: { kind: "deadline", ...raised.wait, expiresAtMs } };
+    });
   }
 
   /** Call this after the run's final commit. Never rejects. */
@@ -188,6 +208,14 @@ export class DurableWaitManager {
     // A cancellation ends without having loaded the thread.
     if (wakeInputOf(this.#spec)?.cancel) await deleteCancelledTimer(this.#saver, this.#spec.threadId, this.#ports);
     else if (this.#inherited.length > 0) await deleteUnusedTimer(this.#saver, this.#inherited, this.#ports);
+  }
+
+  #checkChildTimeouts(waits: readonly WaitInterrupt[]): void {
+    const { createdAtMs, deadlineMs, graph } = this.#spec;
+    const node = waits.find(({ id }) => (this.#childExpiries.get(id) ?? never) <= createdAtMs)?.node;
+    if (node === undefined) return;
+    const text = `graph "${graph.name}", node "${node}": its child runs did not end within ${deadlineMs} ms; raise the run's timeout if they need longer`;
+    throw new AgentmaticError("DeadlineExceeded", text, { details: { graph: graph.name, node } });
   }
 
   async #setTimer(dueMs: number): Promise<StoredInterrupt["timer"]> {

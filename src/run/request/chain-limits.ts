@@ -44,12 +44,3 @@ export function chainExpiryMs(spec: RunSpec, settings: { readonly chainLimits?: 
   const timeoutMs = settings.chainLimits?.timeoutMs;
   return timeoutMs === undefined ? undefined : (spec.chain?.startedAtMs ?? spec.createdAtMs) + timeoutMs;
 }
-
-/** Like `chainExpiryMs`, but a child also ends at its parent's deadline. Returns infinity if there is no limit. */
-export function workExpiryMs(
-  spec: RunSpec,
-  settings: { readonly chainLimits?: ChainLimits; readonly parentDeadlineAtMs?: number },
-): number {
-  const parentMs = spec.parent && settings.parentDeadlineAtMs;
-  return Math.min(chainExpiryMs(spec, settings) ?? Number.POSITIVE_INFINITY, parentMs ?? Number.POSITIVE_INFINITY);
-}

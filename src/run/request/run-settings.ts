@@ -37,11 +37,6 @@ export interface ResumeSettings extends RunSettings {
   readonly contextOverrides?: RunSettings["context"];
 }
 
-export interface ChildRunSettings extends RunSettings {
-  /** When the parent's `timeout` ends this child, in Unix milliseconds. It covers waits, and lapses when the child asks a question. */
-  readonly parentDeadlineAtMs?: number;
-}
-
 /** The settings that chat servers add to their runs. */
 export type ConversationSettings = Pick<RunSettings, "keepStoppedText" | "steering">;
 

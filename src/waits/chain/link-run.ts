@@ -1,12 +1,11 @@
 /** Links a run into the chain that it continues. Every entry point admits runs through this, so all inherit alike. */
 
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { needsAnswer, pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
+import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { Ports } from "../../ports.ts";
 import { withoutZone, zoneOf } from "../../run/ids.ts";
 import { buildRunSpec, type SpecFields } from "../../run/request/build-run-spec.ts";
-import type { ChildRunSettings } from "../../run/request/run-settings.ts";
 import { isTerminal, type LinkKind, type RunRecord, type RunSpec } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import { documentName } from "../../run/store/collections.ts";
@@ -72,17 +71,9 @@ export async function linkRun(saver: Saver, spec: RunSpec, request: LinkRequest,
 async function continueWait(saver: Saver, spec: RunSpec, waitingRunId: string): Promise<Continuation | undefined> {
   const waiting = await saver.getRun(waitingRunId);
   if (waiting?.spec.threadId !== spec.threadId) return undefined;
-  const options = await inherit(saver, await dropLapsedDeadline(saver, waiting.spec), "wake", {});
+  const options = await inherit(saver, waiting.spec, "wake", {});
   const isCancelled = await isCancelDeferred(saver, waiting, spec);
   return isCancelled ? { ...options, input: buildWakeRequest(waiting, true).input } : options;
-}
-
-/** A child that has asked a question is no longer bound by the timeout of the run that started it. */
-async function dropLapsedDeadline(saver: Saver, waiting: RunSpec): Promise<RunSpec> {
-  if (!waiting.parent) return waiting;
-  const { parentDeadlineAtMs, ...settings }: ChildRunSettings = decodeSettings(waiting);
-  const head = parentDeadlineAtMs && (await saver.get(waiting.threadId, ""));
-  return head && pendingInterrupts(head).some(needsAnswer) ? { ...waiting, settings: encodeValue(settings) } : waiting;
 }
 
 async function continueThread(

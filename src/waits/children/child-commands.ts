@@ -1,8 +1,10 @@
 /** Carries out a log's signals, answers and follow-ups. Each has a derived ID, so repeating it has no effect. */
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { AgentmaticError } from "../../errors.ts";
-import { isHeldRun, wakeRunId } from "../../run/chain-links.ts";
+import { AgentmaticError, type ErrorValue, errorValue } from "../../errors.ts";
+import { allowsRegion, intersectRules } from "../../residency/rule.ts";
+import { ThreadRuleStore } from "../../residency/thread-rule-store.ts";
+import { isHeldRun } from "../../run/chain-links.ts";
 import { deriveRunId } from "../../run/derive-run-id.ts";
 import { currentGraph, isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
@@ -15,7 +17,6 @@ import { maxPendingBytes, maxPendingSignals } from "../signal-inbox.ts";
 import type { ChildHost } from "./child-host.ts";
 import type { ChildLog } from "./child-log.ts";
 import { breakpointPrefix, type ChildTry, type CommandEntry } from "./child-log-entries.ts";
-import { buildFailureEntry } from "./child-outcomes.ts";
 import { answerRunId, buildAnswerOptions } from "./child-run-request.ts";
 import { mustPostponeFollowUp, postponedReason } from "./follow-up-postponement.ts";
 
@@ -24,10 +25,43 @@ type Command<Type> = Extract<CommandEntry, { readonly type: Type }>;
 /** Returns false if the command must be tried again later. */
 export async function executeCommand(host: ChildHost, log: ChildLog, command: CommandEntry): Promise<boolean> {
   if (command.type === "follow-up") return await startFollowUp(host, log, command);
-  if (log.state.children[command.index]!.end) return true;
+  const { end, cancelError } = log.state.children[command.index]!;
+  if (end || cancelError) return true;
   if (!(await host.isInRegion(log.idOf(command)))) return false;
+  try {
+    await narrowToParent(host, log, command);
+  } catch (thrown) {
+    if (!AgentmaticError.is(thrown, "ResidencyViolation")) throw thrown;
+    await failChild(log, command, errorValue(thrown));
+    return true;
+  }
   await (command.type === "signal" ? forwardSignal(host, log, command) : forwardAnswer(host, log, command));
   return true;
+}
+
+/**
+ * A command carries the parent's data, whose rule may have been narrowed since the child's admission. Throws
+ * `ResidencyViolation`, and changes nothing, if no worker could then continue or even cancel the child.
+ */
+async function narrowToParent(host: ChildHost, log: ChildLog, child: ChildTry): Promise<void> {
+  const childId = log.idOf(child);
+  const rules = new ThreadRuleStore(host.saver, host.ports.ids);
+  const parentRule = await rules.get(log.parent.threadId);
+  if (!parentRule) return;
+  const own = await rules.get(childId);
+  if (own?.regions.every((region) => allowsRegion(parentRule, region))) return;
+  const first = await host.saver.getRun(childId);
+  if (first) {
+    const latest = await readLatestRun(host.saver, first);
+    const { name, version } = currentGraph(latest);
+    const graph = await host.resolveGraph(name, childId, version);
+    host.checkPlaceable?.({ ...latest.spec, graph, residency: intersectRules(own, parentRule)! });
+  }
+  await rules.narrow(childId, undefined, parentRule);
+}
+
+function failChild(log: ChildLog, { index, retries }: ChildTry, error: ErrorValue): Promise<void> {
+  return log.append([{ type: "cancel", index, retries, cause: "error", error }]);
 }
 
 /** A signal waits for room in a full inbox. If the child awaits one that is stuck there, none will come, so the child fails. */
@@ -39,34 +73,21 @@ async function forwardSignal(host: ChildHost, log: ChildLog, command: Command<"s
     });
   const full = await send();
   if (!full) return;
-  const stuck = await findRunAwaitingUnsentSignal(host, log, command);
-  if (!stuck) throw full;
+  if (!(await awaitsUnsentSignal(host, log, command))) throw full;
   // The child may have emptied its inbox just before it began to wait.
   if (!(await send())) return;
   const message = `it awaits a signal, but its inbox is full of others that it has not consumed. The limit is ${maxPendingSignals} signals of ${maxPendingBytes} bytes in total.`;
-  const failure = await buildFailureEntry(
-    log,
-    { index: command.index, retries: command.retries },
-    { code: "ResourceExhausted", message },
-  );
-  await host.cancel(stuck);
-  await log.append([{ ...failure, runId: wakeRunId(stuck.spec.runId) }]);
+  await failChild(log, command, { code: "ResourceExhausted", message });
 }
 
-async function findRunAwaitingUnsentSignal(
-  { saver, ports }: ChildHost,
-  log: ChildLog,
-  { index }: ChildTry,
-): Promise<RunRecord | undefined> {
+async function awaitsUnsentSignal({ saver, ports }: ChildHost, log: ChildLog, { index }: ChildTry): Promise<boolean> {
   const first = await saver.getRun(log.idOf({ index }));
   const run = first && (await readLatestRun(saver, first));
   const status = run && (await readWaitStatus(saver, run, ports));
-  if (status?.kind !== "waiting" || status.waits.some(({ wait }) => wait.kind !== "signal")) return undefined;
+  if (status?.kind !== "waiting" || status.waits.some(({ wait }) => wait.kind !== "signal")) return false;
   const awaited = new Set(status.waits.map(({ wait }) => wait.signal));
   const commands = [...log.state.commands.values()];
-  return commands.some((each) => each.type === "signal" && each.index === index && awaited.has(each.name))
-    ? run
-    : undefined;
+  return commands.some((each) => each.type === "signal" && each.index === index && awaited.has(each.name));
 }
 
 async function sendToChild(host: ChildHost, log: ChildLog, command: Command<"signal">): Promise<void> {

@@ -1,6 +1,6 @@
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { Ports } from "../../ports.ts";
-import type { ResidencyRule, RunRecord } from "../../run/run-record.ts";
+import type { ResidencyRule, RunRecord, RunSpec } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 
@@ -20,6 +20,8 @@ export interface ChildHost {
   ): Promise<GraphRef & { readonly residency?: ResidencyRule }>;
   /** Returns how many more children may be admitted under a queue key, given how many of their graph are in flight. */
   capacity(queueKey: string, inFlight: number): number;
+  /** Throws if no worker could execute such a run. */
+  checkPlaceable?(spec: RunSpec): void;
   /** Admits and executes a run. Repeating the call does neither twice. */
   start(request: BoundRequest): Promise<void>;
   /** Makes sure that an unfinished or sleeping run continues, although the process that started it may have died. */

@@ -8,7 +8,6 @@ export interface ChildLimits {
   /** The timeout of each run. */
   readonly deadlineMs: number | undefined;
   readonly chainLimits: ChainLimits;
-  readonly parentDeadlineAtMs: number | undefined;
 }
 
 interface ChildTimes {
@@ -20,17 +19,14 @@ interface ChildTimes {
 
 /** Throws `DeadlineExceeded` if the parent's deadline has passed before the child's admission. */
 export function computeChildLimits(
-  { spent, lastQuestionPosition }: ChildLogState,
-  { limits, startPosition }: Child,
+  { spent }: ChildLogState,
+  { limits }: Child,
   { timeout = Number.POSITIVE_INFINITY, budget: own }: ChildExtras,
   { nowMs, admittedAtMs, chainStartedAtMs = nowMs }: ChildTimes,
 ): ChildLimits {
-  const { runDeadline, sharedBudget, expiresAtMs = Number.POSITIVE_INFINITY } = limits;
-  // A run's timeout starts again after a question, also for the children that were queued behind the one that asked.
-  const parentDeadlineAtMs =
-    runDeadline && (lastQuestionPosition > startPosition ? Math.ceil(nowMs + runDeadline.timeoutMs) : runDeadline.atMs);
+  const { sharedBudget, expiresAtMs = Number.POSITIVE_INFINITY } = limits;
   const chainEndMs = Math.min(expiresAtMs, (admittedAtMs ?? nowMs) + timeout);
-  const leftMs = Math.min(chainEndMs, parentDeadlineAtMs ?? chainEndMs) - nowMs;
+  const leftMs = chainEndMs - nowMs;
   if (leftMs <= 0 && admittedAtMs === undefined)
     throw new AgentmaticError("DeadlineExceeded", "The parent's deadline passed before the child could start.", {
       details: { reason: "parent-deadline" },
@@ -38,7 +34,7 @@ export function computeChildLimits(
   const timeoutMs = toTimeout(chainEndMs - Math.min(nowMs, chainStartedAtMs));
   const budget = lowestBudget((kind) => [own?.[kind], shareOf(sharedBudget, spent, kind)]);
   const chainLimits = { ...(timeoutMs && { timeoutMs }), ...(budget && { budget }) };
-  return { deadlineMs: toTimeout(leftMs), chainLimits, parentDeadlineAtMs };
+  return { deadlineMs: toTimeout(Math.min(leftMs, limits.timeoutMs ?? leftMs)), chainLimits };
 }
 
 /** Returns the lowest limit of each kind, or undefined if there is none. */
@@ -58,16 +54,22 @@ export function attributeBudgetError(
   { limits }: Child,
   { budget }: ChildExtras,
 ): ErrorValue {
-  const { kind, limit } = error.details ?? {};
+  const { kind, limit, allowed } = error.details ?? {};
   if (limit !== "chain" || (kind !== "tokens" && kind !== "cost")) return error;
   const own = budget?.[kind];
-  if (own === undefined || own > shareOf(limits.sharedBudget, spent, kind))
+  // A descendant is allowed only a part of the child's budget.
+  if (own === undefined || (own !== allowed && own > shareOf(limits.sharedBudget, spent, kind)))
     return { ...error, message: `its parent's budget.${kind} is exhausted. Raise that budget to continue.` };
   return {
     ...error,
     message: `its budget.${kind} of ${own} is exhausted`,
     details: { ...error.details, limit: "child" },
   };
+}
+
+export function hasParentTimedOut({ limits, start }: Child, nowMs: number): boolean {
+  const { expiresAtMs = Number.POSITIVE_INFINITY, timeoutMs = Number.POSITIVE_INFINITY } = limits;
+  return nowMs >= Math.min(expiresAtMs, start.atMs + timeoutMs);
 }
 
 function shareOf(shared: Partial<Spend> | undefined, spent: Spend, kind: keyof Spend): number {

@@ -1,4 +1,6 @@
 /** The stored entries of a child log. Applying one twice has no effect, so a write with an unknown outcome can be repeated. */
+
+import type { ErrorValue } from "../../errors.ts";
 import type { Owner } from "../../run/owner.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
 import type { Priority, ResidencyRule, TraceContext } from "../../run/run-record.ts";
@@ -28,8 +30,8 @@ export interface OriginEntry {
 export interface InheritedLimits {
   /** When the parent's chain times out. */
   readonly expiresAtMs?: number | undefined;
-  /** When the parent's run times out. Unlike the chain's timeout, it does not cover questions. */
-  readonly runDeadline?: { readonly atMs: number; readonly timeoutMs: number } | undefined;
+  /** The parent's timeout per run. */
+  readonly timeoutMs?: number | undefined;
   /** The most that all children in the log may have used together. */
   readonly sharedBudget?: Partial<Spend> | undefined;
 }
@@ -81,6 +83,8 @@ export interface EndEntry extends ChildTry {
   /** The output channels, or the `ErrorValue`. */
   readonly result: Payload;
   readonly usage?: ChildUsage | undefined;
+  /** Set if it ran out of its parent's time. The parent has then failed without receiving this error. */
+  readonly timedOutWithParent?: true;
 }
 
 export interface ChildUsage {
@@ -121,6 +125,8 @@ export type ChildEntry =
   | CommandEntry
   | (ChildTry & { readonly type: "admitted" })
   | (ChildTry & { readonly type: "cancel"; readonly cause: "call" | "cascade" })
+  /** A command cannot be carried out, so the child is cancelled, and then fails with this error. */
+  | (ChildTry & { readonly type: "cancel"; readonly cause: "error"; readonly error: ErrorValue })
   /** The child's error failed a task of the parent's run with this ticket. */
   | (ChildTry & { readonly type: "uncaught"; readonly ticket: number })
   | (ChildTry & InheritedLimits & { readonly type: "retry"; readonly origin?: string })

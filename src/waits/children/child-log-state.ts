@@ -1,4 +1,6 @@
 /** The state of a parent's children, as a pure function of its log. Every process that has read the same entries agrees on it. */
+
+import type { ErrorValue } from "../../errors.ts";
 import type {
   ChildEntry,
   ChildQuestion,
@@ -23,7 +25,8 @@ export interface Child {
   /** The unsuccessful run that the current try continues. */
   retryOf?: string | undefined;
   isAdmitted?: boolean;
-  cancelled?: "call" | "cascade" | undefined;
+  cancelled?: "call" | "cascade" | "error" | undefined;
+  cancelError?: ErrorValue | undefined;
   uncaughtTicket?: number | undefined;
   /** `position` is the entry's place in the log, which is the order of delivery. */
   end?: (EndEntry & { readonly position: number }) | undefined;
@@ -39,7 +42,6 @@ export class ChildLogState {
   position = 0;
   lastEndPosition = 0;
   lastContinuedPosition = 0;
-  lastQuestionPosition = 0;
   isClosed = false;
   usage: ChildUsage = { calls: 0, inputTokens: 0, outputTokens: 0, cost: 0 };
   readonly children: Child[] = [];
@@ -122,13 +124,13 @@ export class ChildLogState {
     else if (entry.type === "signal") this.#addCommand(entry);
     else if (entry.type === "cancel") {
       if (child.cancelled !== "call") child.cancelled = entry.cause;
+      if (entry.cause === "error") child.cancelError ??= entry.error;
       this.cancelling.add(child);
     } else if (entry.type === "answer") {
       if (!this.commandKeys.has(entry.key)) {
         child.limits = entry.inherited ?? child.limits;
         child.origin = entry.inherited?.origin ?? child.origin;
         child.lastAnswerKey = entry.key;
-        this.lastQuestionPosition = this.position;
       }
       this.#addCommand(entry);
       child.questions = child.questions.filter(({ key }) => !entry.questions.includes(key));
@@ -136,7 +138,6 @@ export class ChildLogState {
     } else if (entry.type === "questions" && entry.revision === child.revision) {
       if (entry.questions.some(({ key }) => !child.questions.some((known) => known.key === key))) this.#followUp(child);
       child.questions = entry.questions;
-      this.lastQuestionPosition = this.position;
       child.asked = { position: this.position, atMs: entry.atMs };
       child.revision++;
     }
@@ -154,7 +155,7 @@ export class ChildLogState {
     child.isAdmitted = false;
     child.limits = entry;
     child.origin = entry.origin ?? child.origin;
-    child.end = child.cancelled = child.uncaughtTicket = undefined;
+    child.end = child.cancelled = child.cancelError = child.uncaughtTicket = undefined;
     this.#open(child);
   }
 
@@ -172,7 +173,7 @@ export class ChildLogState {
 
   #followUp(child: Child): void {
     const value = child.start.followUp;
-    if (value !== undefined && !child.cancelled)
+    if (value !== undefined && (!child.cancelled || child.cancelled === "error"))
       this.#addCommand({ type: "follow-up", ...currentTry(child), key: String(this.position), value });
   }
 

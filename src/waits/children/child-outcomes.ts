@@ -9,7 +9,7 @@ import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { readLatestRun } from "../chain/read-chain.ts";
 import type { ChildHost } from "./child-host.ts";
-import { attributeBudgetError } from "./child-limits.ts";
+import { attributeBudgetError, hasParentTimedOut } from "./child-limits.ts";
 import type { ChildLog } from "./child-log.ts";
 import { breakpointPrefix, type ChildTry, type EndEntry, type LogEntry } from "./child-log-entries.ts";
 import { type Child, currentTry } from "./child-log-state.ts";
@@ -32,17 +32,7 @@ export async function buildEndEntry(host: ChildHost, log: ChildLog, child: Child
   const { runId, status } = end;
   const values = end.live?.values ?? (end.values ? decodeValue(end.values) : {});
   const fields = { runId, usage: await readChildUsage(host, log, child, end, values) };
-  if (status !== "succeeded") {
-    let error: ErrorValue = end.error ?? { code: "Internal", message: `The run ended as ${status} without an error.` };
-    const failed = log.state.children[child.index]!;
-    if (error.code === "BudgetExceeded")
-      error = attributeBudgetError(error, log.state, failed, await readExtras(log, failed));
-    return {
-      ...(await buildFailureEntry(log, child, error)),
-      ...fields,
-      status: status === "cancelled" ? status : "failed",
-    };
-  }
+  if (status !== "succeeded") return { ...(await buildUnsuccessfulEntry(host, log, child, end)), ...fields };
   try {
     return {
       type: "end",
@@ -55,6 +45,23 @@ export async function buildEndEntry(host: ChildHost, log: ChildLog, child: Child
     if (!AgentmaticError.is(thrown, "StateNotSerializable")) throw thrown;
     return { ...(await buildFailureEntry(log, child, errorValue(thrown))), ...fields };
   }
+}
+
+async function buildUnsuccessfulEntry(host: ChildHost, log: ChildLog, child: ChildTry, end: RunEnd): Promise<EndEntry> {
+  const current = log.state.children[child.index]!;
+  if (current.cancelError) return await buildFailureEntry(log, child, current.cancelError);
+  let error: ErrorValue = end.error ?? {
+    code: "Internal",
+    message: `The run ended as ${end.status} without an error.`,
+  };
+  if (error.code === "BudgetExceeded")
+    error = attributeBudgetError(error, log.state, current, await readExtras(log, current));
+  const timedOutWithParent = error.code === "DeadlineExceeded" && hasParentTimedOut(current, host.ports.clock.wallMs());
+  return {
+    ...(await buildFailureEntry(log, child, error)),
+    ...(timedOutWithParent && { timedOutWithParent }),
+    status: end.status === "cancelled" ? end.status : "failed",
+  };
 }
 
 export async function buildFailureEntry(log: ChildLog, child: ChildTry, error: ErrorValue): Promise<EndEntry> {

@@ -29,12 +29,11 @@ export async function buildChildRequest(
   checkGraphRule(graph, residency);
   const chain = failed && inheritOptions(failed.spec, "retry").chain;
   const times = { nowMs: ports.clock.wallMs(), chainStartedAtMs: chain?.startedAtMs };
-  const { deadlineMs, chainLimits, parentDeadlineAtMs } = computeChildLimits(log.state, child, extras, times);
+  const { deadlineMs, chainLimits } = computeChildLimits(log.state, child, extras, times);
   const context = await readContext(log, child, extras);
   const settings = {
     ...(Object.keys(context).length > 0 && { context }),
     ...(Object.keys(chainLimits).length > 0 && { chainLimits }),
-    ...(parentDeadlineAtMs && { parentDeadlineAtMs }),
   };
   const threadId = log.idOf(child);
   const hasState = failed && (await saver.head(threadId))?.checkpointId;
@@ -68,12 +67,12 @@ export async function buildAnswerOptions(
 ): Promise<Pick<BoundRequest, "settings" | "deadlineMs">> {
   const extras = await readExtras(log, child);
   const retry = child.retryOf === undefined ? undefined : await saver.getRun(retryRunId(child.retryOf));
-  const { deadlineMs, ...limits } = computeChildLimits(log.state, child, extras, {
+  const { deadlineMs, chainLimits } = computeChildLimits(log.state, child, extras, {
     nowMs: ports.clock.wallMs(),
     admittedAtMs: (retry ?? first).spec.createdAtMs,
     chainStartedAtMs: first.spec.createdAtMs,
   });
-  const settings = encodeValue({ ...limits, context: await readContext(log, child, extras) }, "context");
+  const settings = encodeValue({ chainLimits, context: await readContext(log, child, extras) }, "context");
   return { settings, ...(deadlineMs && { deadlineMs }) };
 }
 

@@ -20,6 +20,7 @@ import {
   systemPorts,
   tool,
 } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
 import { deleteThread } from "../../../src/records/delete-thread.ts";
 import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
 import { encrypted, RegionalSaver } from "../../../src/savers/mod.ts";
@@ -27,6 +28,7 @@ import { RunExpiry } from "../../../src/savers/retention/run-expiry.ts";
 import { ThreadExpiry } from "../../../src/savers/retention/thread-expiry.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { checkCrashes, scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
+import { copyThread, exportThread } from "../../../src/transfer/mod.ts";
 import { listChildren } from "../../../src/waits/children/list-children.ts";
 import { oldKey, ring } from "../../fixtures/savers/keys.ts";
 import { until } from "../../support/wait.ts";
@@ -283,12 +285,12 @@ describe.each(["local", "cluster"])("%s", (mode) => {
     await using app = await deploy(
       mode,
       parentOf((ctx, input) =>
-        Array.isArray(input) ? Promise.all(input.map((name) => ctx.runChild(name, "?"))) : input,
+        Array.isArray(input) ? Promise.all(input.map((name) => ctx.runChild(name, "?", { concurrency: 1 }))) : input,
       ),
     );
-    await app.invoke(["asker"], { runId: "r" });
+    await app.invoke(["asker", "asker"], { runId: "r" });
     expect(await app.invoke("never mind")).toBe("never mind");
-    await app.untilChildren(["cancelled"]);
+    await app.untilChildren(["cancelled", "cancelled"]);
     await app.invoke(["asker", "listener"], { runId: "second" });
     expect(await codeOf(app.invoke("never mind"))).toBe("ThreadBusy");
     await app.untilChildren(["interrupted", "interrupted"], "second");
@@ -542,6 +544,65 @@ test("a pool that alone serves a graph runs it in the parent's zone, on an encry
   expect([await logOf("eu"), await cluster.saver.listRuns({ limit: 9 })]).toEqual([[], []]);
 });
 
+test.each([
+  ["answer", "eu"],
+  ["answer", "ResidencyViolation"],
+  ["signal", "eu"],
+  ["signal", "ResidencyViolation"],
+])("the %s of a parent that has become an EU run does not reach a US worker (%s)", async (how, expected) => {
+  const store = new MemoryStore();
+  const receivers: unknown[] = [];
+  const where = entrypoint("where", async (_: unknown, ctx) => {
+    await (how === "answer" ? ctx.interrupt("?") : ctx.waitForSignal("go"));
+    return receivers.push(ctx.config.pool) && ctx.config.pool;
+  });
+  const parent = parentOf(async (ctx) => {
+    const child = await ctx.startChild(where, 0);
+    if (how === "signal") await ctx.signalChild(child, "go", ctx.interrupt("?"));
+    return await codeOf(ctx.waitForChild(child));
+  });
+  const pool = (zone: string, ...graphs: Graph[]) => ({
+    graphs: graphs.map(({ plan }) => plan),
+    region: `${zone}-west-1`,
+    config: { pool: zone },
+  });
+  await using cluster = await InProcessCluster.start([], {
+    workers: 2,
+    worker: { region },
+    perWorker: [pool("eu", parent, expected === "eu" ? where : echo), pool("us", where)],
+    saver: () => new MemorySaver({ store, region }),
+  });
+  const graph = cluster.asClient(new CompiledGraph(parent.plan, { region }));
+  await graph.invoke({}, { threadId: "t" });
+  const paused = () => cluster.saver.listRuns({ statuses: ["interrupted"], limit: 9 });
+  await until(async () => (await paused()).some(({ spec }) => spec.parent), { what: "the child's pause" });
+  expect(await graph.invoke(new Command({ resume: "personal data" }), { threadId: "t", residency: "eu" })).toBe(
+    expected,
+  );
+  expect(receivers).not.toContain("us");
+});
+
+test("a thread cannot be copied in a step whose children the copy would repeat", async () => {
+  const parent = new StateGraph({ n: Annotation<number>() })
+    .addNode("call", async (_, ctx) => ({ n: (await ctx.runChild(asker, "?")) + ctx.interrupt<number>("more?") }))
+    .addNode("confirm", (_, ctx) => void ctx.interrupt("sure?"))
+    .addEdge(START, "call")
+    .addEdge("call", "confirm")
+    .compile({ name: "parent" });
+  await using app = await deploy("local", parent);
+  const copy = () => codeOf(copyThread(app.saver, "t", { threadId: "copy" }));
+  await app.start();
+  for (const resume of [1, 2]) {
+    expect([await copy(), await codeOf(exportThread(app.saver, "t").next())]).toEqual([
+      "FailedPrecondition",
+      "FailedPrecondition",
+    ]);
+    await app.invoke(new Command({ resume }));
+  }
+  await copy();
+  expect(await app.invoke(new Command({ resume: true }), { threadId: "copy" })).toEqual({ n: 3 });
+});
+
 test("checkCrashes covers a parent and its child's question", async () => {
   const graph = parentOf(async (ctx) => ctx.runChild(double, await ctx.runChild(asker, "?")));
   expect(await checkCrashes({ graph, input: {}, answers: [21], ports: virtualPorts })).toMatchObject({ values: 42 });
@@ -581,7 +642,39 @@ describe("in virtual time", () => {
     await expect(run((ctx) => ctx.runChild(middle, 0), { timeout: hour })).rejects.toMatchObject({
       code: "DeadlineExceeded",
     });
-    expect(await run((ctx) => ctx.runChild(sleeper, 2 * hour, { detached: true }), { timeout: hour })).toBe(2 * hour);
+  });
+
+  test.each([{ timeout: hour }, { chainLimits: { timeoutMs: hour } }])(
+    "%j ends attached children, and one retry continues them",
+    async (limit) => {
+      const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
+      const busy = entrypoint("busy", (ms: number, ctx) => sleep(ports.timers, ms, ctx.signal).then(() => ms));
+      const graph = entrypoint({ name: "parent", checkpointer, ports }, (_: unknown, ctx) =>
+        Promise.all([
+          ctx.runChild(busy, 1.01 * hour, { detached: true }),
+          ctx.runChild(busy, 1.02 * hour),
+          ctx.runChild(sleeper, 2 * hour),
+        ]),
+      );
+      expect(await codeOf(ports.settle(graph.invoke(0, { threadId: "t", runId: "r", ...limit })))).toBe(
+        "DeadlineExceeded",
+      );
+      await ports.advance(hour / 2);
+      const { counts } = await listChildren(checkpointer, (await checkpointer.getRun("r"))!.spec, { limit: 9 }, ports);
+      expect(counts).toMatchObject({ unfinished: 0, succeeded: 1 });
+      expect(await ports.settle(graph.invoke(null, { threadId: "t", chainLimits: {} }))).toHaveLength(3);
+    },
+  );
+
+  test("a wake does not start the parent's timeout again, but its own sleep does", async () => {
+    const inTurn = (ctx: NodeRunContext) =>
+      Promise.all(range(3).map(() => ctx.runChild(sleeper, hour / 2, { concurrency: 1 })));
+    expect(await codeOf(run(inTurn, { timeout: hour }))).toBe("DeadlineExceeded");
+    const withSleeps = async (ctx: NodeRunContext) => {
+      for (const _ of range(3)) await ctx.sleep(await ctx.runChild(sleeper, hour / 2));
+      return "ok";
+    };
+    expect(await run(withSleeps, { timeout: hour })).toBe("ok");
   });
 
   describe("with a day between a question and its answer", () => {
@@ -612,7 +705,30 @@ describe("in virtual time", () => {
 
     test("the parent's timeout starts again at the answer", async () => {
       const stuck = entrypoint("stuck", (_: unknown, ctx) => ctx.interrupt("?") && ctx.waitForSignal("never"));
-      expect(await answerLate((ctx) => codeOf(ctx.runChild(stuck, 0)), { timeout: hour })).toBe("DeadlineExceeded");
+      expect(await codeOf(answerLate((ctx) => ctx.runChild(stuck, 0), { timeout: hour }))).toBe("DeadlineExceeded");
+    });
+
+    test("the parent's timeout starts again at a default answer", async () => {
+      const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
+      const stuck = entrypoint(
+        "stuck",
+        (_: unknown, ctx) => ctx.interrupt("?", { timeoutMs: hour, onTimeout: 1 }) && ctx.waitForSignal("never"),
+      );
+      const graph = entrypoint({ name: "parent", checkpointer, ports }, (_: unknown, ctx) => ctx.runChild(stuck, 0));
+      await ports.settle(graph.invoke(0, { threadId: "t", timeout: hour }));
+      await ports.advance(24 * hour);
+      expect(await checkpointer.listRuns({ threadId: "t", statuses: ["failed"], limit: 9 })).toMatchObject([
+        { state: { outcome: { error: { code: "DeadlineExceeded" } } } },
+      ]);
+    });
+
+    test("a sibling can wait for that answer", async () => {
+      const body = async (ctx: NodeRunContext) => {
+        const sibling = await ctx.startChild(listener, 0);
+        await ctx.signalChild(sibling, "go", await ctx.runChild(asker, "?"));
+        return await ctx.waitForChild(sibling);
+      };
+      expect(await answerLate(body, { timeout: hour })).toBe(7);
     });
 
     test("the child's own timeout covers the question, and does not start again", async () => {
