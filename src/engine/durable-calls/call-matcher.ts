@@ -64,8 +64,8 @@ interface Call extends CallSignature {
 /** Calls that were made synchronously, as by `items.map`. */
 interface Batch {
   size: number;
-  started: number;
-  lastStoredIndex: number;
+  /** The stored position of the first call, as long as the batch repeats consecutive stored calls. */
+  storedStart: number | undefined;
 }
 
 /** How long calls wait for an earlier one before they take their positions in the order of arrival. */
@@ -101,10 +101,7 @@ export class CallMatcher {
     if (!key) this.#checkKeylessCall(name);
     const storedIndex = key ? this.#signatures.indexByKey.get(key) : undefined;
     const call = { ...signature, name, storedIndex, isFirstAfterAwait, batch: this.#joinBatch(storedIndex) };
-    const run = () => {
-      call.batch.started++;
-      return this.#reportSwap(call) ?? start(signature);
-    };
+    const run = () => this.#reportSwap(call) ?? start(signature);
     if (this.#held.size === 0 && !this.#isEarly(call)) return run();
     const turn = new Promise<void>((release) => this.#held.set(call, release));
     this.#releaseNext();
@@ -119,15 +116,16 @@ export class CallMatcher {
     return result;
   }
 
-  #joinBatch(storedIndex = -1): Batch {
+  #joinBatch(storedIndex: number | undefined): Batch {
     if (!this.#batch) {
-      this.#batch = { size: 0, started: 0, lastStoredIndex: -1 };
+      this.#batch = { size: 0, storedStart: storedIndex };
       queueMicrotask(() => {
         this.#batch = undefined;
       });
     }
+    const { storedStart, size } = this.#batch;
+    if (storedStart !== undefined && storedIndex !== storedStart + size) this.#batch.storedStart = undefined;
     this.#batch.size++;
-    this.#batch.lastStoredIndex = Math.max(this.#batch.lastStoredIndex, storedIndex);
     return this.#batch;
   }
 
@@ -183,13 +181,10 @@ export class CallMatcher {
       return wasCutShort && mayHaveOvertaken && this.#expected?.key !== undefined;
     }
     if (storedIndex <= this.#sequence.nextIndex() || this.#expected?.key === key) return false;
-    // Calls that are made together in both executions keep their order, whatever their arguments.
-    return this.#wereTogetherUpTo(storedIndex) ? mayHaveOvertaken && this.#isLaterPart(batch) : this.#mayBeReordered;
-  }
-
-  /** Whether the stored calls were made together with others, which a branch that is now slower has yet to make. */
-  #isLaterPart({ size, started, lastStoredIndex }: Batch): boolean {
-    return lastStoredIndex >= this.#sequence.nextIndex() + size - started && this.#wereTogetherUpTo(lastStoredIndex);
+    // Calls that are made together in both executions keep their order, unless they exactly repeat a later part.
+    return this.#wereTogetherUpTo(storedIndex)
+      ? mayHaveOvertaken && batch.storedStart !== undefined
+      : this.#mayBeReordered;
   }
 
   /** Whether the stored calls from the next position to `last` began without untracked work between them. */
@@ -247,8 +242,8 @@ export class CallMatcher {
     const [first] = named;
     const keepsBatchOrder = first && first.batch.size > 1 && this.#wereTogetherUpTo(this.#sequence.nextIndex() + 1);
     if (keepsBatchOrder && !this.#isEarly(first)) return first;
-    const next =
-      named.find(({ key, batch }) => key === expected.key && !(keepsBatchOrder && batch === first.batch)) ?? first;
+    const rivals = keepsBatchOrder ? named.filter(({ batch }) => batch !== first.batch) : named;
+    const next = rivals.find(({ key }) => key === expected.key) ?? first;
     return next && !this.#isEarly(next) ? next : undefined;
   }
 }

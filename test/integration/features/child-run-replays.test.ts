@@ -665,3 +665,16 @@ test.each([
     });
   },
 );
+
+test("calls that are made together keep their order if a random argument repeats that of a later call", async () => {
+  const draws = [1, 1, 1, 0, 1, 0, 1, 1];
+  const invoke = parentOf(async (ctx) => {
+    await ctx.task("first", () => 1);
+    await delay(ctx, 5);
+    const call = (n: number) => ctx.task("draw", (_: unknown) => n, draws.shift());
+    const results = [...(await Promise.all([0, 1, 2].map(call))), await call(3)];
+    return ctx.interrupt("?") && results;
+  });
+  await invoke();
+  expect(await invoke(new Command({ resume: 1 }))).toEqual({ result: items });
+});
