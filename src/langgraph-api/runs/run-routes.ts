@@ -176,10 +176,17 @@ async function applyCancelAction(
 ): Promise<void> {
   const undone: FoundRun[] = [];
   for await (const run of runs) {
-    if (action === "interrupt" || run.status === "interrupted") await cancelRun(call, run);
-    else if (["queued", "running", "cancelled"].includes(run.status)) undone.push(run);
+    if (action === "interrupt") await cancelRun(call, run);
+    else if (["queued", "running", "cancelled"].includes(run.status) || (await isCurrentPause(call, run)))
+      undone.push(run);
   }
   await rollBackRuns(call, undone);
+}
+
+async function isCurrentPause(call: ApiCall, { status, threadId, runId }: FoundRun): Promise<boolean> {
+  if (status !== "interrupted") return false;
+  const [latest] = await take(listRuns(call, { threadId, statuses: runStatuses }), 1);
+  return latest?.runId === runId;
 }
 
 async function* selectRuns(call: ApiCall, fields: RequestFields, action: CancelAction): AsyncGenerator<FoundRun, void> {

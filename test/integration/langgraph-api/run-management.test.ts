@@ -212,11 +212,14 @@ describe("a delayed run", () => {
   });
 });
 
-it("closes the question of a paused run that is rolled back", async () => {
+it.each([false, true])("rolls back a paused run, unless it has been answered (%s)", async (isAnswered) => {
   const id = await newThread();
   await runs.wait(id, "approval", say("a"));
-  await runs.cancel(id, (await runs.list(id))[0]!.run_id, true, "rollback");
-  await expect(runs.wait(id, "approval", { command: { resume: "yes" } })).rejects.toThrow("cancelled");
+  const [paused] = await runs.list(id);
+  if (isAnswered) await runs.wait(id, "approval", { command: { resume: "yes" } });
+  await runs.cancel(id, paused!.run_id, true, "rollback");
+  expect(await statuses(id)).toHaveLength(isAnswered ? 2 : 0);
+  expect(await logOf(id)).toEqual(isAnswered ? ["a", "draft", "answer: yes"] : undefined);
 });
 
 it("refuses to undo an answer", async () => {
