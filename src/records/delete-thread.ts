@@ -13,7 +13,6 @@ import { AgentmaticError } from "../errors.ts";
 import { type Ports, systemPorts } from "../ports.ts";
 import { AuditRecordStore } from "../residency/audit/audit-record-store.ts";
 import { AuditWriter } from "../residency/audit/audit-writer.ts";
-import { StoreLocator } from "../residency/store-locator.ts";
 import { checkId } from "../run/ids.ts";
 import { end } from "../run/lifecycle/state-transitions.ts";
 import { documentName, writeDocument } from "../run/store/collections.ts";
@@ -29,7 +28,6 @@ import {
 import { documentConflict, type StoredDocument } from "../run/store/document-store-interface.ts";
 import { stateThreadOf } from "../run/store/langgraph-thread-ids.ts";
 import { eachRun, liveRuns } from "../run/store/run-store-interface.ts";
-import { installedMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { deleteChildLogs, parentDeletedMessage } from "./child-logs.ts";
 import type { OwnedPolicy } from "./collection-policy.ts";
 import {
@@ -169,13 +167,7 @@ export async function deleteChildThread(
 ): Promise<void> {
   const error = { code: "Cancelled", message: parentDeletedMessage } as const;
   const stopRuns = async (threadId: string) => {
-    const auditWriter = new AuditWriter({
-      store: saver,
-      stores: new StoreLocator(saver),
-      ports: { ...systemPorts, ...ports },
-      metrics: installedMetrics,
-      region: "",
-    });
+    const auditWriter = AuditWriter.forMaintenance(saver, { ...systemPorts, ...ports });
     for await (const { spec } of liveRuns(saver, threadId))
       await auditWriter.change(spec.runId, (current) => end(current, "cancelled", { checkpointId: null, error }));
   };

@@ -3,6 +3,7 @@ import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
 import { releaseAbandonedClaim } from "../checkpoint/langgraph/abandoned-thread-claims.ts";
 import { findCompanionThread } from "../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../checkpoint/saver.ts";
+import { undoneCheckpointOf } from "../checkpoint/undo-updates.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { AuditRecordStore } from "../residency/audit/audit-record-store.ts";
@@ -10,7 +11,6 @@ import { baseRunId, linkKindOf } from "../run/chain-links.ts";
 import { zoned, zoneOf } from "../run/ids.ts";
 import { invokeGraph } from "../run/lifecycle/claim-only-runs.ts";
 import { findRollback } from "../run/lifecycle/multitask-strategies.ts";
-import { undoneCheckpointOf } from "../run/lifecycle/undo-updates.ts";
 import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import { isTerminal, type RunRecord } from "../run/run-record.ts";
 import { noHead } from "../run/store/thread-claim-types.ts";
@@ -183,7 +183,7 @@ function checkUndoable(run: RunRecord): void {
   );
 }
 
-/** Throws `FailedPrecondition` if one of them continued another run, with which it shares a checkpoint. */
+/** Throws `FailedPrecondition` if a rolled-back run continued another, with which it shares a checkpoint. */
 async function findRolledBack(saver: Saver, run: RunRecord, runs: readonly RunRecord[]): Promise<RunRecord[]> {
   const rollback = hasStarted(run) ? await findRollback(saver, run) : undefined;
   const rolledBack = runs.filter(({ spec }) => rollback?.runIds.has(spec.runId));

@@ -19,10 +19,10 @@ import {
 import type { Admitted } from "../../run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
-import type { Metrics } from "../../telemetry/metrics/metrics-interface.ts";
+import { installedMetrics, type Metrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
 import type { EnforcementPoint } from "../enforcement-points.ts";
-import type { LocatableStore, StoreLocator } from "../store-locator.ts";
+import { type LocatableStore, StoreLocator } from "../store-locator.ts";
 import { type AuditEvent, lateAdmission } from "./audit-record.ts";
 import { AuditRecordStore, type AuditStorage } from "./audit-record-store.ts";
 
@@ -76,6 +76,11 @@ export class AuditWriter {
   constructor(options: AuditWriterOptions) {
     this.#options = options;
     this.#records = new AuditRecordStore(options.store, options.ports);
+  }
+
+  /** Returns a writer for a process that ends runs without executing any, and so has no region to record. */
+  static forMaintenance(store: AuditWriterStore, ports: AuditWriterOptions["ports"]): AuditWriter {
+    return new AuditWriter({ store, stores: new StoreLocator(store), ports, metrics: installedMetrics, region: "" });
   }
 
   /** Writes the admission entry, then calls `admit`. */
