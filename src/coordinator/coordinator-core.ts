@@ -487,7 +487,11 @@ export class CoordinatorCore implements Runner {
     if (!mayWaitForWorker) this.checkPlaceable(spec);
   }
 
-  /** Throws if every worker is known, and none of them could execute the run. */
+  /**
+   * Throws if every worker is known, and none of them could execute the run.
+   *
+   * @internal
+   */
   checkPlaceable(spec: RunSpec): void {
     if (!this.#fleet.allWorkersReached) return;
     const problem = unplaceableError(this.workers(), this.#dispatcher.placer.placeable({ spec }));

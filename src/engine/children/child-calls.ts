@@ -129,7 +129,8 @@ export class ChildCalls {
       await unrepeated.checked;
     }
     scope.cancellation.throwIfStopped();
-    return { log, child: await this.#writer.start(scope, call, { key, trace, site: mustRepeat ? site : undefined }) };
+    const identity = { key, trace, site: mustRepeat ? site : undefined, checkpointId: rootCheckpointId(this.#attempt) };
+    return { log, child: await this.#writer.start(scope, call, identity) };
   }
 
   /** Under a retry policy, a new child takes the place of each one that has failed an attempt of the task. */
@@ -182,4 +183,9 @@ export class ChildCalls {
     this.#occurrences.set(hash, occurrence + 1);
     return `${hash}.${occurrence}`;
   }
+}
+
+function rootCheckpointId({ options: { scope, location } }: TaskAttempt): string {
+  const outer = (scope.parentContext as { readonly taskAttempt?: TaskAttempt } | undefined)?.taskAttempt;
+  return outer ? rootCheckpointId(outer) : location.checkpointId;
 }

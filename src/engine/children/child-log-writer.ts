@@ -97,7 +97,11 @@ export class ChildLogWriter {
   }
 
   /** Stores the request for a child. Throws `ResourceExhausted` beyond the limits. */
-  async start(scope: RunScope, call: ChildCall, identity: Pick<StartEntry, "key" | "site" | "trace">): Promise<Child> {
+  async start(
+    scope: RunScope,
+    call: ChildCall,
+    identity: Pick<StartEntry, "key" | "site" | "trace" | "checkpointId">,
+  ): Promise<Child> {
     const log = await this.open();
     const { concurrency, detached, handleTaskId, priority = this.#options.spec?.priority } = call.options;
     this.#checkLimits(log, call, identity.key);
@@ -171,9 +175,10 @@ export class ChildLogWriter {
   async discardQuestions(parentRunId: string, awaited: readonly AwaitedChildren[]): Promise<boolean> {
     const entries: LogEntry[] = [];
     for (const list of awaited) {
-      const { children } = (await this.open(list.parentRunId)).state;
-      const unfinished = list.indexes.flatMap((index) => children[index] ?? []).filter(({ end }) => !end);
-      if (unfinished.some(isWorking)) return false;
+      const { state } = await this.open(list.parentRunId);
+      const unfinished = list.indexes.flatMap((index) => state.children[index] ?? []).filter(({ end }) => !end);
+      if (unfinished.some((child) => !child.cancelled && child.questions.length === 0 && state.mayRun(child)))
+        return false;
       for (const child of list.parentRunId === parentRunId ? unfinished : [])
         if (!child.start.detached) entries.push({ type: "cancel", ...currentTry(child), cause: "cascade" });
     }
@@ -299,11 +304,6 @@ export class ChildLogWriter {
     await this.#appendSilently(log, [{ type: "origin", key, ...fields, context }]);
     return key;
   }
-}
-
-/** A child that a concurrency limit holds back has no work to lose. */
-function isWorking({ start, isAdmitted, questions, cancelled }: Child): boolean {
-  return !cancelled && questions.length === 0 && (isAdmitted === true || start.concurrency === undefined);
 }
 
 function inheritLimits(

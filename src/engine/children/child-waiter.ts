@@ -176,6 +176,8 @@ export class ChildWaiter {
     this.#waiting.delete(waiting);
     if (waiting.onlyQuestions && child.questions.length === 0) promise.resolve(undefined);
     else if (this.#writer.needsRetry(log, child)) after(() => this.#writer.retry(scope, log, child, options));
+    // The run must fail by its own timeout, even if the task would catch this error.
+    else if (child.end?.timedOutWithParent && scope.waits?.hasChildWaitExpired) this.#waiting.add(waiting);
     else if (child.end) {
       const result = readChildResult(waiting, this.#writer).catch((error: unknown) => ({ error }));
       this.#ready.push({ ...waiting, position: child.end.position, result });

@@ -5,7 +5,6 @@
 import { withWrites } from "../../checkpoint/apply-commit-to-checkpoint.ts";
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import {
-  needsAnswer,
   type OpenInterrupt,
   readInterrupts,
   readResumeValues,
@@ -44,7 +43,7 @@ export interface StoredWait {
   readonly timedOut: boolean;
 }
 
-const never = Number.POSITIVE_INFINITY;
+const noExpiryMs = Number.POSITIVE_INFINITY;
 
 export class DurableWaitManager {
   readonly #saver: Saver;
@@ -55,12 +54,13 @@ export class DurableWaitManager {
   /** The waits of earlier runs, whose timer this run may make unnecessary. */
   readonly #inherited: WaitInterrupt[] = [];
   readonly #expiresAtMs: number | undefined;
-  /** When each wait for children times out. A wake run does not start that time again. */
-  readonly #childExpiries: Map<string, number> = new Map();
+  /** When the run's timeout ends a wait for children. A wake run from such a wait does not start that time again. */
+  #childrenExpireAtMs: number;
 
   /** `expiresAtMs` is when the chain times out. */
   constructor(saver: Saver, spec: RunSpec, journal: Journal, ports: Ports, expiresAtMs?: number) {
     this.#expiresAtMs = expiresAtMs;
+    this.#childrenExpireAtMs = Math.ceil(spec.createdAtMs + (spec.deadlineMs ?? noExpiryMs));
     this.#saver = saver;
     this.#spec = spec;
     this.#journal = journal;
@@ -72,7 +72,7 @@ export class DurableWaitManager {
     return this.#inherited.some(({ wait }) => wait.kind === "child");
   }
 
-  /** Whether such a wait had timed out when this run was admitted. */
+  /** Whether an earlier run's wait for children had timed out when this run was admitted. */
   get hasChildWaitExpired(): boolean {
     return earliestDueMs(this.#inherited.filter(({ wait }) => wait.kind === "child")) <= this.#spec.createdAtMs;
   }
@@ -88,7 +88,7 @@ export class DurableWaitManager {
       // This run may have a different timeout.
       const { expiresAtMs, ...wait } = raised.wait;
       if (expiresAtMs && wait.kind === "child" && linkKindOf(this.#spec) === "wake")
-        this.#childExpiries.set(raised.id, expiresAtMs);
+        this.#childrenExpireAtMs = Math.min(this.#childrenExpireAtMs, expiresAtMs);
       this.#stored.set(raised.id, { wait, timedOut: false });
       this.#inherited.push(raised);
     }
@@ -153,7 +153,6 @@ export class DurableWaitManager {
     // An earlier attempt may have crashed between the two steps.
     await this.#removeDeliveredSignals(answered.writes);
     const waits = pendingWaits(answered);
-    this.#checkChildTimeouts(waits);
     const signals = awaitsSignal(waits) ? await this.#callStore(() => this.#inbox.list()) : [];
     // Use the run's admission time as the current time. It comes from the clock that fired the timer, and it does not
     // expire an interrupt whose answer was submitted in time but is still queued.
@@ -168,39 +167,38 @@ export class DurableWaitManager {
   /**
    * Sets timers for the waits in the run's final writes, and returns those writes with this run as the waits' owner. The
    * timers are stored first: one without a wait is harmless, but a wait without one would never end.
+   *
+   * @throws `DeadlineExceeded` if the run was woken by its timeout, and still has to wait for children.
    */
   async setTimers(writes: readonly TaskWrites[]): Promise<readonly TaskWrites[]> {
     const owner = this.#spec.runId;
     const interrupts = writes.flatMap((write) => (write.kind === "interrupt" ? readInterrupts(write) : []));
-    const isAsking = interrupts.some(needsAnswer);
-    const dueMs = earliestDueMs(this.withExpiry(interrupts, isAsking));
+    const expiresAtMs = this.#expiryOf(interrupts);
+    if (expiresAtMs <= this.#spec.createdAtMs) await this.#failTimedOutWait(interrupts[0]!.node, writes);
+    const dueMs = earliestDueMs(this.withExpiry(interrupts, expiresAtMs));
     const timer = Number.isFinite(dueMs) && (await this.#setTimer(dueMs));
     // The immediate timer finds the signals that arrive before the final commit.
     if (awaitsSignal(raisedWaits({ writes }))) await this.#setTimer(this.#ports.clock.wallMs());
     const own = (raised: StoredInterrupt) => (raised.wait ? { ...raised, owner, ...(timer && { timer }) } : raised);
     return writes.map((write) => {
       if (write.kind !== "interrupt") return write;
-      return { ...write, data: encodeValue(this.withExpiry(readInterrupts(write), isAsking).map(own), "interrupt") };
+      return { ...write, data: encodeValue(this.withExpiry(readInterrupts(write), expiresAtMs).map(own), "interrupt") };
     });
   }
 
-  /**
-   * Turns every interrupt into a wait if the chain has a timeout, so that a timer enforces it. The run's own timeout covers a
-   * wait for children, as it would cover subgraphs, unless the thread is waiting for an answer.
-   */
+  /** Turns every interrupt into a wait if the pause has a timeout, so that a timer enforces it. */
   withExpiry<T extends OpenInterrupt>(
     interrupts: readonly T[],
-    isAsking: boolean = interrupts.some(needsAnswer),
+    expiresAtMs: number = this.#expiryOf(interrupts),
   ): readonly T[] {
-    const { createdAtMs, deadlineMs = never } = this.#spec;
-    return interrupts.map((raised) => {
-      const isTimed = raised.wait?.kind === "child" && !isAsking;
-      const runEndMs = isTimed
-        ? Math.min(Math.ceil(createdAtMs + deadlineMs), this.#childExpiries.get(raised.id) ?? never)
-        : never;
-      const expiresAtMs = Math.min(this.#expiresAtMs ?? never, runEndMs);
-      return expiresAtMs === never ? raised : { ...raised, wait: { kind: "deadline", ...raised.wait, expiresAtMs } };
-    });
+    if (expiresAtMs === noExpiryMs) return interrupts;
+    return interrupts.map((raised) => ({ ...raised, wait: { kind: "deadline", ...raised.wait, expiresAtMs } }));
+  }
+
+  /** The run's own timeout covers children as it would cover subgraphs. A question, sleep or signal wait stops it. */
+  #expiryOf(interrupts: readonly OpenInterrupt[]): number {
+    const isTimed = interrupts.length > 0 && interrupts.every(({ wait }) => wait?.kind === "child");
+    return Math.min(this.#expiresAtMs ?? noExpiryMs, isTimed ? this.#childrenExpireAtMs : noExpiryMs);
   }
 
   /** Call this after the run's final commit. Never rejects. */
@@ -210,10 +208,10 @@ export class DurableWaitManager {
     else if (this.#inherited.length > 0) await deleteUnusedTimer(this.#saver, this.#inherited, this.#ports);
   }
 
-  #checkChildTimeouts(waits: readonly WaitInterrupt[]): void {
-    const { createdAtMs, deadlineMs, graph } = this.#spec;
-    const node = waits.find(({ id }) => (this.#childExpiries.get(id) ?? never) <= createdAtMs)?.node;
-    if (node === undefined) return;
+  async #failTimedOutWait(node: string, writes: readonly TaskWrites[]): Promise<never> {
+    const { deadlineMs, graph } = this.#spec;
+    const results = writes.filter(({ kind }) => kind !== "interrupt");
+    if (results.length > 0) await this.#journal.save(results);
     const text = `graph "${graph.name}", node "${node}": its child runs did not end within ${deadlineMs} ms; raise the run's timeout if they need longer`;
     throw new AgentmaticError("DeadlineExceeded", text, { details: { graph: graph.name, node } });
   }

@@ -25,18 +25,20 @@ type Command<Type> = Extract<CommandEntry, { readonly type: Type }>;
 /** Returns false if the command must be tried again later. */
 export async function executeCommand(host: ChildHost, log: ChildLog, command: CommandEntry): Promise<boolean> {
   if (command.type === "follow-up") return await startFollowUp(host, log, command);
-  const { end, cancelError } = log.state.children[command.index]!;
-  if (end || cancelError) return true;
+  const child = log.state.children[command.index]!;
+  // A retried child needs its unsent signals, but asks its questions again.
+  const mayBeDropped = command.type === "answer";
+  if (child.end || child.cancelError) return mayBeDropped;
   if (!(await host.isInRegion(log.idOf(command)))) return false;
   try {
     await narrowToParent(host, log, command);
   } catch (thrown) {
     if (!AgentmaticError.is(thrown, "ResidencyViolation")) throw thrown;
     await failChild(log, command, errorValue(thrown));
-    return true;
+    return mayBeDropped;
   }
   await (command.type === "signal" ? forwardSignal(host, log, command) : forwardAnswer(host, log, command));
-  return true;
+  return mayBeDropped || !child.cancelError;
 }
 
 /**

@@ -20,7 +20,7 @@ export interface ChildHost {
   ): Promise<GraphRef & { readonly residency?: ResidencyRule }>;
   /** Returns how many more children may be admitted under a queue key, given how many of their graph are in flight. */
   capacity(queueKey: string, inFlight: number): number;
-  /** Throws if no worker could execute such a run. */
+  /** Throws if no worker could execute a run with this spec. */
   checkPlaceable?(spec: RunSpec): void;
   /** Admits and executes a run. Repeating the call does neither twice. */
   start(request: BoundRequest): Promise<void>;

@@ -42,6 +42,8 @@ export interface StartEntry extends InheritedLimits {
   readonly key: string;
   /** Identifies the calling task and the graph, if every replay of that task must repeat the call. */
   readonly site?: string | undefined;
+  /** The root checkpoint whose step made the call. */
+  readonly checkpointId?: string;
   readonly origin: string;
   readonly atMs: number;
   readonly graph: string;

@@ -31,6 +31,8 @@ export interface Child {
   /** `position` is the entry's place in the log, which is the order of delivery. */
   end?: (EndEntry & { readonly position: number }) | undefined;
   questions: readonly ChildQuestion[];
+  /** The signals that have not been handled. Those of an ended child wait for its retry. */
+  signals?: Map<string, CommandEntry>;
   lastAnswerKey?: string;
   asked?: { readonly position: number; readonly atMs: number };
   /** Counts the changes to `questions`, so that an outdated observation cannot reopen one. */
@@ -75,11 +77,22 @@ export class ChildLogState {
     return this.children.flatMap(({ start, end }) => (end?.usage && !start.isCountedByAgent ? end.usage : []));
   }
 
+  /** Whether the unfinished child is within its concurrency limit. */
+  mayRun(child: Child): boolean {
+    let places = child.start.concurrency;
+    if (places === undefined) return true;
+    for (const other of this.groups.get(groupOf(child)) ?? []) {
+      if (other === child) return true;
+      if (--places === 0) break;
+    }
+    return false;
+  }
+
   apply(entry: LogEntry): void {
     this.position++;
     if (entry.type === "origin") this.origins.set(entry.key, entry);
     else if (entry.type === "start") this.#start(entry);
-    else if (entry.type === "handled") this.commands.delete(entry.key);
+    else if (entry.type === "handled") this.#removeCommand(entry.key);
     else if (entry.type === "close") this.isClosed = true;
     else if (entry.type === "continued") {
       this.graceByTask.set(entry.task, Math.max(entry.graceMs, this.graceByTask.get(entry.task) ?? 0));
@@ -156,6 +169,7 @@ export class ChildLogState {
     child.limits = entry;
     child.origin = entry.origin ?? child.origin;
     child.end = child.cancelled = child.cancelError = child.uncaughtTicket = undefined;
+    for (const [key, signal] of child.signals ?? []) this.commands.set(key, { ...signal, ...currentTry(child) });
     this.#open(child);
   }
 
@@ -167,6 +181,7 @@ export class ChildLogState {
     this.counts[entry.status]++;
     this.groups.get(groupOf(child))!.delete(child);
     this.cancelling.delete(child);
+    for (const key of child.signals?.keys() ?? []) this.commands.delete(key);
     this.usage = addChildUsage(this.usage, entry.usage);
     this.#followUp(child);
   }
@@ -178,8 +193,17 @@ export class ChildLogState {
   }
 
   #addCommand(command: CommandEntry): void {
-    if (!this.commandKeys.has(command.key)) this.commands.set(command.key, command);
+    if (this.commandKeys.has(command.key)) return;
     this.commandKeys.add(command.key);
+    this.commands.set(command.key, command);
+    const child = this.children[command.index]!;
+    if (command.type === "signal") child.signals = (child.signals ?? new Map()).set(command.key, command);
+  }
+
+  #removeCommand(key: string): void {
+    const command = this.commands.get(key);
+    if (command) this.children[command.index]!.signals?.delete(key);
+    this.commands.delete(key);
   }
 }
 

@@ -1,6 +1,6 @@
 /** Brings the runs of one parent's children in line with its log, and the log in line with the runs. Every step may be repeated. */
 import { loadRunResult } from "../../checkpoint/load-run-result.ts";
-import { AgentmaticError, errorValue } from "../../errors.ts";
+import { AgentmaticError, errorValue, fromErrorValue } from "../../errors.ts";
 import { ThreadRuleStore } from "../../residency/thread-rule-store.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import { isTerminal, keyOf, type ResidencyRule, type RunRecord, type RunSpec } from "../../run/run-record.ts";
@@ -148,6 +148,7 @@ export class ChildReconciler {
     else if (!first || (await host.isInRegion(childId))) {
       const run = first && (await readLatestRun(host.saver, first));
       if (run && run.spec.runId !== child.retryOf) await this.#observe(child, run, isAnswerPending);
+      else if (child.cancelError) await this.#fail(child, fromErrorValue(child.cancelError));
       else if (child.cancelled) await this.#fail(child, new AgentmaticError("Cancelled", "the run was cancelled"));
       else if (child.isAdmitted)
         await this.#fail(child, new AgentmaticError("Cancelled", "the run's thread was deleted"));

@@ -1,9 +1,9 @@
-import { describe, expect, expectTypeOf, test } from "vitest";
+import { describe, expect, expectTypeOf, test, vi } from "vitest";
 import { z } from "zod";
 import { scopeRunsToTenant } from "../../../src/auth/tenant-isolation.ts";
 import type { Plan } from "../../../src/graph/execution-plan.ts";
 import {
-  type AgentmaticError,
+  AgentmaticError,
   Annotation,
   type ChildHandle,
   Command,
@@ -78,6 +78,7 @@ async function deploy(
   return {
     saver,
     service,
+    cluster,
     children,
     invoke,
     start: (config: InvokeConfig = {}) => invoke({}, { runId: "r", ...config }),
@@ -583,8 +584,11 @@ test.each([
 });
 
 test("a thread cannot be copied in a step whose children the copy would repeat", async () => {
+  const nested = entrypoint("nested", (_: unknown, ctx) => ctx.runChild(asker, "?"));
   const parent = new StateGraph({ n: Annotation<number>() })
-    .addNode("call", async (_, ctx) => ({ n: (await ctx.runChild(asker, "?")) + ctx.interrupt<number>("more?") }))
+    .addNode("call", async (_, ctx) => ({
+      n: ((await ctx.invoke(nested, 0)) as number) + ctx.interrupt<number>("more?"),
+    }))
     .addNode("confirm", (_, ctx) => void ctx.interrupt("sure?"))
     .addEdge(START, "call")
     .addEdge("call", "confirm")
@@ -601,6 +605,25 @@ test("a thread cannot be copied in a step whose children the copy would repeat",
   }
   await copy();
   expect(await app.invoke(new Command({ resume: true }), { threadId: "copy" })).toEqual({ n: 3 });
+});
+
+test("a retried child gets the signal that could not be sent to it", async () => {
+  await using app = await deploy(
+    "cluster",
+    parentOf(async (ctx) => {
+      const child = await ctx.startChild(listener, 0);
+      await ctx.signalChild(child, "go", ctx.interrupt("?"));
+      return await ctx.waitForChild(child);
+    }),
+  );
+  await app.start();
+  await app.untilChildren(["interrupted"]);
+  const outage = vi.spyOn(app.cluster!.coordinator, "checkPlaceable").mockImplementation(({ parent, residency }) => {
+    if (parent && residency) throw new AgentmaticError("ResidencyViolation", "no worker is in the EU");
+  });
+  expect(await codeOf(app.invoke(new Command({ resume: "hello" }), { residency: "eu" }))).toBe("ResidencyViolation");
+  outage.mockRestore();
+  expect(await app.invoke(null)).toBe("hello");
 });
 
 test("checkCrashes covers a parent and its child's question", async () => {
@@ -665,6 +688,27 @@ describe("in virtual time", () => {
       expect(await ports.settle(graph.invoke(null, { threadId: "t", chainLimits: {} }))).toHaveLength(3);
     },
   );
+
+  test("the parent's timeout spans its tasks, cannot be caught, and ignores the loser of a race", async () => {
+    const limit = { timeout: hour };
+    const inTasks = async (ctx: NodeRunContext) => {
+      for (const _ of range(3)) await ctx.task("each", () => ctx.runChild(sleeper, 0.9 * hour));
+    };
+    expect(await codeOf(run(inTasks, limit))).toBe("DeadlineExceeded");
+    const busy = entrypoint("busy", (_: unknown, ctx) => sleep(ctx.ports.timers, 2 * hour, ctx.signal));
+    expect(await codeOf(run((ctx) => ctx.runChild(busy, 0).catch(() => "caught"), limit))).toBe("DeadlineExceeded");
+    const race = (ctx: NodeRunContext) => Promise.race([ctx.runChild(sleeper, 0.6 * hour), ctx.runChild(listener, 0)]);
+    expect(await run((ctx) => Promise.all([ctx.runChild(sleeper, 0.55 * hour), race(ctx)]), limit)).toHaveLength(2);
+    expect(
+      await run(
+        (ctx) =>
+          race(ctx)
+            .then(() => ctx.sleep(3 * hour))
+            .then(() => "ok"),
+        limit,
+      ),
+    ).toBe("ok");
+  });
 
   test("a wake does not start the parent's timeout again, but its own sleep does", async () => {
     const inTurn = (ctx: NodeRunContext) =>
