@@ -33,6 +33,10 @@ test("stays safe under random faults and recovers when they stop", { timeout: 86
   }
 });
 
+test("converges when a new member applies a long log slowly", () => {
+  expect(runSimulation(803_773).problem).toBeUndefined();
+});
+
 function describeFailure(seed: number): string {
   const { problem, trace } = runSimulation(seed, true);
   const command = `AGENTMATIC_TEST_SEED=${seed} npm test -- test/simulation/raft/simulation`;

@@ -102,7 +102,9 @@ function runPhases(cluster: Cluster): void {
 
   for (const client of cluster.clients) client.stop();
   stopFaults(cluster);
-  if (!sim.run(convergeTimeouts * timeoutMs, () => hasConverged(cluster)))
+  // A new member may have to apply the whole log, one entry at a time.
+  const catchUpMs = cluster.checker.lastCommitted * context.settings.applyMs;
+  if (!sim.run(convergeTimeouts * timeoutMs + catchUpMs, () => hasConverged(cluster)))
     throw new InvariantViolation(`did not converge: ${formatCluster(cluster)}`);
   checkAvailability(cluster, serveTimeouts * timeoutMs);
   if (!sim.run(timeoutMs, () => hasConverged(cluster)))
