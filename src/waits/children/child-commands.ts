@@ -66,7 +66,7 @@ function failChild(log: ChildLog, { index, retries }: ChildTry, error: ErrorValu
   return log.append([{ type: "cancel", index, retries, cause: "error", error }]);
 }
 
-/** A signal waits for room in a full inbox. If the child awaits one that is stuck there, none will come, so the child fails. */
+/** A signal is retried while the inbox is full. A child that awaits an undelivered signal would deadlock, so it fails. */
 async function forwardSignal(host: ChildHost, log: ChildLog, command: Command<"signal">): Promise<void> {
   const send = () =>
     sendToChild(host, log, command).catch((thrown: unknown) => {
@@ -133,7 +133,7 @@ async function forwardAnswer(host: ChildHost, log: ChildLog, command: Command<"a
     });
   } catch (thrown) {
     const isCancelled = AgentmaticError.is(thrown, "FailedPrecondition") && thrown.details.reason === "cancelled";
-    // Another process has admitted the answer, with the limits of another moment.
+    // Another process has admitted the answer, with timeouts computed at a different time.
     if (!isCancelled && !AgentmaticError.is(thrown, "AlreadyExists")) throw thrown;
   }
 }

@@ -1,4 +1,4 @@
-/** Works out the timeouts and budget of a child's run from its own options and what its parent has left. */
+/** Computes the timeouts and budget of a child's run from its own options and what its parent has left. */
 import { AgentmaticError, type ErrorValue } from "../../errors.ts";
 import type { ChainLimits } from "../../run/request/chain-limits.ts";
 import type { ChildExtras, Spend } from "./child-log-entries.ts";
@@ -47,7 +47,7 @@ export function lowestBudget(
   return lowest.length > 0 ? Object.fromEntries(lowest) : undefined;
 }
 
-/** Says whose budget a child has exhausted. `details.limit` is `child` for its own, which leaves the parent free to go on. */
+/** Names the exhausted budget in the error. For the child's own, `details.limit` is `child`, so the parent can continue. */
 export function attributeBudgetError(
   error: ErrorValue,
   { spent }: ChildLogState,
