@@ -1,4 +1,9 @@
-/** The main entry point of `agentmatic`: durable agent graphs that run in one process or on a cluster. */
+/**
+ * The main entry point of `agentmatic`: durable agent graphs that run in one process or on a cluster.
+ *
+ * Most programs need only `Agent` and `tool`, or `StateGraph`, `Annotation`, `Command` and `Send`, or `entrypoint` and `task`.
+ * Add a saver, such as the one in `agentmatic/postgres`, and `ClusterConfig` from `agentmatic/cluster` to use workers.
+ */
 
 export { Agent, AgentBuilder, type AgentInput, type AgentResult } from "./agent/agent.ts";
 export type { ConnectAgentOptions } from "./agent/connect-agent.ts";
@@ -62,14 +67,13 @@ export { StateGraph, type StateGraphCompileOptions } from "./api/state-graph.ts"
 export type { CheckpointConfig, StateSnapshot, TaskSnapshot } from "./api/state-snapshot.ts";
 export type { MessageMetadata, StreamChunk, StreamData, TaskChunk } from "./api/stream-chunk-types.ts";
 export type { StreamConfig, StreamMode } from "./api/stream-chunks.ts";
-export { decodeValue, encodeValue } from "./checkpoint/codec/state-codec.ts";
 export type { OpenInterrupt } from "./checkpoint/decode-stored-interrupts.ts";
 export { MemorySaver, type MemorySaverOptions } from "./checkpoint/memory/memory-saver.ts";
-export { MemoryStore } from "./checkpoint/memory/shared-memory-store-state.ts";
-export type * from "./checkpoint/saver.ts";
+export type { Saver } from "./checkpoint/saver.ts";
 export type { RemoteGraphOf } from "./client/connect-graph.ts";
 export { connectGraph } from "./client/lazy-connect-graph.ts";
 export type { ServerOptions } from "./client/server-connection.ts";
+export * from "./deprecated.ts";
 export { AgentmaticError, type ErrorCause, type ErrorCode, errorCodes } from "./errors.ts";
 export {
   type Entrypoint,
@@ -168,7 +172,18 @@ export type { LimitPolicy } from "./policy/rate-limit/limit-policy.ts";
 export type { LimitPass } from "./policy/rate-limit/limit-registry.ts";
 export type { RetryPolicy } from "./policy/retry.ts";
 export type { TimeoutPolicy } from "./policy/timeout.ts";
-export * from "./ports.ts";
+export {
+  type AsyncContext,
+  type Clock,
+  type Ids,
+  type Logger,
+  type Ports,
+  type Random,
+  silentLogger,
+  systemPorts,
+  type TimerOptions,
+  type Timers,
+} from "./ports.ts";
 export { outsideRun } from "./residency/ambient-run.ts";
 export { configureOutbound } from "./residency/outbound/outbound-guard.ts";
 export type { OutboundOptions } from "./residency/outbound/outbound-settings.ts";
@@ -178,4 +193,4 @@ export { RunControl } from "./run/lifecycle/graceful-stop-control.ts";
 export type { ChainLimits } from "./run/request/chain-limits.ts";
 export type { Durability } from "./run/request/run-settings.ts";
 export type { SignalOptions, SignalReceipt } from "./run/request/signal-request.ts";
-export type * from "./run/run-record.ts";
+export type { Priority, ResidencyRule, RunStatus } from "./run/run-record.ts";

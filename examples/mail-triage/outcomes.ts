@@ -1,4 +1,5 @@
-import { type CompiledGraph, decodeValue, type Saver } from "agentmatic";
+import type { CompiledGraph, Saver } from "agentmatic";
+import { decodeValue } from "agentmatic/storage";
 import type { TriageChannels, TriageState } from "./graph.ts";
 import type { Outcome } from "./report.ts";
 
