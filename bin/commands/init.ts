@@ -40,6 +40,7 @@ export function addInit(program: Command): void {
       console.log(`Created a ${runtime} project in ${folder}, with a copy of agentmatic in vendor/.`);
       if (!flags.template && template === "api") console.log("Left out the chat, which would overwrite your files.");
       if (kept.length > 0) console.log(`Kept your ${kept.join(", ")}.`);
+      console.log("The manual is in vendor/agentmatic/docs. Point a coding assistant to vendor/agentmatic/llms.txt.");
       console.log(`\nIn that directory, run:\n  ${install}\n  ${run} test\n  ${run} start`);
     });
 }

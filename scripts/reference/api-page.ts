@@ -5,15 +5,7 @@ import { printDeclaration } from "./signatures.ts";
 import type { SourceTypes } from "./source-types.ts";
 
 /** The types that most programs use, which are shown with their members. */
-const expandedTypes = [
-  "ChildRunContext",
-  "Entrypoint",
-  "InvokeConfig",
-  "NodeContext",
-  "ToolOptions",
-  "RunsApi",
-  "Saver",
-];
+const expandedTypes = ["ChildRunContext", "Entrypoint", "InvokeConfig", "NodeContext", "ToolOptions", "RunsApi"];
 /** Exports whose members are declared by a type that is not exported, with that type's name and file. */
 const memberSources: Readonly<Record<string, readonly [name: string, file: string]>> = {
   Annotation: ["AnnotationFunction", "src/graph/state/channels.ts"],
@@ -29,10 +21,9 @@ const importEffects: Readonly<Record<string, string>> = {
 export function apiPage(types: SourceTypes): string {
   return page(
     "API exports",
-    "The signatures of each entry point, without `readonly` and type constraints. Your editor shows the full TSDoc, with defaults and errors.",
+    "The signatures of each entry point, without `readonly` and type constraints. [Options](options.md) describes the fields of option types. Your editor shows the full TSDoc, with defaults and errors.",
     ...Object.entries(manifest.exports).flatMap(([entry, file]) => [
       `## agentmatic${entry.slice(1)}`,
-      `Source: [${file.slice(2)}](../../${file.slice(2)})`,
       ...(importEffects[entry] ? [`Importing this module ${importEffects[entry]}.`] : listExports(types, file)),
     ]),
   );
@@ -41,10 +32,13 @@ export function apiPage(types: SourceTypes): string {
 function listExports(types: SourceTypes, file: string): string[] {
   const saver = types.checker.getDeclaredTypeOfSymbol(types.exportsOf("src/mod.ts").get("Saver")!);
   const saverMethods = types.checker.getPropertiesOfType(saver).map(({ name }) => name);
+  const deprecated = file === manifest.exports["."] ? [...types.exportsOf("src/deprecated.ts").keys()].sort() : [];
   const declarations: string[] = [];
   const typeNames: string[] = [];
   for (const [name, symbol] of [...types.exportsOf(file)].sort(([a], [b]) => a.localeCompare(b, "en"))) {
-    if (symbol.flags & SymbolFlags.Value || expandedTypes.includes(name)) {
+    if (deprecated.includes(name)) continue;
+    const isExpanded = name === "Saver" ? file === manifest.exports["./storage"] : expandedTypes.includes(name);
+    if (symbol.flags & SymbolFlags.Value || isExpanded) {
       const declaration = printDeclaration(
         name,
         symbol,
@@ -54,10 +48,14 @@ function listExports(types: SourceTypes, file: string): string[] {
       declarations.push(summary ? `// ${summary}\n${declaration}` : declaration);
       const [source, sourceFile] = memberSources[name] ?? [];
       if (source) declarations.push(printDeclaration(source, types.exportsOf(sourceFile!).get(source)!));
-    } else typeNames.push(code(name));
+    } else typeNames.push(name);
   }
   const block = ["```ts", ...declarations, "```"].join("\n");
-  return [block, ...(typeNames.length > 0 ? [`Types: ${typeNames.join(", ")}.`] : [])];
+  return [block, ...listNames("Types", typeNames), ...listNames("Deprecated", deprecated)];
+}
+
+function listNames(label: string, names: readonly string[]): string[] {
+  return names.length > 0 ? [`${label}: ${names.map(code).join(", ")}.`] : [];
 }
 
 function firstSentence(text: string): string {

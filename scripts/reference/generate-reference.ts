@@ -5,6 +5,7 @@ import { httpPage } from "./http-page.ts";
 import { limitsPage } from "./limits-page.ts";
 import { metricsPage } from "./metrics-page.ts";
 import { openApiDocument } from "./openapi-document.ts";
+import { optionsPage } from "./options-page.ts";
 import { SourceTypes } from "./source-types.ts";
 
 /** Returns the contents of the generated files in docs/reference, by file name. */
@@ -18,6 +19,7 @@ export function generateReference(): Record<string, string> {
       "http.md": httpPage(),
       "limits.md": limitsPage(),
       "metrics.md": metricsPage(),
+      "options.md": optionsPage(types),
       "openapi.json": `${JSON.stringify(openApiDocument(types), null, 2)}\n`,
     };
   } finally {

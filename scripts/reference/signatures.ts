@@ -1,6 +1,6 @@
 /** Prints signatures as the source declares them, because the checker expands every alias and default type argument. */
 import { type Node, SyntaxKind } from "typescript/unstable/ast";
-import type { Symbol as TsSymbol } from "typescript/unstable/sync";
+import { SymbolFlags, type Symbol as TsSymbol } from "typescript/unstable/sync";
 
 /** The fields that the declarations of functions, classes, members and parameters have in common. */
 interface Declaration extends Node {
@@ -42,6 +42,12 @@ export function printDeclaration(name: string, symbol: TsSymbol, isInherited?: (
       return [`${heading} {`, ...members, "}"];
     })
     .join("\n");
+}
+
+/** Returns a field's declaration. The symbol says whether it is optional, because `Partial` can have changed that. */
+export function printMember({ name, flags, declarations }: TsSymbol): string {
+  const declared = printSignature(declarations[0]!.resolve()!, "").replace(/^\?| \| undefined$/g, "");
+  return `${name}${flags & SymbolFlags.Optional ? "?" : ""}${declared}`;
 }
 
 function printSignature(node: Declaration, name = nameOf(node)): string {

@@ -32,6 +32,12 @@ export class SourceTypes {
       .trim();
   }
 
+  /** Returns the text of a block tag such as `deprecated`, or undefined if the symbol lacks the tag. */
+  tag(symbol: TsSymbol, name: string): string | undefined {
+    const tag = symbol.getJsDocTags(this.checker).find((each) => each.name === name);
+    return tag && (tag.text ?? "").replace(/\{@link ([^}]+)\}/g, "`$1`");
+  }
+
   close(): void {
     this.#api.close();
   }

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { describe, expect, it } from "vitest";
 import { variableNames } from "../../../bin/settings/variable-names.ts";
 import { generateReference } from "../../../scripts/reference/generate-reference.ts";
+import { llmsIndex } from "../../../scripts/reference/llms-index.ts";
 import { createRunsApp } from "../../../src/http/mod.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { root } from "../../support/imports.ts";
@@ -21,6 +22,10 @@ it("the generated reference is up to date", { timeout: 120_000 }, () => {
   for (const [name, text] of Object.entries(generateReference())) {
     expect.soft(read("docs/reference", name), `${name} is out of date. Run \`npm run docs\`.`).toBe(text);
   }
+});
+
+it("llms.txt is up to date", () => {
+  expect(read("llms.txt"), "Run `npm run docs`.").toBe(llmsIndex());
 });
 
 it("environment.md lists exactly the AGENTMATIC_ variables in the source", () => {

@@ -1,0 +1,32 @@
+/** Builds llms.txt, the manual's index for coding assistants, from docs/README.md and the headings of each page. */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import manifest from "../../package.json" with { type: "json" };
+import { root } from "../command.ts";
+
+const introduction = `Paths are relative to this file, and the pages describe the installed version. When you write code:
+
+- Import only from \`agentmatic\` and its subpaths, such as \`agentmatic/postgres\`.
+- A node or tool runs again from its start after a pause or crash. Put I/O before a pause in \`ctx.task\`, and turn on \`replay: "strict"\`.
+- Wait with \`ctx.sleep\`, \`ctx.waitForSignal\` or \`ctx.interrupt\`, which survive a restart.
+- Test without an API key by using \`scriptedModel\` and \`checkCrashes\` from \`agentmatic/testing\`.`;
+
+export function llmsIndex(): string {
+  const sections = readPage("README.md").split(/^## /m).slice(1);
+  const blocks = sections.flatMap((section) => {
+    const links = [...section.matchAll(/\[([^\]]+)\]\(([^)#]+\.md)\)/g)];
+    return [`## ${section.split("\n")[0]}`, links.map(([, title, path]) => describePage(title!, path!)).join("\n")];
+  });
+  return `${["# agentmatic", `> ${manifest.description}`, introduction, ...blocks].join("\n\n")}\n`;
+}
+
+function describePage(title: string, path: string): string {
+  const text = readPage(path);
+  // The headings of a generated page are long lists of names.
+  const headings = text.includes("<!-- Generated") ? null : text.match(/(?<=^## ).+/gm);
+  return `- [${title}](docs/${path})${headings ? `: ${headings.join("; ")}` : ""}`;
+}
+
+function readPage(path: string): string {
+  return readFileSync(join(root, "docs", path), "utf8").replace(/^```[\s\S]*?^```/gm, "");
+}
