@@ -2,6 +2,7 @@ import { readFileSync } from "node:fs";
 import { join, posix } from "node:path";
 import { describe, expect, it } from "vitest";
 import { type Import, parseSource, readSources, root, type SourceFile } from "../support/imports.ts";
+import { importRules } from "./import-rules.ts";
 
 interface Allowed {
   name: string;
@@ -14,18 +15,17 @@ interface Row {
   packages: string[];
 }
 
-const page = readFileSync(join(root, "ARCHITECTURE.md"), "utf8");
-const rows: Row[] = readTable("folder").map(([folder = "", imports = "", packages = ""]) => ({
+const rows: Row[] = Object.entries(importRules).map(([folder, { folders = [], packages = [] }]) => ({
   folder,
-  imports: parseList(imports).map(parseAllowed),
-  packages: parseList(packages),
+  imports: folders.map(parseAllowed),
+  packages,
 }));
 const files = readSources(["src", "adapters", "bin"]);
 
-describe("the import table in ARCHITECTURE.md", () => {
+describe("the table of import rules", () => {
   it("has a row for every folder", () => {
     expect(rows.length).toBeGreaterThan(15);
-    expect([...new Set(files.map(({ path }) => layerOf(path)))].filter((layer) => !rowFor(layer))).toEqual([]);
+    expect([...new Set(files.map(({ path }) => folderOf(path)))].filter((target) => !rowFor(target))).toEqual([]);
   });
 
   it("has no cycle of folders", () => {
@@ -120,31 +120,31 @@ describe("src", () => {
 });
 
 function findViolations(file: SourceFile, { specifier, kind }: Import): string[] {
-  const row = rowFor(layerOf(file.path));
+  const row = rowFor(folderOf(file.path));
   if (!row) return [];
-  const message = `${file.path} imports ${specifier} (${kind}), which ARCHITECTURE.md does not allow for ${row.folder}`;
+  const message = `${file.path} imports ${specifier} (${kind}), which import-rules.ts does not allow for ${row.folder}`;
   if (!specifier.startsWith(".")) {
     return row.packages.some((name) => name === "any" || `${specifier}/`.startsWith(`${name}/`)) ? [] : [message];
   }
-  const target = layerOf(resolve(file.path, specifier));
-  if (target === layerOf(file.path)) return [];
+  const target = folderOf(resolve(file.path, specifier));
+  if (target === folderOf(file.path)) return [];
   const fits = row.imports.some(({ name, only }) => (!only || only === kind) && covers(name, target));
   return fits ? [] : [message];
 }
 
 /** Returns a folder's own row, or else a matching wildcard row. */
-function rowFor(layer: string): Row | undefined {
-  return rows.find(({ folder }) => folder === layer) ?? rows.find(({ folder }) => matches(folder, layer));
+function rowFor(target: string): Row | undefined {
+  return rows.find(({ folder }) => folder === target) ?? rows.find(({ folder }) => matches(folder, target));
 }
 
-/** Tests whether an entry in the table's second column covers a folder. */
-function covers(name: string, layer: string): boolean {
-  if (name === "src") return layer.startsWith("src/") && !isGenerated(layer);
-  return matches(/^(adapters|bin)(\/|$)/.test(name) ? name : `src/${name}`, layer);
+/** Tests whether an entry of a rule's `folders` covers a folder. */
+function covers(name: string, target: string): boolean {
+  if (name === "src") return target.startsWith("src/") && !isGenerated(target);
+  return matches(name, target);
 }
 
-function matches(pattern: string, layer: string): boolean {
-  return pattern.endsWith("/*") ? layer.startsWith(pattern.slice(0, -1)) : pattern === layer;
+function matches(pattern: string, target: string): boolean {
+  return pattern.endsWith("/*") ? target.startsWith(pattern.slice(0, -1)) : pattern === target;
 }
 
 // Wildcard rows and `src` entries describe adapters. Nothing in `src` may import those, so they cannot form a cycle.
@@ -153,8 +153,8 @@ function foldersOf(name: string, row: Row): string[] {
   return rows.map(({ folder }) => folder).filter((folder) => covers(name, folder));
 }
 
-/** Returns a file's layer. A subfolder belongs to its parent's layer unless the table gives it a row of its own. */
-function layerOf(path: string): string {
+/** Returns the folder whose row covers a file. A subfolder belongs to its parent unless the table gives it a row of its own. */
+function folderOf(path: string): string {
   const [deepest] = rows
     .map(({ folder }) => folder)
     .filter((folder) => path.startsWith(`${folder}/`))
@@ -170,29 +170,9 @@ function resolve(path: string, specifier: string): string {
   return posix.join(posix.dirname(path), specifier);
 }
 
-/** Returns the cells, without backticks, of the ARCHITECTURE.md table whose first column is `heading`. */
-function readTable(heading: string): string[][] {
-  const lines = page.split("\n");
-  const start = lines.findIndex((line) => line.startsWith(`| ${heading} |`));
-  if (start < 0) throw new Error(`ARCHITECTURE.md has no table that begins with "| ${heading} |"`);
-  const end = lines.findIndex((line, index) => index > start && !line.startsWith("|"));
-  return lines
-    .slice(start + 2, end < 0 ? undefined : end)
-    .map((line) => line.split("|").slice(1, -1))
-    .map((cells) => cells.map((cell) => cell.replaceAll("`", "").trim()));
-}
-
-function parseList(cell: string): string[] {
-  if (cell === "nothing") return [];
-  const entries = cell.split(",").map((entry) => entry.trim());
-  if (entries.includes(""))
-    throw new Error(`ARCHITECTURE.md has an empty entry in "${cell}"; write "nothing" for an empty list`);
-  return entries;
-}
-
 function parseAllowed(entry: string): Allowed {
   const match = /^(\S+)(?: \((types|dynamic)\))?$/.exec(entry);
-  if (!match?.[1]) throw new Error(`ARCHITECTURE.md has an invalid entry: "${entry}"`);
+  if (!match?.[1]) throw new Error(`import-rules.ts has an invalid entry: "${entry}"`);
   return { name: match[1], only: match[2] as Allowed["only"] };
 }
 
