@@ -2,7 +2,7 @@
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
 import type { ChildGraph, ChildOptions } from "../../graph/nodes/child-runs.ts";
 import type { Nestable } from "../../graph/nodes/node-context.ts";
-import { checkChildLimits } from "../../run/request/child-options.ts";
+import { checkChildLimits, childRunOptionNames } from "../../run/request/child-options.ts";
 import { checkObject, checkOneOf } from "../../run/request/field-validators.ts";
 import type { ToolContext, ToolPolicies } from "../tools/tool.ts";
 import type { ToolCallContext } from "../tools/tool-call-context.ts";
@@ -27,22 +27,12 @@ interface Delegation {
 }
 
 export const delegationNames: OptionNames<DelegationOptions> = { runAs: true, child: true };
-const childNames: OptionNames<NonNullable<DelegationOptions["child"]>> = {
-  concurrency: true,
-  timeout: true,
-  priority: true,
-  residency: true,
-  context: true,
-  metadata: true,
-  budget: true,
-  maxSteps: true,
-};
 
 export function checkDelegation({ runAs, child }: DelegationOptions, prefix: string): void {
   checkOneOf(`${prefix}runAs`, runAs, ["subgraph", "child", "background"]);
   if (child === undefined) return;
   checkObject(`${prefix}child`, child);
-  checkNames(`${prefix}child.`, child, childNames, { timeoutMs: "timeout" });
+  checkNames(`${prefix}child.`, child, childRunOptionNames, { timeoutMs: "timeout" });
   checkChildLimits(child, `${prefix}child.`);
   if ((runAs ?? "subgraph") === "subgraph") throw invalid(`${prefix}child`, 'requires runAs: "child" or "background"');
 }

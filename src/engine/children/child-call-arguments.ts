@@ -9,7 +9,7 @@ import { Zones } from "../../residency/zones.ts";
 import { checkId, checkName } from "../../run/ids.ts";
 import { checkRunOptions } from "../../run/request/build-run-spec.ts";
 import { checkMetadata } from "../../run/request/check-metadata.ts";
-import { checkChildLimits } from "../../run/request/child-options.ts";
+import { checkChildLimits, childRunOptionNames } from "../../run/request/child-options.ts";
 import { checkObject } from "../../run/request/field-validators.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { omitIdentity } from "../../waits/chain/inherit-context.ts";
@@ -34,19 +34,7 @@ export interface ChildCall {
   readonly options: ChildOptions & UsageOptions & Pick<StartEntry, "handleTaskId">;
 }
 
-const optionNames: OptionNames<ChildOptions> = {
-  id: true,
-  concurrency: true,
-  detached: true,
-  timeout: true,
-  priority: true,
-  residency: true,
-  context: true,
-  metadata: true,
-  budget: true,
-  maxSteps: true,
-  followUp: true,
-};
+const optionNames: OptionNames<ChildOptions> = { id: true, detached: true, followUp: true, ...childRunOptionNames };
 
 /** Throws `InvalidArgument`, `StateNotSerializable`, or `ResidencyViolation` for a rule that shares no region with the parent's. */
 export function parseChildCall(
@@ -60,21 +48,17 @@ export function parseChildCall(
   const name = plan?.name ?? (graph as string);
   if (name === "") throw invalid("graph", "must not be empty");
   checkName("graph", name);
-  const { context, metadata, budget, timeout, maxSteps, followUp } = options;
+  // The start entry has fields of its own for the concurrency and the priority.
+  const { concurrency: _concurrency, priority: _priority, context, followUp, ...others } = options;
   const zones = scope.zones ?? new Zones();
   // A wider rule is no error, because another child's result may have narrowed the parent since it first made this call.
   const residency =
     options.residency === undefined
       ? undefined
       : intersectAllRules([expandRule(options.residency, zones), scope.residency ?? []].flat());
-  const extras = Object.entries({
-    context: context && omitIdentity(context),
-    metadata,
-    budget,
-    timeout,
-    maxSteps,
-    residency,
-  }).filter(([, value]) => value !== undefined);
+  const extras = Object.entries({ ...others, context: context && omitIdentity(context), residency }).filter(
+    ([name, value]) => name in childRunOptionNames && value !== undefined,
+  );
   return {
     graph: name,
     plan,

@@ -1,6 +1,6 @@
 /**
- * Declares each option of a run once, with the continuations that inherit it. Wake runs and retries inherit every option.
- * The owner and the residency rule are not options: a chain keeps its owner, and a thread its rule.
+ * Declares each option of a run once, with the resumes and child runs that inherit it. Wake runs and retries inherit every
+ * option. The owner and the residency rule are not options: a chain keeps its owner, and a thread its rule.
  */
 import type { LinkKind } from "../run-record.ts";
 import type { SpecFields } from "./build-run-spec.ts";
@@ -14,6 +14,19 @@ import type { RunSettings } from "./run-settings.ts";
  * - `never`: the option says how one call executes or is observed.
  */
 export type Inheritance = "always" | "after-pause" | "never";
+
+/**
+ * Where a child run gets an option.
+ *
+ * - `parent`: from its parent's run.
+ * - `call`: from the options of `ctx.runChild`.
+ * - `both`: from its parent's run, and the call may lower or extend it.
+ * - `computed`: from what is left of its parent's limits, and the call's `timeout` and `budget`.
+ * - `none`: it has the default.
+ */
+export type ChildSource = "parent" | "call" | "both" | "computed" | "none";
+
+type OptionRule = readonly [resume: Inheritance, child: ChildSource];
 
 /** The options that a run record stores under their own names. */
 export type RunOptions = Omit<
@@ -34,31 +47,40 @@ export type RunOptions = Omit<
   | "cleanup"
 >;
 
-export const runOptions: Readonly<Record<keyof RunOptions, Inheritance>> = {
-  key: "always",
-  priority: "always",
-  maxSteps: "after-pause",
-  maxAttempts: "after-pause",
-  deadlineMs: "after-pause",
-  webhook: "always",
-  metadata: "always",
-};
+export const runOptions = {
+  key: ["always", "parent"],
+  priority: ["always", "both"],
+  maxSteps: ["after-pause", "call"],
+  maxAttempts: ["after-pause", "parent"],
+  deadlineMs: ["after-pause", "computed"],
+  webhook: ["always", "none"],
+  metadata: ["always", "call"],
+} as const;
 
-export const runSettings: Readonly<Record<keyof RunSettings, Inheritance>> = {
-  context: "always",
-  durability: "never",
-  maxConcurrency: "after-pause",
-  budget: "after-pause",
+export const runSettings = {
+  context: ["always", "both"],
+  durability: ["never", "none"],
+  maxConcurrency: ["after-pause", "none"],
+  budget: ["after-pause", "both"],
   // A late answer must not revive work that has exceeded these.
-  chainLimits: "always",
-  interruptBefore: "never",
-  interruptAfter: "never",
-  subgraphs: "never",
-  keepStoppedText: "always",
-  steering: "always",
-  chat: "always",
-  parseContextOf: "always",
-};
+  chainLimits: ["always", "computed"],
+  interruptBefore: ["never", "none"],
+  interruptAfter: ["never", "none"],
+  subgraphs: ["never", "none"],
+  keepStoppedText: ["always", "none"],
+  steering: ["always", "none"],
+  chat: ["always", "none"],
+  parseContextOf: ["always", "none"],
+} as const;
+
+/** Fails to compile if an option has no row, or if a row is incomplete. */
+type Complete<Table extends Record<keyof RunOptions | keyof RunSettings, OptionRule>> = Table;
+type OptionTable = Complete<typeof runOptions & typeof runSettings>;
+
+/** The names of the options that a child run gets from one of these sources. */
+export type ChildOptionName<Source extends ChildSource> = {
+  [Name in keyof OptionTable]: OptionTable[Name][1] extends Source ? Name : never;
+}[keyof OptionTable];
 
 export const runOptionNames = Object.keys(runOptions) as readonly (keyof RunOptions)[];
 export const runSettingNames = Object.keys(runSettings) as readonly (keyof RunSettings)[];
@@ -70,14 +92,14 @@ export function pickRunOptions(source: RunOptions): RunOptions {
 
 /** Copies the options of a table that this kind of continuation inherits. */
 export function pickInherited<T extends object>(
-  table: Readonly<Record<keyof T, Inheritance>>,
+  table: Readonly<Record<keyof NoInfer<T>, OptionRule>>,
   source: T,
   link: LinkKind,
 ): Partial<T> {
   const names = Object.keys(table) as (keyof T)[];
   if (link === "wake" || link === "retry") return pick(source, names);
   const isInherited = (name: keyof T) =>
-    table[name] === "always" || (table[name] === "after-pause" && link === "answer");
+    table[name][0] === "always" || (table[name][0] === "after-pause" && link === "answer");
   return pick(source, names.filter(isInherited));
 }
 

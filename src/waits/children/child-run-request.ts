@@ -1,9 +1,11 @@
 /** Builds the request that admits, retries or answers a child, with everything that it inherits. */
+
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { allowsRegion, formatRegions } from "../../residency/rule.ts";
 import { retryRunId } from "../../run/chain-links.ts";
 import { deriveRunId } from "../../run/derive-run-id.ts";
+import { type ChildOptionName, pickRunOptions, type RunOptions } from "../../run/request/run-options.ts";
 import type { ResidencyRule, RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
@@ -13,6 +15,9 @@ import { computeChildLimits } from "./child-limits.ts";
 import type { ChildLog } from "./child-log.ts";
 import type { ChildExtras } from "./child-log-entries.ts";
 import type { Child } from "./child-log-state.ts";
+
+/** The run options that, by the table of run options, depend on the parent. The call's own are in `ChildExtras`. */
+type InheritedOptions = Record<ChildOptionName<"parent" | "both" | "computed"> & keyof RunOptions, unknown>;
 
 /** `failed` is the run to retry. Throws `DeadlineExceeded` if the parent's deadline has passed, or `ResidencyViolation`. */
 export async function buildChildRequest(
@@ -25,7 +30,7 @@ export async function buildChildRequest(
   const { start } = child;
   const { owner, correlationId, depth, queueKey, maxAttempts, ...origin } = log.state.origins.get(start.origin)!;
   const extras = await readExtras(log, child);
-  const { residency = origin.residency, metadata, maxSteps } = extras;
+  const { residency = origin.residency } = extras;
   checkGraphRule(graph, residency);
   const chain = failed && inheritOptions(failed.spec, "retry").chain;
   const times = { nowMs: ports.clock.wallMs(), chainStartedAtMs: chain?.startedAtMs };
@@ -35,6 +40,7 @@ export async function buildChildRequest(
     ...(Object.keys(context).length > 0 && { context }),
     ...(Object.keys(chainLimits).length > 0 && { chainLimits }),
   };
+  const inherited = { key: queueKey, maxAttempts, priority: start.priority, deadlineMs } satisfies InheritedOptions;
   const threadId = log.idOf(child);
   const hasState = failed && (await saver.head(threadId))?.checkpointId;
   return {
@@ -49,12 +55,7 @@ export async function buildChildRequest(
     within: residency ? [residency] : [],
     ...(Object.keys(settings).length > 0 && { settings: encodeValue(settings, "context") }),
     ...(chain && { chain }),
-    ...(queueKey && { key: queueKey }),
-    ...(start.priority && { priority: start.priority }),
-    ...(deadlineMs && { deadlineMs }),
-    ...(maxAttempts && { maxAttempts }),
-    ...(maxSteps && { maxSteps }),
-    ...(metadata && { metadata }),
+    ...pickRunOptions({ ...extras, ...inherited } as RunOptions),
   };
 }
 
