@@ -157,7 +157,7 @@ export class Coordinator extends CoordinatorCore {
       await (await import("../host/telemetry/telemetry.ts")).startTelemetry();
     const service = this.#service();
     await super.connect();
-    if (this.#config.onConnected?.(this.saver)) service.startRecovery();
+    if (this.#config.onConnected?.(this.saver)) service.startBackgroundJobs("recovery");
     // Waits must end even in an application that only calls `invoke` and serves no runs API.
     service.startTimers();
     this.#erasures.start();

@@ -1,10 +1,10 @@
 /** Carries a chat's answer through a durable wait, so that the client sees one run. */
+
 import type { OpenThread } from "../api/compiled-graph.ts";
-import type { Saver } from "../checkpoint/saver.ts";
-import { isTerminal, type RunRecord } from "../run/run-record.ts";
+import type { RunRecord } from "../run/run-record.ts";
 import type { RunHandle } from "../run/runner-interface.ts";
-import { readCurrentRun, readNextRun } from "../waits/chain/read-chain.ts";
-import type { FollowStep } from "../waits/chain/run-chain.ts";
+import type { FollowPolicy } from "../waits/chain/follow-policy.ts";
+import type { WaitStatus } from "../waits/read-wait-status.ts";
 
 export interface ChatWait {
   readonly runId: string;
@@ -22,34 +22,25 @@ export async function followChatWait(
   thread: OpenThread,
   { runId, maxWaitMs, horizonMs, wake }: ChatWait,
 ): Promise<AfterWait> {
-  const { saver, waits, ports } = thread;
+  const { waits, ports } = thread;
   const limitMs = ports.clock.wallMs() + horizonMs;
   const timeout = new AbortController();
-  const step: FollowStep<AfterWait> = async (run, status) => {
-    if (!run) return "replaced";
-    if (status.kind === "due") return await wake(run);
-    if (status.kind === "waiting") {
-      const endsLater = status.waits.every(({ wait }) => wait.kind === "sleep" && wait.untilMs! > limitMs);
-      if (endsLater) return "sleeps-longer";
-    } else {
-      // This is read first, so that a successor which starts in between is not mistaken for new input.
-      const current = status.kind === "none" ? await readCurrentRun(saver, run.spec.threadId) : run;
-      const next = await readNextRun(saver, run);
-      if (next) return next.spec;
-      if (current?.ticket !== run.ticket && !(await isUnapplied(saver, current))) return "replaced";
-    }
-    return timeout.signal.aborted ? "still-waiting" : undefined;
+  const sleepsLonger = (status: WaitStatus) =>
+    status.kind === "waiting" && status.waits.every(({ wait }) => wait.kind === "sleep" && wait.untilMs! > limitMs);
+  const policy: FollowPolicy = {
+    answers: "await",
+    leaves: (_run, status) => timeout.signal.aborted || sleepsLonger(status),
+    signal: timeout.signal,
   };
   const cancelTimer = ports.timers.after(maxWaitMs, () => timeout.abort());
   try {
-    return await waits.chain.follow(runId, step, timeout.signal);
+    return await waits.chain.follow<AfterWait>(runId, policy, async (outcome) => {
+      if (outcome.kind === "over") return "replaced";
+      if (outcome.kind === "continued") return outcome.next.spec;
+      if (outcome.kind === "due") return await wake(outcome.run);
+      return sleepsLonger(outcome.status) ? "sleeps-longer" : "still-waiting";
+    });
   } finally {
     cancelTimer();
   }
-}
-
-/** A message that has yet to start may still be held behind the wait. */
-async function isUnapplied(saver: Saver, run: RunRecord | undefined): Promise<boolean> {
-  if (run?.spec.kind !== "input" || isTerminal(run.state.status)) return false;
-  return (await saver.head(run.spec.threadId))?.runId !== run.spec.runId;
 }

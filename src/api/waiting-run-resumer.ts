@@ -4,20 +4,19 @@ import { endInterrupts, type OpenInterrupt } from "../checkpoint/decode-stored-i
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
-import { linkKindOf } from "../run/chain-links.ts";
 import { endedAsHeld } from "../run/classify-run-end.ts";
 import type { EventKind } from "../run/events/run-event.ts";
 import type { SignalReceipt } from "../run/request/signal-request.ts";
-import { currentGraph, isTerminal, type RunRecord } from "../run/run-record.ts";
+import { currentGraph, type RunRecord } from "../run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner } from "../run/runner-interface.ts";
 import { withStoreClock } from "../run/store/store-clock.ts";
 import type { Timer } from "../run/store/timer-documents.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
-import { readNextRun } from "../waits/chain/read-chain.ts";
-import { type FollowStep, RunChain } from "../waits/chain/run-chain.ts";
+import type { FollowPolicy } from "../waits/chain/follow-policy.ts";
+import { RunChain } from "../waits/chain/run-chain.ts";
 import { HeldRunScheduler } from "../waits/held/held-run-scheduler.ts";
 import { earliestDueMs } from "../waits/pending-waits.ts";
-import { readWaitStatus, type WaitStatus } from "../waits/read-wait-status.ts";
+import type { WaitStatus } from "../waits/read-wait-status.ts";
 import type { WaitRepair } from "../waits/repair/wait-repair.ts";
 import { type OutgoingSignal, sendSignal } from "../waits/send-signal.ts";
 import { TimerScheduler, type TimerSchedulerOptions } from "../waits/timer-scheduler.ts";
@@ -161,31 +160,33 @@ export class WaitingRunResumer {
    */
   async follow(runId: string, config: InvokeConfig, events: readonly EventKind[]): Promise<RunHandle | undefined> {
     const { signal, control, [callerLeft]: left } = config as InvokeConfig & { [callerLeft]?: AbortSignal };
-    let wasWaiting = false;
-    const step: FollowStep<RunHandle | null> = async (run, status) => {
-      if (left?.aborted) return null;
-      const request = run && this.#wakeRequest(run, status, signal?.aborted);
-      if (request) return await this.#options.runner.start({ ...request, events, earlyUpdates: true }, signal, control);
-      // Retention may have deleted the wake run and kept a later one.
-      const later = run && status.kind === "none" && (await readNextRun(this.#options.saver, run));
-      if (later && linkKindOf(later.spec) === "wake")
-        return (await this.#options.runner.join?.(later.spec.runId, events)) ?? null;
-      if (status.kind === "none" && wasWaiting) throw takenOverError(runId);
-      wasWaiting ||= status.kind === "waiting";
-      return status.kind === "none" || control?.stopsHere() ? null : undefined;
+    const { runner } = this.#options;
+    const cancels = (status: WaitStatus) => signal?.aborted === true && "waits" in status;
+    const policy: FollowPolicy = {
+      answers: "ignore",
+      leaves: (_run, status) => Boolean(left?.aborted || cancels(status) || control?.stopsHere()),
+      signal: signal ?? left,
     };
-    return (await this.chain.follow(runId, step, signal ?? left)) ?? undefined;
+    return await this.chain.follow(runId, policy, async (outcome, hasWaited) => {
+      if (left?.aborted) return undefined;
+      if (outcome.kind === "over") {
+        if (hasWaited) throw takenOverError(runId);
+        return undefined;
+      }
+      const { kind, run, status } = outcome;
+      if (kind === "left" && !cancels(status)) return undefined;
+      if (kind === "continued" && status.kind !== "woken") return await runner.join?.(outcome.next.spec.runId, events);
+      const request = this.#wakeRequest(run, status, cancels(status));
+      return await runner.start({ ...request, events, earlyUpdates: true }, signal, control);
+    });
   }
 
-  /** Returns the request that starts or joins the wake run, or undefined if it is not time yet. */
-  #wakeRequest(run: RunRecord, status: WaitStatus, cancel = false): BoundRequest | undefined {
+  /** Returns the request that starts the wake run, or that joins it if it has been admitted. */
+  #wakeRequest(run: RunRecord, status: WaitStatus, cancel = false): BoundRequest {
     const { graph } = this.#options;
-    if (status.kind === "woken") {
-      const { spec } = status.wakeRun;
-      return { ...buildWakeRequest(run, wakeInputOf(spec)?.cancel === true), graph, input: spec.input };
-    }
-    if (cancel && "waits" in status) return { ...buildWakeRequest(run, true), graph };
-    return status.kind === "due" ? { ...buildWakeRequest(run), graph } : undefined;
+    if (status.kind !== "woken") return { ...buildWakeRequest(run, cancel || run.state.cancelRequested), graph };
+    const { spec } = status.wakeRun;
+    return { ...buildWakeRequest(run, wakeInputOf(spec)?.cancel === true), graph, input: spec.input };
   }
 
   #noteWaits(end: RunEnd): void {
@@ -217,24 +218,21 @@ export class WaitingRunResumer {
     this.#scheduler.pollNow();
   }
 
-  /** Keeps the timer until the wake run has finished, because no coordinator would recover that run after a crash. */
-  async #fire({ runId, threadId, cancel, task }: Timer, anyVersion: boolean): Promise<boolean> {
-    const { saver, ports, graph, isStreamed } = this.#options;
-    const run = await saver.getRun(runId);
-    if (run?.spec.threadId !== threadId) return true;
-    // Only coordinators do these.
-    if (task) return false;
-    // Unnamed graphs on one store share a name, so by default the version must match too.
-    const { name, version } = currentGraph(run);
-    if (name !== graph.name || (version !== graph.version && !anyVersion)) return false;
-    const status = await readWaitStatus(saver, run, ports);
-    if (status.kind === "woken" && isTerminal(status.wakeRun.state.status)) return true;
-    const request = this.#wakeRequest(run, status, cancel);
-    if (!request) return status.kind !== "undecided";
-    if (cancel || !(this.chain.isFollowed(runId) || isStreamed(threadId)))
-      await this.#startInBackground(runId, request);
-    this.chain.notify(runId);
-    return false;
+  #fire(timer: Timer, anyVersion: boolean): Promise<boolean> {
+    const { graph, isStreamed } = this.#options;
+    const { runId, threadId, cancel } = timer;
+    return this.chain.fireTimer(timer, {
+      serves(run) {
+        // Unnamed graphs on one store share a name, so by default the version must match too.
+        const { name, version } = currentGraph(run);
+        return name === graph.name && (version === graph.version || anyVersion);
+      },
+      execute: async (run, status) => {
+        // A follower starts the wake run itself, so that it receives the events.
+        if (cancel || !(this.chain.isFollowed(runId) || isStreamed(threadId)))
+          await this.#startInBackground(runId, this.#wakeRequest(run, status, cancel));
+      },
+    });
   }
 
   async #startInBackground(runId: string, request: BoundRequest): Promise<void> {

@@ -1,4 +1,5 @@
 /** Implements `follow`: turns the views, results and event streams of single runs into those of their chain. */
+
 import { needsAnswer, pendingInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { runNotFound } from "../checkpoint/store-errors.ts";
@@ -8,8 +9,9 @@ import { isHeldRun, isResumedByCaller } from "../run/chain-links.ts";
 import { endedAsHeld } from "../run/classify-run-end.ts";
 import { shutdownError } from "../run/errors/shutdown-error.ts";
 import type { RunRecord, RunSpec } from "../run/run-record.ts";
+import type { FollowPolicy } from "../waits/chain/follow-policy.ts";
 import { readChain, readLatestRun, readNextRun } from "../waits/chain/read-chain.ts";
-import type { FollowStep, RunChain } from "../waits/chain/run-chain.ts";
+import type { RunChain } from "../waits/chain/run-chain.ts";
 import { isServerShutdown } from "./detect-disconnect-or-shutdown.ts";
 
 /** `holds` follows only a held run, which callers who do not ask to follow still know as a queued one. */
@@ -165,15 +167,20 @@ export class ChainFollower {
     const head = ended.state.outcome?.checkpointId ? await saver.get(threadId, "") : undefined;
     const needsPerson = head && pendingInterrupts(head).some(needsAnswer);
     const stop = signal ? AbortSignal.any([signal, this.#closing.signal]) : this.#closing.signal;
-    const step: FollowStep<RunRecord | null> = async (run, { kind }) => {
+    const policy: FollowPolicy = {
+      answers: "follow",
+      leaves: ({ state }) => stop.aborted || needsPerson === true || state.cancelRequested,
+      signal: stop,
+    };
+    const next = await chain.follow(runId, policy, async (outcome) => {
+      const { kind, run } = outcome;
       if (!run) throw runNotFound(runId);
       if (stop.aborted) return null;
       if (kind === "due") await chain.wake(run);
       else if (run.state.cancelRequested) await chain.cancel(run);
-      else if ((kind === "waiting" || kind === "undecided") && !needsPerson) return undefined;
+      else if (kind !== "left") return kind === "continued" ? inScope(outcome.next) : null;
       return inScope(await readNextRun(saver, run));
-    };
-    const next = await chain.follow(runId, step, stop);
+    });
     if (!stop.aborted) return next;
     if (isServerShutdown(stop)) throw stop.reason;
     throw new AgentmaticError("Cancelled", "The caller disconnected before the run ended.", { cause: stop.reason });

@@ -49,6 +49,7 @@ import type {
   WaitOptions,
 } from "../run/api/runs-api.ts";
 import type { DataApi } from "../run/api/thread-search-and-store-api.ts";
+import type { ProcessRole } from "../run/background-job.ts";
 import { isHeldRun, linkKindOf, retryRunId } from "../run/chain-links.ts";
 import { canRetry, endedAsHeld } from "../run/classify-run-end.ts";
 import {
@@ -75,9 +76,10 @@ import type { Webhook } from "../run/store/webhook-documents.ts";
 import type { RunEnd } from "../run/worker-protocol-types.ts";
 import { readAnswer } from "../waits/chain/approver-documents.ts";
 import { readLatestRun } from "../waits/chain/read-chain.ts";
-import { BackgroundCleanup } from "./background-cleanup.ts";
+import { type BackgroundJobs, closeJobs, startJobs } from "./background-jobs.ts";
 import { type CallerRule, createCallerApi } from "./bind-caller-residency-rule.ts";
 import { ChainFollower, checkFollow, parseChainCursor } from "./chain-follower.ts";
+import { createCleanupJobs } from "./cleanup-jobs.ts";
 import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";
 import { DisconnectCanceller } from "./disconnect-canceller.ts";
 import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.ts";
@@ -119,7 +121,7 @@ export class RunsService implements RunsApi {
   readonly #feeds: FeedRegistry;
   readonly #disconnectCanceller: DisconnectCanceller;
   readonly #chainCanceller: DisconnectCanceller;
-  readonly #cleanup: BackgroundCleanup;
+  readonly #jobs: BackgroundJobs;
   readonly #schedules: Schedules;
   readonly #waits: WaitingRuns;
   readonly #follower: ChainFollower;
@@ -139,7 +141,6 @@ export class RunsService implements RunsApi {
     this.#feeds = new FeedRegistry(coordinator);
     this.#disconnectCanceller = new DisconnectCanceller(coordinator);
     this.#chainCanceller = new DisconnectCanceller({ ports, cancel: async (runId) => void (await this.cancel(runId)) });
-    this.#cleanup = new BackgroundCleanup(coordinator, () => this.data(undefined));
     this.#chainWebhooks = new ChainWebhooks(documents, ports);
     this.#waits = new WaitingRuns(coordinator, this.#chainWebhooks, (request) => this.#accept(request));
     // These observe one run record, even if it ended as held.
@@ -169,25 +170,22 @@ export class RunsService implements RunsApi {
     coordinator.onEnded((_end, spec) => this.#report(spec));
     this.#webhooks =
       webhooks && new Webhooks({ ...webhooks, route, network, documents, runs: records, enforcer, ports });
+    this.#jobs = {
+      ...this.#waits.jobs,
+      ...createCleanupJobs(coordinator, () => this.data(undefined)),
+      schedules: this.#schedules,
+      webhooks: this.#webhooks,
+    };
   }
 
-  /** Starts polling all stored timers, schedules and webhooks, including those that other coordinators created. */
-  startBackgroundJobs(): void {
-    this.startTimers();
-    this.#schedules.start();
-    this.#cleanup.start();
-    this.#webhooks?.start();
-  }
-
-  /** Starts the due schedules and webhooks in an application that does not serve the runs API. */
-  startRecovery(): void {
-    this.#schedules.startRecovery();
-    this.#webhooks?.start();
+  /** Starts the role's jobs. They also handle the timers, schedules and webhooks that other coordinators created. */
+  startBackgroundJobs(role: ProcessRole = "server"): void {
+    startJobs(this.#jobs, role);
   }
 
   /** Starts waking the runs whose durable waits are over. */
   startTimers(): void {
-    this.#waits.start();
+    this.startBackgroundJobs("application");
   }
 
   /** Closes event streams and stops the pollers. Does not close the coordinator. */
@@ -196,10 +194,8 @@ export class RunsService implements RunsApi {
     this.#follower.close();
     this.#disconnectCanceller.close();
     this.#chainCanceller.close();
-    void this.#cleanup.close();
-    void this.#waits.close();
-    void this.#schedules.close();
-    void this.#webhooks?.close();
+    this.#waits.close();
+    void closeJobs(this.#jobs);
   }
 
   /** Returns the methods for thread records, search and the long-term store. */

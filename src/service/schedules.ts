@@ -9,6 +9,7 @@ import { findDocument, findLinkedDocuments } from "../records/declared-documents
 import { DueDocuments } from "../records/due-documents.ts";
 import { IndexRepair } from "../records/index-repair.ts";
 import type { RunsApi, ScheduleHints, ScheduleRequest, ScheduleView } from "../run/api/runs-api.ts";
+import { type BackgroundJob, jobIntervalsMs, type ProcessRole } from "../run/background-job.ts";
 import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
 import { checkId, zoned, zoneOf } from "../run/ids.ts";
 import { checkRunOptions } from "../run/request/build-run-spec.ts";
@@ -44,12 +45,10 @@ export interface SchedulesOptions {
   readonly beforePut?: (schedule: ScheduleView) => Promise<void>;
 }
 
-/** Changes made by other coordinators are noticed within this interval. */
-const pollIntervalMs = 10_000;
 /** The largest timestamp that a `Date` can hold. */
 const maxDateMs = 8_640_000_000_000_000;
 
-export class Schedules {
+export class Schedules implements BackgroundJob {
   readonly #options: SchedulesOptions;
   readonly #collection: DocumentCollection<ScheduleView>;
   readonly #due: DueDocuments;
@@ -70,21 +69,16 @@ export class Schedules {
       documents,
       collection: "schedule",
       ports,
-      intervalMs: pollIntervalMs,
+      intervalMs: jobIntervalsMs.schedules,
       subject: "schedules",
       repair: new IndexRepair(schedulePrefix, ports),
       handle: (document) => this.#tick({ document, value: upgradeSchedule(this.#collection.decode(document).value) }),
     });
   }
 
-  /** Polls schedules until `close` is called. */
-  start(): void {
-    this.#recordsRejections = true;
-    this.#due.start();
-  }
-
-  /** Like `start`, but a rejected tick stays due: its server may have the graph or webhook settings that this process lacks. */
-  startRecovery(): void {
+  /** Only a server records a rejected tick. Another process leaves it due, since it may lack the graph or webhook settings. */
+  start(role: ProcessRole = "server"): void {
+    this.#recordsRejections ||= role === "server";
     this.#due.start();
   }
 

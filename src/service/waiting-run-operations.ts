@@ -20,10 +20,10 @@ import { readNextRun } from "../waits/chain/read-chain.ts";
 import { RunChain } from "../waits/chain/run-chain.ts";
 import { ChildSupervisor } from "../waits/children/child-supervisor.ts";
 import { HeldRunScheduler } from "../waits/held/held-run-scheduler.ts";
-import { readWaitStatus } from "../waits/read-wait-status.ts";
 import { WaitRepair } from "../waits/repair/wait-repair.ts";
 import { sendSignal } from "../waits/send-signal.ts";
 import { TimerScheduler } from "../waits/timer-scheduler.ts";
+import type { BackgroundJobs } from "./background-jobs.ts";
 import type { CallerRule } from "./bind-caller-residency-rule.ts";
 import { createChildHost } from "./coordinator-child-host.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
@@ -73,7 +73,11 @@ export class WaitingRuns {
       },
     });
     const isInRegion = (threadId: string) => this.#isInRegion(threadId);
-    const fire = (timer: Timer) => this.#fire(timer);
+    const fire = (timer: Timer) =>
+      this.chain.fireTimer(timer, {
+        finishTask: (run, task) => this.#finishTask(run, task),
+        onWaitOver: (run) => webhooks.passOn(run),
+      });
     this.#children = new ChildSupervisor(createChildHost(coordinator, this.chain, accept));
     this.#repair = new WaitRepair({ saver, ports, isInRegion, fire, onTimerSet: () => this.#scheduler.pollNow() });
     coordinator.onChildLogChanged((parent) => {
@@ -109,16 +113,14 @@ export class WaitingRuns {
     });
   }
 
-  /** Starts firing all stored timers, including those of other coordinators' runs. */
-  start(): void {
-    this.#scheduler.start();
-    this.#held.start();
-    this.#repair.start();
+  /** These jobs also cover the runs of other coordinators. */
+  get jobs(): Pick<BackgroundJobs, "timers" | "heldRuns" | "waitRepair"> {
+    return { timers: this.#scheduler, heldRuns: this.#held, waitRepair: this.#repair };
   }
 
-  async close(): Promise<void> {
+  /** Stops supervising children. The caller closes the jobs. */
+  close(): void {
     this.#children.close();
-    await Promise.all([this.#scheduler.close(), this.#held.close(), this.#repair.close()]);
   }
 
   async signal(request: SignalRequest, callerRule: CallerRule): Promise<SignalReceipt> {
@@ -192,22 +194,6 @@ export class WaitingRuns {
       return await deleteRunIfIdle(saver, spec.runId);
     if (task.kind === "undo" && task.createdAtMs === spec.createdAtMs)
       return await new ThreadHistory(saver, spec.threadId, ports).finishUndo(spec.runId);
-    return true;
-  }
-
-  async #fire({ runId, threadId, cancel, task }: Timer): Promise<boolean> {
-    const { saver, ports } = this.#coordinator;
-    const run = await saver.getRun(runId);
-    // The thread is a copy, or it was deleted and the run's ID has been reused.
-    if (run?.spec.threadId !== threadId) return true;
-    if (task) return await this.#finishTask(run, task);
-    if (cancel) await this.chain.cancel(run);
-    else {
-      const { kind } = await readWaitStatus(saver, run, ports);
-      if (kind === "undecided" || kind === "waiting") return kind === "waiting";
-      if (kind === "due") await this.chain.wake(run);
-    }
-    await this.#webhooks.passOn(run);
     return true;
   }
 }

@@ -1,6 +1,8 @@
 /** Fires stored timers. Any number of processes may run it, because firing a timer twice starts the same wake run. */
+
 import type { Saver } from "../checkpoint/saver.ts";
 import type { Ports, Timers } from "../ports.ts";
+import { type BackgroundJob, jobIntervalsMs } from "../run/background-job.ts";
 import type { ParentRef } from "../run/run-record.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
 import { DueTimePoller } from "../run/store/due-time-poller.ts";
@@ -24,12 +26,10 @@ export interface TimerSchedulerOptions {
   readonly onIdle?: (untilMs: number) => void;
 }
 
-/** Timers that other processes set are noticed within this interval. Those processes normally fire them. */
-const pollIntervalMs = 15_000;
 /** A virtual clock would take minutes of real time to step through days of polls. */
 export const virtualPollIntervalMs = 86_400_000;
 
-export class TimerScheduler {
+export class TimerScheduler implements BackgroundJob {
   readonly #options: TimerSchedulerOptions;
   readonly #poller: DueTimePoller;
 
@@ -41,7 +41,7 @@ export class TimerScheduler {
       documents: saver,
       keyPrefix: timerPrefix,
       ports: { ...ports, timers },
-      intervalMs: ports.timers.virtual ? virtualPollIntervalMs : pollIntervalMs,
+      intervalMs: ports.timers.virtual ? virtualPollIntervalMs : jobIntervalsMs.timers,
       subject: "timers",
       fire: async (document) => ((await this.#fire(document)) ? "done" : "retry"),
       onIdle,

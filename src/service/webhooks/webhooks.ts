@@ -5,6 +5,7 @@
  * `webhook-signature` is `v1,` plus the base64 HMAC-SHA256 of `id.timestamp.body`. `webhook-id` is the run ID, which
  * lets receivers deduplicate.
  */
+
 import { toBase64 } from "../../checkpoint/codec/base64.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
@@ -15,6 +16,7 @@ import { outboundSettings } from "../../residency/outbound/outbound-settings.ts"
 import type { ResidencyEnforcer } from "../../residency/residency-enforcer.ts";
 import { allowsRegion } from "../../residency/rule.ts";
 import type { RunResult, RunsApi, RunView } from "../../run/api/runs-api.ts";
+import { type BackgroundJob, jobIntervalsMs } from "../../run/background-job.ts";
 import { withoutStacks } from "../../run/errors/serialize-error-cause.ts";
 import { withoutZone } from "../../run/ids.ts";
 import { logNames, terminalStatuses } from "../../run/run-record.ts";
@@ -55,7 +57,6 @@ export interface WebhooksOptions extends WebhookSettings {
   readonly ports: Ports;
 }
 
-const pollIntervalMs = 10_000;
 /** The delays double from 5 seconds to 4 hours, and add up to about 26 hours. */
 const maxAttempts = 18;
 const deliveryBackoff: BackoffPolicy = { initialMs: 5_000, maxMs: 4 * 60 * 60 * 1_000, jitter: [0.75, 1.25] };
@@ -63,7 +64,7 @@ const responseTimeoutMs = 15_000;
 const maxBodyBytes = 1_048_576;
 const encoder = new TextEncoder();
 
-export class Webhooks {
+export class Webhooks implements BackgroundJob {
   readonly #options: WebhooksOptions;
   readonly #collection: DocumentCollection<Webhook>;
   readonly #due: DueDocuments;
@@ -92,7 +93,7 @@ export class Webhooks {
       documents: options.documents,
       collection: "webhook",
       ports: options.ports,
-      intervalMs: pollIntervalMs,
+      intervalMs: jobIntervalsMs.webhooks,
       subject: "webhooks",
       repair: new IndexRepair(webhookPrefix, options.ports),
       handle: (document) => this.#enqueueIfDue(this.#collection.decode(document)),

@@ -2,6 +2,7 @@
  * Follows, wakes, cancels and describes the work that a caller submitted, whichever run record holds it by now. The runs
  * service, `invoke` and chats all use this. See docs/internals/waits.md.
  */
+
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
@@ -11,12 +12,13 @@ import { isInfrastructureError } from "../../run/errors/transient-store-errors.t
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import { writeDocument } from "../../run/store/collections.ts";
-import { encodeTimer } from "../../run/store/timer-documents.ts";
+import { encodeTimer, type Timer, type TimerTask } from "../../run/store/timer-documents.ts";
 import { deleteCancelledTimer } from "../delete-unused-timer.ts";
 import { earliestDueMs, earliestWakeMs, type WaitInterrupt } from "../pending-waits.ts";
 import { readWaitStatus, type WaitStatus } from "../read-wait-status.ts";
 import { virtualPollIntervalMs } from "../timer-scheduler.ts";
 import { buildWakeRequest } from "../wake-run-request.ts";
+import { decideFollow, type FollowOutcome, type FollowPolicy } from "./follow-policy.ts";
 import { currentRunOf, readChain, readThreadRuns } from "./read-chain.ts";
 
 export interface RunChainOptions {
@@ -30,8 +32,20 @@ export interface RunChainOptions {
   readonly isInRegion: (threadId: string) => Promise<boolean>;
 }
 
-/** Looks at a paused run, which is undefined once it has been deleted. Returns undefined to keep waiting. */
-export type FollowStep<T> = (run: RunRecord | undefined, status: WaitStatus) => Promise<T | undefined>;
+/** What a process does with a due timer, beyond waking or cancelling its run. */
+export interface TimerHandlers {
+  /** Resolves with false if the timer must fire again. Without it, a timer's task is left to a coordinator. */
+  readonly finishTask?: (run: RunRecord, task: TimerTask) => Promise<boolean>;
+  /** Returns false to leave the run's timer to a process that has its graph. */
+  readonly serves?: (run: RunRecord) => boolean;
+  /**
+   * Starts or takes over the wake run in a process without a coordinator. Nothing else would recover that run after a crash,
+   * so the timer is kept until the run has finished.
+   */
+  readonly execute?: (run: RunRecord, status: WaitStatus) => Promise<void>;
+  /** Called before the timer of a run that no longer waits is deleted. */
+  readonly onWaitOver?: (run: RunRecord) => Promise<void>;
+}
 
 /** A follower checks the store less often the longer it has waited, within these bounds. */
 const minCheckMs = 100;
@@ -50,11 +64,19 @@ export class RunChain {
     this.#options = options;
   }
 
-  /** Calls `step` whenever a paused run may have moved on, and when `signal` aborts, until it returns a value. */
-  async follow<T>(runId: string, step: FollowStep<T>, signal?: AbortSignal): Promise<T> {
+  /**
+   * Waits until the paused run moves on or the follower leaves, and returns the result of `act`. A transient error, also from
+   * `act`, leads to another check. `hasWaited` tells `act` whether an earlier check found the run waiting.
+   */
+  async follow<T>(
+    runId: string,
+    policy: FollowPolicy,
+    act: (outcome: FollowOutcome, hasWaited: boolean) => Promise<T>,
+  ): Promise<T> {
+    const { signal } = policy;
     const { saver, ports } = this.#options;
     const startedMs = ports.clock.monotonicMs();
-    for (let failures = 0; ; ) {
+    for (let failures = 0, hasWaited = false; ; ) {
       const check = new AbortController();
       const followers = this.#followers.get(runId) ?? new Set();
       this.#followers.set(runId, followers.add(check));
@@ -62,8 +84,9 @@ export class RunChain {
       try {
         const run = await saver.getRun(runId);
         const status: WaitStatus = run ? await readWaitStatus(saver, run, ports) : { kind: "none" };
-        const result = await step(run, status);
-        if (result !== undefined) return result;
+        const outcome = await decideFollow(saver, run, status, policy);
+        if (outcome) return await act(outcome, hasWaited);
+        hasWaited ||= status.kind === "waiting";
         failures = 0;
         await this.#pause(startedMs, status.kind === "waiting" ? status.waits : [], abort);
       } catch (thrown) {
@@ -73,6 +96,30 @@ export class RunChain {
         if (followers.delete(check) && followers.size === 0) this.#followers.delete(runId);
       }
     }
+  }
+
+  /** Acts on a due timer. Resolves with true if the timer can be deleted, and with false if it must fire again. */
+  async fireTimer({ runId, threadId, cancel, task }: Timer, handlers: TimerHandlers): Promise<boolean> {
+    const { saver, ports } = this.#options;
+    const { finishTask, serves, execute, onWaitOver } = handlers;
+    const run = await saver.getRun(runId);
+    // The thread is a copy, or it was deleted and the run's ID has been reused.
+    if (run?.spec.threadId !== threadId) return true;
+    if (task) return (await finishTask?.(run, task)) ?? false;
+    if (serves?.(run) === false) return false;
+    if (cancel && !execute) await this.cancel(run);
+    else {
+      const status = await readWaitStatus(saver, run, ports);
+      if (execute && needsExecution(status, cancel)) {
+        await execute(run, status);
+        this.notify(runId);
+        return false;
+      }
+      if (status.kind === "undecided" || status.kind === "waiting") return status.kind === "waiting";
+      if (status.kind === "due") await this.wake(run);
+    }
+    await onWaitOver?.(run);
+    return true;
   }
 
   isFollowed(runId: string): boolean {
@@ -173,6 +220,12 @@ export class RunChain {
     );
     await sleep(timers, Math.ceil(delayMs), signal).catch(() => undefined);
   }
+}
+
+/** Whether the wake run should start now, or has started and not finished. */
+function needsExecution(status: WaitStatus, cancel = false): boolean {
+  if (status.kind === "woken") return !isTerminal(status.wakeRun.state.status);
+  return status.kind === "due" || (cancel && status.kind === "waiting");
 }
 
 /** `AlreadyExists` means that a cancellation raced a wake-up. */

@@ -2,8 +2,10 @@
  * Gives held runs their turn. A thread is checked as soon as one of its runs ends here, and a slow scan covers crashes and
  * other processes. Timers would not do, because coordinators of release 0.2 delete those whose run is not in a wait.
  */
+
 import { AgentmaticError } from "../../errors.ts";
 import type { Timers } from "../../ports.ts";
+import { type BackgroundJob, jobIntervalsMs } from "../../run/background-job.ts";
 import { documentName } from "../../run/store/collections.ts";
 import { zoneStores } from "../../run/store/document-index.ts";
 import { eachDocument } from "../../run/store/document-scans-and-updates.ts";
@@ -18,9 +20,7 @@ export interface HeldRunSchedulerOptions
   readonly onIdle?: () => void;
 }
 
-const scanIntervalMs = 60_000;
-
-export class HeldRunScheduler {
+export class HeldRunScheduler implements BackgroundJob {
   readonly #options: HeldRunSchedulerOptions;
   readonly #timers: Timers;
   readonly #poller: Poller;
@@ -34,7 +34,7 @@ export class HeldRunScheduler {
     this.#timers = { after: (delayMs, run) => ports.timers.after(delayMs, run, { keepAlive: false }) };
     this.#poller = new Poller({
       ports: { ...ports, timers: this.#timers },
-      intervalMs: ports.timers.virtual ? virtualPollIntervalMs : scanIntervalMs,
+      intervalMs: ports.timers.virtual ? virtualPollIntervalMs : jobIntervalsMs.heldRuns,
       subject: "held runs",
       poll: () => this.#scan(),
     });

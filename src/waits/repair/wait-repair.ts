@@ -3,10 +3,12 @@
  * that relies on it, such as a wake run and the deletion of its timer. The process that saw the later write looks again a moment
  * afterwards. In case that process dies, a slow scan also visits every paused run and every child log.
  */
+
 import { mayRollBack } from "../../checkpoint/may-roll-back.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
+import { type BackgroundJob, jobIntervalsMs } from "../../run/background-job.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import { storeOf, zoneStores } from "../../run/store/document-index.ts";
 import { Poller } from "../../util/poller.ts";
@@ -25,13 +27,12 @@ const recheckDelayMs = 1_000;
 const concurrentRechecks = 16;
 /** Further ones are left to the scan. */
 const maxPendingRechecks = 100_000;
-const scanPageIntervalMs = 10_000;
 /** The pause after a scan grows with its length, so that a large store is read no faster than a small one. */
 const minScanPauseMs = 60_000;
 const scanPausePerItemMs = 2_000;
 const maxScanPauseMs = 86_400_000;
 
-export class WaitRepair {
+export class WaitRepair implements BackgroundJob {
   readonly #options: WaitRepairOptions;
   readonly #ports: Ports;
   readonly #pending: Map<string, Subject> = new Map();
@@ -116,10 +117,10 @@ export class WaitRepair {
         const { code } = AgentmaticError.from(thrown);
         if (!this.#closed) ports.logger.log("warn", "Failed to scan for stranded waits; will retry", { code });
       }
-      return scanPageIntervalMs;
+      return jobIntervalsMs.waitRepair;
     };
     const scanner = new Poller({ ports, intervalMs: maxScanPauseMs, subject: "stranded waits", poll });
-    scanner.start(scanPageIntervalMs);
+    scanner.start(jobIntervalsMs.waitRepair);
     return scanner;
   }
 

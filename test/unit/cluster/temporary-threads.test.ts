@@ -3,7 +3,7 @@ import type { CoordinatorCore } from "../../../src/coordinator/coordinator-core.
 import { MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { temporaryKey } from "../../../src/run/store/thread-record.ts";
 import { searchIndexOf } from "../../../src/search/execute-search.ts";
-import { BackgroundCleanup } from "../../../src/service/background-cleanup.ts";
+import { createCleanupJobs } from "../../../src/service/cleanup-jobs.ts";
 import { deleteTemporaryThreads } from "../../../src/service/operations/delete-temporary-threads.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
@@ -54,13 +54,13 @@ test("the due-time index finds a temporary thread between the daily searches", a
   const saver = new MemorySaver();
   const data = openDataApi(saver, { ports });
   const enforcer = { isInside: () => true, threadRule: async () => undefined };
-  const cleanup = new BackgroundCleanup({ saver, ports, enforcer } as unknown as CoordinatorCore, () => data);
-  cleanup.start();
+  const { threadExpiry } = createCleanupJobs({ saver, ports, enforcer } as unknown as CoordinatorCore, () => data);
+  threadExpiry.start("server");
   await ports.advance(dayMs / 8);
   await data.createThread({ threadId: "temporary", metadata: { [temporaryKey]: true } });
   await data.createThread({ threadId: "kept" });
   await ports.advance(dayMs / 8);
   expect((await data.searchThreads({})).threads).toMatchObject([{ threadId: "kept" }]);
   expect(await saver.listDocuments({ prefix: "due/", limit: 1 })).toEqual([]);
-  await cleanup.close();
+  await threadExpiry.close();
 });

@@ -1,0 +1,33 @@
+/** The lifecycle and default intervals of the jobs that poll a store. Any number of processes may run a job at once. */
+
+/**
+ * How much background work a coordinator's process does. Each role includes those before it.
+ *
+ * - `application`: it has connected, for example to call `invoke`.
+ * - `recovery`: it also finishes what other processes left, but does not serve the runs API.
+ * - `server`: it serves the runs API.
+ */
+export const processRoles = ["application", "recovery", "server"] as const;
+export type ProcessRole = (typeof processRoles)[number];
+
+export interface BackgroundJob {
+  /** May be called again, also with another role. */
+  start(role: ProcessRole): void;
+  /** Stops the job permanently, and waits for the poll in progress. */
+  close(): Promise<void>;
+}
+
+/** The longest time between two polls. A process polls sooner for work that it has stored or seen itself. */
+export const jobIntervalsMs = {
+  timers: 15_000,
+  heldRuns: 60_000,
+  /** Between two pages of a scan. */
+  waitRepair: 10_000,
+  schedules: 10_000,
+  webhooks: 10_000,
+  /** A thread's TTL is given in minutes. */
+  threadExpiry: 60_000,
+  cleanup: 3_600_000,
+} as const;
+
+export type JobName = keyof typeof jobIntervalsMs;
