@@ -203,7 +203,10 @@ export class ChildCalls {
     return this.#unrepeated.get(site)!;
   }
 
-  /** Holds back new children until the earlier ones have been asked for. A changing input would otherwise start one per replay. */
+  /**
+   * Delays a new child until the replay has repeated the calls of the previous execution, and fails if it never does.
+   * An input that changes in each replay would otherwise start another child every time.
+   */
   async #checkReplay({ children, emptied }: Unrepeated, graph: string): Promise<void> {
     const { timers } = this.#attempt.options.scope.ports;
     for (let before = Number.POSITIVE_INFINITY; children.size < before; ) {

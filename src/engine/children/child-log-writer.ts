@@ -145,7 +145,12 @@ export class ChildLogWriter {
     return log.state.byKey.get(identity.key)!;
   }
 
-  /** Whether the child ended only because this chain did, or made it fail, and the chain has been retried since. */
+  /**
+   * Whether this run must run an unsuccessful child again instead of delivering its error. There are two cases:
+   *
+   * - The child was cancelled only because its parent had stopped, and this run continues the parent.
+   * - The child's error or timeout failed an earlier run of the parent, and this run retries that one.
+   */
   needsRetry(log: ChildLog, { end, cancelled, uncaughtTicket }: Child): boolean {
     const { spec, scope } = this.#options;
     if (!end || end.status === "succeeded" || cancelled === "call" || log.parent.runId !== scope.submittedRunId)
@@ -179,8 +184,8 @@ export class ChildLogWriter {
   }
 
   /**
-   * Lets new input replace a parent that waits only for its children's questions, and cancels those that are attached to it.
-   * Returns false, and cancels nothing, if an awaited child is working.
+   * Cancels the attached children of a parent that waits only for their questions, so that new input can replace the
+   * parent. Returns false, and cancels nothing, if an awaited child is still working.
    */
   async discardQuestions(parentRunId: string, awaited: readonly AwaitedChildren[]): Promise<boolean> {
     const entries: LogEntry[] = [];
@@ -201,7 +206,10 @@ export class ChildLogWriter {
     this.#notify(log);
   }
 
-  /** Wakes the parent if it may still be waiting for these children. It needs no lease, because the run has usually ended. */
+  /**
+   * Logs that a suspended task has continued, which wakes a parent that still waits for these children. The write needs
+   * no lease, because the task's run has usually ended.
+   */
   async reportContinued(awaited: readonly AwaitedChildren[], entry: ContinuedEntry): Promise<void> {
     const { store, scope } = this.#options;
     for (const [runId, lists] of Map.groupBy(awaited, ({ parentRunId }) => parentRunId)) {

@@ -194,7 +194,7 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     else this.#parent.remove(this);
   }
 
-  /** The other work may itself depend on a child, so results are delivered while it runs. */
+  /** Delivers new results even while other calls of the task are running, because those calls may need the results. */
   checkLogs(): boolean {
     const hasChanged = this.#findResults();
     if (this.#ready.length > 0 || this.isBusy) this.#replay.sequencer.wake();
@@ -321,7 +321,8 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
       const all = [...interrupts, ...this.#deferred, ...own];
       for (const interrupt of own) Object.assign(interrupt, { signature: {} });
       attempt.suspend(new GraphInterrupt(all));
-      // A pinned task has already had its time, and reporting it again would wake the parent in an endless loop.
+      // A pinned task has already stayed in memory for its untracked work. Another report would wake the parent in an
+      // endless loop.
       watchUntrackedWork(attempt, this.isPinned ? [] : all, this.#writer);
     }
     sequencer.wake();
@@ -333,7 +334,10 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     this.#deferred = [];
   }
 
-  /** Marks the children that a retry of the task or run should retry. Errors that the task handled before this one stay as they are. */
+  /**
+   * Marks the children whose errors failed the task, so that a retry runs them again. A child whose error the task had
+   * caught earlier keeps that error.
+   */
   async #recordUncaught(thrown: unknown, undelivered: readonly FoundChild[]): Promise<void> {
     const { ticket } = this.#attempt.options.scope;
     const cause = this.#failures.get(thrown) ?? this.#failures.get(readProperty(thrown, "cause"));

@@ -37,8 +37,8 @@ export class UncommittedEntries {
   }
 
   /**
-   * Appends the entries again if the log has lost them and the commit has survived, because it may hold a child's handle or rely on a signal. Only
-   * this attempt starts children, so they get the same positions.
+   * Appends the entries again if a failover has lost them but kept the commit, whose state may hold a child's handle or
+   * rely on a sent signal. Only this attempt starts children, so each child gets the same position as before.
    */
   async restoreIfLost(isCommitStored: () => Promise<boolean>): Promise<void> {
     for (const [log, { entries, payloads }] of [...this.#byLog]) {

@@ -18,7 +18,7 @@ export interface ChildOptions {
   readonly timeout?: number;
   /** Default: the parent's, which it may not exceed. */
   readonly priority?: "high" | "normal" | "low";
-  /** Zones or regions within the parent's rule. The output returns to the parent, and is stored under the parent's rule. */
+  /** Zones or regions within the parent's rule. A parent that receives the child's result adopts this rule for its thread. */
   readonly residency?: string | readonly string[];
   /** Added to the parent's `context`. */
   readonly context?: Readonly<Record<string, unknown>>;

@@ -8,7 +8,10 @@ export const schedulePrefix = "schedule/";
 /** The `nextMs` of a schedule that will not fire again. */
 export const neverMs: number = Number.MAX_SAFE_INTEGER;
 
-/** Earlier releases stored `residency: "eu"` as written and rejected its runs. A one-off that they gave up is due again. */
+/**
+ * Repairs a schedule with a residency shorthand, such as `residency: "eu"`. Earlier releases stored the shorthand as
+ * written, and then rejected every tick. A one-off schedule that never ran for this reason becomes due again.
+ */
 export function upgradeSchedule(stored: ScheduleView): ScheduleView {
   if (!isResidencyShorthand(stored.run?.context?.residency)) return stored;
   const { problem: _outdated, ...schedule } = stored;

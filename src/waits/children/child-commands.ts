@@ -138,7 +138,10 @@ async function forwardAnswer(host: ChildHost, log: ChildLog, command: Command<"a
   }
 }
 
-/** The command stays open until its run has ended, because a run that another turn overtook postpones itself. */
+/**
+ * Returns true only once the follow-up's run has ended. If another turn overtakes that run, it cancels itself and must
+ * be submitted again.
+ */
 async function startFollowUp(host: ChildHost, log: ChildLog, command: Command<"follow-up">): Promise<boolean> {
   const { saver, ports } = host;
   const { threadId } = log.parent;

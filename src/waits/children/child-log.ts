@@ -195,8 +195,8 @@ export class ChildLog {
   }
 
   /**
-   * Asks for a check of this log in about `intervalMs`. Due times are rounded so that processes share a timer. Each call gives
-   * it a new version, which a process that has already decided to delete it then fails to do.
+   * Asks for a check of this log in about `intervalMs`. Due times are rounded so that processes share a timer. Each
+   * call gives the timer a new version, so a process that read the old version can no longer delete the timer.
    */
   async setTimer(intervalMs: number = minCheckIntervalMs): Promise<void> {
     const timer = this.#nextTimer(intervalMs);
@@ -212,7 +212,10 @@ export class ChildLog {
     if ((await readDocumentVersion(this.#store, timer.key)) === undefined) await putIfAbsent(this.#store, timer);
   }
 
-  /** Deletes the first document first, so that a concurrent writer notices and deletes what it has added. */
+  /**
+   * Deletes the log, starting with its first document. A concurrent writer finds that document gone, and deletes its
+   * own additions.
+   */
   async delete(): Promise<void> {
     await deleteByKey(this.#store, this.#segmentKey(0));
     for await (const { key } of eachDocument(this.#store, this.#keyPrefix, { strict: false, omitValues: true }))
@@ -249,7 +252,10 @@ export class ChildLog {
     }
   }
 
-  /** Applies a segment that was just written, unless what it builds on is gone. It must not outlive a deleted log. */
+  /**
+   * Applies a segment that was just written, unless its predecessor is gone. If the log has been deleted, the segment
+   * is too.
+   */
   async #confirmWrite(segment: StoredDocument, json: string): Promise<boolean> {
     // A deletion closes the log, and then removes its first segment before all others.
     if (!(await this.#confirm(this.state.isClosed ? this.#first : this.#last))) {

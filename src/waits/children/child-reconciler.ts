@@ -35,7 +35,7 @@ export class ChildReconciler {
   readonly #host: ChildHost;
   readonly #log: ChildLog;
   readonly #inFlight: InFlightChildren;
-  /** The unfinished children that need nothing until one of their runs ends, with the `phaseOf` in which that was true. */
+  /** The children that need no further check until one of their runs ends or their `phaseOf` changes from this value. */
   readonly #checked: Map<Child, number> = new Map();
   /** The graphs resolved in this pass. */
   readonly #graphs: Map<string, Promise<GraphRef>> = new Map();
@@ -43,7 +43,7 @@ export class ChildReconciler {
   /** Read in each pass, because the parent's thread may have been narrowed since it asked for a child. */
   #parentRule: Promise<ResidencyRule | undefined> | undefined;
   #entries: LogEntry[] = [];
-  /** Admissions are stored with the next other entry, which halves the writes. */
+  /** Set by any entry except `admitted`. Those entries wait for the next append, which halves the writes. */
   #mustAppend = false;
   #admitted: Pick<RunSpec, "runId" | "threadId" | "parent">[] = [];
   /** The positions of the children whose runs have not been read since their admission was logged. */
@@ -61,7 +61,7 @@ export class ChildReconciler {
     this.#inFlight = inFlight;
   }
 
-  /** Makes the next pass read every admitted child, because another process may have seen it end and then died. */
+  /** Makes the next pass read every admitted child. The supervisor that saw a child end may have died before logging it. */
   forgetChecks(): void {
     this.#checked.clear();
     this.#mustAppend = true;
@@ -167,7 +167,10 @@ export class ChildReconciler {
     this.#checked.set(current, phaseOf(child));
   }
 
-  /** A coordinator deletes such a run instead of dispatching it. The child is admitted in a later pass. */
+  /**
+   * Removes a run that has the child's ID but belongs to a call which a failover lost. On a cluster, the coordinator
+   * deletes that run before dispatch. A later pass then admits the child.
+   */
   async #awaitRemoval(childId: string): Promise<void> {
     // This process may have read the run in a newer state of the store than the log.
     await this.#log.refresh();
@@ -236,7 +239,13 @@ export class ChildReconciler {
     return nowMs - sinceMs < placementGraceMs;
   }
 
-  /** Another process may have ended or deleted a child that it did not find, just before this one admitted it. */
+  /**
+   * Cancels or deletes the runs that this pass admitted too late:
+   *
+   * 1. This supervisor reads the log, and decides to admit a child.
+   * 2. Another process logs the child's cancellation or deletion, and finds no run to stop.
+   * 3. This supervisor admits the run.
+   */
   async #undoLateAdmissions(): Promise<void> {
     const host = this.#host;
     if (this.#admitted.length === 0) return;

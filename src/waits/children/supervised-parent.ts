@@ -67,7 +67,7 @@ export class SupervisedParent {
     void this.sync("log");
   }
 
-  /** Never rejects. After `all`, true means that a later timer is stored or none is needed. */
+  /** Runs a pass, and never rejects. For `all`, true means that the timer which fired can be deleted. */
   sync(change: Change): Promise<boolean> {
     this.#changes.add(change);
     this.#nextPass ??= Promise.withResolvers();
@@ -118,7 +118,8 @@ export class SupervisedParent {
     const { log, reconciler } = await this.#open();
     if (!log.exists && !checksAll) return undefined;
     if (checksAll && (!log.exists || log.state.isClosed)) await deleteOrphans(this.#host, this.#parent);
-    // A run sets a timer before it appends or waits. So timers are noted first, then the run is read, and then its effects.
+    // A run sets a timer before it appends or waits. This pass therefore notes the timers before it reads the run and
+    // the log, so that it never deletes the timer of a change that it has not seen.
     const timers = [...log.timers];
     const active = checksParent && (await activeRun(saver, this.#parent.threadId));
     await log.refresh();

@@ -26,7 +26,7 @@ export interface HeldRun {
   readonly runId: string;
   /** The ticket with which the input was admitted. Releases before 0.4 store none. */
   readonly ticket?: number;
-  /** The ID that it was listed under before it was held again. */
+  /** The entry's `runId` before a wake run found the thread waiting again and took over the entry. */
   readonly previousId?: string | undefined;
   /** When the run's timeout expires, in Unix milliseconds. */
   readonly expiresAtMs?: number | undefined;
@@ -111,7 +111,7 @@ export class HeldRunQueue {
     return [];
   }
 
-  /** The document is not fenced, so the run records decide. */
+  /** Whether the listed run has yet to finish its turn. A stale worker can write to the list, so the run records decide. */
   async #isPending({ runId }: HeldRun): Promise<boolean> {
     const run = await this.#store.getRun(runId);
     if (run?.spec.threadId !== this.#threadId) return false;

@@ -20,7 +20,7 @@ export async function listAbortedRuns(saver: Saver, threadId: string): Promise<R
   return runs;
 }
 
-/** Any other failure may be the input's fault. */
+/** Only a cancellation or timeout keeps the run's messages, because the input itself may have caused any other failure. */
 export function isAborted({ state }: RunRecord): boolean {
   return state.status === "cancelled" || state.outcome?.error?.code === "DeadlineExceeded";
 }

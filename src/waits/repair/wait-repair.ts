@@ -22,7 +22,7 @@ export interface WaitRepairOptions extends Pick<TimerSchedulerOptions, "saver" |
   readonly onTimerSet: () => void;
 }
 
-/** Most short waits are over by then, which their records show. */
+/** Most short waits are over after this delay, and the check then needs to read only their run records. */
 const recheckDelayMs = 1_000;
 const concurrentRechecks = 16;
 /** Further ones are left to the scan. */
@@ -59,7 +59,7 @@ export class WaitRepair implements BackgroundJob {
   /** Call this once a run has paused, a child log has changed, or a timer has been deleted. */
   recheck(subject: Subject): void {
     const { threadId, runId } = subject;
-    // A task's timer is itself a second look.
+    // A timer with a task only repeats work in case of a crash, so it needs no further check.
     const isNeeded =
       mayRollBack(storeOf<Saver>(this.#options.saver, threadId)) && !(runId !== undefined && subject.task);
     if (!isNeeded || this.#closed || this.#pending.size >= maxPendingRechecks) return;
