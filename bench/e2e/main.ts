@@ -1,4 +1,4 @@
-/** `npm run bench -- [--quick] [WORKLOAD | WORKLOAD/SYSTEM ...]`. docs/benchmarks.md explains the figures. */
+/** `npm run bench -- [--quick] [--rounds=N] [WORKLOAD | WORKLOAD/SYSTEM ...]`. docs/benchmarks.md explains the figures. */
 
 import { availableParallelism, loadavg } from "node:os";
 import { join } from "node:path";
@@ -8,7 +8,7 @@ import { buildIfNeeded } from "../../scripts/build.ts";
 import { root } from "../../scripts/command.ts";
 import { installLocked } from "../../scripts/locked.ts";
 import type { System } from "./harness/deployment.ts";
-import { markdownTable, type Row } from "./harness/report.ts";
+import { markdownTable, medianRow, type Row } from "./harness/report.ts";
 import { chat } from "./workloads/chat.ts";
 import { files } from "./workloads/files.ts";
 import { growth } from "./workloads/growth.ts";
@@ -71,8 +71,10 @@ const workloads: Readonly<Record<string, Workload>> = {
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
-  options: { quick: { type: "boolean", default: false } },
+  options: { quick: { type: "boolean", default: false }, rounds: { type: "string", default: "1" } },
 });
+const rounds = Number(values.rounds);
+if (!Number.isInteger(rounds) || rounds < 1) throw new Error("--rounds must be a positive integer, such as 3.");
 const selected = positionals.length > 0 ? positionals : Object.keys(workloads);
 const known = Object.entries(workloads).flatMap(([name, { systems }]) => [
   name,
@@ -89,16 +91,24 @@ for (const baseline of ["langgraph", "langchain", "dbos", "restate"])
 console.log(`Node ${process.versions.node}, ${availableParallelism()} cores, load average ${loadavg()[0]!.toFixed(1)}`);
 
 for (const [name, { run, systems }] of Object.entries(workloads)) {
-  const rows: Row[] = [];
-  for (const [label, system] of Object.entries(systems)) {
-    if (!selected.includes(name) && !selected.includes(`${name}/${label}`)) continue;
+  const labels = Object.keys(systems).filter(
+    (label) => selected.includes(name) || selected.includes(`${name}/${label}`),
+  );
+  const samples: { key: string; row: Row }[] = [];
+  // The systems alternate, so that a disturbance does not hit every sample of one system.
+  for (const label of Array.from({ length: rounds }, () => labels).flat()) {
     console.error(`Running ${name}/${label}`);
     try {
-      for await (const row of run(system, values.quick)) rows.push({ system: label, ...row });
+      let index = 0;
+      for await (const row of run(systems[label]!, values.quick))
+        samples.push({ key: `${label} ${index++}`, row: { system: label, ...row } });
     } catch (error) {
       console.error(`${name}/${label} failed:`, error);
       process.exitCode = 1;
     }
   }
+  const rows = [...Map.groupBy(samples, ({ key }) => key).values()].map((group) =>
+    medianRow(group.map(({ row }) => row)),
+  );
   if (rows.length > 0) console.log(`\n## ${name}\n\n${markdownTable(rows)}`);
 }
