@@ -52,24 +52,34 @@ test.each(["none", "links"] as const)("every coordinator continues exactly (faul
   }
 });
 
+/** Returns the text that a client shows when each step ends, and whether a retraction was the last thing it received. */
+function shownSteps(received: readonly JoinedEvent[]) {
+  const steps = [];
+  let shown = { text: "", isRetracted: false };
+  for (const event of received) {
+    if (event.kind === "messages") shown = { text: shown.text + labelOf(event), isRetracted: false };
+    if (event.kind === "retract") shown = { text: "", isRetracted: true };
+    if (event.kind !== "updates") continue;
+    steps.push({ node: event.node, ...shown });
+    shown = { text: "", isRetracted: false };
+  }
+  return steps;
+}
+
 test("a lost worker's tokens are retracted, and no token is missing or repeated without a notice", async () => {
   let retractions = 0;
   for (let seed = 1; seed <= 50; seed++) {
-    const labels = (await readHopping(seed, "worker")).map(labelOf);
-    const context = `seed ${seed}: ${labels}`;
+    const received = await readHopping(seed, "worker");
+    const context = `seed ${seed}: ${received.map(labelOf)}`;
+    const steps = shownSteps(received);
     expect(
-      labels.filter((label) => /one|two|three/.test(label)),
+      steps.map(({ node }) => node),
       context,
     ).toEqual(["one", "two", "three"]);
-    for (const step of labels
-      .join("")
-      .split(/one|two|three/)
-      .slice(0, 3)) {
-      const text = step.split("retract").at(-1)!.replaceAll("gap", "");
-      const mayBePartial = labels.includes("gap") || step.endsWith("retract");
-      expect(text, context).toBe(mayBePartial ? "abcd".slice(0, text.length) : "abcd");
-    }
-    if (labels.includes("retract")) retractions++;
+    const hasGap = received.some(({ kind }) => kind === "gap");
+    const allowed = hasGap ? ["", "a", "ab", "abc", "abcd"] : ["abcd"];
+    for (const { text, isRetracted } of steps) if (!isRetracted) expect(allowed, context).toContain(text);
+    if (received.some(({ kind }) => kind === "retract")) retractions++;
   }
   expect(retractions).toBeGreaterThan(10);
 });
