@@ -192,6 +192,7 @@ async function preloadLazyModules(): Promise<void> {
     import("../api/create-private-saver.ts"),
     import("../policy/rate-limit/limit-registry.ts"),
     import("../residency/langchain/check-langchain-model.ts"),
+    import("../agent/context/resolve-files.ts"),
     prepareOutboundChecks(),
     loadCacheSupport(),
     loadCroner(),
