@@ -17,7 +17,7 @@ export interface Snippet {
   readonly line: number;
   /**
    * Flags after `ts` in the fence. `no-run` only type-checks, `continued` extends the previous snippet, and
-   * `continued=a` extends the snippet marked `name=a`.
+   * `continued=a` extends the snippet marked `name=a`. `file=a.ts` names a file that a test of the page writes.
    */
   readonly flags: readonly string[];
   /** The code, padded with blank lines so that its line numbers match the page. */
@@ -36,7 +36,7 @@ export function snippetsOf(page: string): Snippet[] {
   return readSnippets(page, readFileSync(join(root, page), "utf8"));
 }
 
-/** Returns the `ts` code blocks that import this package. Throws if a fence is not closed. */
+/** Returns the `ts` code blocks that import this package or continue a snippet. Throws if a fence is not closed. */
 export function readSnippets(page: string, text: string): Snippet[] {
   const lines = text.split(/\r?\n/);
   const snippets: Snippet[] = [];
@@ -47,7 +47,8 @@ export function readSnippets(page: string, text: string): Snippet[] {
     if (end < 0) throw new Error(`${page}:${index + 1}: the fence is not closed`);
     const [language, ...flags] = fence[2]!.split(/\s+/);
     const body = lines.slice(index + 1, end);
-    if (language === "ts" && body.some((line) => /["']agentmatic(\/[\w-]+)?["']/.test(line))) {
+    const importsPackage = body.some((line) => /["']agentmatic(\/[\w-]+)?["']/.test(line));
+    if (language === "ts" && (importsPackage || flags.some((flag) => flag.startsWith("continued")))) {
       const before = findContinuedSnippet(flags, snippets, `${page}:${index + 1}`)?.code ?? "";
       const code = `${before}${"\n".repeat(index + 2 - before.split("\n").length)}${body.join("\n")}\n`;
       const expected = parseExpectations(code).filter(({ line }) => line > index + 1);

@@ -58,7 +58,7 @@ describe("snippet extraction", () => {
 
   it("prepends the previous snippet to a continued one", () => {
     const first = ["```ts", 'import { END } from "agentmatic";', "console.log(END); // __end__", "```", "text"];
-    const second = ["```ts continued", 'import "agentmatic/testing";', "console.log(END); // __end__", "```"];
+    const second = ["```ts continued", "// No import is needed.", "console.log(END); // __end__", "```"];
     const found = readSnippets("page.md", [...first, ...second].join("\n"))[1]!;
     expect(found.code.split("\n").slice(1, 8)).toEqual([...first.slice(1, 3), "", "", "", ...second.slice(1, 3)]);
     expect(found.expected).toEqual([{ line: 8, text: "__end__" }]);
