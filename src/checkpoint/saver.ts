@@ -70,6 +70,8 @@ export interface TaskWritesRequest {
    * if the thread's head is before it, because the writes would outlive the state that they were computed from (P32).
    */
   readonly afterSeq?: number;
+  /** Pending writes that the writer has seen succeed. Such a store should also fail with `FencedOut` if it lacks one of them. */
+  readonly afterWrites?: readonly Omit<TaskWrites, "path" | "data">[];
 }
 
 /** Finishes a run atomically with its final commit (P9). */

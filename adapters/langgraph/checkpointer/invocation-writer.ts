@@ -2,7 +2,17 @@
  * Performs one invocation's writes to a thread, under a claim that is taken at the first write and released when idle.
  * The claim of a hosted run is never idle: it ends with the invocation.
  */
-import type { Claim, Commit, NewCheckpoint, Saver, TaskWrites } from "../../../src/checkpoint/saver.ts";
+
+import { mayRollBack } from "../../../src/checkpoint/may-roll-back.ts";
+import type {
+  Claim,
+  Commit,
+  NewCheckpoint,
+  Saver,
+  TaskWrites,
+  TaskWritesRequest,
+} from "../../../src/checkpoint/saver.ts";
+import { PendingWriteChain } from "../../../src/engine/persistence/pending-write-chain.ts";
 import { commitDurably, putWritesDurably } from "../../../src/engine/persistence/store-retry.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports, Timers } from "../../../src/ports.ts";
@@ -34,6 +44,8 @@ interface HeldClaim {
   commitId: string | null;
   seq: number;
   rootId: string | null;
+  /** Created by the first pending writes that are not a commit. */
+  chain?: PendingWriteChain;
   /** The namespace of the last commit under this claim, if that commit had a checkpoint. */
   lastCheckpointNs?: string | undefined;
 }
@@ -134,7 +146,7 @@ export class InvocationWriter {
         if (writes.some(({ kind }) => kind === "error")) this.#hasFailed = true;
         if (writes.some(({ ns, kind }) => ns === "" && kind === "interrupt")) this.#hasFailed = false;
         if (writes.every(({ ns, kind }) => ns === held.lastCheckpointNs && kind === "done")) {
-          await putWritesDurably(this.#saver, { fence: held.claim.fence, writes, afterSeq: held.seq }, this.#ports);
+          await this.#putResults(held, writes);
         } else await this.#commit(held, { ...this.#nextCommit(held, commitId), writes });
       },
       commitId,
@@ -174,7 +186,16 @@ export class InvocationWriter {
     };
   }
 
+  #putResults(held: HeldClaim, writes: readonly TaskWrites[]): Promise<void> {
+    const send = (request: Omit<TaskWritesRequest, "fence">) =>
+      putWritesDurably(this.#saver, { ...request, fence: held.claim.fence, afterSeq: held.seq }, this.#ports);
+    if (!mayRollBack(this.#saver)) return send({ writes });
+    held.chain ??= new PendingWriteChain(send);
+    return held.chain.append(writes);
+  }
+
   async #commit(held: HeldClaim, commit: Commit): Promise<void> {
+    await held.chain?.prepareCommit(commit);
     await commitDurably(this.#saver, commit, this.#ports);
     held.commitId = commit.commitId;
     held.seq = commit.seq;

@@ -149,9 +149,15 @@ function encodeSources(checkpoint: NewCheckpoint, ownSeq: number): string {
 }
 
 export function putWritesParameters(entries: readonly TaskWritesRequest[]): string[] {
+  const keys = entries.flatMap(({ fence: { threadId }, afterWrites = [] }) =>
+    afterWrites.map((key) => ({ ...key, threadId })),
+  );
   return [
     ...fenceColumns(entries),
     intArray(entries.map(({ afterSeq = 0 }) => afterSeq)),
+    ...(["threadId", "ns", "checkpointId", "taskId", "kind"] as const).map((field) =>
+      textArray(keys.map((key) => key[field])),
+    ),
     ...writeColumns(
       entries.map(({ writes }) => writes),
       entries.map(({ fence }) => fence.threadId),

@@ -191,14 +191,26 @@ function finishRunCte(schema: string, run: string, status: string, outcome: stri
     )`;
 }
 
-/** Returns the ordinals of the entries whose fence is valid. */
+/** Returns the ordinals of the entries whose fence is valid, and whose earlier commits and writes have survived (P32). */
 export function putWrites(schema: string, unfenced: boolean): string {
   const columns: Columns = [...fenceColumns, ["after_seq", "bigint"]];
-  const condition = unfenced ? "" : `WHERE ${fenceIsValid("e")} AND h.seq >= e.after_seq`;
-  return `WITH held AS MATERIALIZED (
+  const keysAt = nextParameterNumber(columns);
+  const isIntact = "h.seq >= e.after_seq AND e.thread_id NOT IN (SELECT thread_id FROM lost)";
+  const condition = unfenced ? "" : `WHERE ${fenceIsValid("e")} AND ${isIntact}`;
+  return `WITH lost AS MATERIALIZED (${selectLostWrites(schema, keysAt)}), held AS MATERIALIZED (
       SELECT e.n, e.thread_id FROM ${lockedEntries(schema, columns)} ${condition}
-    ), kept AS (${upsertWrites(schema, nextParameterNumber(columns), "held")})
+    ), kept AS (${upsertWrites(schema, keysAt + writeKeyColumns.length, "held")})
     SELECT n FROM held`;
+}
+
+const writeKeyColumns = ["thread_id", "ns", "checkpoint_id", "task_id", "kind"];
+
+/** Takes keys from array parameters starting at `$at`. `NOT EXISTS` could be planned as a join that scans all writes. */
+function selectLostWrites(schema: string, at: number): string {
+  const arrays = writeKeyColumns.map((_, index) => `$${at + index}::text[]`).join(", ");
+  const isSame = writeKeyColumns.map((name) => `w.${name} = k.${name}`).join(" AND ");
+  return `SELECT k.thread_id FROM unnest(${arrays}) AS k (${writeKeyColumns.join(", ")})
+      WHERE (SELECT 1 FROM ${schema}.writes w WHERE ${isSame}) IS NULL`;
 }
 
 /** Upserts pending writes from seven array parameters starting at `$at`, for the entries in the relation `held`. */

@@ -98,7 +98,7 @@ export function decodeMeta(stored: string): Meta {
 }
 
 /** Returns the storage key of a task's writes. */
-export function writeName({ ns, checkpointId, taskId, kind }: TaskWrites): string {
+export function writeName({ ns, checkpointId, taskId, kind }: Omit<TaskWrites, "path" | "data">): string {
   return [ns, checkpointId, taskId, kind].join("\0");
 }
 

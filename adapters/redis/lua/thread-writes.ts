@@ -126,7 +126,10 @@ redis.call('HINCRBY', DATA, 'lease:' .. ARGV[3], 1)
 return stateOf(ARGV[3])[${field.cancelRequested}]
 `;
 
-/** Stores task writes. ARGV: epoch, nonce, "1" to skip the fence check, the commit that they follow, then name-value pairs. */
+/**
+ * Stores task writes. ARGV: epoch, nonce, "1" to skip the fence check, the commit that they follow, the number and names of
+ * the writes that they follow, then name-value pairs.
+ */
 export const putWrites: string = `${threadPrelude}
 local head = redis.call('HMGET', HEAD, 'epoch', 'nonce', 'tickets', 'seq')
 local holds = head[1] == ARGV[1] and head[2] == ARGV[2] and head[2] ~= ''
@@ -134,8 +137,10 @@ if holds and (tonumber(head[4]) or 0) < tonumber(ARGV[4]) then
   local _, tipSeq = readTip(redis.call('HGET', DATA, 'tip'))
   holds = tonumber(tipSeq or '0') >= tonumber(ARGV[4])
 end
+local firstPair = 6 + tonumber(ARGV[5])
+for i = 6, firstPair - 1 do holds = holds and redis.call('HEXISTS', DATA, 'w:' .. ARGV[i]) == 1 end
 if not head[3] or not (holds or ARGV[3] == '1') then return 'fenced' end
-for i = 5, #ARGV, 2 do putWrite(ARGV[i], ARGV[i + 1]) end
+for i = firstPair, #ARGV, 2 do putWrite(ARGV[i], ARGV[i + 1]) end
 return 'ok'
 `;
 

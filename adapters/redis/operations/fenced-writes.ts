@@ -20,7 +20,7 @@ const unordered = { trafficClass: "unordered" } as const;
 
 export async function putWrites(
   store: StoreContext,
-  { fence, writes, afterSeq = 0 }: TaskWritesRequest,
+  { fence, writes, afterSeq = 0, afterWrites = [] }: TaskWritesRequest,
 ): Promise<WriteResult> {
   await store.ready();
   const tooBig = checkSizes({ writes });
@@ -30,6 +30,8 @@ export async function putWrites(
     fence.nonce,
     store.unfenced ? "1" : "",
     String(afterSeq),
+    String(afterWrites.length),
+    ...afterWrites.map(writeName),
     ...writeArguments(writes),
   ];
   return (await store.onThread(scripts.putWrites, fence.threadId, args)) === "ok" ? ok : fencedOutResult(fence);

@@ -61,6 +61,7 @@ import {
   copyCheckpoint,
   deltasOf,
   findRow,
+  hasWrite,
   historyOf,
   isFenceValid,
   loadCheckpoint,
@@ -236,11 +237,12 @@ export class MemorySaver implements Saver {
   }
 
   async putWrites(batch: readonly TaskWritesRequest[]): Promise<readonly WriteResult[]> {
-    return batch.map(({ fence, writes, afterSeq = 0 }): WriteResult => {
+    return batch.map(({ fence, writes, afterSeq = 0, afterWrites = [] }): WriteResult => {
       const tooBig = checkSizes({ writes });
       if (tooBig) return { ok: false, error: tooBig };
       const thread = this.#store.threads.get(fence.threadId);
-      const isOwner = thread && isFenceValid(thread, fence) && thread.head.seq >= afterSeq;
+      const isIntact = thread && thread.head.seq >= afterSeq && afterWrites.every((write) => hasWrite(thread, write));
+      const isOwner = isIntact && isFenceValid(thread, fence);
       if (!thread || !(this.#unfenced || isOwner)) return fencedOutResult(fence);
       for (const write of writes) putWrite(thread, write);
       return ok;

@@ -166,6 +166,10 @@ export function putWrite(thread: MemoryThread, write: TaskWrites): void {
   tasks.set(JSON.stringify([write.taskId, write.kind]), { ...write, data: copyBytes(write.data) });
 }
 
+export function hasWrite(thread: MemoryThread, write: Omit<TaskWrites, "path" | "data">): boolean {
+  return thread.writes?.get(writesKey(write))?.has(JSON.stringify([write.taskId, write.kind])) === true;
+}
+
 function writesKey({ ns, checkpointId }: { ns: string; checkpointId: string }): string {
   return `${ns.length} ${ns}${checkpointId}`;
 }

@@ -1,7 +1,6 @@
 /**
- * Remembers the pending writes of an attempt for as long as a later run could resume from them. The fence alone accepts a write
- * whose predecessor a failover has lost, so a run that pauses or fails stores them again with its final commit (P32). A replay
- * would otherwise miss an answer, or compute a task again although later results build on its first value.
+ * Remembers the pending writes of an attempt for as long as a later run could resume from them, so that they can be stored again
+ * after a failover (P32). A commit does not check them, so a run that pauses or fails always repeats them in its final commit.
  */
 import type { Commit, TaskWrites } from "../../checkpoint/saver.ts";
 
@@ -20,6 +19,10 @@ export class SavedWrites {
     }
   }
 
+  has(write: TaskWrites): boolean {
+    return this.#byNamespace.get(write.ns)?.has(keyOf(write)) === true;
+  }
+
   remove(writes: readonly TaskWrites[]): void {
     for (const write of writes) this.#byNamespace.get(write.ns)?.delete(keyOf(write));
   }
@@ -32,7 +35,7 @@ export class SavedWrites {
     this.remove(writes);
   }
 
-  /** Returns the newest writes that fit in the final commit, and the others in batches to store just before it. */
+  /** Returns the newest writes that fit in the final commit, and the others in batches to store before it, oldest first. */
   split(): { readonly before: readonly TaskWrites[][]; readonly within: readonly TaskWrites[] } {
     const all = [...this.#byNamespace.values()].flatMap((saved) => [...saved.values()]);
     const batches: TaskWrites[][] = [[]];
@@ -45,7 +48,7 @@ export class SavedWrites {
       }
       batches.at(-1)!.push(write);
     }
-    return { before: batches.slice(1), within: batches[0]! };
+    return { before: batches.slice(1).reverse(), within: batches[0]! };
   }
 }
 

@@ -2,7 +2,16 @@
 
 import type { ObjectDeltaGate } from "../../checkpoint/deltas/object-delta-setting.ts";
 import { mayRollBack } from "../../checkpoint/may-roll-back.ts";
-import type { Claim, Commit, Fence, RunFinish, Saver, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
+import type {
+  Claim,
+  Commit,
+  Fence,
+  RunFinish,
+  Saver,
+  StoredCheckpoint,
+  TaskWrites,
+  TaskWritesRequest,
+} from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { Ports } from "../../ports.ts";
@@ -14,7 +23,8 @@ import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { asInfrastructureCall, InfrastructureError } from "../execution/infrastructure-error.ts";
 import { CheckpointBuilder } from "./checkpoint-builder.ts";
 import type { CommitParts, Journal, JournalEntry } from "./checkpoint-journal.ts";
-import { SavedWrites } from "./saved-writes.ts";
+import { PendingWriteChain } from "./pending-write-chain.ts";
+import type { SavedWrites } from "./saved-writes.ts";
 import { commitDurably, putWritesDurably, retryStoreCall } from "./store-retry.ts";
 
 export interface StoreJournalOptions {
@@ -38,7 +48,7 @@ export class StoreJournal implements Journal {
   readonly #saver: Saver;
   readonly #fence: Fence;
   readonly #traced: StoreJournalOptions["traced"];
-  readonly #saved: SavedWrites | undefined;
+  readonly #chain: PendingWriteChain | undefined;
   #commitId: string | null;
   #seq: number;
   /** The run's latest root checkpoint that the store has accepted. */
@@ -55,7 +65,7 @@ export class StoreJournal implements Journal {
     this.#saver = options.saver;
     this.#fence = fence;
     this.#traced = options.traced;
-    this.#saved = mayRollBack(options.saver) ? new SavedWrites() : undefined;
+    this.#chain = mayRollBack(options.saver) ? new PendingWriteChain((request) => this.#putWrites(request)) : undefined;
     this.#commitId = head.commitId;
     this.#seq = head.seq;
     this.#rootId = head.runId === record.spec.runId ? head.checkpointId : null;
@@ -75,9 +85,7 @@ export class StoreJournal implements Journal {
   }
 
   save(writes: readonly TaskWrites[]): Promise<void> {
-    this.#saved?.add(writes);
-    return this.#putWrites(writes).catch((thrown: unknown) => {
-      this.#saved?.remove(writes);
+    return (this.#chain?.append(writes) ?? this.#putWrites({ writes })).catch((thrown: unknown) => {
       throw new InfrastructureError(thrown);
     });
   }
@@ -120,9 +128,10 @@ export class StoreJournal implements Journal {
   async #write(build: (seq: number) => CommitParts, previous: Promise<unknown> | undefined): Promise<number> {
     if (previous) await waitForPreviousCommit(previous);
     let commit = this.#buildCommit(build);
-    this.#saved?.onCommit(commit);
-    if (this.#saved && commit.finish && commit.finish.status !== "succeeded")
-      commit = await this.#withSavedWrites(commit, this.#saved);
+    const checking = this.#chain?.prepareCommit(commit);
+    if (checking) await asInfrastructureCall(checking);
+    if (this.#chain && commit.finish && commit.finish.status !== "succeeded")
+      commit = await this.#withSavedWrites(commit, this.#chain.saved);
     const captured = this.options.timeline?.flushModelCalls();
     if (captured) await captured;
     const span = this.#startSpan(commit);
@@ -150,13 +159,13 @@ export class StoreJournal implements Journal {
     return stored?.status === finish.status && stored.owner === owner && stored.attempt === attempt;
   }
 
-  #putWrites(writes: readonly TaskWrites[]): Promise<void> {
-    return putWritesDurably(this.#saver, { fence: this.#fence, writes, afterSeq: this.#seq }, this.options.ports);
+  #putWrites(request: Omit<TaskWritesRequest, "fence">): Promise<void> {
+    return putWritesDurably(this.#saver, { ...request, fence: this.#fence, afterSeq: this.#seq }, this.options.ports);
   }
 
   async #withSavedWrites(commit: Commit, saved: SavedWrites): Promise<Commit> {
     const { before, within } = saved.split();
-    for (const batch of before) await asInfrastructureCall(this.#putWrites(batch));
+    for (const writes of before) await asInfrastructureCall(this.#putWrites({ writes }));
     return within.length > 0 ? { ...commit, writes: [...within, ...(commit.writes ?? [])] } : commit;
   }
 

@@ -62,7 +62,7 @@ function crashError(): AgentmaticError {
 /** Describes a write for failure messages. */
 function describeWrite(entry: Commit | TaskWritesRequest): string {
   const tasks = (entry.writes ?? []).map(({ kind, taskId }) => `"${kind}" write of task ${taskId}`).join(", ");
-  if (!("seq" in entry)) return tasks;
+  if (!("seq" in entry)) return tasks || "check of earlier writes";
   const { checkpoint, finish } = entry;
   const parts = [
     ...(checkpoint

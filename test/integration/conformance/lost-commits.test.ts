@@ -31,3 +31,21 @@ test.each(Object.keys(savers))("P32: %s rejects pending writes that follow a com
   expect((await saver.get(held.threadId, ""))?.writes.map(({ taskId }) => taskId)).toEqual(["kept"]);
   await saver.close();
 });
+
+test.each(Object.keys(savers))("P32: %s rejects pending writes that follow a write it does not have", async (name) => {
+  const saver = await savers[name]!();
+  await saver.setup();
+  const held = await admitAndClaim(saver);
+  await commitStep(saver, held);
+  const put = async (taskId: string, ...earlier: string[]) => {
+    const afterWrites = earlier.map((id) => taskWrites(held, id));
+    return (await saver.putWrites([{ fence: held.fence, writes: [taskWrites(held, taskId)], afterWrites }]))[0];
+  };
+
+  expect([await put("a"), await put("b", "a")]).toEqual([{ ok: true }, { ok: true }]);
+  expect(await put("c", "a", "lost", "b")).toMatchObject({ ok: false, error: { code: "FencedOut" } });
+  expect(await saver.putWrites([{ fence: held.fence, writes: [] }])).toEqual([{ ok: true }]);
+
+  expect((await saver.get(held.threadId, ""))?.writes.map(({ taskId }) => taskId)).toEqual(["a", "b"]);
+  await saver.close();
+});
