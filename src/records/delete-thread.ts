@@ -6,7 +6,12 @@
  * finish the rest after a crash.
  */
 
-import { findCompanionThread } from "../checkpoint/langgraph/companion-thread.ts";
+import { hasRunsOrState } from "../checkpoint/has-runs-or-state.ts";
+import {
+  deleteCompanionIfAt,
+  findCompanionToDelete,
+  readCompanionCheckpointId,
+} from "../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { threadBusy } from "../checkpoint/store-errors.ts";
 import { AgentmaticError } from "../errors.ts";
@@ -26,7 +31,6 @@ import {
   sweepDocuments,
 } from "../run/store/document-scans-and-updates.ts";
 import { documentConflict, type StoredDocument } from "../run/store/document-store-interface.ts";
-import { stateThreadOf } from "../run/store/langgraph-thread-ids.ts";
 import { eachRun, liveRuns } from "../run/store/run-store-interface.ts";
 import { deleteChildLogs, parentDeletedMessage } from "./child-logs.ts";
 import type { OwnedPolicy } from "./collection-policy.ts";
@@ -92,7 +96,7 @@ export class ThreadDeletion {
     // Listed before the check, so that a run admitted after it keeps its documents.
     const runIds: string[] = [];
     for await (const runId of listRunIds(saver, threadId)) runIds.push(runId);
-    const companion = await this.#findCompanion();
+    const companion = await findCompanionToDelete(saver, threadId, this.#options.includesCompanion);
     const threadIds = companion === undefined ? [threadId] : [threadId, companion];
     for (const id of threadIds) await this.#whenIdle(id, () => assertIdle(saver, id));
 
@@ -106,15 +110,6 @@ export class ThreadDeletion {
     await deleteChildRuns(saver, { threadId }, this.#ports);
     await deleteThreadDocuments(saver, threadId, "after-thread");
     await deleteIfUnchanged(saver, marker);
-  }
-
-  /** Without a checkpoint of its own, the thread was imported, or its first hosted run failed, or it is partly deleted. */
-  async #findCompanion(): Promise<string | undefined> {
-    const [saver, threadId] = [this.#saver, this.#threadId];
-    const companion = stateThreadOf(threadId);
-    if (companion === undefined || !(await hasRunsOrState(saver, companion))) return undefined;
-    if (this.#options.includesCompanion || !(await saver.head(threadId))?.checkpointId) return companion;
-    return await findCompanionThread(saver, threadId);
   }
 
   async #whenIdle(threadId: string, action: () => Promise<void>): Promise<void> {
@@ -131,7 +126,7 @@ export class ThreadDeletion {
 
   async #writeMarker(companion: string | undefined): Promise<StoredDocument> {
     const saver = this.#saver;
-    const companionHead = companion && (await checkpointIdOf(saver, companion));
+    const companionHead = companion && (await readCompanionCheckpointId(saver, this.#threadId));
     const fields = { format: markerFormat, atMs: this.#ports.clock.wallMs(), companionHead };
     const key = `${markerPrefix}${this.#threadId}` as const;
     const marker = { key, version: this.#ports.ids.next(), value: new TextEncoder().encode(JSON.stringify(fields)) };
@@ -184,9 +179,8 @@ export async function finishThreadDeletions(saver: Saver, nowMs: number): Promis
       if (Number(atMs) < nowMs - abandonedAfterMs) await deleteIfUnchanged(saver, marker);
       return;
     }
-    const companion = stateThreadOf(threadId);
     try {
-      if (companion && companionHead === (await checkpointIdOf(saver, companion))) await saver.deleteThread(companion);
+      await deleteCompanionIfAt(saver, threadId, companionHead);
     } catch (thrown) {
       if (AgentmaticError.is(thrown, "ThreadBusy")) return;
       throw thrown;
@@ -218,10 +212,7 @@ export async function deleteHistoryDocuments(saver: Saver, threadId: string, run
   for (const { deleteOfRuns } of ownedCollections()) await deleteOfRuns?.(saver, threadId, runIds);
 }
 
-/** Whether the store has a run or a checkpoint of the thread. */
-export async function hasRunsOrState(saver: Saver, threadId: string): Promise<boolean> {
-  return Boolean(await saver.head(threadId)) || (await saver.listRuns({ threadId, limit: 1 })).length > 0;
-}
+export { hasRunsOrState };
 
 /** Returns a thread's documents in the selected collections, in the order of deletion. */
 export async function findThreadDocuments(
@@ -263,8 +254,4 @@ async function removeAll(saver: Saver, find: () => Promise<readonly (StoredDocum
 async function assertIdle(saver: Saver, threadId: string): Promise<void> {
   const [run] = await saver.listRuns({ threadId, statuses: ["queued", "running"], limit: 1, strict: false });
   if (run) throw threadBusy(threadId, run.spec.runId);
-}
-
-async function checkpointIdOf(saver: Saver, threadId: string): Promise<string | null> {
-  return (await saver.head(threadId))?.checkpointId ?? null;
 }

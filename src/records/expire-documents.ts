@@ -1,16 +1,17 @@
 /** Applies the collections' expiry policies on behalf of thread expiry. */
+import { hasRunsOrState } from "../checkpoint/has-runs-or-state.ts";
+import { findCompanionByName } from "../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { documentName } from "../run/store/collections.ts";
 import { decodeIndexEntry, linkPrefix, writeGraceMs, zoneStores } from "../run/store/document-index.ts";
 import { sweepDocuments } from "../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
-import { stateThreadOf } from "../run/store/langgraph-thread-ids.ts";
 import { loadThreadRecord, threadRecordPrefix } from "../run/store/thread-record.ts";
 import { decodeTimer, timerPrefix } from "../run/store/timer-documents.ts";
 import { eachParent } from "../waits/children/each-parent.ts";
 import { hasPendingChildren } from "./child-logs.ts";
 import { factsOf, isPendingWork, ownedCollections, removeDocument } from "./declared-documents.ts";
-import { deleteChildRuns, hasRunsOrState } from "./delete-thread.ts";
+import { deleteChildRuns } from "./delete-thread.ts";
 
 export interface OrphanSweep {
   readonly nowMs: number;
@@ -82,7 +83,6 @@ async function expireLinked(store: Saver, link: StoredDocument, sweep: OrphanSwe
 
 async function isInUse(saver: Saver, threadId: string, { pendingThreads, beforeMs }: OrphanSweep): Promise<boolean> {
   if (pendingThreads.has(threadId) || (await hasRunsOrState(saver, threadId))) return true;
-  const companion = stateThreadOf(threadId);
-  if (companion && (await saver.head(companion))) return true;
+  if (await findCompanionByName(saver, threadId)) return true;
   return ((await loadThreadRecord(saver, threadId))?.updatedAtMs ?? Number.NEGATIVE_INFINITY) >= beforeMs;
 }

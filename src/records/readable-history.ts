@@ -2,13 +2,15 @@
  * Decodes all of a thread's checkpoints for a personal export. Each value and list item appears once, because repeating the
  * whole state for every step would bury what was edited or removed.
  */
+
 import { toJson, valueToJson } from "../checkpoint/codec/to-lossy-json.ts";
 import { decodeChannelValues } from "../checkpoint/decode-channel-values.ts";
+import { withCompanionId } from "../checkpoint/langgraph/companion-thread.ts";
 import { interpretCheckpoint } from "../checkpoint/langgraph/interpret-checkpoint.ts";
 import type { Saver, StoredCheckpoint } from "../checkpoint/saver.ts";
 import type { Json } from "../run/request/json-types.ts";
 import { hashJson } from "../run/request/metadata.ts";
-import { langgraphDetails, stateThreadOf, threadOf } from "../run/store/langgraph-thread-ids.ts";
+import { langgraphDetails, threadOf } from "../run/store/langgraph-thread-ids.ts";
 
 export interface HistoryEntry {
   /** The current `state`, or what an earlier or nested checkpoint holds in addition. */
@@ -28,7 +30,7 @@ export async function* readableHistory(saver: Saver, threadId: string): AsyncGen
     selectNew(content, isNew);
     yield { type: "state", data: describe(current, content) };
   }
-  for (const id of [threadId, stateThreadOf(threadId) ?? []].flat()) {
+  for (const id of withCompanionId(threadId)) {
     for await (const stored of eachCheckpoint(saver, id)) {
       const content = selectNew(readContent(stored), isNew);
       if (Object.keys(content.values).length + content.tasks.length > 0)

@@ -1,5 +1,7 @@
 /** Finds the threads, runs and documents of one tenant or person. Erasure deletes exactly what export shows. */
+
 import { ownersOf } from "../checkpoint/callers-for-erasure.ts";
+import { findCompanionByName } from "../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import type { AgentmaticError } from "../errors.ts";
 import { type DataSubject, hashSubjectKey, keysOfOwner, keysOfSubject, tenantPrefixOf } from "../run/data-subject.ts";
@@ -8,7 +10,7 @@ import type { RunRecord } from "../run/run-record.ts";
 import { documentName } from "../run/store/collections.ts";
 import { eachDocument, isUnreadable } from "../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
-import { stateThreadOf, threadOf } from "../run/store/langgraph-thread-ids.ts";
+import { threadOf } from "../run/store/langgraph-thread-ids.ts";
 import { eachRun, type RunQuery } from "../run/store/run-store-interface.ts";
 import { decodeThreadRecord, threadRecordPrefix } from "../run/store/thread-record.ts";
 import { factsOf, type OwnedCollection } from "./declared-documents.ts";
@@ -93,8 +95,8 @@ export class SubjectRecords {
   async addThread(threadId: string): Promise<void> {
     this.threads.add(threadId);
     for await (const runId of listRunIds(this.#saver, threadId)) this.runs.add(runId);
-    const companion = stateThreadOf(threadId);
-    if (companion && (await this.#saver.head(companion))) await this.addThread(companion);
+    const companion = await findCompanionByName(this.#saver, threadId);
+    if (companion) await this.addThread(companion.threadId);
   }
 
   /** Yields the subject's documents in a collection. Call `findThreads` first. */

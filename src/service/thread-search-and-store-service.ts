@@ -1,7 +1,7 @@
 /** Implements thread records, search and the long-term store on a coordinator's saver. */
 
 import { decodeBody } from "../checkpoint/checkpoint-body.ts";
-import { touchThread } from "../checkpoint/langgraph/companion-thread.ts";
+import { findCompanionByName, touchThread } from "../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import type { ThreadHit } from "../checkpoint/search-index-interface.ts";
 import { runNotFound } from "../checkpoint/store-errors.ts";
@@ -50,7 +50,7 @@ import { type ResidencyRule, type RunRecord, type RunStatus, runStatuses } from 
 import { cachedIdentity } from "../run/store/cached-identity.ts";
 import { retryOnConflict } from "../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../run/store/document-store-interface.ts";
-import { langgraphPrefix, stateThreadOf, threadOf } from "../run/store/langgraph-thread-ids.ts";
+import { langgraphPrefix, threadOf } from "../run/store/langgraph-thread-ids.ts";
 import {
   decodeThreadRecord,
   encodeThreadRecord,
@@ -325,10 +325,10 @@ export class DataService implements DataApi {
   }
 
   async #companionWithState(threadId: string): Promise<string | undefined> {
-    const companion = stateThreadOf(threadId);
-    if (companion === undefined || !(await this.#saver.head(companion))?.checkpointId) return undefined;
-    await this.#enforcer.checkThread(companion);
-    return companion;
+    const companion = await findCompanionByName(this.#saver, threadId);
+    if (!companion?.head.checkpointId) return undefined;
+    await this.#enforcer.checkThread(companion.threadId);
+    return companion.threadId;
   }
 
   async #requireThread(threadId: string): Promise<ThreadHit> {

@@ -1,11 +1,9 @@
 /** Exports, imports and copies threads with their history. */
+
 import { findCompanionThread } from "../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import { AgentmaticError } from "../errors.ts";
-import { type Ports, systemPorts } from "../ports.ts";
-import { ThreadRuleStore } from "../residency/thread-rule-store.ts";
-import { checkCopy, newRunId, zoneOf } from "../run/ids.ts";
-import { langgraphThread } from "../run/store/langgraph-thread-ids.ts";
+import { checkCopy, zoneOf } from "../run/ids.ts";
+import { copyWithCompanion } from "./copy-with-companion.ts";
 import { checkNoChildrenInStep } from "./export/check-child-runs.ts";
 import type { ExportRecord } from "./export/export-record-types.ts";
 import { parseRecord, serializeRecord } from "./export/json-lines.ts";
@@ -61,38 +59,6 @@ export async function copyThread(
   if (companion !== undefined) return await copyWithCompanion(saver, threadId, companion, others);
   await checkNoChildrenInStep(saver, threadId);
   return await writeThread(to, readThread(saver, threadId), others);
-}
-
-/** Copies the LangGraph state first, so that the new thread never exists without it. */
-async function copyWithCompanion(
-  saver: Saver,
-  source: string,
-  companion: string,
-  options: ImportOptions,
-): Promise<ImportedThread> {
-  const { ports = systemPorts, threadId = source } = options;
-  const isResumable = options.runId !== undefined;
-  const runId = options.runId ?? newRunId(ports.ids, threadId);
-  const companionOptions = { ports, threadId: langgraphThread(threadId), runId: langgraphThread(runId) };
-  const state = await writeThread(saver, readThread(saver, companion), companionOptions, isResumable);
-  try {
-    return await writeThread(saver, readThread(saver, source), { ports, threadId, runId }, isResumable);
-  } catch (thrown) {
-    // Keep the copied state, because the caller can retry with the same run ID.
-    if (isResumable && !AgentmaticError.is(thrown, "AlreadyExists")) throw thrown;
-    // The copy may exist despite the error, from an earlier call or from a commit whose response was lost.
-    const record = await saver.getRun(runId);
-    const copyExists = record?.spec.threadId === threadId && record.state.status !== "failed";
-    if (!copyExists) await rollBackCompanion(saver, state, ports);
-    throw thrown;
-  }
-}
-
-/** Deletes the copied companion thread, unless another run has written to it since. */
-async function rollBackCompanion(saver: Saver, { threadId, runId }: ImportedThread, { ids }: Ports): Promise<void> {
-  if ((await saver.head(threadId))?.runId !== runId) return;
-  await saver.deleteThread(threadId);
-  await new ThreadRuleStore(saver, ids).rollBack(threadId, runId);
 }
 
 async function* parseRecords(lines: AsyncIterable<string> | Iterable<string>): AsyncGenerator<ExportRecord, void> {

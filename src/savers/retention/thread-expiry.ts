@@ -1,12 +1,16 @@
 import { defaultReleaseAfterMs, releaseIdleClaims } from "../../checkpoint/langgraph/abandoned-thread-claims.ts";
-import { touchThread } from "../../checkpoint/langgraph/companion-thread.ts";
+import {
+  findThreadOfExpiredCompanion,
+  refreshCompanions,
+  touchThread,
+} from "../../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { awaitsResume, awaitsTimer, loadThreadRuns } from "../../records/cleanup-eligibility.ts";
-import { deleteUnusedThreadDocuments, finishThreadDeletions } from "../../records/delete-thread.ts";
+import { deleteThread, deleteUnusedThreadDocuments, finishThreadDeletions } from "../../records/delete-thread.ts";
 import { deleteOrphanedDocuments, findThreadsWithPendingWork } from "../../records/expire-documents.ts";
+import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
-import { expireOwnerOfCompanion, refreshCompanions } from "./companion-expiry.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
 import { fitRefreshInterval, withoutRefresh } from "./ttl-refreshing-saver.ts";
 
@@ -53,11 +57,20 @@ export class ThreadExpiry extends PeriodicSweep {
     for (let batch = 0; batch < maxBatches; batch++) {
       const threadIds = await this.#saver.expire({ beforeMs, limit: batchSize });
       await Promise.all(threadIds.map((threadId) => deleteUnusedThreadDocuments(this.#saver, threadId, beforeMs)));
-      await Promise.all(threadIds.map((id) => expireOwnerOfCompanion(this.#saver, id, beforeMs, this.ports)));
+      await Promise.all(threadIds.map((id) => this.#expireOwnerOf(id, beforeMs)));
       deleted += threadIds.length;
       if (threadIds.length < batchSize) break;
     }
     return deleted + (await deleteOrphanedDocuments(this.#saver, { nowMs, beforeMs, pendingThreads }));
+  }
+
+  async #expireOwnerOf(expiredId: string, beforeMs: number): Promise<void> {
+    try {
+      const threadId = await findThreadOfExpiredCompanion(this.#saver, expiredId, beforeMs);
+      if (threadId !== undefined) await deleteThread(this.#saver, threadId, { ports: this.ports });
+    } catch (thrown) {
+      if (!isUnreadable(thrown) && !AgentmaticError.is(thrown, "ThreadBusy")) throw thrown;
+    }
   }
 
   async #keepInterruptedThreads(beforeMs: number, nowMs: number): Promise<void> {

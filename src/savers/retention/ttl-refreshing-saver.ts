@@ -1,8 +1,7 @@
-import { isLangGraphCheckpoint } from "../../checkpoint/langgraph/companion-thread.ts";
+import { threadsNeededFor } from "../../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
-import { stateThreadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { overrideMethods } from "../../util/override-methods.ts";
 import { checkDurationMs } from "./periodic-sweep.ts";
 
@@ -49,10 +48,7 @@ export function refreshed<S extends Saver>(saver: S, { everyMs, ports = systemPo
   };
   const get: Saver["get"] = async (threadId, ns, checkpointId) => {
     const found = await saver.get(threadId, ns, checkpointId);
-    if (!found) return found;
-    refresh(threadId);
-    const companion = isLangGraphCheckpoint(found.checkpoint) ? stateThreadOf(threadId) : undefined;
-    if (companion !== undefined) refresh(companion);
+    if (found) for (const id of threadsNeededFor(found.checkpoint)) refresh(id);
     return found;
   };
   const wrapper = overrideMethods<Saver, S>(saver, { get });

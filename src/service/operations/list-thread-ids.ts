@@ -1,8 +1,6 @@
+import { skipCompanions } from "../../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { zoned, zoneOf } from "../../run/ids.ts";
-import { langgraphPrefix, threadOf } from "../../run/store/langgraph-thread-ids.ts";
-
-const lastCodePoint = "\u{10FFFF}";
+import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
 
 /** Lists thread IDs in order, without the companion threads that hold LangGraph.js state. */
 export async function listThreadIds(
@@ -15,9 +13,6 @@ export async function listThreadIds(
     const page = await saver.threads({ limit, ...(cursor === undefined ? {} : { after: cursor }) });
     ids.push(...page.filter((id) => threadOf(id) === undefined));
     if (ids.length >= limit || page.length < limit) return ids.slice(0, limit);
-    const last = page.at(-1)!;
-    // A zone's companion threads share a prefix, so one cursor skips them all.
-    const pastCompanions = zoned(zoneOf(last), langgraphPrefix + lastCodePoint);
-    cursor = threadOf(last) === undefined || last.startsWith(pastCompanions) ? last : pastCompanions;
+    cursor = skipCompanions(page.at(-1)!);
   }
 }

@@ -5,13 +5,16 @@
 
 import { toJson } from "../../checkpoint/codec/to-lossy-json.ts";
 import { readInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
-import { isLangGraphCheckpoint } from "../../checkpoint/langgraph/companion-thread.ts";
+import {
+  type CompanionToRead,
+  findCompanionToRead,
+  isLangGraphCheckpoint,
+} from "../../checkpoint/langgraph/companion-thread.ts";
 import { isPublished } from "../../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import { encodeNamespace } from "../../checkpoint/langgraph/namespace-encoding.ts";
 import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
 import type { CoordinatorCore } from "../../coordinator/coordinator-core.ts";
 import type { HistoryRequest, StateRequest, ThreadState } from "../../run/api/runs-api.ts";
-import { isHostedClaim, stateThreadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { closesQuestions } from "../../waits/chain/answer-binding.ts";
 import { readCurrentRun } from "../../waits/chain/read-chain.ts";
 import { addWrapperState, companionThreadState, publishedThreadState } from "../langgraph-checkpoint-views.ts";
@@ -20,11 +23,8 @@ import { decodeHistoryPage } from "./decode-history-page.ts";
 
 type Store = Pick<CoordinatorCore, "saver" | "enforcer">;
 
-interface Companion {
-  readonly threadId: string;
+interface Companion extends CompanionToRead {
   readonly ns: string;
-  /** Whether the run's thread has the latest state, or is about to get it from a worker. */
-  readonly isPublished: boolean;
 }
 
 /** Returns undefined if there is no such checkpoint. The caller must have checked the thread's residency rule. */
@@ -109,19 +109,10 @@ async function findCompanion(
   ns: string,
   known: StoredCheckpoint | undefined,
 ): Promise<Companion | undefined> {
-  const { saver, enforcer } = store;
-  const threadId = stateThreadOf(runThreadId);
-  const head = threadId && (await saver.head(threadId));
-  if (!head) return undefined;
-  const latest = (known ?? (await saver.get(runThreadId, "")))?.checkpoint;
-  if (latest && !isLangGraphCheckpoint(latest)) return undefined;
-  await enforcer.checkThread(threadId);
-  const isCurrent = latest?.checkpointId === head.checkpointId || isHostedClaim(head.runId);
-  return {
-    threadId,
-    ns: ns && ((await findNamespace(store, threadId, ns)) ?? encodeNamespace(ns)),
-    isPublished: latest !== undefined && isPublished(latest) && isCurrent,
-  };
+  const companion = await findCompanionToRead(store.saver, runThreadId, known?.checkpoint);
+  if (!companion) return undefined;
+  await store.enforcer.checkThread(companion.threadId);
+  return { ...companion, ns: ns && ((await findNamespace(store, companion.threadId, ns)) ?? encodeNamespace(ns)) };
 }
 
 /** Returns a subgraph's stored namespace. One with `checkpointer: true` omits the task IDs from it. */

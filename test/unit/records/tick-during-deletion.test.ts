@@ -1,7 +1,9 @@
 /** A deletion or erasure completes after a tick has read its schedule and before its run is stored. */
+
 import { describe, expect, test, vi } from "vitest";
+import { hasRunsOrState } from "../../../src/checkpoint/has-runs-or-state.ts";
 import { MemorySaver, type Saver } from "../../../src/mod.ts";
-import { finishThreadDeletions, hasRunsOrState } from "../../../src/records/delete-thread.ts";
+import { finishThreadDeletions } from "../../../src/records/delete-thread.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { deleteThread, encrypted, erase, KeyRing } from "../../../src/savers/mod.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
