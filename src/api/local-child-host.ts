@@ -1,4 +1,5 @@
 /** Runs the descendants of a compiled graph's runs in this process, on that graph's store. */
+
 import { endInterrupts, pendingInterrupts } from "../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
@@ -16,6 +17,7 @@ import { withStoreClock } from "../run/store/store-clock.ts";
 import type { GraphRef, RunEnd } from "../run/worker-protocol-types.ts";
 import type { ChildHost } from "../waits/children/child-host.ts";
 import { ChildSupervisor } from "../waits/children/child-supervisor.ts";
+import { isChildAdmission, WithdrawalReader } from "../waits/children/late-admissions.ts";
 import { findPlan } from "./compiled-graph-registry.ts";
 import { WaitingRunResumer } from "./waiting-run-resumer.ts";
 
@@ -43,6 +45,7 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   readonly firesTimers = false;
   readonly #options: LocalChildHostOptions;
   readonly #supervisor: ChildSupervisor = new ChildSupervisor(this);
+  readonly #withdrawals: WithdrawalReader;
   /** The graphs that nodes have passed, by name and version. */
   readonly #plans: Map<string, Map<string, Plan>> = new Map();
   readonly #executors: WeakMap<Plan, GraphExecutor> = new WeakMap();
@@ -53,6 +56,7 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
     this.saver = options.saver;
     this.ports = withStoreClock(options.ports, options.saver);
     this.#options = options;
+    this.#withdrawals = new WithdrawalReader(this.saver, this.ports);
   }
 
   /** Throws `InvalidArgument` for a second graph with the same name and version, whose children would run the wrong closure. */
@@ -69,6 +73,11 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
 
   onLogChanged(parent: ParentRef): void {
     void outsideRun(() => this.#supervisor.sync(parent, "log"));
+  }
+
+  async isWithdrawn(spec: RunSpec): Promise<boolean> {
+    if (!isChildAdmission(spec) || !(await this.isInRegion(spec.parent!.threadId))) return false;
+    return (await this.#withdrawals.read(spec)) !== undefined;
   }
 
   onRunStarted({ runId }: RunSpec): void {

@@ -63,6 +63,8 @@ export interface LocalRunnerOptions {
 
 /** Learns of every run that the runner executes or waits for. `end` is undefined if it could no longer be observed. */
 export interface LocalChildListener extends ChildRunListener {
+  /** Whether the run starts a child that has been cancelled or deleted since its parent asked for it. */
+  isWithdrawn(spec: RunSpec): Promise<boolean>;
   onRunStarted(spec: RunSpec): void;
   onRunEnded(spec: RunSpec, end: RunEnd | undefined): void;
 }
@@ -334,13 +336,15 @@ export class LocalRunner implements Runner {
     signal?: AbortSignal,
     control?: RunControl,
   ): Promise<RunEnd> {
-    const { plan, saver, ports, config } = this.#options;
+    const { plan, saver, ports, config, children } = this.#options;
     const { spec } = claim.record;
     const { auditWriter } = this.#enforcer;
     const check = () => this.#enforcer.checkClaim(spec, plan.residency, threadRule);
     const residency = await auditWriter.recordClaim(claim.record, this.#incarnation, check);
     if (spec.residency) await retryStoreCall(ports, () => this.#enforcer.restoreThreadRule(spec, threadRule));
     const cancellation = new CancellationScope();
+    if (spec.parent && children && (await retryStoreCall(ports, () => children.isWithdrawn(spec))))
+      cancellation.cancel();
     const removeAbortListener = signal && cancelOnAbort(signal, cancellation);
     const lease = this.#leases.hold(claim, claimedMs, cancellation);
     try {
@@ -348,7 +352,7 @@ export class LocalRunner implements Runner {
         plan,
         saver: residencyAuditedSaver(saver, claim, auditWriter, this.#incarnation),
         documents: saver,
-        children: this.#options.children,
+        children,
         objectDeltas: this.#objectDeltas,
         claim,
         lease,

@@ -6,12 +6,9 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import type { Ports } from "../../ports.ts";
 import { deleteChildThread, deleteRunDocuments } from "../../records/delete-thread.ts";
 import type { AuditWriter } from "../../residency/audit/audit-writer.ts";
-import type { ParentRef, RunRecord } from "../../run/run-record.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import type { RunSummary } from "../../run/run-summary.ts";
-import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
-import { KeyedMutex } from "../../util/keyed-mutex.ts";
-import { ChildLog } from "../../waits/children/child-log.ts";
-import { findWithdrawal, type Withdrawal } from "../../waits/children/late-admissions.ts";
+import { type Withdrawal, WithdrawalReader } from "../../waits/children/late-admissions.ts";
 import type { ResidencyReadGuard } from "./residency-read-guard.ts";
 
 export interface ChildAdmissionGuardOptions {
@@ -23,25 +20,18 @@ export interface ChildAdmissionGuardOptions {
 
 export class ChildAdmissionGuard {
   readonly #options: ChildAdmissionGuardOptions;
-  readonly #mutex: KeyedMutex = new KeyedMutex();
-  /** The log reads that have not begun, by parent run. Siblings share one. Joining one in flight could miss an entry. */
-  readonly #nextReads: Map<string, Promise<ChildLog>> = new Map();
+  readonly #withdrawals: WithdrawalReader;
 
   constructor(options: ChildAdmissionGuardOptions) {
     this.#options = options;
+    this.#withdrawals = new WithdrawalReader(options.saver, options.ports);
   }
 
   /** Takes a run for which `isChildAdmission` holds. It passes if this process cannot read the log. Throws store errors. */
   async check({ spec, state }: RunRecord): Promise<Withdrawal | undefined> {
-    const parent = spec.parent!;
     if (state.status !== "queued" || state.claimSeq !== null) return undefined;
     if (await this.#options.residencyGuard.parentViolation(spec)) return undefined;
-    try {
-      return findWithdrawal(await this.#readLog(parent), spec);
-    } catch (thrown) {
-      if (isUnreadable(thrown)) return undefined;
-      throw thrown;
-    }
+    return await this.#withdrawals.read(spec);
   }
 
   /** Deletes the child. If the run is all that its thread has, both go atomically. */
@@ -53,20 +43,5 @@ export class ChildAdmissionGuard {
       return await deleteChildThread(saver, threadId, ports);
     await deleteRunDocuments(saver, runId);
     await saver.deleteThread(threadId, runId);
-  }
-
-  #readLog(parent: ParentRef): Promise<ChildLog> {
-    const { saver, ports } = this.#options;
-    const key = `${parent.threadId}\n${parent.runId}`;
-    const read = () => {
-      this.#nextReads.delete(key);
-      return ChildLog.open(saver, parent, ports);
-    };
-    if (!this.#nextReads.has(key))
-      this.#nextReads.set(
-        key,
-        Promise.resolve().then(() => this.#mutex.run(key, read)),
-      );
-    return this.#nextReads.get(key)!;
   }
 }

@@ -68,6 +68,22 @@ test.each([
   expect([await status(), executions]).toEqual([withdrawal, []]);
 });
 
+test.each(["cancelled", "deleted"])("without a cluster, a child that was %s never starts", async (withdrawal) => {
+  const { saver, open, parent, executions, requested, proceed, admitted } = setUp();
+  const graph = new CompiledGraph(parent.plan, { checkpointer: open() });
+  await graph.invoke({}, parentRef);
+  const { spec } = await requested.promise;
+  await (withdrawal === "deleted" ? deleteThread(saver, "t") : cancelChild(saver));
+
+  proceed.resolve();
+  await admitted.promise;
+
+  const status = async () => (await saver.getRun(spec.runId))?.state.status ?? "deleted";
+  await until(async () => [withdrawal, "succeeded"].includes(await status()), { what: "the child's end" });
+  await graph.stopTimers();
+  expect([await status(), executions]).toEqual([withdrawal, []]);
+});
+
 test("without a cluster, the next process deletes the child of a deleted parent", async () => {
   const { saver, open, parent, executions, requested } = setUp();
   // The timers that it leaves behind are then due at once.
