@@ -15,6 +15,8 @@ export interface WakeInput {
   readonly after: string;
   /** Ends the wait without continuing the graph. */
   readonly cancel: boolean;
+  /** The run whose input cancelled a wait for working children. If that run is a rollback, it undoes the parent. */
+  readonly displacedBy?: string;
   /** The version of the first run in the chain, if it has a tool fingerprint. Its approval settings still apply. */
   readonly submittedVersion?: string;
 }
@@ -39,10 +41,19 @@ export function submittedGraph({ runId, kind, input, graph }: RunSpec): RunSpec[
  * Builds the wake run of a waiting run, with the same caller, settings and limits. Residency is inherited from the thread.
  * A cancellation that arrived just as the run began to wait is carried over.
  */
-export function buildWakeRequest(waiting: RunRecord, cancel: boolean = waiting.state.cancelRequested): BoundRequest {
+export function buildWakeRequest(
+  waiting: RunRecord,
+  cancel: boolean = waiting.state.cancelRequested,
+  displacedBy?: string,
+): BoundRequest {
   const { runId, threadId } = waiting.spec;
   const { version } = submittedGraph(waiting.spec);
-  const wake: WakeInput = { after: runId, cancel, ...(toolFingerprint(version) && { submittedVersion: version }) };
+  const wake: WakeInput = {
+    after: runId,
+    cancel,
+    ...(toolFingerprint(version) && { submittedVersion: version }),
+    ...(displacedBy && { displacedBy }),
+  };
   return {
     runId: wakeRunId(runId),
     threadId,

@@ -10,8 +10,9 @@ import { AgentmaticError, errorValue, fromErrorValue } from "../../errors.ts";
 import { isMessagesChannel } from "../../graph/state/messages-channel.ts";
 import { isHeldRun } from "../../run/chain-links.ts";
 import { isAnswerRejection } from "../../run/classify-run-end.ts";
-import { findRollback, interruptsLiveRun } from "../../run/lifecycle/multitask-strategies.ts";
+import { interruptsLiveRun } from "../../run/lifecycle/multitask-strategies.ts";
 import { hasDelivered } from "../../waits/chain/answer-binding.ts";
+import { findChainRollback } from "../../waits/chain/find-chain-rollback.ts";
 import { wakeInputOf } from "../../waits/wake-run-request.ts";
 import { DurableCleanup } from "../cleanup/durable-cleanup.ts";
 import { loadConversation, mayHaveOpenCalls } from "../conversation/load-conversation.ts";
@@ -39,7 +40,7 @@ import { selectOutput } from "../state/select-graph-output.ts";
 import { parseStateUpdate } from "../state/state-update-request.ts";
 import { inputToUpdates, validateInput } from "../state/validate-updates.ts";
 import type { DurableWaitManager } from "../waits/durable-wait-manager.ts";
-import { holdIfWaiting } from "../waits/hold-input.ts";
+import { checkNoHeldRuns, holdIfWaiting } from "../waits/hold-input.ts";
 import { runEndedError } from "./cancellation-scope.ts";
 import { GraphLoop, type LoopResult } from "./graph-loop.ts";
 import type { GraphRuntime, RuntimeContext } from "./graph-runtime-interface.ts";
@@ -165,7 +166,7 @@ export class NativeRuntime implements GraphRuntime {
     const continuing = claim.head.runId === spec.runId;
     const rolledBack = continuing
       ? undefined
-      : await asInfrastructureCall(retryStoreCall(ports, () => findRollback(saver, claim.record)));
+      : await asInfrastructureCall(retryStoreCall(ports, () => findChainRollback(saver, claim.record)));
     const from = continuing ? claim.head.checkpointId : rolledBack ? rolledBack.base : (state.base ?? null);
     const found = from === null ? undefined : await this.#scope.journal.load("", from);
     const stored = found && rolledBack ? omitRolledBackWrites(found, rolledBack.runIds) : found;
@@ -226,22 +227,26 @@ export class NativeRuntime implements GraphRuntime {
     const { saver, claim } = this.#context;
     const { spec } = claim.record;
     const current = head ?? (spec.holdable ? await this.#scope.journal.load("") : undefined);
-    return await holdIfWaiting(saver, spec, current, this.#scope);
+    return await holdIfWaiting(saver, spec, current, this.#scope, () => this.#validateInput());
+  }
+
+  async #validateInput(): Promise<void> {
+    const { plan, input } = this.#context;
+    await validateInput(plan, inputToUpdates(plan, input()));
   }
 
   async #cleanUpReplacedWork(cleanup: DurableCleanup, head: StoredCheckpoint): Promise<void> {
-    const { plan, input } = this.#context;
     const { next, sends, source } = decodeBody(head.checkpoint);
     // A thread that was only seeded by `updateState` has scheduled tasks but no work.
     if (next.length + sends.length === 0 || (source === "update" && head.writes.length === 0)) return;
     // Invalid input replaces nothing.
-    await validateInput(plan, inputToUpdates(plan, input()));
+    await this.#validateInput();
     await cleanup.beforeInput(head);
   }
 
   async #resume(stored: StoredCheckpoint | undefined, rolledBack: boolean): Promise<LoopResult | undefined> {
     const { claim, plan } = this.#context;
-    const { runId, fromCheckpointId } = claim.record.spec;
+    const { runId, fromCheckpointId, chain, displaces } = claim.record.spec;
     const request = parseResumeRequest(this.#context.input());
     const { update, goto = [] } = request;
     const hasCommand = update !== undefined || goto.length > 0;
@@ -253,6 +258,9 @@ export class NativeRuntime implements GraphRuntime {
         "input: the thread has no checkpoint to resume from; start it with an input first",
       );
     }
+    // A Command that continues no earlier work is new input.
+    if (hasCommand && request.answers.kind === "none" && !chain && !displaces)
+      await checkNoHeldRuns(this.#context.saver, this.#scope);
     if (this.#waits.isObsoleteWake(stored, request.wake, this.#scope.attempt)) {
       if (this.#cleanup && request.wake) await this.#failIfDeadLetter(request.wake.after);
       this.#isOvertaken = true;

@@ -1,6 +1,5 @@
 /** Decides, under the run's claim, what happens to input or a state update that finds its thread in a durable wait. */
 
-import { decodeBody } from "../../checkpoint/checkpoint-body.ts";
 import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
@@ -27,6 +26,7 @@ export async function holdIfWaiting(
   spec: RunSpec,
   head: StoredCheckpoint | undefined,
   scope: RunScope,
+  validateInput: () => Promise<void>,
 ): Promise<boolean> {
   const { ports, settings, cancellation } = scope;
   const { runId, threadId, chain, createdAtMs, deadlineMs = Number.POSITIVE_INFINITY } = spec;
@@ -35,11 +35,12 @@ export async function holdIfWaiting(
   if (spec.displaces) return await callStore(() => queue.displaceAll()).then(() => false);
   const blocking = head?.writes.length && (await callStore(() => readBlockingWait(saver, spec, head)));
   if (!spec.holdable) {
-    if (blocking && (spec.kind === "update" || !(await discardChildQuestions(saver, head, scope))))
-      throw waitingError(spec, blocking);
-    const [next] =
-      spec.kind === "input" && !chain && !blocking && mayHoldRuns(head) ? await callStore(() => queue.list()) : [];
-    if (next) throw overtakingError(spec, next);
+    if (blocking && (spec.kind === "update" || !asksOnlyForChildren(head))) throw waitingError(spec, blocking);
+    if (spec.kind === "input" && !chain) await checkNoHeldRuns(saver, scope);
+    if (!blocking) return false;
+    // Invalid input replaces nothing.
+    await validateInput();
+    if (!(await discardChildQuestions(saver, head, scope))) throw waitingError(spec, blocking);
     return false;
   }
   const isOwn = ({ runId: listedId, ticket = scope.ticket }: HeldRun) =>
@@ -73,29 +74,32 @@ export async function holdIfWaiting(
   return true;
 }
 
-/** Only paused work holds runs back. A thread whose last run took its input and never paused is spared a read. */
-function mayHoldRuns(head: StoredCheckpoint | undefined): boolean {
-  if (!head) return false;
-  const { checkpoint, writes } = head;
-  if (writes.length > 0 || baseRunId(checkpoint.runId) !== checkpoint.runId) return true;
-  const { source, takenBefore } = decodeBody(checkpoint);
-  return source === "update" || takenBefore !== undefined;
+/** Throws `ThreadBusy` for new input that may not be held, if a held run is waiting for its turn. */
+export async function checkNoHeldRuns(saver: Saver, { threadId, ports }: RunScope): Promise<void> {
+  const queue = new HeldRunQueue(saver, threadId, ports.ids);
+  const [next] = await asInfrastructureCall(retryStoreCall(ports, () => queue.list()));
+  if (!next) return;
+  const text = `Thread ${threadId} is busy: run ${baseRunId(next.runId)} is next in its queue. Submit input with whenBusy: "hold" to queue behind it.`;
+  throw new AgentmaticError("ThreadBusy", text);
 }
 
-/**
- * New input replaces a child's unanswered question like any other. Returns false if the thread waits for more than that, or
- * if the question is for staff.
- */
+/** New input replaces a child's unanswered question like any other, unless it is for staff or the thread has another wait. */
+function asksOnlyForChildren(head: StoredCheckpoint): boolean {
+  const questions = pendingInterrupts(head).filter(({ id }) => isChildQuestion(id));
+  const waits = pendingWaits(head).filter(blocksInput);
+  return (
+    questions.length > 0 && !questions.some(isStaffApproval) && waits.every(({ wait, owner }) => wait.children && owner)
+  );
+}
+
+/** Cancels the asking children. Returns false if another awaited child is still working. */
 async function discardChildQuestions(
   saver: Saver,
   head: StoredCheckpoint,
   { childRuns, ports }: RunScope,
 ): Promise<boolean> {
   const waits = pendingWaits(head).filter(blocksInput);
-  const questions = pendingInterrupts(head).filter(({ id }) => isChildQuestion(id));
-  const isAsking = questions.length > 0 && !questions.some(isStaffApproval);
-  if (!isAsking || !childRuns?.discardQuestions || waits.some(({ wait, owner }) => !wait.children || !owner))
-    return false;
+  if (!childRuns?.discardQuestions) return false;
   const waiting = await asInfrastructureCall(retryStoreCall(ports, () => saver.getRun(waits[0]!.owner!)));
   const awaited = waits.flatMap(({ wait }) => wait.children!);
   return !waiting || (await childRuns.discardQuestions(submittedRunId(waiting.spec), awaited));
@@ -107,11 +111,6 @@ function waitingError({ kind, threadId }: RunSpec, blocking: WaitInterrupt): Age
   const fix = kind === "update" ? "invoke it with new Command({ update })" : 'pass whenBusy: "hold" or "interrupt"';
   const text = `Thread ${threadId} is waiting ${reason}. Cancel run ${owner}, or ${fix}.`;
   return new AgentmaticError("ThreadBusy", text, { details: { waiting: wait.kind } });
-}
-
-function overtakingError({ threadId }: RunSpec, next: HeldRun): AgentmaticError {
-  const text = `Thread ${threadId} is busy: run ${baseRunId(next.runId)} is next in its queue. Pass whenBusy: "hold" to queue behind it.`;
-  return new AgentmaticError("ThreadBusy", text);
 }
 
 function postponedError(): AgentmaticError {

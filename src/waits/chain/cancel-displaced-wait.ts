@@ -1,3 +1,4 @@
+import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { RunSpec } from "../../run/run-record.ts";
@@ -15,12 +16,18 @@ export async function cancelDisplacedWait(
   admitCancellation: (request: BoundRequest) => Promise<unknown>,
 ): Promise<void> {
   if (spec.kind !== "input") return;
-  const wait = await readBlockingWait(saver, spec, await saver.get(spec.threadId, ""));
+  const head = await saver.get(spec.threadId, "");
+  const wait = await readBlockingWait(saver, spec, head);
   const waiting = wait?.owner && (await saver.getRun(wait.owner));
   // A repeated request must not cancel its own wait.
   if (!waiting || waiting.spec.graph.name !== spec.graph.name || (await saver.getRun(spec.runId))) return;
+  // A parent that waits only for working children counts as running. At a question or in a sleep, it has paused.
+  const isWorking = pendingInterrupts(head!).every((interrupt) => interrupt.wait?.kind === "child");
   try {
-    await admitCancellation({ ...buildWakeRequest(waiting, true), graph: spec.graph });
+    await admitCancellation({
+      ...buildWakeRequest(waiting, true, isWorking ? spec.runId : undefined),
+      graph: spec.graph,
+    });
   } catch (thrown) {
     // The wait has just ended, and its wake run is displaced like any other.
     if (!AgentmaticError.is(thrown, "AlreadyExists")) throw thrown;

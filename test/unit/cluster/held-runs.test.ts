@@ -97,36 +97,36 @@ test.each([
   expect((await get("late")).error?.code).toBe(code);
 });
 
-test("input does not overtake a held run just after an answer has ended the wait", async () => {
-  const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
-  const graph = builder.compile({ checkpointer, ports });
-  const thread = { threadId: "t", onWait: "return" } as const;
-  const invoke = (input: Parameters<typeof graph.invoke>[0], options = {}) =>
-    ports.settle(graph.invoke(input, { ...thread, ...options }));
-  await invoke({ name: "nap" });
-  await ports.settle((await graph.start({ name: "b" }, { ...thread, ...hold }, [])).end);
-  await graph.stopTimers();
-  const [wait] = (await graph.getState(thread))!.tasks.flatMap(({ interrupts }) => interrupts);
-  await invoke(new Command({ resume: { [wait!.id]: "now" } }));
+test.each(["an answer", "a fork", "a Command"])(
+  "input does not overtake a held run after %s has ended the wait",
+  async (how) => {
+    const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
+    const graph = builder.compile({ checkpointer, ports });
+    const thread = { threadId: "t", onWait: "return" } as const;
+    const invoke = (input: Parameters<typeof graph.invoke>[0], options = {}) =>
+      ports.settle(graph.invoke(input, { ...thread, ...options }));
+    await invoke({ name: "a" });
+    const { checkpointId } = (await checkpointer.head("t"))!;
+    await invoke({ name: "nap" });
+    await ports.settle((await graph.start({ name: "b" }, { ...thread, ...hold }, [])).end);
+    await graph.stopTimers();
+    const [wait] = (await graph.getState(thread))!.tasks.flatMap(({ interrupts }) => interrupts);
+    if (how === "an answer") await invoke(new Command({ resume: { [wait!.id]: "now" } }));
+    else if (how === "a fork") await invoke(null, { checkpointId });
+    else await invoke(new Command({ update: { name: "awake" } }));
+    const { log } = (await graph.getState(thread))!.values;
 
-  await expect(invoke({ name: "late" }, { whenBusy: "reject" })).rejects.toMatchObject({ code: "ThreadBusy" });
+    const [late, busy] = [{ name: "late" }, { code: "ThreadBusy" }];
+    await expect(invoke(late, { whenBusy: "reject" })).rejects.toMatchObject(busy);
+    await expect(invoke(late, { whenBusy: "reject", checkpointId })).rejects.toMatchObject(busy);
+    await expect(invoke(new Command({ update: late, goto: "job" }))).rejects.toMatchObject(busy);
 
-  await graph.startTimers();
-  await ports.advance(5_000);
-  expect((await graph.getState(thread))?.values.log).toEqual(["nap", "b"]);
-  await graph.stopTimers();
-});
-
-test("a run on a thread that never paused reads the held runs only once", async () => {
-  const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
-  const graph = builder.compile({ checkpointer, ports });
-  await ports.settle(graph.invoke({ name: "a" }, { threadId: "t" }));
-  const getDocument = vi.spyOn(checkpointer, "getDocument");
-
-  await ports.settle(graph.invoke({ name: "b" }, { threadId: "t" }));
-
-  expect(getDocument.mock.calls.filter(([key]) => key === "held/t")).toHaveLength(1);
-});
+    await graph.startTimers();
+    await ports.advance(5_000);
+    expect((await graph.getState(thread))?.values.log).toEqual([...log, "b"]);
+    await graph.stopTimers();
+  },
+);
 
 test("the repair does not revive a cancelled held run whose deletion stopped halfway", async () => {
   const { cluster, runs, submit, logAfter, documents } = await setup();

@@ -1,0 +1,56 @@
+/**
+ * Extends a rollback over a parent's suspensions. The engine decides when a parent that waits for children leaves memory and
+ * continues as a wake run, so that decision must not change which steps are undone.
+ */
+import type { Saver } from "../../checkpoint/saver.ts";
+import { AgentmaticError } from "../../errors.ts";
+import { submittedRunId } from "../../run/chain-links.ts";
+import { findRollback, type Rollback } from "../../run/lifecycle/multitask-strategies.ts";
+import type { RunRecord } from "../../run/run-record.ts";
+import { eachDocument } from "../../run/store/document-scans-and-updates.ts";
+import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
+import { logKeyPrefix } from "../children/child-documents.ts";
+import { wakeInputOf } from "../wake-run-request.ts";
+
+/** Like `findRollback`. Throws `FailedPrecondition` if retention has deleted a run that must be undone. */
+export function findChainRollback(saver: Saver, record: RunRecord): Promise<Rollback | undefined> {
+  return findRollback(saver, record, (displacing, base) => listSuspendedRuns(saver, displacing, base));
+}
+
+/** Returns the displaced parent's runs in order, from the one that a caller started to the one that was suspended at `base`. */
+async function listSuspendedRuns(saver: Saver, record: RunRecord, base: string): Promise<RunRecord[]> {
+  const { threadId, kind } = record.spec;
+  if (kind !== "input") return [];
+  const runs = new Map<string | undefined, RunRecord>();
+  const query = { threadId, statuses: ["interrupted", "cancelled"], limit: maxRunsPerQuery, strict: false } as const;
+  for await (const run of eachRun(saver, query)) if (run.ticket < record.ticket) runs.set(run.spec.runId, run);
+  const last = [...runs.values()]
+    .map((run) => runs.get(displacedPauseOf(run, record)))
+    .find((run) => run?.state.status === "interrupted" && run.state.outcome?.checkpointId === base);
+  if (!last || !(await hasChildren(saver, last))) return [];
+  const suspended = [last];
+  for (let wake = wakeInputOf(last.spec); wake; wake = wakeInputOf(suspended[0]!.spec)) {
+    const earlier = runs.get(wake.after);
+    if (!earlier) {
+      const text = `whenBusy: cannot roll back run ${wake.after}, which has expired. Submit the input again to keep its steps.`;
+      throw new AgentmaticError("FailedPrecondition", text);
+    }
+    suspended.unshift(earlier);
+  }
+  return suspended;
+}
+
+/** Returns the ID of the paused run whose work `displacing` stopped at `run`, if it stopped any there. */
+function displacedPauseOf({ spec, state, ticket }: RunRecord, displacing: RunRecord): string | undefined {
+  const wake = wakeInputOf(spec);
+  if (wake?.cancel) return wake.displacedBy === displacing.spec.runId ? wake.after : undefined;
+  if (ticket < displacing.spec.displaces!.fromTicket) return undefined;
+  // An interrupted run was suspended just as its cancellation arrived.
+  return state.status === "interrupted" ? spec.runId : wake?.after;
+}
+
+async function hasChildren(saver: Saver, { spec }: RunRecord): Promise<boolean> {
+  const prefix = logKeyPrefix({ threadId: spec.threadId, runId: submittedRunId(spec) });
+  for await (const _ of eachDocument(saver, prefix, { strict: false, omitValues: true })) return true;
+  return false;
+}

@@ -1,0 +1,110 @@
+/** New input for a thread whose run waits for children, in virtual time. */
+import { describe, expect, test } from "vitest";
+import { z } from "zod";
+import {
+  Annotation,
+  Command,
+  entrypoint,
+  type InvokeConfig,
+  MemorySaver,
+  START,
+  StateGraph,
+} from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
+import { virtualPorts } from "../../../src/testing/mod.ts";
+import { listChannel } from "./test-cluster.ts";
+
+const childMs = 60_000;
+const thread = { threadId: "t" };
+
+function setUp() {
+  const ports = virtualPorts();
+  const child = entrypoint("helper", async (name: string, ctx) => {
+    if (name === "ask") return ctx.interrupt<string>("sure?");
+    await sleep(ports.timers, childMs);
+    return "result";
+  });
+  const state = { name: Annotation<string>(), log: listChannel() };
+  const graph = new StateGraph({ state, input: z.object({ name: z.string() }) })
+    .addNode("first", ({ name }) => ({ log: [name] }))
+    .addNode("second", async ({ name }, ctx) => {
+      if (name === "sleep") await ctx.sleep(childMs);
+      return name === "ask" || name === "parent" ? { log: [await ctx.runChild(child, name)] } : {};
+    })
+    .addNode("third", async ({ name }, ctx) => (name === "parent" ? { log: [await ctx.runChild(child, name)] } : {}))
+    .addEdge(START, "first")
+    .addEdge("first", "second")
+    .addEdge("second", "third")
+    .compile({ name: "parent", checkpointer: new MemorySaver(), ports });
+  const call = (input: unknown, config: InvokeConfig = {}) => graph.invoke(input as never, { ...thread, ...config });
+  return {
+    graph,
+    ports,
+    invoke: (input: unknown, config?: InvokeConfig) => ports.settle(call(input, config)),
+    async runFor(ms: number, name: string, config?: InvokeConfig) {
+      call({ name }, config).catch(() => undefined);
+      await ports.advance(ms);
+    },
+    [Symbol.asyncDispose]: () => graph.stopTimers(),
+  };
+}
+
+describe("rollback", () => {
+  const rollback = { whenBusy: "rollback" } as const;
+
+  test.each([
+    ["in memory", 1_000],
+    ["suspended", 30_000],
+    ["woken", childMs + 2_000],
+    ["suspended again", childMs + 30_000],
+  ])("undoes all steps of a parent that is %s", async (_state, ms) => {
+    await using app = setUp();
+    await app.invoke({ name: "before" });
+    await app.runFor(ms, "parent");
+    expect(await app.invoke({ name: "after" }, rollback)).toMatchObject({ log: ["before", "after"] });
+  });
+
+  test("of a rollback does not bring back the first parent's steps", async () => {
+    await using app = setUp();
+    await app.runFor(30_000, "parent");
+    await app.runFor(30_000, "parent", rollback);
+    expect(await app.invoke({ name: "after" }, rollback)).toMatchObject({ log: ["after"] });
+  });
+
+  test.each(["ask", "sleep"])("keeps the steps of a run that paused to %s", async (name) => {
+    await using app = setUp();
+    await app.runFor(30_000, name);
+    expect(await app.invoke({ name: "after" }, rollback)).toMatchObject({ log: [name, "after"] });
+  });
+
+  test("keeps the steps of a parent that was cancelled earlier", async () => {
+    await using app = setUp();
+    const controller = new AbortController();
+    await app.runFor(30_000, "parent", { signal: controller.signal });
+    controller.abort();
+    await app.ports.advance(1_000);
+    expect(await app.invoke({ name: "after" }, rollback)).toMatchObject({ log: ["parent", "after"] });
+  });
+});
+
+describe("a child's question stays open", () => {
+  const answer = new Command({ resume: "yes" });
+
+  test("after invalid input", async () => {
+    await using app = setUp();
+    await app.invoke({ name: "ask" });
+    await expect(app.invoke({ name: 7 })).rejects.toMatchObject({ code: "InvalidArgument" });
+    await app.ports.advance(30_000);
+    expect(await app.invoke(answer)).toEqual({ name: "ask", log: ["ask", "yes"] });
+  });
+
+  test("after input that would overtake a held run", async () => {
+    await using app = setUp();
+    await app.invoke({ name: "ask" });
+    await app.runFor(1_000, "held", { whenBusy: "hold" });
+    await expect(app.invoke({ name: "late" }, { whenBusy: "reject" })).rejects.toMatchObject({ code: "ThreadBusy" });
+    await app.invoke(answer);
+    await app.ports.advance(1_000);
+    expect((await app.graph.getState(thread))?.values.log).toEqual(["ask", "yes", "held"]);
+  });
+});
