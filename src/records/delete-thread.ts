@@ -43,7 +43,7 @@ import {
   removeDocument,
 } from "./declared-documents.ts";
 import { listRunIds } from "./list-run-ids.ts";
-import { expireUnscheduledMarkers, markThreadUnscheduled } from "./unscheduled-threads.ts";
+import { expireUnscheduledMarkers, markThreadUnscheduled, markTickDeleted } from "./unscheduled-threads.ts";
 
 /** Options for `deleteThread`. */
 export interface DeleteThreadOptions {
@@ -201,6 +201,7 @@ export async function deleteUnusedThreadDocuments(saver: Saver, threadId: string
 
 /** Call this before deleting a run, whose record is the only way to find them. */
 export async function deleteRunDocuments(saver: Saver, runId: string): Promise<void> {
+  await markTickDeleted(saver, runId);
   for (const { owner, deletion, prefix } of ownedCollections()) {
     if (owner === "run" && deletion !== "keep")
       await removeAll(saver, async () => [await findDocument(saver, prefix + runId)]);

@@ -10,11 +10,11 @@ import { AuditRecordStore } from "../residency/audit/audit-record-store.ts";
 import { baseRunId, isHeldRun, linkKindOf } from "../run/chain-links.ts";
 import { zoned, zoneOf } from "../run/ids.ts";
 import { invokeGraph } from "../run/lifecycle/claim-only-runs.ts";
-import { findRollback } from "../run/lifecycle/multitask-strategies.ts";
 import { buildRunSpec } from "../run/request/build-run-spec.ts";
 import { isTerminal, type RunRecord } from "../run/run-record.ts";
 import { noHead } from "../run/store/thread-claim-types.ts";
 import { storeTimerTask } from "../run/store/timer-documents.ts";
+import { findChainRollback } from "../waits/chain/find-chain-rollback.ts";
 import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
 import { deleteHistoryDocuments, deleteRunDocuments } from "./delete-thread.ts";
 import { claimIdsOf, hasDeltaChannel, loadDeletableClaims } from "./hosted-graph-history.ts";
@@ -194,7 +194,7 @@ function checkUndoable(run: RunRecord): void {
 
 /** Throws `FailedPrecondition` if a rolled-back run continued another, with which it shares a checkpoint. */
 async function findRolledBack(saver: Saver, run: RunRecord, runs: readonly RunRecord[]): Promise<RunRecord[]> {
-  const rollback = hasStarted(run) ? await findRollback(saver, run) : undefined;
+  const rollback = hasStarted(run) ? await findChainRollback(saver, run) : undefined;
   const rolledBack = runs.filter(({ spec }) => rollback?.runIds.has(spec.runId));
   if (!rolledBack.some((each) => linkKindOf(each.spec) || isContinuation(each))) return rolledBack;
   const text =

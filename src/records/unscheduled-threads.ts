@@ -3,14 +3,17 @@
  *
  * A store cannot admit a run on condition that its schedule still exists. A deletion therefore writes a marker after it has
  * removed the schedules and before its commit point, and the run records the markers that it saw while its schedule existed.
+ * Deleting a scheduled run leaves a marker too, because only the run's record kept its tick from being submitted again.
  * A marker holds only a hash and a time.
  */
+
 import type { Saver } from "../checkpoint/saver.ts";
+import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
 import { keysOfOwner, tenantPrefixOf } from "../run/data-subject.ts";
 import { hashJson } from "../run/request/metadata.ts";
-import { scheduledRunId } from "../run/request/normalize-scheduled-run.ts";
-import type { DeletionMarkers, RunRecord } from "../run/run-record.ts";
+import { mayBeScheduledRunId, scheduledRunId } from "../run/request/normalize-scheduled-run.ts";
+import { type DeletionMarkers, isTerminal, type RunRecord } from "../run/run-record.ts";
 import { type DocumentKey, documentName, writeDocument } from "../run/store/collections.ts";
 import { storeOf, zoneStores } from "../run/store/document-index.ts";
 import {
@@ -29,6 +32,7 @@ type MarkerPorts = Pick<Ports, "clock" | "ids">;
 const prefix = "unscheduled/";
 /** Exists while a store's schedules fire. Without it, deletions write no markers. */
 const activityKey = `${prefix}active` as const;
+const tickPrefix = `${prefix}tick-` as const;
 const format = 1;
 const hashDigits = 32;
 const activityRefreshMs = 60 * 60 * 1000;
@@ -39,6 +43,7 @@ const markerLifetimeMs = 24 * 60 * 60 * 1000;
 export async function readDeletionMarkers(
   saver: Saver,
   schedule: StoredDocument,
+  tickId: string,
   ports: MarkerPorts,
 ): Promise<DeletionMarkers | undefined> {
   const scheduleId = documentName(schedule.key);
@@ -52,12 +57,32 @@ export async function readDeletionMarkers(
   const subjects = [...owners, ...tenants.map((tenant) => ({ tenant }))].flatMap((owner) =>
     keysOfOwner(owner, threadId),
   );
-  const keys = [...new Set([threadKey(threadId), ...subjects.map(subjectKey)])];
+  const keys = [...new Set([tickKey(tickId), threadKey(threadId), ...subjects.map(subjectKey)])];
   const versions = await Promise.all(keys.map(async (key) => [key, (await readDocumentVersion(store, key)) ?? null]));
   // If the schedule is still there, its deletion has yet to write a marker.
   return (await readDocumentVersion(store, schedule.key)) === schedule.version
     ? Object.fromEntries(versions)
     : undefined;
+}
+
+/** Whether the tick with these markers has had a run already, which has been deleted since. */
+export function isDeletedTick(markers: DeletionMarkers, tickId: string): boolean {
+  return markers[tickKey(tickId)] !== null;
+}
+
+/** Call this before deleting any run. It does nothing unless the run is a finished tick of a schedule. */
+export async function markTickDeleted(saver: Saver, runId: string): Promise<void> {
+  if (!mayBeScheduledRunId(runId)) return;
+  try {
+    const run = await saver.getRun(runId);
+    const key = Object.keys(run?.spec.deletionMarkers ?? {}).find((name) => name.startsWith(tickPrefix));
+    if (!run || !key || !isTerminal(run.state.status)) return;
+    const marker = { key: key as DocumentKey, value: encodeMarker(run.spec.createdAtMs), version: "deleted" };
+    await writeDocument(storeOf(saver, runId), { ...marker, expected: null });
+  } catch (thrown) {
+    // A run must be deleted even if it cannot be decrypted. After a conflict, the marker exists.
+    if (!isUnreadable(thrown) && !AgentmaticError.is(thrown, "Conflict")) throw thrown;
+  }
 }
 
 /** Whether this is a scheduled run that has not started, and whose thread or owner was deleted after it became due. */
@@ -114,8 +139,12 @@ function writeMarker(
   previous: string | undefined,
   { clock, ids }: MarkerPorts,
 ): Promise<void> {
-  const value = new TextEncoder().encode(JSON.stringify({ format, atMs: clock.wallMs() }));
+  const value = encodeMarker(clock.wallMs());
   return writeDocument(store, { key, value, version: ids.next(), expected: previous ?? null });
+}
+
+function encodeMarker(atMs: number): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify({ format, atMs }));
 }
 
 /** An unreadable marker counts as old. */
@@ -126,6 +155,10 @@ function writtenAtMs(marker: StoredDocument): number {
     if (isUnreadable(thrown)) return 0;
     throw thrown;
   }
+}
+
+function tickKey(tickId: string): DocumentKey {
+  return `${tickPrefix}${hashJson(tickId, hashDigits)}`;
 }
 
 function threadKey(threadId: string): DocumentKey {

@@ -17,7 +17,7 @@ import type { FeedEvent } from "../feed/feed-reader.ts";
 import { FeedRegistry, toFeedRun } from "../feed/feed-registry.ts";
 import { lostEventsError } from "../feed/lost-events-error.ts";
 import { feedDelivery } from "../feed/run-feed.ts";
-import { readDeletionMarkers } from "../records/unscheduled-threads.ts";
+import { isDeletedTick, readDeletionMarkers } from "../records/unscheduled-threads.ts";
 import { redactSchedules } from "../residency/cross-zone/redact-schedules.ts";
 import { redactRun } from "../residency/cross-zone/redacted-runs-api.ts";
 import { toGetOptions } from "../run/api/get-options.ts";
@@ -160,8 +160,10 @@ export class RunsService implements RunsApi {
       runs: this,
       ports,
       zones: async () => [...(documents.zones?.keys() ?? new Set(["", (await documents.identity()).zone]))],
-      prepareTick: async (schedule) => {
-        const deletionMarkers = await readDeletionMarkers(documents, schedule, ports);
+      prepareTick: async (schedule, tickId) => {
+        const deletionMarkers = await readDeletionMarkers(documents, schedule, tickId, ports);
+        // The schedule only has to advance.
+        if (deletionMarkers && isDeletedTick(deletionMarkers, tickId)) return async () => {};
         return deletionMarkers && ((request) => this.#submit(request, { deletionMarkers }));
       },
       beforePut: (view) => enforcer.checkSchedule(view),

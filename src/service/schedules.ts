@@ -8,7 +8,7 @@ import type { Ports } from "../ports.ts";
 import { findDocument, findLinkedDocuments } from "../records/declared-documents.ts";
 import { DueDocuments } from "../records/due-documents.ts";
 import { IndexRepair } from "../records/index-repair.ts";
-import type { RunsApi, ScheduleHints, ScheduleRequest, ScheduleView } from "../run/api/runs-api.ts";
+import type { RunsApi, ScheduleHints, ScheduleRequest, ScheduleView, SubmitRequest } from "../run/api/runs-api.ts";
 import { type BackgroundJob, jobIntervalsMs, type ProcessRole } from "../run/background-job.ts";
 import { isInfrastructureError } from "../run/errors/transient-store-errors.ts";
 import { checkId, zoned, zoneOf } from "../run/ids.ts";
@@ -33,6 +33,8 @@ import { DocumentCollection, type DocumentEntry } from "./document-collection.ts
 import { nextTickMs } from "./next-tick.ts";
 import { validateEncodedRun } from "./operations/validate-encoded-run.ts";
 
+type SubmitTick = (request: SubmitRequest) => Promise<unknown>;
+
 export interface SchedulesOptions {
   readonly documents: DocumentStore & Partial<Pick<RunStore, "getRun">>;
   readonly runs: Pick<RunsApi, "submit"> & Partial<Pick<RunsApi, "cancel">>;
@@ -40,7 +42,7 @@ export interface SchedulesOptions {
   /** The zones that schedule IDs may have. Without it, a tenant's listing reads all schedules. */
   readonly zones?: () => Promise<readonly string[]>;
   /** Returns the function that submits a due run in place of `runs.submit`, or undefined to skip the tick. */
-  readonly prepareTick?: (schedule: StoredDocument) => Promise<RunsApi["submit"] | undefined>;
+  readonly prepareTick?: (schedule: StoredDocument, tickId: string) => Promise<SubmitTick | undefined>;
   /** May throw to reject a valid schedule before it is stored. */
   readonly beforePut?: (schedule: ScheduleView) => Promise<void>;
 }
@@ -164,11 +166,13 @@ export class Schedules implements BackgroundJob {
   /** Submits the due run, then advances the schedule. After a crash in between, the same run ID is submitted again. */
   async #tick(entry: DocumentEntry<ScheduleView>): Promise<void> {
     const { runs, ports, prepareTick, documents } = this.#options;
-    const submit = prepareTick ? await prepareTick(entry.document) : runs.submit.bind(runs);
-    if (!submit) return;
     const { scheduleId, nextMs: dueMs, cron, timeZone, run } = entry.value;
     const { problem: before, ...view } = entry.value;
     const runId = scheduledRunId(scheduleId, dueMs);
+    // Registering a cron schedule again keeps its due tick, while a one-off schedule that is stored again is new work.
+    const tickId = cron === undefined ? `${runId} ${entry.document.version}` : runId;
+    const submit = prepareTick ? await prepareTick(entry.document, tickId) : runs.submit.bind(runs);
+    if (!submit) return;
     // Nobody is there to send a tick again, so it queues behind a durable wait too.
     const queues = run.threadId !== undefined && (run.whenBusy ?? "enqueue") === "enqueue";
     const submitTick = () =>

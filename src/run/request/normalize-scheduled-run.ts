@@ -11,3 +11,8 @@ export function normalizeScheduledRun({ context, ...run }: ScheduleRequest["run"
 export function scheduledRunId(scheduleId: string, dueMs: number): string {
   return `${scheduleId}@${new Date(dueMs).toISOString()}`;
 }
+
+/** A caller may also choose such an ID. */
+export function mayBeScheduledRunId(runId: string): boolean {
+  return /@[\d+-]+T[\d:.]+Z$/.test(runId);
+}

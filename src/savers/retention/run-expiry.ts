@@ -6,6 +6,7 @@ import { hasPendingChildren } from "../../records/child-logs.ts";
 import { awaitsResume, loadThreadRuns } from "../../records/cleanup-eligibility.ts";
 import { deleteChildRuns, deleteHistoryDocuments, deleteRunDocuments } from "../../records/delete-thread.ts";
 import { claimIdsOf, loadDeletableClaims } from "../../records/hosted-graph-history.ts";
+import { expireUnscheduledMarkers } from "../../records/unscheduled-threads.ts";
 import { AuditRecordStore } from "../../residency/audit/audit-record-store.ts";
 import { groupIntoChains, isHeldRun, linkKindOf, wakeRunId } from "../../run/chain-links.ts";
 import { isTerminal, type RunRecord, type RunSpec, type RunStatus } from "../../run/run-record.ts";
@@ -57,6 +58,8 @@ export class RunExpiry extends PeriodicSweep {
       deleted += await this.#sweepThread(spec.threadId, beforeMs);
       if (deleted >= maxDeletionsPerSweep) break;
     }
+    // Each deleted run of a schedule has left a marker.
+    if (deleted > 0) await expireUnscheduledMarkers(this.#saver, this.ports.clock.wallMs());
     return deleted;
   }
 
