@@ -3,7 +3,6 @@
 import {
   chmodSync,
   existsSync,
-  globSync,
   mkdirSync,
   readdirSync,
   readFileSync,
@@ -45,7 +44,6 @@ async function build(hash: string): Promise<Outcome> {
     const outcome = await command("tsc", ["-p", "tsconfig.build.json", "--outDir", fresh]);
     if (!outcome.ok) return outcome;
     await bundle(fresh);
-    makeAiTypesOptional(fresh);
     const bin = join(fresh, "bin");
     if (existsSync(bin)) {
       for (const name of readdirSync(bin)) if (name.endsWith(".js")) chmodSync(join(bin, name), 0o755);
@@ -57,14 +55,6 @@ async function build(hash: string): Promise<Outcome> {
     return outcome;
   } finally {
     rmSync(fresh, { recursive: true, force: true });
-  }
-}
-
-/** `ai` is an optional peer, and a project that only uses `chatHandler` must type-check without it. */
-function makeAiTypesOptional(folder: string): void {
-  for (const file of globSync("src/ai-sdk/**/*.d.ts", { cwd: folder })) {
-    const text = readFileSync(join(folder, file), "utf8");
-    writeFileSync(join(folder, file), text.replace(/^.*(from "ai"|import\("ai"\)).*$/gm, "// @ts-ignore\n$&"));
   }
 }
 

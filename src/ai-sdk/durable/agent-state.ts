@@ -1,8 +1,16 @@
 /** The state of a durable agent's graph. */
 import type { AgentChannels } from "../../agent/react-agent.ts";
 import type { Channel, StateOf } from "../../graph/state/channels.ts";
-import type { CallRequest } from "./call-protocol.ts";
-import type { Fields } from "./load-ai-sdk.ts";
+import type { Fields } from "./fields.ts";
+
+/** The stored parameters of a `generate` or `stream` call. */
+export interface CallRequest {
+  readonly mode: "generate" | "stream";
+  /** The SDK's `prompt` or `messages`, `options` and `timeout`, in stored form. */
+  readonly parameters: unknown;
+  /** Absent if nobody waits for the call's events. */
+  readonly caller?: { readonly id: string; readonly callbacks: readonly string[] };
+}
 
 /** What a call has committed so far. Any process can bring the SDK's loop to the same point with it. */
 export interface CallProgress {

@@ -1,17 +1,8 @@
 /** What the caller of a durable agent and the process that executes its call exchange. */
 import type { ModelMessage, TextStreamPart, ToolSet } from "ai";
-import type { Fields } from "./load-ai-sdk.ts";
+import type { Fields } from "./fields.ts";
 
 export type StreamPart = TextStreamPart<ToolSet>;
-
-/** The stored parameters of a `generate` or `stream` call. */
-export interface CallRequest {
-  readonly mode: "generate" | "stream";
-  /** The SDK's `prompt` or `messages`, `options` and `timeout`, in stored form. */
-  readonly parameters: unknown;
-  /** Absent if nobody waits for the call's events. */
-  readonly caller?: { readonly id: string; readonly callbacks: readonly string[] };
-}
 
 export interface CallParameters {
   readonly prompt?: string | readonly ModelMessage[];
@@ -54,15 +45,12 @@ export const localCallers: Map<string, LocalCaller> = new Map();
 /** The `type` of the custom stream events that carry a `CallEvent` to another process. */
 export const callEventType = "agentmatic.call";
 
-/** The fields of steps and callback events that hold code or may hold credentials, and so stay in the executing process. */
-const localFields: readonly string[] = ["runtimeContext", "toolsContext", "toolContext", "tools", "headers"];
-
-export function withoutLocalFields(event: object): Fields {
-  const entries = Object.entries(event).flatMap(([name, value]): [string, unknown][] => {
-    if (localFields.includes(name) || (name === "output" && typeof value?.parseCompleteOutput === "function"))
-      return [];
-    if (name === "steps") return [[name, value.map(withoutLocalFields)]];
-    return [[name, name === "finalStep" ? withoutLocalFields(value) : value]];
-  });
-  return Object.fromEntries(entries);
+/**
+ * Returns the private symbol under which a tool call keeps its input from before the schema's transforms. A page needs that input to
+ * answer an approval.
+ */
+export function findRawInputKey(toolCall: object): symbol | undefined {
+  return Object.getOwnPropertySymbols(toolCall).find(
+    ({ description }) => description === "ai-sdk-tool-call-input-schema-input",
+  );
 }

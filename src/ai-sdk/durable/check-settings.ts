@@ -5,7 +5,7 @@ import { checkBudgetOption } from "../../agent/usage/budget.ts";
 import { checkPrice, type Price } from "../../agent/usage/token-usage.ts";
 import { AgentmaticError, type OptionNames } from "../../errors.ts";
 import type { Budget } from "../../graph/nodes/node-context.ts";
-import type { Fields } from "./load-ai-sdk.ts";
+import type { Fields } from "./fields.ts";
 
 /** A value for the agent's own model, or a function that returns one for each model that a step selects. */
 export type PerModel<Value> = Value | ((model: Pick<LanguageModelV4, "provider" | "modelId">) => Value | undefined);

@@ -1,6 +1,7 @@
 import { openGraph, type RemoteGraphOf } from "../../client/connect-graph.ts";
 import type { ServerOptions } from "../../client/server-connection.ts";
-import { createDurableAgent, type DurableAgent } from "./durable-agent.ts";
+import { createDurableAgent } from "./create-durable-agent.ts";
+import type { DurableAgent } from "./durable-agent.ts";
 
 /** A durable agent behind a URL. Its `tools` are undefined at run time, because only the workers have them. */
 export type RemoteDurableAgentOf<Deployed extends { readonly graph: unknown }> = Omit<Deployed, "graph"> & {

@@ -1,18 +1,11 @@
-/** The types of a durable agent, and its two methods. */
-import type {
-  Agent,
-  AgentCallParameters,
-  AgentStreamParameters,
-  GenerateTextResult,
-  OutputInterface,
-  StreamTextResult,
-  ToolSet,
-} from "ai";
+/**
+ * The types of a durable agent, which are derived from the agent that it wraps. No public type may import "ai": the package is
+ * optional, and its declarations do not compile under `exactOptionalPropertyTypes` without `skipLibCheck`.
+ */
 import type { CompiledGraph } from "../../api/compiled-graph.ts";
 import type { InvokeConfig } from "../../api/invoke-config.ts";
 import type { DurableChannels } from "./agent-state.ts";
-import type { CallTarget } from "./caller/call-agent.ts";
-import type { Fields } from "./load-ai-sdk.ts";
+import type { Fields } from "./fields.ts";
 
 /** The options of a call's run. Without a `threadId`, the call gets a new thread. `timeout` and `abortSignal` are the SDK's. */
 export type DurableRunOptions = Pick<
@@ -36,37 +29,27 @@ export type DurableRunOptions = Pick<
   | "whenBusy"
 >;
 
-/** An AI SDK `Agent` whose calls are durable runs. */
-export interface DurableAgent<
-  Options = never,
-  Tools extends ToolSet = ToolSet,
-  Context extends Record<string, unknown> = Record<string, unknown>,
-  Output extends OutputInterface = never,
-> extends Agent<Options, Tools, Context, Output> {
+/** The shape of the AI SDK's `Agent` interface. */
+export interface AgentShape<Call = never, Result = unknown> {
+  readonly version: "agent-v1";
+  readonly id: string | undefined;
+  readonly tools: object;
+  generate(options: Call): PromiseLike<Result>;
+  stream(options: Call): PromiseLike<Result>;
+}
+
+/** An AI SDK `Agent` whose calls are durable runs. `Source` is the type of the plain agent. */
+export interface DurableAgent<Source extends AgentShape = AgentShape<Fields, Fields>> {
+  readonly version: "agent-v1";
+  readonly id: string | undefined;
+  readonly tools: Source["tools"];
   readonly name: string;
   /** The underlying graph. Use it to read a thread's state, send signals and answer interrupts. */
   readonly graph: CompiledGraph<DurableChannels>;
   /** Appends the prompt to the thread, and runs the agent until it ends or needs an approval. */
   generate(
-    options: AgentCallParameters<Options, Tools, Context> & DurableRunOptions,
-  ): Promise<GenerateTextResult<Tools, Context, Output>>;
+    options: Parameters<Source["generate"]>[0] & DurableRunOptions,
+  ): Promise<Awaited<ReturnType<Source["generate"]>>>;
   /** Like `generate`, but streams. The run continues whether or not the stream is read. */
-  stream(
-    options: AgentStreamParameters<Options, Tools, Context> & DurableRunOptions,
-  ): Promise<StreamTextResult<Tools, Context, Output>>;
-}
-
-export function createDurableAgent(name: string, id: string | undefined, target: CallTarget): unknown {
-  const call = (mode: "generate" | "stream") => async (parameters: Fields) =>
-    await (await import("./caller/call-agent.ts")).callAgent(target, mode, parameters);
-  const { graph, settings } = target;
-  return {
-    version: "agent-v1",
-    name,
-    id,
-    tools: settings?.tools,
-    graph,
-    generate: call("generate"),
-    stream: call("stream"),
-  };
+  stream(options: Parameters<Source["stream"]>[0] & DurableRunOptions): Promise<Awaited<ReturnType<Source["stream"]>>>;
 }

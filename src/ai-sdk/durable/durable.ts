@@ -1,4 +1,4 @@
-import type { OutputInterface, ToolLoopAgent, ToolSet } from "ai";
+import type { ToolSet } from "ai";
 import { hashJson } from "../../agent/hash-json.ts";
 import { createConversationChannel } from "../../agent/messages.ts";
 import { usageChannel } from "../../agent/usage/token-usage.ts";
@@ -16,9 +16,11 @@ import {
   modelOptionNames,
   unsupportedSetting,
 } from "./check-settings.ts";
-import { createDurableAgent, type DurableAgent } from "./durable-agent.ts";
+import { createDurableAgent } from "./create-durable-agent.ts";
+import type { AgentShape, DurableAgent } from "./durable-agent.ts";
 import type { SdkAgent } from "./execution/agent-loop.ts";
-import { type Fields, supportedVersions } from "./load-ai-sdk.ts";
+import type { Fields } from "./fields.ts";
+import { supportedVersions } from "./load-ai-sdk.ts";
 
 const graphOptionNames = {
   checkpointer: true,
@@ -55,15 +57,10 @@ const maxSteps = 10_000;
  * const { text } = await support.generate({ prompt: "Where is my order?", threadId: "chat-1" });
  * ```
  */
-export function durable<
-  Options,
-  Tools extends ToolSet,
-  Context extends Record<string, unknown>,
-  Output extends OutputInterface,
->(
-  agent: ToolLoopAgent<Options, Tools, Context, Output>,
+export function durable<Source extends AgentShape & { readonly settings: object }>(
+  agent: Source,
   options: DurableOptions,
-): DurableAgent<Options, Tools, Context, Output> {
+): DurableAgent<Source> {
   const source = checkAgent(agent);
   if (typeof options?.name !== "string" || options.name === "") throw invalid("name", "must be a non-empty string");
   const names: OptionNames<DurableOptions> = { ...graphOptionNames, ...modelOptionNames, name: true };
@@ -92,12 +89,7 @@ export function durable<
     compile,
   );
   const location = compile.cluster ? "remote" : graph.checkpointer ? "local" : "memory";
-  return createDurableAgent(options.name, agent.id, { graph, location, settings }) as DurableAgent<
-    Options,
-    Tools,
-    Context,
-    Output
-  >;
+  return createDurableAgent(options.name, agent.id, { graph, location, settings }) as DurableAgent<Source>;
 }
 
 function checkAgent(agent: unknown): SdkAgent {

@@ -3,9 +3,6 @@ import { AgentmaticError } from "../../errors.ts";
 
 export type AiSdk = typeof import("ai");
 
-/** The settings, events and results of the SDK, of which we read a few fields and pass on the rest. */
-export type Fields = Readonly<Record<string, unknown>>;
-
 export const supportedVersions = "7.1.1 or a later 7.x";
 
 let sdk: AiSdk | undefined;

@@ -1,7 +1,8 @@
 /** Converts what models, tools and the SDK produce to values that the state codec accepts, and back. */
 import { restoreError, type StoredError, storeError } from "../../engine/durable-calls/stored-error.ts";
 import { isObject, isPlainObject } from "../../run/request/field-validators.ts";
-import type { AiSdk, Fields } from "./load-ai-sdk.ts";
+import type { Fields } from "./fields.ts";
+import type { AiSdk } from "./load-ai-sdk.ts";
 
 /** Marks an object that stands for an instance. */
 const tag = "agentmatic.instance";

@@ -7,6 +7,7 @@ import { submittedRunId } from "../../run/chain-links.ts";
 import type { RunRecord, RunSpec } from "../../run/run-record.ts";
 import { hasSameAuthority } from "../../run/same-authority.ts";
 import { liveRuns } from "../../run/store/run-store-interface.ts";
+import type { CallMessage } from "../../run/unfinished-calls.ts";
 import { listAbortedRuns, readSubmission, selectKeptRuns } from "../../waits/held/kept-messages.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
@@ -50,6 +51,7 @@ export class SteeringInbox {
     const messages = conversationOf(snapshot);
     // A `Send` carries its own input, so its task would not see the message.
     if (messages.at(-1)?.role === "assistant" || snapshot.sends.length > 0) return undefined;
+    if (hasUnexecutedApproval(messages)) return undefined;
     for (const { spec } of await asInfrastructureCall(retryStoreCall(scope.ports, () => this.#listQueued()))) {
       const message = hasSameAuthority(spec, claim.record.spec) && steeringMessageOf(spec);
       // Later messages must not overtake a run that needs its own turn.
@@ -108,6 +110,14 @@ export class SteeringInbox {
     const node = { ...plan.entry, ...nodeIdentifiers(steeringNode) };
     return { transition: applyCommands(plan, next, [result]), outcome: { task: { node, path: node.path }, result } };
   }
+}
+
+/** An AI SDK agent runs an approved tool only while the approval is at the end of the conversation. */
+function hasUnexecutedApproval(messages: readonly ConversationEntry[]): boolean {
+  const lastStep = messages.slice(messages.findLastIndex(({ role }) => role !== "tool"));
+  const parts = lastStep.flatMap((message) => (message as Partial<CallMessage>).content ?? []);
+  const count = (type: string) => parts.filter((part) => part.type === type).length;
+  return count("tool-approval-response") > 0 && count("tool-result") < count("tool-call");
 }
 
 function deliveryCheckpointId(spec: RunSpec): string {

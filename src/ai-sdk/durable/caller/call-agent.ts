@@ -5,14 +5,16 @@ import { AgentmaticError, invalid } from "../../../errors.ts";
 import { currentContextOrNone } from "../../../graph/nodes/node-context.ts";
 import { systemPorts } from "../../../ports.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
-import { type CallEvent, type CallRequest, type CallResult, callEventType, localCallers } from "../call-protocol.ts";
+import type { CallRequest } from "../agent-state.ts";
+import { type CallEvent, type CallResult, callEventType, localCallers } from "../call-protocol.ts";
 import { checkSettings, unsupportedSetting } from "../check-settings.ts";
-import { type AiSdk, type Fields, loadAiSdk } from "../load-ai-sdk.ts";
+import type { Fields } from "../fields.ts";
+import { type AiSdk, loadAiSdk } from "../load-ai-sdk.ts";
 import { isCallbackName } from "../recording/wrap-callbacks.ts";
 import { fromStored, toStored } from "../stored-values.ts";
 import { CallFollower } from "./call-follower.ts";
 import { createStreamResult, type StreamSource } from "./create-stream-result.ts";
-import { listResultFields } from "./restore-result.ts";
+import { probeSdk } from "./probe-sdk.ts";
 
 export interface CallTarget {
   readonly graph: {
@@ -28,7 +30,9 @@ export interface CallTarget {
 export async function callAgent(target: CallTarget, mode: CallRequest["mode"], given: Fields): Promise<unknown> {
   const { parameters, functions, config } = splitParameters(given);
   const sdk = await loadAiSdk();
-  const follower = new CallFollower(functions, sdk);
+  const internals = await probeSdk(sdk);
+  const { settings } = target;
+  const follower = new CallFollower(functions, { ...internals, settings });
   const caller = identifyCaller(target, functions, config);
   const input = { call: { mode, parameters: toStored(parameters), ...(caller && { caller }) } };
   // The SDK's own helpers, such as `createAgentUIStream`, know nothing of threads and pass the whole history.
@@ -46,10 +50,8 @@ export async function callAgent(target: CallTarget, mode: CallRequest["mode"], g
   if (mode === "generate") return await result;
   // A call that is refused rejects here, as the SDK's does for invalid options.
   await Promise.race([follower.started, config.signal?.aborted ? result.catch(() => undefined) : result]);
-  const fields = await listResultFields(sdk);
-  const { settings } = target;
   const tools = follower.tools ?? settings?.tools;
-  return createStreamResult({ open: () => follower.open(), result, fields, tools, settings }, sdk);
+  return createStreamResult({ log: follower.log, result, fields: internals.resultFields, tools, settings }, sdk);
 }
 
 /** Whatever the SDK does not know is an option of the run, and the graph rejects unknown ones. */

@@ -2,11 +2,14 @@
 import type { AsyncIterableStream, OutputInterface, ToolSet } from "ai";
 import { AgentmaticError } from "../../../errors.ts";
 import type { StreamPart } from "../call-protocol.ts";
-import type { AiSdk, Fields } from "../load-ai-sdk.ts";
+import type { Fields } from "../fields.ts";
+import type { AiSdk } from "../load-ai-sdk.ts";
+import { createUIStream } from "./create-ui-stream.ts";
+import type { PartLog } from "./part-log.ts";
+import { readParts } from "./read-parts.ts";
 
 export interface StreamSource {
-  /** Returns all parts from the start. */
-  open(): ReadableStream<StreamPart>;
+  readonly log: PartLog;
   /** A `GenerateTextResult`, whose fields the stream's result has as promises. */
   readonly result: Promise<Fields>;
   /** The names of those fields. */
@@ -16,19 +19,24 @@ export interface StreamSource {
   readonly settings: { readonly tools?: ToolSet; readonly output?: OutputInterface } | undefined;
 }
 
-export function createStreamResult({ open, result, fields, tools, settings }: StreamSource, sdk: AiSdk): object {
-  const textStream = () => sdk.toTextStream({ stream: open() });
-  const toUIMessageStream = (options: Fields = {}) => sdk.toUIMessageStream({ ...options, stream: open(), tools });
-  const partialOutputs = () => {
-    if (settings) return parsePartialOutputs(open(), settings.output ?? sdk.Output.text());
+export function createStreamResult({ log, result, fields, tools, settings }: StreamSource, sdk: AiSdk): object {
+  const open = () => readParts(log);
+  const textStream = () => sdk.toTextStream({ stream: readParts(log, { onlyText: true }) });
+  const toUIMessageStream = (options: Fields = {}) => createUIStream(log, tools, options, sdk);
+  const partialOutputs = (canReset: boolean) => {
+    if (settings)
+      return parsePartialOutputs(readParts(log, { onlyText: true, canReset }), settings.output ?? sdk.Output.text());
     const text =
       "partialOutputStream: needs the agent's output setting, which a connected agent lacks. Await output instead.";
     throw new AgentmaticError("Unsupported", text);
   };
+  // Each partial output replaces the previous one, whereas an element cannot be taken back.
   const partialOutputStream = () =>
-    partialOutputs().pipeThrough(new TransformStream({ transform: (each, out) => out.enqueue(each.partialOutput) }));
+    partialOutputs(true).pipeThrough(
+      new TransformStream({ transform: (each, out) => out.enqueue(each.partialOutput) }),
+    );
   const elementStream = () => {
-    const outputs = partialOutputs();
+    const outputs = partialOutputs(false);
     const transform = settings?.output?.createElementStreamTransform();
     if (transform) return outputs.pipeThrough(transform as unknown as TransformStream);
     throw new sdk.UnsupportedFunctionalityError({
@@ -46,7 +54,7 @@ export function createStreamResult({ open, result, fields, tools, settings }: St
   };
   const methods = {
     consumeStream: (options: { onError?(error: unknown): void } = {}) =>
-      sdk.consumeStream({ stream: open(), ...options }),
+      sdk.consumeStream({ stream: readParts(log, { canReset: true }), ...options }),
     toUIMessageStream: (options?: Fields) => toUIMessageStream(options) as AsyncIterableStream<unknown>,
     toUIMessageStreamResponse: (options?: Fields) =>
       sdk.createUIMessageStreamResponse({ ...options, stream: toUIMessageStream(options) }),
@@ -60,7 +68,7 @@ export function createStreamResult({ open, result, fields, tools, settings }: St
   return methods;
 }
 
-/** As in the SDK, the output is the first text of each step. A text that is requested again after a crash replaces it. */
+/** As in the SDK, the output is the first text of each step. */
 function parsePartialOutputs(
   parts: ReadableStream<StreamPart>,
   output: OutputInterface,
@@ -70,8 +78,7 @@ function parsePartialOutputs(
     new TransformStream({
       async transform(part, controller) {
         if (part.type === "start-step") current = undefined;
-        if (part.type === "text-start" && (!current || part.id === `${current.id}-again`))
-          current = { id: part.id, text: "" };
+        if (part.type === "text-start") current ??= { id: part.id, text: "" };
         if (part.type !== "text-delta" || part.id !== current?.id) return;
         current.text += part.text;
         const parsed = await output.parsePartialOutput({ text: current.text });

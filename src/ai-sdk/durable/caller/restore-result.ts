@@ -1,38 +1,40 @@
 /** Rebuilds the SDK's result objects and stream parts from a call's stored result. */
 import type { CallResult, StreamPart } from "../call-protocol.ts";
-import type { AiSdk, Fields } from "../load-ai-sdk.ts";
+import type { Fields } from "../fields.ts";
+import { restoreLocalFields } from "../local-fields.ts";
 import { unwrap } from "../recording/call-recorder.ts";
+import type { SdkInternals } from "./probe-sdk.ts";
 
-interface Prototypes {
-  readonly result: object;
-  readonly step: object;
+export interface RestoreOptions extends SdkInternals {
+  /** Undefined if the agent's code is not in this process. */
+  readonly settings: Fields | undefined;
 }
 
-let prototypes: Promise<Prototypes> | undefined;
-
 /** Returns a `GenerateTextResult`. */
-export async function restoreResult(stored: CallResult, sdk: AiSdk): Promise<Fields> {
+export function restoreResult(stored: CallResult, options: RestoreOptions): Fields {
   const { output, initialParts: _parts, steps, ...fields } = stored;
-  const values = { ...fields, steps: await Promise.all(steps.map((step) => restoreStep(step, sdk))) };
-  return Object.create((await loadPrototypes(sdk)).result, {
-    ...Object.getOwnPropertyDescriptors(values),
+  return Object.create(options.resultPrototype, {
+    ...Object.getOwnPropertyDescriptors({ ...fields, steps: steps.map((step) => restoreStep(step, options)) }),
     output: { get: () => unwrap(output) },
   });
 }
 
-/** Returns the names of the fields of a `GenerateTextResult`. */
-export async function listResultFields(sdk: AiSdk): Promise<string[]> {
-  const getters = Object.getOwnPropertyNames((await loadPrototypes(sdk)).result).filter(
-    (name) => name !== "constructor",
+/** Gives the steps in a callback's event their getters, such as `text`. */
+export function restoreEvent(event: Fields, options: RestoreOptions): Fields {
+  if (!Array.isArray(event.steps))
+    return "finishReason" in event ? restoreStep(event, options) : restoreLocalFields(event, options.settings);
+  const steps = event.steps.map((step) => restoreStep(step, options));
+  return restoreLocalFields(
+    { ...event, steps, ...("finalStep" in event && { finalStep: steps.at(-1) }) },
+    options.settings,
   );
-  return [...getters, "steps", "totalUsage", "stoppedBy"];
 }
 
-/** Gives the steps in a callback's event their getters, such as `text`. */
-export async function restoreEvent(event: Fields, sdk: AiSdk): Promise<Fields> {
-  if (!Array.isArray(event.steps)) return "finishReason" in event ? await restoreStep(event, sdk) : event;
-  const steps = await Promise.all(event.steps.map((step) => restoreStep(step, sdk)));
-  return { ...event, steps, ...("finalStep" in event && { finalStep: steps.at(-1) }) };
+/** Puts the raw input of a call that needs approval back under the SDK's symbol. */
+export function restorePart(part: StreamPart, { rawInputKey }: RestoreOptions): StreamPart {
+  if (part.type !== "tool-approval-request" || !("inputSchemaInput" in part) || !rawInputKey) return part;
+  const { inputSchemaInput: value, ...request } = part;
+  return { ...request, toolCall: Object.defineProperty({ ...part.toolCall }, rawInputKey, { value }) };
 }
 
 /** Returns the parts of a stream with this result, for a reader that has missed some. */
@@ -40,10 +42,10 @@ export function toStreamParts(result: CallResult): StreamPart[] {
   const { initialParts, steps, finishReason, rawFinishReason, stoppedBy, totalUsage } = result;
   const parts = steps.flatMap(({ content, request, warnings, ...step }, stepNumber) => {
     const { finishReason, rawFinishReason, usage, performance, providerMetadata } = step;
-    const { messages: _messages, ...response } = step.response as Fields;
+    const { messages, ...response } = step.response as { readonly messages: readonly Fields[] };
     return [
       { type: "start-step", request, warnings },
-      ...(content as Fields[]).flatMap((part, index) => toContentParts(part, `${stepNumber}-${index}`)),
+      ...(content as Fields[]).flatMap((part, index) => toContentParts(part, `${stepNumber}-${index}`, messages)),
       { type: "finish-step", finishReason, rawFinishReason, usage, performance, providerMetadata, response },
     ];
   });
@@ -54,11 +56,17 @@ export function toStreamParts(result: CallResult): StreamPart[] {
   ] as StreamPart[];
 }
 
-function toContentParts(part: Fields, id: string): Fields[] {
+function toContentParts(part: Fields, id: string, messages: readonly Fields[]): Fields[] {
   const { type, text, providerMetadata, approved, toolCall } = part;
   if (type === "tool-approval-response" && !approved) {
     const { toolCallId, toolName } = toolCall as Fields;
     return [part, { type: "tool-output-denied", toolCallId, toolName }];
+  }
+  if (type === "tool-approval-request") {
+    const request = messages
+      .flatMap(({ content }) => content as Fields[])
+      .find(({ approvalId }) => approvalId === part.approvalId);
+    if (request && "inputSchemaInput" in request) return [{ ...part, inputSchemaInput: request.inputSchemaInput }];
   }
   if (type !== "text" && type !== "reasoning") return [part];
   return [
@@ -68,32 +76,7 @@ function toContentParts(part: Fields, id: string): Fields[] {
   ];
 }
 
-async function restoreStep(step: Fields, sdk: AiSdk): Promise<Fields> {
+function restoreStep(step: Fields, { settings, stepPrototype }: RestoreOptions): Fields {
   if (Object.getPrototypeOf(step) !== Object.prototype) return step;
-  const fields = { runtimeContext: {}, toolsContext: {}, ...step };
-  return Object.create((await loadPrototypes(sdk)).step, Object.getOwnPropertyDescriptors(fields));
-}
-
-/** The SDK does not export these classes, so they are taken from a call to a model that does nothing. */
-function loadPrototypes({ generateText }: AiSdk): Promise<Prototypes> {
-  const response = {
-    content: [],
-    finishReason: { unified: "stop" },
-    usage: { inputTokens: {}, outputTokens: {} },
-    warnings: [],
-  };
-  const model = {
-    specificationVersion: "v4",
-    provider: "",
-    modelId: "",
-    supportedUrls: {},
-    doGenerate: async () => response,
-  };
-  prototypes ??= generateText({ model: model as never, prompt: ".", telemetry: { isEnabled: false } }).then(
-    (result) => ({
-      result: Object.getPrototypeOf(result),
-      step: Object.getPrototypeOf(result.steps[0]),
-    }),
-  );
-  return prototypes;
+  return Object.setPrototypeOf(restoreLocalFields(step, settings), stepPrototype);
 }

@@ -1,19 +1,21 @@
 /** One execution of a call to a `ToolLoopAgent`. The SDK's loop is held between its steps, so that each can be committed. */
 import type { GenerateTextResult, ModelMessage, StreamTextResult, ToolSet } from "ai";
 import { AgentmaticError } from "../../../errors.ts";
+import type { CallRequest } from "../agent-state.ts";
 import {
   type CallEvent,
   type CallParameters,
-  type CallRequest,
   type CallResult,
   callEventType,
+  findRawInputKey,
   type LocalCaller,
   localCallers,
   type StreamPart,
-  withoutLocalFields,
 } from "../call-protocol.ts";
-import type { Fields } from "../load-ai-sdk.ts";
-import type { CallRecorder } from "../recording/call-recorder.ts";
+import type { Fields } from "../fields.ts";
+import { omitLocalFields } from "../local-fields.ts";
+import { type CallRecorder, initialStep } from "../recording/call-recorder.ts";
+import { type Prepare, recordPrepareCall } from "../recording/record-overrides.ts";
 import { isCallbackName, wrapCallbacks } from "../recording/wrap-callbacks.ts";
 import { type StepOptions, wrapSettings } from "../recording/wrap-settings.ts";
 import { mapValues, toStored } from "../stored-values.ts";
@@ -30,22 +32,33 @@ export type LoopStop = { readonly responseMessages: readonly ModelMessage[]; rea
   | { readonly result: CallResult }
 );
 
+export interface LoopCall {
+  readonly request: CallRequest;
+  readonly parameters: CallParameters;
+  /** Makes the loop stop once more, after the SDK has accepted the call's options and before it runs any tool. */
+  readonly stopsBeforeTools: boolean;
+}
+
 export class AgentLoop {
   readonly recorder: CallRecorder;
   /** The tools of this call, which `prepareCall` may have replaced. */
   tools: ToolSet = {};
+  /** The agent's own settings, in the form in which the SDK's events have them. */
+  ownSettings: Fields;
   readonly #request: CallRequest;
   readonly #local: LocalCaller | undefined;
   #stop: PromiseWithResolvers<LoopStop> = Promise.withResolvers();
   #resume: () => void;
 
-  constructor(agent: SdkAgent, request: CallRequest, parameters: CallParameters, recorder: CallRecorder) {
+  constructor(agent: SdkAgent, call: LoopCall, recorder: CallRecorder) {
+    const { request } = call;
+    this.ownSettings = agent.settings;
     this.recorder = recorder;
     this.#request = request;
     this.#local = request.caller && localCallers.get(request.caller.id);
     recorder.halted.catch((thrown: unknown) => this.#stop.reject(thrown));
     this.#resume = () =>
-      void this.#run(agent, parameters)
+      void this.#run(agent, call)
         .then((result) => this.#stop.resolve({ ...result, result }))
         .catch((thrown: unknown) => this.#stop.reject(thrown))
         .finally(() => recorder.close());
@@ -58,17 +71,26 @@ export class AgentLoop {
     return stop;
   }
 
-  async #run(agent: SdkAgent, parameters: CallParameters): Promise<CallResult> {
+  async #run(
+    agent: SdkAgent,
+    { parameters: { timeout, ...parameters }, stopsBeforeTools }: LoopCall,
+  ): Promise<CallResult> {
     const { recorder } = this;
     const { settings } = agent;
     let ended: Fields | undefined;
     let hasOutput = false;
     const prepareCall = async (given: Fields) => {
-      const prepared: Fields =
-        (await (settings.prepareCall as ((given: Fields) => Fields) | undefined)?.(given)) ?? given;
+      const prepared = settings.prepareCall
+        ? await recordPrepareCall((settings.prepareCall as Prepare).bind(settings), given, recorder)
+        : given;
       this.tools = (prepared.tools ?? {}) as ToolSet;
       hasOutput = prepared.output != null;
-      return wrapSettings(prepared, recorder, (step) => this.#beforeStep(step));
+      const recorded = wrapSettings({ ...prepared, timeout: timeout ?? prepared.timeout }, recorder, (step) =>
+        this.#beforeStep(step),
+      );
+      if (prepared.tools === settings.tools) this.ownSettings = { ...settings, tools: recorded.tools };
+      if (stopsBeforeTools) await this.#hold({ nextStep: initialStep, responseMessages: [], steps: [] });
+      return recorded;
     };
     const Agent = agent.constructor as new (settings: Fields) => SdkAgent;
     // Without `onError`, the SDK logs errors with their prompts. The run records them instead.
@@ -89,7 +111,12 @@ export class AgentLoop {
       ended = event;
       return onCallerEnd?.(event);
     };
-    const stream = await wrapped.stream({ ...call, onEnd }).catch((error: unknown) => this.#fail({ error }, error));
+    // A transform costs CPU time for each token, so `#forwardParts` removes the echoes if nothing else sees them.
+    const { experimental_transform: transforms } = functions;
+    const experimental_transform = (transforms ?? settings.onChunk) && recorder.echoes.removeBefore(transforms);
+    const stream = await wrapped
+      .stream({ ...call, onEnd, experimental_transform })
+      .catch((error: unknown) => this.#fail({ error }, error));
     this.#send({ type: "tools", tools: mapValues(this.tools, ({ type }) => ({ type })) });
     const { initialParts, failure } = await this.#forwardParts(stream);
     // Each of the result's promises reads the whole stream again, which the event of `onEnd` makes unnecessary.
@@ -116,31 +143,37 @@ export class AgentLoop {
     const reader = stream.getReader();
     let failure: { readonly error: unknown } | undefined;
     let hasStep = false;
-    for (let index = 0; ; index++) {
+    for (let index = 0; ; ) {
       const { done, value: part } = await reader
         .read()
         .catch((error) => this.#fail({ error, isStreamBroken: true }, error));
       if (done) return { initialParts, failure };
+      if (this.recorder.echoes.take(part)) continue;
       hasStep ||= part.type === "start-step";
       if (!hasStep) initialParts.push(part);
       if (part.type === "error") failure = part;
       else if (part.type === "abort")
         failure = { error: new AgentmaticError("DeadlineExceeded", part.reason ?? "The call timed out") };
       else if (part.type === "finish" && part.finishReason !== "error") failure = undefined;
-      this.#send({ type: "part", index, part });
+      this.#send({ type: "part", index: index++, part });
     }
   }
 
   #beforeStep({ stepNumber, responseMessages, steps }: StepOptions): Promise<void> | undefined {
     const isCommitted = stepNumber <= (this.recorder.options.committed?.nextStep ?? -1);
     if (isCommitted || (stepNumber === 0 && responseMessages.length === 0)) return undefined;
+    return this.#hold({ nextStep: stepNumber, responseMessages, steps });
+  }
+
+  /** Ends the current superstep. Resolves when the next one calls `advance`. */
+  #hold(position: LoopStop): Promise<void> {
     const stop = this.#stop;
     this.#stop = Promise.withResolvers();
     // A timeout may end the call before the next superstep awaits it.
     this.#stop.promise.catch(() => undefined);
     return new Promise((resume) => {
       this.#resume = resume;
-      stop.resolve({ nextStep: stepNumber, responseMessages, steps });
+      stop.resolve(position);
     });
   }
 
@@ -171,13 +204,21 @@ export class AgentLoop {
     const { caller } = this.#request;
     if (!caller || isClosed || context.signal.aborted) return;
     if (this.#local) this.#local.receive(event);
-    else context.stream({ type: callEventType, callerId: caller.id, event: toStored(toRemoteEvent(event)) });
+    else
+      context.stream({
+        type: callEventType,
+        callerId: caller.id,
+        event: toStored(toRemoteEvent(event, this.ownSettings)),
+      });
   }
 }
 
-function toRemoteEvent(event: CallEvent): object {
-  if (event.type === "callback") return { ...event, event: withoutLocalFields(event.event as object) };
-  return event.type === "end" && event.result ? { ...event, result: withoutLocalFields(event.result) } : event;
+function toRemoteEvent(event: CallEvent, settings: Fields): object {
+  if (event.type === "callback") return { ...event, event: omitLocalFields(event.event as object, settings) };
+  if (event.type === "end" && event.result) return { ...event, result: omitLocalFields(event.result, settings) };
+  if (event.type !== "part" || event.part.type !== "tool-approval-request") return event;
+  const key = findRawInputKey(event.part.toolCall);
+  return key ? { ...event, part: { ...event.part, inputSchemaInput: Reflect.get(event.part.toolCall, key) } } : event;
 }
 
 function toCallResult(source: object, output: CallResult["output"], initialParts: readonly StreamPart[]): CallResult {

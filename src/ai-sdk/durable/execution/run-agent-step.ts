@@ -2,15 +2,22 @@
 import type { ToolSet } from "ai";
 import { type AgentMessage, getToolCalls } from "../../../agent/messages.ts";
 import type { NodeContext } from "../../../graph/nodes/node-context.ts";
-import type { CallProgress, DurableState, OpenCall } from "../agent-state.ts";
-import { type CallParameters, type CallRequest, withoutLocalFields } from "../call-protocol.ts";
+import type { CallProgress, CallRequest, DurableState, OpenCall } from "../agent-state.ts";
+import type { CallParameters } from "../call-protocol.ts";
 import type { DurableModelOptions } from "../check-settings.ts";
 import { type AiSdk, loadAiSdk } from "../load-ai-sdk.ts";
+import { omitLocalFields } from "../local-fields.ts";
 import { CallRecorder, initialStep } from "../recording/call-recorder.ts";
 import { messageIdOf } from "../recording/model-recorder.ts";
 import { fromStored, toStored } from "../stored-values.ts";
 import { AgentLoop, type LoopStop, type SdkAgent } from "./agent-loop.ts";
-import { joinHistory, messagesOfCall, type ThreadMessage, toThreadMessages } from "./thread-messages.ts";
+import {
+  claimApprovals,
+  joinHistory,
+  messagesOfCall,
+  type ThreadMessage,
+  toThreadMessages,
+} from "./thread-messages.ts";
 
 /**
  * The loops that wait for their next superstep, by the signal of their run's attempt and then by seed and step. Any other
@@ -28,7 +35,9 @@ export async function runAgentStep(
   const progress = readProgress(state, context, sdk);
   const { request, seed, historyLength, nextStep } = progress;
   const parameters = fromStored(request.parameters, sdk) as CallParameters;
-  const input = nextStep === initialStep ? toThreadMessages(messagesOfCall(parameters)) : [];
+  const isNewCall = progress !== state.progress;
+  const added = isNewCall ? toThreadMessages(messagesOfCall(parameters)) : [];
+  const claimed = isNewCall ? claimApprovals(state.messages, added, seed) : undefined;
 
   const held = heldLoops.get(context.signal) ?? new Map<string, AgentLoop>();
   let loop = held.get(`${seed}/${nextStep}`);
@@ -37,12 +46,11 @@ export async function runAgentStep(
   else {
     // Any client of the runs API can write a call, and the SDK would take further parameters for settings of the agent.
     const rest = Object.entries(parameters).filter(([name]) => name === "options" || name === "timeout");
-    const prompt = joinHistory(state.messages.slice(0, historyLength), parameters);
+    const prompt = joinHistory(state.messages.slice(0, historyLength), parameters, seed);
     const recorderOptions = { ...options, sdk, id: "step", seed, ownModel: agent.settings.model, committed: progress };
     loop = new AgentLoop(
       agent,
-      request,
-      { ...Object.fromEntries(rest), ...prompt },
+      { request, parameters: { ...Object.fromEntries(rest), ...prompt }, stopsBeforeTools: claimed !== undefined },
       new CallRecorder(recorderOptions, context, state.usage),
     );
   }
@@ -50,14 +58,20 @@ export async function runAgentStep(
   const stop = await loop.advance();
   const { usage, outcomes } = loop.recorder;
   const response = readResponse(stop, progress, messageIdOf(loop.recorder));
-  const messages = [...input, ...response];
+  const messages = [...(claimed ?? added), ...response];
   if ("result" in stop) {
     const openCalls = findOpenCalls(response, loop.tools, request, followingCall(request, sdk));
-    return { messages, usage, progress: null, openCalls, result: toStored(withoutLocalFields(stop.result)) };
+    return {
+      messages,
+      usage,
+      progress: null,
+      openCalls,
+      result: toStored(omitLocalFields(stop.result, loop.ownSettings)),
+    };
   }
   heldLoops.set(context.signal, held.set(`${seed}/${stop.nextStep}`, loop));
   const lengths = {
-    threadLength: state.messages.length + messages.length,
+    threadLength: state.messages.length + added.length + response.length,
     responseLength: stop.responseMessages.length,
   };
   return { messages, usage, progress: { ...progress, ...lengths, nextStep: stop.nextStep, outcomes } };

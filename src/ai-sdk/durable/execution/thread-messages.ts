@@ -2,11 +2,16 @@
 import type { ModelMessage, ToolApprovalRequest, ToolModelMessage } from "ai";
 import { type AgentMessage, getToolCalls, readMessages } from "../../../agent/messages.ts";
 import { buildPrompt } from "../../../agent/model/build-prompt.ts";
+import { explainMissingResult } from "../../../agent/model/explain-unfinished-calls.ts";
 import { AgentmaticError, invalid } from "../../../errors.ts";
 import type { CallParameters } from "../call-protocol.ts";
 
-/** Approval requests are not content that a model gets, so they are stored beside it. */
-export type ThreadMessage = AgentMessage & { readonly approvalRequests?: readonly ToolApprovalRequest[] };
+export type ThreadMessage = AgentMessage & {
+  /** Approval requests are not content that a model gets, so they are stored beside it. */
+  readonly approvalRequests?: readonly ToolApprovalRequest[];
+  /** The seed of the only call that may run the tools that this message approves. */
+  readonly claimedBy?: string;
+};
 
 type Part = {
   readonly type: string;
@@ -31,11 +36,29 @@ export function messagesOfCall({ prompt, messages }: CallParameters): readonly M
 }
 
 /**
+ * If a call is about to run approved tools, returns the update that adds its messages and marks the approvals as used. The update is
+ * committed before the tools start. Otherwise a call that is cancelled would leave no trace, and the next would run them again.
+ */
+export function claimApprovals(
+  history: readonly ThreadMessage[],
+  added: readonly ThreadMessage[],
+  seed: string,
+): ThreadMessage[] | undefined {
+  const messages = [...history, ...added];
+  const approving = messages
+    .slice(messages.findLastIndex(({ role }) => role !== "tool") + 1)
+    .filter((message) => !message.claimedBy && partsOf([message]).some(({ approved }) => approved));
+  if (approving.length === 0) return undefined;
+  const changed = messages.filter((message, index) => index >= history.length || approving.includes(message));
+  return changed.map((message) => (approving.includes(message) ? { ...message, claimedBy: seed } : message));
+}
+
+/**
  * Returns the SDK's `prompt` or `messages` for a call on a thread. On a new thread, they are the caller's own.
  *
  * @throws `InvalidArgument` if the call repeats the thread's history, and `Conflict` if it answers an approval again.
  */
-export function joinHistory(history: readonly ThreadMessage[], call: CallParameters): CallParameters {
+export function joinHistory(history: readonly ThreadMessage[], call: CallParameters, seed: string): CallParameters {
   const { prompt, messages } = call;
   if (history.length === 0 && (prompt ?? messages) !== undefined)
     return prompt === undefined ? { messages } : { prompt };
@@ -50,7 +73,7 @@ export function joinHistory(history: readonly ThreadMessage[], call: CallParamet
   if (start < 0) return { messages: [...toSettledMessages(history), ...added] };
   const end = added.findIndex(({ role }) => role !== "tool");
   const answers = (end < 0 ? added : added.slice(0, end)) as ToolModelMessage[];
-  const open = toOpenMessages(history[start]!, history.slice(start + 1), answers);
+  const open = toOpenMessages(history[start]!, history.slice(start + 1), answers, seed);
   return { messages: [...toSettledMessages(history.slice(0, start)), ...open, ...added.slice(answers.length)] };
 }
 
@@ -78,6 +101,7 @@ function toOpenMessages(
   response: ThreadMessage,
   stored: readonly ThreadMessage[],
   answers: readonly ToolModelMessage[],
+  seed: string,
 ): ModelMessage[] {
   const { role, content, providerOptions, approvalRequests = [] } = response;
   const [known, added] = [partsOf(stored), partsOf(answers)];
@@ -92,9 +116,16 @@ function toOpenMessages(
     const text = `messages: ${type} "${approvalId ?? toolCallId}" answers nothing that is open on this thread. It may have been answered already.`;
     throw new AgentmaticError("Conflict", text, { details: { field: "messages" } });
   }
+  const claimed = partsOf(stored.filter(({ claimedBy = seed }) => claimedBy !== seed));
+  const lostResults = getToolCalls(response).flatMap(({ toolCallId, toolName }) => {
+    const request = approvalRequests.find((each) => each.toolCallId === toolCallId);
+    const mayHaveRun = claimed.some(({ approved, approvalId }) => approved && approvalId === request?.approvalId);
+    if (!mayHaveRun || [...known, ...added].some((part) => part.toolCallId === toolCallId)) return [];
+    return { type: "tool-result", toolCallId, toolName, output: explainMissingResult(toolCallId, undefined, []) };
+  });
   return [
     { role, content: [...content, ...approvalRequests], ...(providerOptions && { providerOptions }) },
-    { role: "tool", content: [...known, ...added] },
+    { role: "tool", content: [...known, ...lostResults, ...added] },
   ] as ModelMessage[];
 }
 

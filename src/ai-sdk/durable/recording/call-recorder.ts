@@ -7,8 +7,11 @@ import { AgentmaticError } from "../../../errors.ts";
 import type { NodeContext } from "../../../graph/nodes/node-context.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
 import type { DurableModelOptions } from "../check-settings.ts";
-import type { AiSdk, Fields } from "../load-ai-sdk.ts";
+import type { Fields } from "../fields.ts";
+import type { AiSdk } from "../load-ai-sdk.ts";
 import { fromStored, toStored } from "../stored-values.ts";
+import { ModelFailures } from "./model-failures.ts";
+import { ResultEchoes } from "./result-echoes.ts";
 
 export type Outcome<Value> = { readonly value: Value } | { readonly error: unknown };
 
@@ -24,14 +27,21 @@ export interface RecorderOptions extends DurableModelOptions {
   readonly committed?: { readonly nextStep: number; readonly outcomes: Fields };
 }
 
+interface AttemptOptions<Value> {
+  /** Returns what is stored of the value. */
+  readonly select?: (value: Value) => unknown;
+  /** Set if the SDK fails the whole call with an error. The error then fails the task too, so that continuing the run tries again. */
+  readonly failsCall?: boolean;
+}
+
 /** The step of what precedes the first model call, such as approved tools. */
 export const initialStep = -1;
-const failureCall = "model failure";
 
 export class CallRecorder {
   readonly options: RecorderOptions;
   /** Rejects with what must reach the engine, which the SDK would catch and show to the model. */
   readonly halted: Promise<never>;
+  readonly echoes: ResultEchoes = new ResultEchoes();
   /** Whether the latest outcome came from the store. */
   isReplaying: boolean;
   /** The tool call IDs that occur more than once in the current response. */
@@ -43,9 +53,9 @@ export class CallRecorder {
   #attempt = 0;
   #generatedIds = 0;
   #isClosed = false;
-  /** The key of the first request that has failed in this execution since the last successful one. */
-  #firstFailure: string | undefined;
-  #replaysFailures = false;
+  readonly #failures: ModelFailures = new ModelFailures((name, id, run) => this.#runTask(name, id, run));
+  /** The keys of the committed tool results that the replay has not reached yet. */
+  readonly #unusedResults: Set<string>;
   readonly #outcomes: Record<string, unknown>;
   readonly #occurrences: Map<string, number> = new Map();
   readonly #running: Set<Promise<unknown>> = new Set();
@@ -59,6 +69,7 @@ export class CallRecorder {
     this.#reject = reject;
     this.options = options;
     this.#outcomes = { ...options.committed?.outcomes };
+    this.#unusedResults = new Set(Object.keys(this.#outcomes).filter((key) => toolOfKey(key) !== undefined));
     this.isReplaying = this.isCommitted;
     this.continueIn(context, usage);
   }
@@ -79,7 +90,7 @@ export class CallRecorder {
     return this.#isClosed;
   }
 
-  /** Aborts when the recorder is closed and its running calls have been stored. */
+  /** Aborts at a timeout, or when the recorder is closed and its running calls have been stored. */
   get signal(): AbortSignal {
     return this.#abort.signal;
   }
@@ -104,9 +115,13 @@ export class CallRecorder {
     this.#usage = initialUsage(context);
   }
 
-  startStep(step: number): void {
+  /** Halts if the replay has left out a committed tool result, because the model would then be told that the tool has not run. */
+  async startStep(step: number): Promise<void> {
     this.#step = step;
     this.#attempt = 0;
+    const [unused] = this.#unusedResults;
+    if (unused && !this.isCommitted)
+      await this.halt(this.divergenceError(`a finished call of the tool "${toolOfKey(unused)}" is no longer accepted`));
   }
 
   /** Starts a model request. What is decided about one response must not apply to that of a retry. */
@@ -129,6 +144,11 @@ export class CallRecorder {
     return unwrap(await this.attempt(name, id, run));
   }
 
+  /** Like `record`, for a function whose error fails the whole call. */
+  async decide<Value>(name: string, id: string, run: () => Value): Promise<Awaited<Value>> {
+    return unwrap(await this.attempt(name, id, run, { failsCall: true }));
+  }
+
   /**
    * Runs `run` as a durable call, unless its outcome is stored. The first execution gets the original value, and later ones
    * a copy of what `select` keeps of it. If the engine interrupts or fails the call, the promise never settles.
@@ -137,17 +157,27 @@ export class CallRecorder {
     name: string,
     id: string,
     run: (context: NodeContext) => Value,
-    select: (value: Awaited<Value>) => unknown = (value) => value,
+    { select = (value) => value, failsCall = false }: AttemptOptions<Awaited<Value>> = {},
   ): Promise<Outcome<Awaited<Value>> & { readonly isReplayed: boolean }> {
     const key = this.#takeKey(name, id);
     let live: Outcome<Awaited<Value>> | undefined;
-    if (!this.isCommitted) {
-      this.#outcomes[key] = await this.#runTask(name, key, async (context) => {
-        this.isReplaying = false;
-        live = await settle(run, context);
-        return toStored("value" in live ? { value: select(live.value) } : live);
-      });
-    } else if (!Object.hasOwn(this.#outcomes, key)) return await this.halt(this.divergenceError(`"${name}" is new`));
+    const execute = async (context: NodeContext) => {
+      this.isReplaying = false;
+      live = await settle(run, context);
+      if (failsCall) unwrap(live);
+      return toStored("value" in live ? { value: select(live.value) } : live);
+    };
+    if (Object.hasOwn(this.#outcomes, key)) this.#unusedResults.delete(key);
+    else if (this.isCommitted) return await this.halt(this.divergenceError(`"${name}" is new`));
+    else if (!failsCall) this.#outcomes[key] = await this.#runTask(name, key, execute);
+    else {
+      const end = await settle(() => this.#startTask(name, key, execute), this.#context).catch((thrown) =>
+        this.halt(thrown),
+      );
+      // The SDK gets the engine's own error object, by which the engine recognizes that this task has failed the node.
+      if ("error" in end) live = end;
+      this.#outcomes[key] = "error" in end ? toStored(end) : end.value;
+    }
     this.isReplaying = live === undefined;
     const outcome = live ?? (fromStored(this.#outcomes[key], this.options.sdk) as Outcome<Awaited<Value>>);
     return { ...outcome, isReplayed: live === undefined };
@@ -166,28 +196,24 @@ export class CallRecorder {
   }
 
   /**
-   * Returns whether the outcome of the current model request goes to the SDK. A stored failure is skipped, so that a replay
-   * neither waits nor fails again, unless the code around a direct call has handled it (see `recordFailure`).
+   * Returns whether the outcome of the current model request goes to the SDK. An agent's replay skips stored failures, so that it
+   * neither waits nor fails again. For a direct call, `ModelFailures` decides.
    */
   async acceptsResponse(hasFailed: boolean, isReplayed: boolean): Promise<boolean> {
-    const key = JSON.stringify([this.options.id, this.#step, this.#attempt]);
-    if (!hasFailed) this.#firstFailure = undefined;
-    else if (!isReplayed) this.#firstFailure ??= key;
-    else if (!this.options.committed)
-      this.#replaysFailures ||= (await this.#runTask(failureCall, key, async () => false)) === true;
-    return !(hasFailed && isReplayed) || this.#replaysFailures;
+    if (this.options.committed) return !(hasFailed && isReplayed);
+    if (hasFailed)
+      return await this.#failures.onFailure(JSON.stringify([this.options.id, this.#step, this.#attempt]), isReplayed);
+    await this.#failures.onResponse();
+    return true;
   }
 
-  /**
-   * Records how a direct call ended if its last model request failed. An error becomes a failed task, which the engine
-   * replays if the node has caught it and runs again otherwise.
-   */
-  async recordFailure(end: Outcome<unknown>): Promise<void> {
-    if (this.#firstFailure === undefined || this.#isClosed) return;
-    await this.#context.task({ name: failureCall, id: this.#firstFailure }, () => {
-      unwrap(end);
-      return true;
-    });
+  /** Records that a direct call has thrown. If its last model request failed, `halted` rejects with the error. */
+  async recordThrown(error: unknown): Promise<void> {
+    if (!this.#isClosed) await this.#failures.onThrown(error);
+  }
+
+  abort(reason: unknown): void {
+    this.#abort.abort(reason);
   }
 
   /** Ends the call with an error for the engine. The SDK's loop gets a promise that never settles, so it does nothing more. */
@@ -203,7 +229,7 @@ export class CallRecorder {
   }
 
   divergenceError(difference: string): AgentmaticError {
-    const text = `Nondeterministic replay: step ${this.#step} of the agent differs from its stored execution: ${difference}. Its tools and prepareCall must be the same in every execution of a call.`;
+    const text = `Nondeterministic replay: step ${this.#step} of the agent differs from its stored execution: ${difference}. Every execution of a call must have the same tools and approval settings. Restore them, or send the thread a new message.`;
     return new AgentmaticError("FailedPrecondition", text, { details: { reason: "replay-diverged" } });
   }
 
@@ -214,15 +240,17 @@ export class CallRecorder {
     return `${key}${occurrence}`;
   }
 
-  async #runTask(name: string, id: string, run: (context: NodeContext) => Promise<unknown>): Promise<unknown> {
+  #runTask(name: string, id: string, run: (context: NodeContext) => Promise<unknown>): Promise<unknown> {
+    return this.#startTask(name, id, run).catch((thrown: unknown) => this.halt(thrown));
+  }
+
+  async #startTask(name: string, id: string, run: (context: NodeContext) => Promise<unknown>): Promise<unknown> {
     const context = this.#context as TaskContext;
     // Until its first `await`, a task's function is the caller, also on a runtime without an async context.
     const task = (async () => await context.task({ name, id }, () => run(context.taskAttempt.caller.context)))();
     this.#running.add(task);
     try {
       return await task;
-    } catch (thrown) {
-      return await this.halt(thrown);
     } finally {
       this.#running.delete(task);
     }
@@ -244,4 +272,10 @@ export async function settle<Value>(
     if (context.signal.aborted || isRunLevelError(error) || isNonRetryable(error)) throw error;
     return { error };
   }
+}
+
+/** Returns the tool's name if this is the key of a tool's result. */
+function toolOfKey(key: string): string | undefined {
+  const [_call, _step, _attempt, name] = JSON.parse(key.replace(/\d+$/, "")) as [string, number, number, string];
+  return /^tool (.*)/.exec(name)?.[1];
 }

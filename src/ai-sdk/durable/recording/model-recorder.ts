@@ -18,9 +18,10 @@ import type { NodeContext } from "../../../graph/nodes/node-context.ts";
 import { noSpan } from "../../../telemetry/tracing/tracing-interface.ts";
 import { withoutClientKeys } from "../../../util/client-keys.ts";
 import type { PerModel } from "../check-settings.ts";
-import type { Fields } from "../load-ai-sdk.ts";
+import type { Fields } from "../fields.ts";
 import { PushStream } from "../push-stream.ts";
 import { type CallRecorder, type Outcome, unwrap } from "./call-recorder.ts";
+import { ChunkTimeout } from "./chunk-timeout.ts";
 import { StreamedResponse } from "./streamed-response.ts";
 
 type Metadata = Omit<LanguageModelV4StreamResult, "stream">;
@@ -99,10 +100,13 @@ export class ModelRecorder {
         metadata = rest;
         opened.resolve({ ...rest, stream: response.stream });
         tokens.startAttempt(target.model);
-        await response.read(stream, options.abortSignal, (part) => {
+        const timeout = new ChunkTimeout(this.#settings.timeout, recorder);
+        const onPart = (part: LanguageModelV4StreamPart) => {
           if (part.type === "error") withoutClientKeys(part.error, target.client);
+          timeout.onPart(part);
           tokens.writePart(part);
-        });
+        };
+        await response.read(stream, options.abortSignal, onPart).finally(() => timeout.stop());
       };
       await this.#traceStream(target, options, context, read, response);
       return { ...metadata, parts: response.parts };
@@ -135,7 +139,7 @@ export class ModelRecorder {
       const budget = recorder.isCommitted
         ? undefined
         : await this.#admit(target, options).catch((thrown) => recorder.halt(thrown));
-      const outcome = await recorder.attempt("model", "", send, (response) => this.#omitBodies(response));
+      const outcome = await recorder.attempt("model", "", send, { select: (response) => this.#omitBodies(response) });
       const {
         usage,
         content = [],

@@ -3,7 +3,8 @@ import { addUsage, initialUsage, type Usage } from "../../../agent/usage/token-u
 import { AgentmaticError } from "../../../errors.ts";
 import type { NodeContext } from "../../../graph/nodes/node-context.ts";
 import type { DurableModelOptions } from "../check-settings.ts";
-import { type Fields, loadAiSdk } from "../load-ai-sdk.ts";
+import type { Fields } from "../fields.ts";
+import { loadAiSdk } from "../load-ai-sdk.ts";
 import { CallRecorder, settle, unwrap } from "./call-recorder.ts";
 import { wrapSettings } from "./wrap-settings.ts";
 
@@ -24,16 +25,20 @@ export async function recordDirectCall<Result>(
         "InvalidArgument",
         "wrap: serves one call. Use a durableCall with its own id for each.",
       );
-    const { model, abortSignal } = settings as Fields;
+    const { model, abortSignal, experimental_transform: transforms } = settings as Fields;
     const seed = `${context.idempotencyKey}/${options.id}`;
     recorder = new CallRecorder({ ...options, sdk, seed, ownModel: model }, context, usageByNode.get(context));
     recorder.halted.catch(halted.reject);
     const signals = [context.signal, recorder.signal, (abortSignal as AbortSignal | undefined) ?? []].flat();
-    return { ...wrapSettings(settings as Fields, recorder), abortSignal: AbortSignal.any(signals) } as Settings;
+    return {
+      ...wrapSettings(settings as Fields, recorder),
+      abortSignal: AbortSignal.any(signals),
+      experimental_transform: recorder.echoes.removeBefore(transforms),
+    } as Settings;
   };
   try {
     const end = await Promise.race([halted.promise, settle(() => call(wrap), context)]);
-    await recorder?.recordFailure(end);
+    if ("error" in end) await Promise.race([halted.promise, recorder?.recordThrown(end.error)]);
     return unwrap(end);
   } finally {
     recorder?.close();

@@ -1,7 +1,7 @@
 /** Keeps callbacks and telemetry from firing again for what an earlier execution has done. */
 import type { TelemetryOptions } from "ai";
 import { AgentmaticError } from "../../../errors.ts";
-import type { Fields } from "../load-ai-sdk.ts";
+import type { Fields } from "../fields.ts";
 import { mapValues } from "../stored-values.ts";
 import type { CallRecorder } from "./call-recorder.ts";
 

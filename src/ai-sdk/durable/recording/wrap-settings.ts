@@ -2,10 +2,12 @@
 import type { ModelMessage, TelemetryOptions } from "ai";
 import { hashJson } from "../../../run/request/metadata.ts";
 import { checkSettings } from "../check-settings.ts";
-import type { Fields } from "../load-ai-sdk.ts";
+import type { Fields } from "../fields.ts";
 import { mapValues } from "../stored-values.ts";
-import { type CallRecorder, unwrap } from "./call-recorder.ts";
+import type { CallRecorder } from "./call-recorder.ts";
+import { omitChunkTimeouts } from "./chunk-timeout.ts";
 import { ModelRecorder } from "./model-recorder.ts";
+import { type Prepare, recordPrepareStep } from "./record-overrides.ts";
 import { wrapCallbacks, wrapTelemetry } from "./wrap-callbacks.ts";
 import { wrapTool } from "./wrap-tool.ts";
 
@@ -17,11 +19,6 @@ export interface StepOptions {
 
 type Hook = (...args: Fields[]) => unknown;
 
-/** The overrides of `prepareStep` that may hold clients and keys, and so are never stored. */
-const unstoredOverrides: readonly string[] = ["model", "runtimeContext", "toolsContext", "experimental_sandbox"];
-/** Every step may return the whole conversation, which is stored only up to this length of its JSON. */
-const maxStoredMessagesChars = 100_000;
-
 /** @param beforeStep Is awaited between two steps. */
 export function wrapSettings(
   settings: Fields,
@@ -32,28 +29,30 @@ export function wrapSettings(
   const { tools, toolApproval, experimental_refineToolInput: refiners, stopWhen, _internal } = settings;
   const repair = (settings.repairToolCall ?? settings.experimental_repairToolCall) as Hook | undefined;
   const models = new ModelRecorder(recorder, settings);
-  const decide =
-    (name: string, hook: Hook, idOf: (...args: Fields[]) => unknown): Hook =>
-    (...args) =>
-      recorder.record(name, String(idOf(...args)), () => hook(...args));
-  const idOfCall = ({ toolCall }: Fields) => (toolCall as Fields).toolCallId;
+  const idOfCall = ({ toolCall }: Fields) => String((toolCall as Fields).toolCallId);
   const wrapApproval = (rule: unknown) =>
-    typeof rule === "function" ? decide("toolApproval", rule as Hook, (_input, { toolCallId }) => toolCallId) : rule;
+    typeof rule === "function"
+      ? (input: unknown, options: Fields) =>
+          recorder.decide("toolApproval", String(options.toolCallId), () => rule(input, options))
+      : rule;
   return {
     ...wrapCallbacks(settings, "settings", recorder),
     tools: tools && mapValues(tools as Record<string, object>, (tool, name) => wrapTool(name, tool, recorder)),
     toolApproval:
       typeof toolApproval === "function"
-        ? decide("toolApproval", toolApproval as Hook, idOfCall)
+        ? (options: Fields) => recorder.decide("toolApproval", idOfCall(options), () => toolApproval(options))
         : toolApproval && mapValues(toolApproval as Fields, wrapApproval),
-    repairToolCall: repair && decide("repairToolCall", repair, idOfCall),
+    repairToolCall:
+      repair && ((options: Fields) => recorder.record("repairToolCall", idOfCall(options), () => repair(options))),
     experimental_refineToolInput:
       refiners &&
       mapValues(
         refiners as Record<string, Hook>,
-        (refine, name) => refine && decide("refineToolInput", refine, () => name),
+        (refine, name) =>
+          refine && ((...args: Fields[]) => recorder.record("refineToolInput", name, () => refine(...args))),
       ),
     stopWhen: stopWhen && wrapStopConditions([stopWhen].flat() as Hook[], recorder, beforeStep !== undefined),
+    timeout: omitChunkTimeouts(settings.timeout),
     telemetry: wrapTelemetry((settings.telemetry ?? settings.experimental_telemetry) as TelemetryOptions, recorder),
     _internal: {
       generateId: () => recorder.generateId(),
@@ -62,9 +61,9 @@ export function wrapSettings(
     },
     async prepareStep(options: StepOptions & Fields) {
       await beforeStep?.(options);
-      recorder.startStep(options.stepNumber);
+      await recorder.startStep(options.stepNumber);
       if (!recorder.isCommitted && beforeStep) recorder.isReplaying = false;
-      const overrides = settings.prepareStep && (await prepareStep(settings.prepareStep as Hook, options, recorder));
+      const overrides = settings.prepareStep && (await prepareStep(settings.prepareStep as Prepare, options, recorder));
       const { model = options.model, ...rest } = (overrides ?? {}) as Fields;
       // The SDK passes the resolved model, in which a string ID or an older specification can no longer be recognized.
       return { ...rest, model: models.wrap(model === options.model || model === null ? settings.model : model) };
@@ -76,25 +75,11 @@ export function wrapSettings(
 function wrapStopConditions(conditions: readonly Hook[], recorder: CallRecorder, commitsSteps: boolean): Hook {
   const isMet = async (options: Fields) => (await Promise.all(conditions.map((each) => each(options)))).some(Boolean);
   return (options) =>
-    commitsSteps ? !recorder.isCommitted && isMet(options) : recorder.record("stopWhen", "", () => isMet(options));
+    commitsSteps ? !recorder.isCommitted && isMet(options) : recorder.decide("stopWhen", "", () => isMet(options));
 }
 
-/** A replay calls the function again only for the overrides that are not stored. */
-async function prepareStep(prepare: Hook, options: Fields, recorder: CallRecorder): Promise<Fields> {
-  const run = async () => ((await prepare(options)) ?? {}) as Fields;
-  const outcome = await recorder.attempt("prepareStep", "", run, (overrides) => {
-    const isStored = ([name, value]: [string, unknown]) =>
-      value === undefined ||
-      (name === "messages"
-        ? JSON.stringify(value).length <= maxStoredMessagesChars
-        : !unstoredOverrides.includes(name));
-    const entries = Object.entries(overrides);
-    return { stored: Object.fromEntries(entries.filter(isStored)), isComplete: entries.every(isStored) };
-  });
-  const value = unwrap(outcome);
-  const overrides = outcome.isReplayed
-    ? { ...(!value.isComplete && (await run())), ...(value.stored as Fields) }
-    : value;
+async function prepareStep(prepare: Prepare, options: Fields, recorder: CallRecorder): Promise<Fields> {
+  const overrides = await recordPrepareStep(prepare, options, recorder);
   if (overrides.experimental_sandbox)
     await Promise.resolve(overrides)
       .then(checkSettings)

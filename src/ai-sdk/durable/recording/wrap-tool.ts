@@ -5,7 +5,7 @@ import { ToolCallContext } from "../../../agent/tools/tool-call-context.ts";
 import { UsageTracker } from "../../../agent/usage/nested-usage-tracker.ts";
 import type { Usage } from "../../../agent/usage/token-usage.ts";
 import type { NodeContext } from "../../../graph/nodes/node-context.ts";
-import type { Fields } from "../load-ai-sdk.ts";
+import type { Fields } from "../fields.ts";
 import { PushStream } from "../push-stream.ts";
 import { toStored } from "../stored-values.ts";
 import { toolContextKey } from "../tool-context.ts";
@@ -33,11 +33,11 @@ export function wrapTool(name: string, source: object, recorder: CallRecorder): 
     ...(execute && { execute: wrapExecute(name, tool, recorder) }),
     ...(typeof needsApproval === "function" && {
       needsApproval: (input: unknown, options: CallOptions) =>
-        recorder.record("needsApproval", options.toolCallId, () => needsApproval.call(tool, input, options)),
+        recorder.decide("needsApproval", options.toolCallId, () => needsApproval.call(tool, input, options)),
     }),
     ...(toModelOutput && {
       toModelOutput: (options: CallOptions) =>
-        recorder.record("toModelOutput", options.toolCallId, () => toModelOutput.call(tool, options)),
+        recorder.decide("toModelOutput", options.toolCallId, () => toModelOutput.call(tool, options)),
     }),
     ...(search && {
       [searchFunction]: (options: { readonly query: string }) =>
@@ -79,19 +79,18 @@ function wrapExecute(name: string, tool: SdkTool, recorder: CallRecorder): ToolF
     return unwrap(result.outcome);
   };
 
-  // The SDK must be told at once whether a call has preliminary results, and a replay does not call the function.
-  if (Object.prototype.toString.call(tool.execute) !== "[object AsyncGeneratorFunction]") return record;
+  if (Object.prototype.toString.call(tool.execute) === "[object AsyncFunction]") return record;
+  // Any other function may return an iterable: see `ResultEchoes`.
   return async function* (input, options) {
     const outputs = new PushStream<unknown>();
-    let isLive = false;
-    const result = record(input, options, (output) => {
-      isLive = true;
-      outputs.push(output);
-    });
+    const result = record(input, options, (output) => outputs.push(output));
     result.finally(() => outputs.close()).catch(() => undefined);
-    yield* outputs.readable;
-    const last = await result;
-    if (!isLive && last !== undefined) yield last;
+    let last: unknown;
+    for await (last of outputs.readable) yield last;
+    const final = await result;
+    if (Object.is(final, last)) return;
+    recorder.echoes.expect(options.toolCallId, final);
+    yield final;
   };
 }
 

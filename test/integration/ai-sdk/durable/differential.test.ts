@@ -172,7 +172,8 @@ async function summarize(result: Wire): Promise<Wire> {
 async function readStream(result: Wire, hasOutputSetting: boolean): Promise<object> {
   const options = { sendSources: true, onError: String };
   const chunks: Wire[] = await collect(result.toUIMessageStream(options));
-  const stream = result.toUIMessageStream(options);
+  // A page gets the chunks as JSON.
+  const stream = (ReadableStream as Wire).from(JSON.parse(JSON.stringify(chunks)));
   // A continued answer refers to the calls of the previous message.
   const message = chunks[1].type === "start-step" ? (await collect(readUIMessageStream({ stream }))).at(-1) : undefined;
   const isOutput = ({ type }: Wire) => type.startsWith("tool-output");
@@ -203,11 +204,11 @@ function byCallId(a: Wire, b: Wire): number {
   return a.toolCallId.localeCompare(b.toolCallId);
 }
 
-/** Numbers the random IDs, so that only their identity is compared. */
+/** Numbers the random IDs, so that only their identity is compared. Signatures depend on them. */
 function normalize(value: object): Wire {
   const ids: string[] = [];
   return JSON.parse(
-    JSON.stringify(value).replace(
+    JSON.stringify(value, (key, item) => (key === "signature" ? typeof item : item)).replace(
       /aitxt-\w{24}/g,
       (id) => `id-${ids.includes(id) ? ids.indexOf(id) : ids.push(id) - 1}`,
     ),

@@ -14,47 +14,19 @@ import {
 import { describe, expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { install } from "../../../../adapters/host/async-context.ts";
-import { chatHandler, type DurableOptions, durable, durableCall, toolContext } from "../../../../src/ai-sdk/mod.ts";
-import { currentContextOrNone } from "../../../../src/graph/nodes/node-context.ts";
+import { chatHandler, durable, durableCall, toolContext } from "../../../../src/ai-sdk/mod.ts";
 import { Command, entrypoint, MemorySaver } from "../../../../src/mod.ts";
 import { checkCrashes } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { until } from "../../../support/wait.ts";
 import { api, TestChat } from "../../../unit/ai-sdk/test-chat.ts";
-import { InProcessCluster } from "../../features/in-process-cluster.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { call, mockModel, say } from "./mock-model.ts";
+import { createShop, deploy, failedWith, inputSchema, prompt, script, threadId } from "./shop.ts";
 
 install();
 vi.stubEnv("AGENTMATIC_LOG", "error");
-
-const threadId = "t";
-const prompt = "Refund me";
-const inputSchema = z.object({});
-const script = [[say("One moment."), call("a", "refund")], [say("It is done.")]];
-const failedWith = (code: string) => expect.toSatisfy((error) => [error.code, error.cause?.code].includes(code));
-
-function createShop(
-  execute: (input: object, options: Wire) => unknown,
-  settings: Wire = {},
-  options: Partial<DurableOptions> = {},
-) {
-  const model = settings.model ?? mockModel(script);
-  const plain = new ToolLoopAgent({ model, tools: { refund: tool({ inputSchema, execute }) }, ...settings });
-  const agent: Wire = durable(plain, { name: "shop", checkpointer: new MemorySaver(), ...options });
-  onTestFinished(() => agent.graph.stopTimers());
-  return { agent, plain, model };
-}
-
-async function deploy(plain: Wire) {
-  const cluster = await InProcessCluster.start([durable(plain, { name: "shop" }).graph.plan], {
-    perWorker: [0, 1].map((index) => ({ config: { index } })),
-  });
-  onTestFinished(() => cluster[Symbol.asyncDispose]());
-  const binding = { checkpointer: cluster.saver, cluster: { runner: () => cluster.coordinator } };
-  return { cluster, agent: durable(plain, { name: "shop", ...binding }) as Wire };
-}
 
 test("keeps the types of the agent's options, tools and output", async () => {
   const plain = new ToolLoopAgent({
@@ -162,6 +134,33 @@ describe("approvals", () => {
     expect(refund).toHaveBeenCalledOnce();
   });
 
+  test("run their tool once, also if the call that answered was cancelled", async () => {
+    const controller = new AbortController();
+    const refund = vi.fn((_: object, { toolCallId }: Wire) => (toolCallId === "a" ? controller.abort() : "paid"));
+    const model = mockModel([[call("a", "refund"), call("b", "refund")], [say("It is done.")]]);
+    const { agent } = createShop(refund, { ...settings(), model });
+    const { content } = await agent.generate({ prompt, threadId });
+    const [first, second] = [approve({ content }), approve({ content: content.toReversed() })];
+    await expect(agent.generate({ messages: first, threadId, abortSignal: controller.signal })).rejects.toThrow();
+    await expect(agent.generate({ messages: first, threadId })).rejects.toEqual(failedWith("Conflict"));
+    await agent.generate({ messages: second, threadId });
+    expect(refund.mock.calls.map(([, { toolCallId }]) => toolCallId)).toEqual(["a", "b"]);
+    const results = model.requests.at(-1).prompt.at(-1).content;
+    expect(results.map(({ output }: Wire) => output.value)).toEqual([
+      expect.stringContaining("may or may not"),
+      "paid",
+    ]);
+  });
+
+  test("stay open if the call that answers has invalid options", async () => {
+    const refund = vi.fn(() => "paid");
+    const { agent } = createShop(refund, { ...settings(), callOptionsSchema: z.string() });
+    const messages = approve(await agent.generate({ prompt, threadId, options: "gold" }));
+    await expect(agent.generate({ messages, threadId, options: 7 })).rejects.toThrow();
+    await agent.generate({ messages, threadId, options: "gold" });
+    expect(refund).toHaveBeenCalledOnce();
+  });
+
   test("that the next message ignores are reported to the model as not executed", async () => {
     const { agent, model } = createShop(() => "paid", settings());
     await agent.generate({ prompt, threadId });
@@ -221,29 +220,6 @@ describe.each(["in process", "on a cluster"])("failures %s", (where) => {
     await expect(result.text).rejects.toBe(controller.signal.reason);
     await until(() => onAbort.mock.calls.length === 1, { what: "the expected state" });
   });
-});
-
-test.each([
-  ["repeats the text", "It is done.", "It is done."],
-  ["changes the text", "All done.", "It is All done."],
-])("a stream continues on another worker whose model %s", async (_what, again, streamed) => {
-  let [requests, worker] = [0, 0];
-  const opening = [
-    { type: "text-start", id: "0" },
-    { type: "text-delta", id: "0", delta: "It is " },
-  ];
-  const model = mockModel(() => {
-    worker = currentContextOrNone()!.config.index as number;
-    return requests++ === 0 ? [...opening, () => new Promise(() => undefined)] : [say(again)];
-  });
-  const { agent, cluster } = await deploy(new ToolLoopAgent({ model }));
-  const result = await agent.stream({ prompt });
-  let text = "";
-  for await (const delta of result.textStream) {
-    if (text === "") void cluster.workers[worker]!.drain(0);
-    text += delta;
-  }
-  expect([text, await result.text]).toEqual([streamed, again]);
 });
 
 describe("limits", () => {
@@ -402,6 +378,31 @@ describe.each([generateText, streamText] as Wire[])("a failed direct call of %o"
     await graph.invoke(1, { threadId });
     expect(await graph.invoke(new Command({ resume: true }), { threadId })).toBe("fallback");
     expect(model.requests).toHaveLength(1);
+  });
+
+  test("fails again in a replay if the callback caught it and then paused", async () => {
+    const { model, ask } = failingOnce();
+    const graph = entrypoint({ name: "direct", checkpointer: new MemorySaver() }, (_: number, context) =>
+      durableCall(context, { id: "a" }, (wrap) =>
+        ask(wrap).catch(() => [context.interrupt("Subject?"), context.interrupt("Text?")]),
+      ),
+    );
+    await graph.invoke(1, { threadId });
+    await graph.invoke(new Command({ resume: "Hello" }), { threadId });
+    expect(await graph.invoke(new Command({ resume: "Sorry" }), { threadId })).toEqual(["Hello", "Sorry"]);
+    expect(model.requests).toHaveLength(1);
+  });
+
+  test("is made again if the callback paused and then failed the run", async () => {
+    const { ask } = failingOnce();
+    const graph = entrypoint({ name: "direct", checkpointer: new MemorySaver() }, (_: number, context) =>
+      durableCall(context, { id: "a" }, (wrap) =>
+        ask(wrap).catch((error) => context.interrupt("Give up?") && Promise.reject(error)),
+      ),
+    );
+    await graph.invoke(1, { threadId });
+    await expect(graph.invoke(new Command({ resume: true }), { threadId })).rejects.toThrow(errorWith("NodeFailed"));
+    expect(await graph.invoke(null, { threadId })).toBe("Back again.");
   });
 
   test("is made again if it failed the run", async () => {

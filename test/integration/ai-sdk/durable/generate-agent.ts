@@ -48,6 +48,7 @@ export function generateAgent(seed: number): GeneratedAgent {
   const callbacks = (owner: string) => generateCallbacks(owner, note);
   const approvalOf = (id: string, n: number) =>
     note((["approved", "denied", "user-approval"] as const)[n % 3], "toolApproval", id);
+  const refine = ({ n }: Wire) => ({ n: n + 100 });
   const hasOptions = chance(0.3);
   const settings: Wire = {
     model: small,
@@ -68,7 +69,7 @@ export function generateAgent(seed: number): GeneratedAgent {
       repairToolCall: async ({ toolCall }: Wire) =>
         note({ ...toolCall, toolName: "add", input: '{"n":7}' }, "repair", toolCall),
     }),
-    ...(chance(0.3) && { experimental_refineToolInput: { add: ({ n }: Wire) => ({ n: n + 100 }) } }),
+    ...(chance(0.3) && { experimental_refineToolInput: { add: refine, pay: refine } }),
     ...(chance(0.5) && {
       prepareStep: ({ stepNumber, messages }: Wire) =>
         [
@@ -79,8 +80,15 @@ export function generateAgent(seed: number): GeneratedAgent {
     }),
     ...(hasOptions && {
       callOptionsSchema: z.object({ tier: z.string() }),
-      prepareCall: ({ options, ...rest }: Wire) => ({ ...rest, instructions: `Serve tier ${options.tier}.` }),
+      prepareCall: ({ options, ...rest }: Wire) =>
+        note(
+          { ...rest, instructions: `Serve tier ${options.tier}.` },
+          "prepareCall",
+          countTurns(rest.messages ?? [{}]),
+        ),
     }),
+    ...(chance(0.3) && { experimental_toolApprovalSecret: "secret", toolOrder: ["pay", "add"] }),
+    ...(chance(0.3) && { timeout: { chunkMs: 600_000, toolMs: 600_000 }, include: { requestMessages: true } }),
     ...(chance(0.5) && callbacks("agent")),
     ...(chance(0.3) && { telemetry: { integrations: [callbacks("telemetry")] } }),
   };
@@ -147,6 +155,8 @@ function generateTools(note: Note, chance: (probability: number) => boolean): Wi
         yield n;
       },
     }),
+    // Only the result of this function shows whether a call has preliminary results.
+    report: tool(run("report", (n) => (n % 3 === 1 ? n : (ReadableStream as Wire).from(n % 5 ? [0, n] : [])))),
     locate: tool({ inputSchema, outputSchema: z.string() }),
     search: toolSearch(chance(0.5) ? { search } : {}),
     hidden: tool({ ...run("hidden", () => "found"), deferLoading: true }),
@@ -176,6 +186,8 @@ function generateResponse(
     "show",
     "loose",
     "count",
+    "report",
+    "report",
     "locate",
     "hidden",
     "missing",

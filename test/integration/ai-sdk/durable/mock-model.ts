@@ -49,7 +49,7 @@ export function mockModel(
   };
 }
 
-function toChunks(part: Wire, index: number): Wire[] {
+export function toChunks(part: Wire, index: number): Wire[] {
   const { type, text, toolCallId: id = String(index), toolName, input, providerExecuted, providerMetadata } = part;
   if (type === "text" || type === "reasoning") {
     const deltas = text.split(/(?<= )/).map((delta: string) => ({ type: `${type}-delta`, id, delta }));
