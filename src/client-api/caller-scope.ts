@@ -2,15 +2,15 @@
 import type { InvokeConfig } from "../api/invoke-config.ts";
 import { TenantNamespace } from "../auth/tenant-isolation.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import { AgentmaticError } from "../errors.ts";
 import { mapErrorRunId } from "../run/errors/idempotent-retry-advice.ts";
-import { checkId } from "../run/ids.ts";
+import { checkId, withoutZone, zoned, zoneOf } from "../run/ids.ts";
 import { checkTenant, ownerInTenant, ownerOf, tenantOf } from "../run/owner.ts";
 import { checkObject, isObject } from "../run/request/field-validators.ts";
 import type { CallerContext } from "../run/request/normalize-run-context.ts";
 import type { SignalOptions } from "../run/request/signal-request.ts";
 import type { ResidencyRule } from "../run/run-record.ts";
 import { loadThreadRecord } from "../run/store/thread-record.ts";
+import { denied, useBackendAdvice } from "./end-user-limits.ts";
 
 /** What the server knows about a caller. */
 export interface Caller {
@@ -67,20 +67,30 @@ export class CallerScope {
     return { ...rest, ...sender };
   }
 
-  /** Throws `PermissionDenied` if the caller is an end user, and the thread is neither new nor theirs. */
+  /**
+   * Throws `PermissionDenied` if the caller is an end user, and the thread is not theirs. They create threads only under their
+   * own prefix, so they can neither race for an ID nor take one that a backend will use for someone else.
+   */
   async checkThreadOwner(saver: Saver, config: ScopedConfig): Promise<void> {
     const { threadId } = config;
     const { endUser } = this.#caller;
     if (endUser === undefined) return;
+    const tenant = tenantOf(config);
+    // A tenant's name has no colon, so the prefix of a user without a tenant is outside all tenants.
+    const prefix = `${tenant === undefined ? "" : `${tenant}/`}user:${endUser}/`;
+    // Comparing up to the last slash keeps the user "a" out of the threads of the user "a/b".
+    const localId = withoutZone(threadId);
+    if (localId.slice(0, localId.lastIndexOf("/") + 1) === prefix) return;
     const [record, [run]] = await Promise.all([
       loadThreadRecord(saver, threadId),
       saver.listRuns({ threadId, limit: 1 }),
     ]);
     const owner = record?.user === undefined ? run?.spec : record;
     // A user's name is unique only within a tenant.
-    const isOwn = owner?.user === endUser && tenantOf(owner) === tenantOf(config);
-    if (!isOwn && (record || run || (await saver.head(threadId))))
-      throw denied("threadId", "this thread does not belong to the user of these credentials");
+    if (owner?.user === endUser && tenantOf(owner) === tenant) return;
+    const example = zoned(zoneOf(threadId), `${prefix}NAME`);
+    const advice = `Name a new one "${this.#namespace?.toTenantId(example) ?? example}", with no slash in NAME`;
+    throw denied("threadId", `this thread does not belong to the user of these credentials. ${advice}`);
   }
 
   /** Translates the IDs in a state snapshot, a checkpoint's config or a `checkpoints` event, so that they can be passed back. */
@@ -108,17 +118,15 @@ function checkEndUserConfig(
   endUser: string,
   tenant: string | undefined,
 ): void {
-  const advice = "Use a backend's credentials, such as a JWT with the scope agentmatic:backend";
-  if (endUser === "") throw denied("user", `these credentials name no user. ${advice}`);
-  if ((given.user ?? endUser) !== endUser) throw denied("user", `an end user cannot act for another. ${advice}`);
+  if (endUser === "") throw denied("user", `these credentials name no user. ${useBackendAdvice}`);
+  if ((given.user ?? endUser) !== endUser)
+    throw denied("user", `an end user cannot act for another. ${useBackendAdvice}`);
   if (![undefined, endUser, tenant].includes(given.caller))
-    throw denied("caller", `an end user cannot act for another. ${advice}`);
-  if (given.tenant && given.tenant !== tenant) throw denied("tenant", `an end user cannot choose a tenant. ${advice}`);
+    throw denied("caller", `an end user cannot act for another. ${useBackendAdvice}`);
+  if (given.tenant && given.tenant !== tenant)
+    throw denied("tenant", `an end user cannot choose a tenant. ${useBackendAdvice}`);
   // It would override `AGENTMATIC_MEMORY_SCOPE`, and let one user write the memories that all others read.
-  if (given.memoryScope === "tenant") throw denied("memoryScope", `an end user cannot choose "tenant". ${advice}`);
-  if (given.staff) throw denied("staff", `an end user cannot act as staff. ${advice}`);
-}
-
-function denied(field: string, problem: string): AgentmaticError {
-  return new AgentmaticError("PermissionDenied", `${field}: ${problem}.`, { details: { field } });
+  if (given.memoryScope === "tenant")
+    throw denied("memoryScope", `an end user cannot choose "tenant". ${useBackendAdvice}`);
+  if (given.staff) throw denied("staff", `an end user cannot act as staff. ${useBackendAdvice}`);
 }

@@ -23,6 +23,7 @@ import type { ResidencyRule } from "../run/run-record.ts";
 import { raceAbort } from "../util/race-abort.ts";
 import { heartbeatIntervalMs } from "../util/stream-keepalive.ts";
 import { type Caller, CallerScope, type ScopedConfig } from "./caller-scope.ts";
+import { checkEndUserCall } from "./end-user-limits.ts";
 import { executeGraphCall } from "./execute-graph-call.ts";
 import { type GraphHost, StandInGraphs } from "./stand-in-graphs.ts";
 
@@ -73,6 +74,7 @@ export class ClientApi {
     const body = readCallBody(await readBytes(request, maxEncodedValueBytes));
     const scope = new CallerScope(caller);
     if (name === "describe") return await this.#describe(body);
+    if (caller.endUser !== undefined) checkEndUserCall(name, body);
     const call = await this.#open(body, caller, scope);
     const { graph, config } = call;
     if (name === "chat") return await this.#chat(call, body.args);

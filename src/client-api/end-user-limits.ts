@@ -1,0 +1,52 @@
+/**
+ * What an end user's credentials may ask for: to send input, to answer questions, to read and to cancel. A graph's code trusts
+ * its context, state and signals, so those need a backend.
+ */
+import type { StreamConfig } from "../api/stream-chunks.ts";
+import type { CallBody, CallName } from "../client/protocol.ts";
+import { AgentmaticError } from "../errors.ts";
+import { isObject } from "../run/request/field-validators.ts";
+import { readProperty } from "../util/read-property.ts";
+
+export const useBackendAdvice = "Use a backend's credentials, such as a JWT with the scope agentmatic:backend";
+
+/** Any other option, including one that is added later, needs a backend. `CallerScope` checks the values that name an owner. */
+const allowedOptions: readonly string[] = [
+  ...(["caller", "user", "tenant", "memoryScope", "staff", "residency"] as const),
+  ...(["threadId", "runId", "correlationId", "trace", "metadata"] as const),
+  ...(["whenBusy", "onWait", "timeout", "streamMode", "subgraphs"] as const),
+] satisfies (keyof StreamConfig | "staff")[];
+/** A run from an earlier checkpoint would repeat the steps after it, such as a payment. */
+const checkpointOptions = ["checkpointId", "configurable.checkpoint_id", "configurable.checkpoint_ns"];
+
+/** Throws `PermissionDenied` for a call that only a backend may make. */
+export function checkEndUserCall(name: CallName, { config, args }: CallBody): void {
+  if (name === "updateState" || name === "signal") throw needsBackend(name, "make this call");
+  const isRead = name === "getState" || name === "getStateHistory";
+  const allowed = [...allowedOptions, "configurable.thread_id", ...(isRead ? checkpointOptions : [])];
+  const refused = listOptions(config).find((option) => !allowed.includes(option));
+  if (refused) throw needsBackend(refused, "set this option");
+
+  const command = readProperty(args.input, "command");
+  if (readProperty(command, "update") !== undefined || readProperty(readProperty(command, "goto"), "length"))
+    throw needsBackend("input", "send a Command with update or goto");
+  const messages = readProperty(readProperty(args.input, "value"), "messages") ?? [];
+  if (![messages].flat().every((message) => typeof message === "string" || readProperty(message, "role") === "user"))
+    throw needsBackend("input.messages", 'send a message whose role is not "user"');
+}
+
+export function denied(field: string, problem: string): AgentmaticError {
+  return new AgentmaticError("PermissionDenied", `${field}: ${problem}.`, { details: { field } });
+}
+
+function needsBackend(field: string, action: string): AgentmaticError {
+  return denied(field, `an end user cannot ${action}. ${useBackendAdvice}`);
+}
+
+/** The keys of `configurable` count one by one, because unknown ones become context. */
+function listOptions(config: object): string[] {
+  return Object.entries(config).flatMap(([name, value]) => {
+    if (name === "configurable" && isObject(value)) return Object.keys(value).map((key) => `${name}.${key}`);
+    return value === undefined ? [] : [name];
+  });
+}
