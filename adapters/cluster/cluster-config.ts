@@ -4,7 +4,7 @@ import type { ClusterBinding } from "../../src/api/compiled-graph.ts";
 import type { Saver } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { GatewayRouter } from "../../src/residency/cross-zone/gateway-router.ts";
-import { readDefaultRule } from "../../src/residency/environment-settings.ts";
+import { correctDeclaredRegion, readDefaultRule } from "../../src/residency/environment-settings.ts";
 import { installOutboundGuard } from "../../src/residency/outbound/outbound-guard.ts";
 import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
 import type { RunsApi } from "../../src/run/api/runs-api.ts";
@@ -205,5 +205,5 @@ export class ClusterConfig implements ClusterBinding {
 }
 
 function regionOf({ region = environment().AGENTMATIC_REGION ?? "" }: ClusterOptions): string {
-  return region.trim();
+  return correctDeclaredRegion(region.trim());
 }

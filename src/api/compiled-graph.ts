@@ -20,7 +20,12 @@ import type { DrawableGraph } from "../picture/drawable-graph.ts";
 import { type Ports, systemPorts } from "../ports.ts";
 import { ambientRun, outsideRun } from "../residency/ambient-run.ts";
 import { checkStoreRegion } from "../residency/enforcement-points.ts";
-import { readDefaultRule, regionFromEnvironment, zonesFromEnvironment } from "../residency/environment-settings.ts";
+import {
+  correctDeclaredRegion,
+  readDefaultRule,
+  regionFromEnvironment,
+  zonesFromEnvironment,
+} from "../residency/environment-settings.ts";
 import { withInheritedOwner } from "../residency/inherit-owner.ts";
 import { installOutboundGuard } from "../residency/outbound/outbound-guard.ts";
 import { Zones, type ZoneTable } from "../residency/zones.ts";
@@ -145,7 +150,9 @@ export class CompiledGraph<
     // Invalid settings should fail at startup, and HTTP clients created from now on should get the guarded `fetch`.
     installOutboundGuard();
     this.#knownLocation = {
-      region: options.region || (options.cluster?.region ?? options.region ?? regionFromEnvironment()),
+      region: correctDeclaredRegion(
+        options.region || (options.cluster?.region ?? options.region ?? regionFromEnvironment()),
+      ),
       zones: options.zones ?? options.cluster?.zones ?? zonesFromEnvironment(),
       defaultRule: options.cluster?.defaultRule ?? readDefaultRule(),
     };

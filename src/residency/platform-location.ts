@@ -27,14 +27,15 @@ interface PlatformReport {
 
 /**
  * Cloudflare's data centers, named after airports, and Vercel's regions, where `defaultZones` lacks them. Any other
- * location is in no zone until the operator adds it to one.
+ * location is in no zone until the operator adds it to one. The data centers were checked against
+ * https://github.com/Netrvin/cloudflare-colo-list of August 2026, which lacks only Edinburgh. The EU is complete.
  */
 const locationsByZone: Readonly<Record<string, string>> = {
-  eu: "ath bcn bod bru bts bud cph dub dus ham hel lca lis lux lys mrs muc mxp fco pmo prg rix sof str tll txl vie vno zag",
+  eu: "ath bcn bod bru bts bud cph dub dus got ham hel lca lis lju lux lys mla mrs muc mxp fco pmo prg rix skg sof str tll txl vie vno wro zag",
   uk: "edi lhr man lhr1",
   ch: "gva zrh",
   us: "atl bos den dfw dtw ewr iad iah lax mci mia msp ord pdx phx sea sjc slc cle1 iad1 pdx1 sfo1",
-  ca: "yul yvr ywg yyc yyz yul1",
+  ca: "yhz yul yvr ywg yxe yyc yyz yul1",
 };
 
 /** Returns undefined on an ordinary server. Pass the incoming request, if there is one. */

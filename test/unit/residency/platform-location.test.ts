@@ -1,4 +1,6 @@
 import { afterEach, expect, test, vi } from "vitest";
+import { ClusterConfig } from "../../../adapters/cluster/cluster-config.ts";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { detectServerlessPlatform, verifyRegion } from "../../../src/residency/platform-location.ts";
 import { allowsRegion, expandRule } from "../../../src/residency/rule.ts";
 import { Zones } from "../../../src/residency/zones.ts";
@@ -68,4 +70,24 @@ test.each([
 test("a self-hosted workerd is an ordinary server", () => {
   vi.stubGlobal("navigator", { userAgent: "Cloudflare-Workers" });
   expect(verifyRegion({ region: "eu-west-1" }, requestWith({ clientIp: "127.0.0.1:1" }))).toBe("eu-west-1");
+});
+
+test.each([
+  ["eu-west-1", { VERCEL_REGION: "iad1" }, false],
+  ["eu-west-1", { VERCEL_REGION: "fra1" }, true],
+  ["eu-west-1", { VERCEL_REGION: "dev1" }, true],
+  ["us-east-1", { VERCEL_REGION: "iad1" }, true],
+  ["eu-west-2", { AWS_LAMBDA_FUNCTION_NAME: "f", AWS_REGION: "us-east-1" }, false],
+  ["eu-west-1", { AWS_REGION: "us-east-1" }, true],
+])("an embedded graph that declares %s under %j may run: %s", async (region, variables, isAllowed) => {
+  for (const [name, value] of Object.entries(variables)) vi.stubEnv(name, value);
+  const builder = new StateGraph({ text: Annotation<string>() })
+    .addNode("a", () => ({ text: "ran" }))
+    .addEdge(START, "a");
+  for (const options of [{}, { checkpointer: new MemorySaver({ region }) }]) {
+    const result = builder.compile({ name: "g", region, ...options }).invoke({}, { threadId: "t", residency: region });
+    expect(await result.catch(({ code }) => code)).toEqual(isAllowed ? { text: "ran" } : "ResidencyViolation");
+  }
+  await using cluster = new ClusterConfig({ topology: "coordinator-worker", workers: ["worker.invalid:9090"], region });
+  expect(cluster.region === region).toBe(isAllowed);
 });
