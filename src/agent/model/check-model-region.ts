@@ -1,12 +1,14 @@
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { findClientEndpoint, findClientRegion, findRoutedZone } from "../../residency/outbound/client-endpoint.ts";
 import { describeHostDeclaration } from "../../residency/outbound/outbound-settings.ts";
+import { hidesRouting } from "../../residency/outbound/provider-routing.ts";
 import type { LanguageModel } from "./ai-sdk-version-adapter.ts";
 
 /** Throws `ResidencyViolation` if the run may not use the model's region, or a zone that its provider routes to. */
 export function checkModelRegion(model: LanguageModel, declared: string | undefined, context: NodeContext): void {
-  const region = declared ?? findClientRegion(model);
-  const url = region === undefined && findClientEndpoint(model);
+  const usesHost = !hidesRouting(model.modelId);
+  const region = declared ?? (usesHost ? findClientRegion(model) : undefined);
+  const url = region === undefined && usesHost && findClientEndpoint(model);
   const alternative = url ? `, or ${describeHostDeclaration(url)}` : "";
   const hint = region === undefined ? ` (set its region with llmRegion, or llm(model, { region })${alternative})` : "";
   context.checkRegion(region, `model "${model.modelId}"${hint}`);

@@ -6,7 +6,7 @@ import { ambientRun } from "../ambient-run.ts";
 import { checkAndRecordRequest, recordOutboundEvent } from "../outbound/check-request.ts";
 import { findClientEndpoint } from "../outbound/client-endpoint.ts";
 import { describeHostDeclaration, isGuardEnforced, outboundSettings } from "../outbound/outbound-settings.ts";
-import { routedZoneOfModel } from "../outbound/provider-routing.ts";
+import { hidesRouting, routedZoneOfModel } from "../outbound/provider-routing.ts";
 
 /** The key in a model's `metadata` that declares its region. */
 export const regionKey = "agentmatic_region";
@@ -57,7 +57,7 @@ export async function checkLangChainModel(
   const declared = metadata[regionKey];
   // A default may be wrong, so it counts only while the guard checks the real request.
   const assumed = isEnforced && !declared ? findDefaultEndpoint(className) : undefined;
-  const url = findClientEndpoint(kwargs) ?? assumed;
+  const url = hidesRouting(name) ? undefined : (findClientEndpoint(kwargs) ?? assumed);
   if (!url && !declared && isEnforced && fetchProviders.includes(metadata.ls_provider)) return;
   // The guard would block the request anyway, but LangChain retries what the provider's client reports as a network error.
   if (url && isEnforced && hosts.regionOf(url) === undefined) await checkAndRecordRequest(url);

@@ -25,6 +25,11 @@ export function routedZoneOfModel(modelId: string): string | undefined {
   return inferenceProfile.exec(modelId)?.[1]?.toLowerCase();
 }
 
+/** Whether this is the ARN of a Bedrock resource that may stand for a global profile. Its host then says nothing of its region. */
+export function hidesRouting(modelId: string): boolean {
+  return /^arn:.*:(application-inference-profile|(default-)?prompt-router|prompt)\//.test(modelId);
+}
+
 /** Like `routedZoneOfModel`, for a request. */
 export function routedZoneOfUrl({ pathname }: URL): string | undefined {
   return globalVertexPath.test(pathname) ? "global" : routedZoneOfModel(bedrockPath.exec(pathname)?.[1] ?? "");

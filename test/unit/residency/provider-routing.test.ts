@@ -54,6 +54,22 @@ test.each([
   expect(server.requests).toHaveLength(expected ? 1 : 0);
 });
 
+test.each(["application-inference-profile/a1", "default-prompt-router/anthropic.claude:1", "prompt/P1"])(
+  "Bedrock's %s does not take the region of its host",
+  async (resource) => {
+    using _ = configureOutbound({ hosts: { "bedrock.invalid": region } });
+    const ask = (modelId: string, options = {}) => {
+      const model = Object.assign(scriptedModel(["Noted"]), {
+        modelId,
+        config: { baseUrl: "https://bedrock.invalid" },
+      });
+      return isAllowed(Agent.builder("a").region(region).residency("eu").llm(model, options).build().invoke("hi"));
+    };
+    const modelId = arn.replace("inference-profile", resource);
+    expect([await ask(claude), await ask(modelId), await ask(modelId, { region: "eu" })]).toEqual([true, false, true]);
+  },
+);
+
 test("an agent skips a global profile and uses its fallback", async () => {
   const global = Object.assign(scriptedModel(["global"]), { modelId: `global.${claude}` });
   const agent = Agent.builder("a").region(region).residency("eu").llm(global, { region });
