@@ -73,17 +73,25 @@ function withParsedBody(request: Request, { rawBody, body }: FrameworkRequest): 
   const headers = new Headers(request.headers);
   // The parser has decompressed the body.
   for (const name of ["content-encoding", "content-length", "transfer-encoding"]) headers.delete(name);
-  const copy = new Request(url, { method, headers, body: serialize(rawBody ?? body, headers) });
+  const init = { method, headers, body: serialize(rawBody ?? body, headers), duplex: "half" };
+  const copy = new Request(url, init);
   // On Node, a signal that is passed to the constructor stops following its source after garbage collection.
   return Object.defineProperty(copy, "signal", { value: signal });
 }
 
 function serialize(body: unknown, headers: Headers): BodyInit | null {
-  if (body === undefined) return null;
   if (body instanceof Uint8Array || typeof body === "string") return Buffer.from(body);
-  const isForm = headers.get("content-type")?.toLowerCase().startsWith("application/x-www-form-urlencoded");
-  if (!isForm) return JSON.stringify(body);
+  const type = headers.get("content-type")?.toLowerCase() ?? "";
+  if (type.startsWith("multipart/")) return unreadableMultipartBody();
+  if (body === undefined) return null;
+  if (!type.startsWith("application/x-www-form-urlencoded")) return JSON.stringify(body);
   // Parsers collect the values of a repeated field in an array.
   const fields = Object.entries(body ?? {}).flatMap(([name, value]) => [value].flat().map((item) => [name, item]));
   return new URLSearchParams(fields);
+}
+
+/** Parsers keep files outside `body`. Only reading fails, because a handler may take them from `nodeRequestOf` instead. */
+function unreadableMultipartBody(): ReadableStream {
+  const problem = "is multipart, and a middleware has already read it. Mount toNodeHandler before that middleware";
+  return new ReadableStream({ start: (controller) => controller.error(invalid("body", problem)) });
 }
