@@ -1,10 +1,12 @@
 import type { Saver } from "../checkpoint/saver.ts";
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
+import { auditRecordPrefix } from "../residency/audit/audit-record-store.ts";
 import type { AuditWriter } from "../residency/audit/audit-writer.ts";
 import { end } from "../run/lifecycle/state-transitions.ts";
 import type { RunRecord } from "../run/run-record.ts";
 import type { RunSummary } from "../run/run-summary.ts";
+import { readDocumentVersion, retryOnConflict } from "../run/store/document-scans-and-updates.ts";
 import { storeTimerTask } from "../run/store/timer-documents.ts";
 import { readThreadRuns } from "../waits/chain/read-chain.ts";
 import { deleteRunDocuments } from "./delete-thread.ts";
@@ -38,7 +40,7 @@ export async function discardLateTick(
     await deleteRunDocuments(saver, spec.runId);
     await cancel(spec.runId);
   }
-  await auditWriter.recordEnd(record, "cancelled");
+  for (const { spec } of ticks) await deleteAuditRecord(saver, spec.runId);
   await saver.deleteThread(threadId, runId);
 }
 
@@ -50,13 +52,23 @@ async function readRunsIfRecreated(saver: Saver, threadId: string): Promise<RunR
   return runs.length > 0 ? runs : undefined;
 }
 
-/** Resolves with false if the run's thread is busy. */
+/** Deletes a cancelled late tick. Resolves with false if its thread is busy. */
 export async function deleteRunIfIdle(saver: Saver, runId: string): Promise<boolean> {
   try {
     await saver.deleteRun(runId);
+    await deleteAuditRecord(saver, runId);
     return true;
   } catch (thrown) {
     if (AgentmaticError.is(thrown, "ThreadBusy")) return false;
     throw thrown;
   }
+}
+
+/** A late tick has executed nothing, and its audit record would name the thread and owner that were just erased. */
+function deleteAuditRecord(saver: Saver, runId: string): Promise<void> {
+  const key = auditRecordPrefix + runId;
+  return retryOnConflict(async () => {
+    const version = await readDocumentVersion(saver, key);
+    if (version !== undefined) await saver.deleteDocument(key, version);
+  });
 }
