@@ -4,6 +4,7 @@ import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { basename, dirname, join, posix, resolve } from "node:path";
 import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
+import { keyName } from "../../src/util/client-keys.ts";
 import {
   type ImageSettings,
   isProjectConfig,
@@ -107,6 +108,7 @@ export function planImage(options: ImageOptions): ImagePlan {
   const dependency = findOwnDependency(packageFolders);
   if (dependency && !lockfile) checkNotFromRegistry(dependency.spec, localPackages, members);
 
+  checkInlineEnv(config);
   const secretFiles = findSecretFiles(options, config);
   const { internal = [], external = [] } = Object.groupBy(localPackages, ({ path }) =>
     contains(root, path) ? "internal" : "external",
@@ -248,6 +250,18 @@ function findInstallInputs(selection: FileSelection, manager: PackageManagerName
   const inputs = [...names].filter((name) => isSelected(selection, name));
   const paths = packages.map((path) => relativePosix(selection.folder, path) || ".");
   return [...inputs, ...paths.filter((path) => !path.startsWith("vendor/"))];
+}
+
+/** Refuses what is clearly a credential. Other values, including placeholders such as `not-needed`, get a warning. */
+function checkInlineEnv(config: ProjectConfig | undefined): void {
+  for (const [name, value] of Object.entries(typeof config?.env === "object" ? config.env : {})) {
+    const isKey = keyName.test(name) && /^(?=.*\d)\S{16,}$/.test(String(value));
+    if (isKey)
+      throw invalid(
+        `env.${name}`,
+        'in langgraph.json is a credential that would be in the image; move the variables to a file, and set "env": ".env"',
+      );
+  }
 }
 
 function findWarnings(own: OwnDependency | undefined, config: ProjectConfig | undefined, isLocked: boolean): string[] {

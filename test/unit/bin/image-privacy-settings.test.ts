@@ -2,6 +2,7 @@ import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { planImage } from "../../../bin/image/plan-image.ts";
 import { renderDockerfile } from "../../../bin/image/render-dockerfile.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 import { createProject } from "../../support/project.ts";
 
 const template = readFileSync(new URL("../../../templates/common/_env.example", import.meta.url), "utf8");
@@ -20,4 +21,14 @@ test.each<[string, Record<string, string>, string[]]>([
   const folder = createProject({ "package.json": "{}", "graph.js": "", ...files });
   const recipe = renderDockerfile(planImage({ folder, module: "graph.js" }), { isContextFiltered: true });
   expect(recipe.match(/(?<=^ENV )AGENTMATIC_.*/gm) ?? []).toEqual(expected);
+});
+
+test("a key in the env of langgraph.json stops the build, and a placeholder does not", () => {
+  const planWith = (key: string) => {
+    const config = JSON.stringify({ graphs: { agent: "./graph.js:graph" }, env: { MODEL_API_KEY: key } });
+    const folder = createProject({ "package.json": "{}", "graph.js": "", "langgraph.json": config });
+    return planImage({ folder, module: "langgraph.json" });
+  };
+  expect(() => planWith("test-0123456789abcdef")).toThrow(invalidField("env.MODEL_API_KEY"));
+  expect(planWith("not-needed").warnings.join()).toContain("MODEL_API_KEY");
 });
