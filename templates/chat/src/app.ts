@@ -5,6 +5,7 @@ import { z } from "zod";
 import { supportAgent } from "./agent.ts";
 import { chatRoutes } from "./chat.ts";
 import { cluster } from "./cluster.ts";
+import { localOnly } from "./local-only.ts";
 
 const agent = supportAgent().cluster(cluster).build();
 
@@ -23,6 +24,7 @@ export const address = { hostname: env.APP_HOST || "127.0.0.1", port: Number(env
 
 // Add authentication before you expose these routes: any caller can approve a refund.
 export const app = new Hono()
+  .use(localOnly)
   .route("/", await chatRoutes(agent))
   // The same agent as a JSON API, for callers without a page.
   .post("/threads/:id/messages", async (c) => {

@@ -4,6 +4,7 @@ import { type ChatAgent, chatHandler } from "agentmatic/ai-sdk";
 import { runsFetch } from "agentmatic/cluster";
 import { Hono } from "hono";
 import { cluster } from "./cluster.ts";
+import { localOnly } from "./local-only.ts";
 
 /** Serves the page, its API and the console. The API also works with the AI SDK's `useChat`. */
 export async function chatRoutes(agent: ChatAgent): Promise<Hono> {
@@ -16,6 +17,7 @@ export async function chatRoutes(agent: ChatAgent): Promise<Hono> {
   });
   const read = (name: string) => readFile(new URL(`../public/${name}`, import.meta.url), "utf8");
   const routes = new Hono()
+    .use(localOnly)
     .get("/", async (c) => c.html(await read("index.html")))
     .get("/chat.js", async (c) => c.body(await read("chat.js"), 200, { "content-type": "text/javascript" }))
     .all("/api/chat/*", (c) => chat(c.req.raw));

@@ -4,6 +4,7 @@ import { ClusterConfig } from "agentmatic/cluster";
 import { Hono } from "hono";
 import { z } from "zod";
 import { supportAgent } from "./agent.ts";
+import { localOnly } from "./local-only.ts";
 
 const agent = createAgent();
 
@@ -39,6 +40,7 @@ export const address = { hostname: env.APP_HOST || "127.0.0.1", port: Number(env
 
 // Add authentication before you expose these routes: any caller can approve a refund.
 export const app = new Hono()
+  .use(localOnly)
   .post("/threads/:id/messages", async (c) => {
     const { text } = z.object({ text: z.string().min(1) }).parse(await c.req.json());
     return c.json(await reply(c.req.param("id"), text));

@@ -1,4 +1,6 @@
 /** Goes from `init` to an approved refund in a browser. */
+import { once } from "node:events";
+import { request } from "node:http";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { buildIfNeeded } from "../../../scripts/build.ts";
@@ -91,11 +93,20 @@ it(
 );
 
 it(
-  "an empty APP_HOST keeps the console on loopback",
+  "an empty APP_HOST keeps the backend on loopback, and closed to other sites",
   async () => {
     const cwd = await init(runtimes()[0]!);
     configure(cwd, "APP_HOST=");
-    expect((await startApplication(cwd, "node")).url).toMatch(/^http:\/\/127\.0\.0\.1:/);
+    const { url } = await startApplication(cwd, "node");
+    expect(url).toMatch(/^http:\/\/127\.0\.0\.1:/);
+    const statusOf = async (method: string, path: string, headers = {}) => {
+      const [response] = await once(request(url + path, { method, headers }).end(), "response");
+      return response.resume().statusCode;
+    };
+    expect(await statusOf("GET", "api/chat/c1/messages")).toBe(200);
+    expect(await statusOf("GET", "api/chat/c1/messages", { host: "rebound.invalid" })).toBe(403);
+    expect(await statusOf("POST", "threads/t/approval", { host: "rebound.invalid" })).toBe(403);
+    expect(await statusOf("POST", "threads/t/approval", { "sec-fetch-site": "cross-site" })).toBe(403);
   },
   timeoutMs,
 );
