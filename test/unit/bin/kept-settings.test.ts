@@ -1,0 +1,14 @@
+import { expect, test, vi } from "vitest";
+import { checkKeptSettings } from "../../../bin/init/check-kept-settings.ts";
+import { errorWith } from "../../support/error-matchers.ts";
+import { createProject } from "../../support/project.ts";
+
+test("init names the privacy settings that an existing .env lacks, and does not pin a project without them", () => {
+  using warn = vi.spyOn(console, "warn").mockImplementation(() => {});
+  const template = "AGENTMATIC_OUTBOUND_GUARD=pinned\n";
+  checkKeptSettings(createProject({ ".env": template }), template, "eu-west-1");
+  const folder = createProject({ ".env": `KEY=1\n# ${template}` });
+  expect(() => checkKeptSettings(folder, template, "eu-west-1")).toThrow(errorWith("FailedPrecondition"));
+  checkKeptSettings(folder, template, undefined);
+  expect(warn).toHaveBeenCalledExactlyOnceWith(expect.stringContaining(template.trim()));
+});
