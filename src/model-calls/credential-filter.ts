@@ -13,9 +13,9 @@ const url = /\b((?:https?|wss?):\/\/)(?:[^\s/@]*@)?([^\s/?#"']*)([^\s"']*)/gi;
 /** A key that the client does not reveal can only be recognized by its shape or its label. */
 const keyLike = /\bsk-[\w*.-]+|(?<=\bBearer |api[ _-]?key(?: provided)?(?:: ?|=))\S+/gi;
 const longWord = /[\w+/=-]{24,}/g;
-/** Shorter values under a name such as `headers`, as that of a version header, would match ordinary text. */
+/** A shorter header value, such as a version number, is not searched for in messages, because it would match ordinary text. */
 const minSecretChars = 8;
-/** A key of unknown shape may stand anywhere in a message that speaks of one. */
+/** If a message mentions credentials and the key is unknown, any of its words could be the key. */
 const aboutCredentials =
   /(?<![a-z])(api.?)?keys?\b|credential|secret|passw|authori[sz]|authenticat|bearer|(invalid|bad|unknown|expired|access|auth).token\b/i;
 const lettersAndDigits = /(?=[\w-]*[a-z])(?=[\w-]*\d)\w[\w-]{4,}/gi;
@@ -27,6 +27,14 @@ export function isSecretName(name: string): boolean {
 
 export class CredentialFilter {
   readonly #secrets: Set<string> = new Set();
+  #knowsClientKey = false;
+
+  /** Adds the keys that a model's client reveals, and those in the environment, to the values that messages must not quote. */
+  addClientKeys(client: unknown): void {
+    const keys = findClientKeys(client);
+    this.#knowsClientKey = keys.length > 0;
+    for (const key of [...keys, ...findEnvironmentKeys()]) this.#secrets.add(key);
+  }
 
   /** Replaces every string below a name such as `apiKey` or `headers`, and keeps only the origin of a URL setting. */
   filterSettings(value: Json, name = "", isSecret = false): Json {
@@ -51,11 +59,9 @@ export class CredentialFilter {
    * Returns a failed call's message without credentials, or undefined if none of it is safe. LangChain models and wrapped
    * AI SDK models do not reveal their key, so their messages lose everything that could be one.
    */
-  filterError(message: string, client: unknown, model: string): string | undefined {
-    const keys = findClientKeys(client);
-    for (const key of [...keys, ...findEnvironmentKeys()]) this.#secrets.add(key);
+  filterError(message: string, model: string): string | undefined {
     const text = this.filterMessage(message);
-    if (keys.length > 0) return text;
+    if (this.#knowsClientKey) return text;
     if (aboutCredentials.test(message)) return undefined;
     return text.replace(lettersAndDigits, (word) => (model.includes(word) ? word : redactedMarker));
   }

@@ -12,45 +12,60 @@ export const maxPromptChars = 4_000_000;
 const maxValueChars = 1_000_000;
 
 export function serializeCall(call: ObservedModelCall, redactor: ContentRecorder): Sections<readonly string[]> {
-  const { provider, model, graph, node, finishReason } = call;
-  const credentials = new CredentialFilter();
-  const redact = (value: unknown, ...path: string[]): Json =>
-    JSON.parse(redactor.wholeText(value, path, maxValueChars) ?? omitted(maxValueChars));
-  const hide = (message: unknown) => {
-    if (!redactor.redacts) return message;
-    if (call.quotesData) return { role: readProperty(message, "role"), content: redactedMarker };
-    return redactToolData(message, redactor, maxPromptChars);
-  };
-  // These come first, so that the filter knows their credentials when it reads the provider's messages.
-  const settings = credentials.filterSettings(redact(call.settings, "settings"));
-  const tools = (call.tools ?? []).map((tool, index) =>
-    credentials.filterSettings(redact(tool, "tools", `[${index}]`)),
-  );
-  const filterStrings = (_: string, item: unknown) =>
-    typeof item === "string" ? credentials.filterMessage(item) : item;
-  const warnings = (call.warnings ?? []).map((warning, index) => redact(warning, "warnings", `[${index}]`));
-  const result =
-    "thrown" in call
-      ? { error: describeError(call, credentials, redactor) }
-      : {
-          response: redact(hide(call.response), "messages", `[${call.prompt.length}]`),
-          finishReason,
-          usage: call.usage && redact(call.usage, "usage"),
-        };
-  const details = {
-    provider,
-    model,
-    graph,
-    node,
-    settings,
-    ...result,
-    warnings: JSON.parse(JSON.stringify(warnings, filterStrings)),
-  };
+  const { provider, model, graph, node } = call;
+  const { settings, tools, credentials } = filterRequest(call, redactor);
+  const hasFailed = "thrown" in call;
+  const result = hasFailed ? { error: describeError(call, credentials, redactor) } : describeResponse(call, redactor);
+  const warnings = filterWarnings(call, credentials, redactor);
+  const prompt = call.prompt.map((message) => hideToolData(message, call, redactor));
   return {
-    prompt: serializePrompt(call.prompt.map(hide), redactor),
+    prompt: serializePrompt(prompt, redactor),
     tools: tools.map((tool) => JSON.stringify(tool)),
-    details: [JSON.stringify(details)],
+    details: [JSON.stringify({ provider, model, graph, node, settings, ...result, warnings })],
   };
+}
+
+/** Removes the request's credentials. The returned filter knows all of them, so it can find them in the provider's messages. */
+function filterRequest(
+  call: ObservedModelCall,
+  redactor: ContentRecorder,
+): { settings: Json; tools: Json[]; credentials: CredentialFilter } {
+  const credentials = new CredentialFilter();
+  const filter = (value: unknown, path: string[]) => credentials.filterSettings(redactAt(path, value, redactor));
+  const settings = filter(call.settings, ["settings"]);
+  const tools = (call.tools ?? []).map((tool, index) => filter(tool, ["tools", `[${index}]`]));
+  if ("thrown" in call) credentials.addClientKeys(call.client);
+  return { settings, tools, credentials };
+}
+
+function describeResponse(call: ObservedModelCall, redactor: ContentRecorder): object {
+  const { prompt, response, finishReason, usage } = call;
+  return {
+    response: redactAt(["messages", `[${prompt.length}]`], hideToolData(response, call, redactor), redactor),
+    finishReason,
+    usage: usage && redactAt(["usage"], usage, redactor),
+  };
+}
+
+function filterWarnings(call: ObservedModelCall, credentials: CredentialFilter, redactor: ContentRecorder): Json {
+  const warnings = (call.warnings ?? []).map((warning, index) =>
+    redactAt(["warnings", `[${index}]`], warning, redactor),
+  );
+  const filterStrings = (_key: string, item: unknown) =>
+    typeof item === "string" ? credentials.filterMessage(item) : item;
+  return JSON.parse(JSON.stringify(warnings, filterStrings));
+}
+
+/** Applies the operator's redaction paths and callback to a value that traces have at `path`. */
+function redactAt(path: string[], value: unknown, redactor: ContentRecorder): Json {
+  return JSON.parse(redactor.wholeText(value, path, maxValueChars) ?? omitted(maxValueChars));
+}
+
+/** Redacts the tool arguments and results in a message. A summarization call quotes them as text, where no path can match. */
+function hideToolData(message: unknown, { quotesData }: ObservedModelCall, redactor: ContentRecorder): unknown {
+  if (!redactor.redacts) return message;
+  if (quotesData) return { role: readProperty(message, "role"), content: redactedMarker };
+  return redactToolData(message, redactor, maxPromptChars);
 }
 
 function serializePrompt(prompt: readonly unknown[], redactor: ContentRecorder): string[] {
@@ -67,7 +82,7 @@ function omitted(maxChars: number): string {
 }
 
 function describeError(
-  { thrown, client, model }: ObservedModelCall,
+  { thrown, model }: ObservedModelCall,
   credentials: CredentialFilter,
   redactor: ContentRecorder,
 ): ModelCall["error"] {
@@ -75,7 +90,7 @@ function describeError(
   if (status === 401 || status === 403)
     return { status, message: "The provider denied access. Its message is not stored, because it may quote the key." };
   const text = String(readProperty(thrown, "message") ?? thrown).slice(0, 2 * maxContentChars);
-  const filtered = credentials.filterError(text, client, model);
+  const filtered = credentials.filterError(text, model);
   const message =
     filtered === undefined
       ? "The provider's message is not stored, because it may quote the key."

@@ -34,7 +34,10 @@ export interface RuleLookup {
   read(rule: ResidencyRule | undefined): ResidencyRule | undefined;
 }
 
-/** Costs two reads of the store for each call, and as many for each run of a list and each batch of events. */
+/**
+ * Returns the runs API as a caller in `region` may see it. Looking up a run's rule takes two store reads, and happens for each
+ * call, each run in a list and each batch of events.
+ */
 export function filterRunsByRegion(runs: RunsApi, region: string, rules: RuleLookup): RunsApi {
   const redacted = redactedRuns(runs);
   const allowsCaller = (rule: ResidencyRule | undefined) => !rule || allowsReader(rule, region);
@@ -45,7 +48,7 @@ export function filterRunsByRegion(runs: RunsApi, region: string, rules: RuleLoo
     const threadId = targetIdOf(call);
     return threadId === undefined || allowsCaller(await rules.threadRule(threadId));
   };
-  const results: Partial<ResultMappers> = {
+  const resultRedactors: Partial<ResultMappers> = {
     // Another run may narrow the thread's rule while the call waits.
     result: async (result, { runId }) => ((await isRunVisible(runId!)) ? result : redactResult(result, runId!)),
     async runList(page) {
@@ -56,15 +59,18 @@ export function filterRunsByRegion(runs: RunsApi, region: string, rules: RuleLoo
     schedule: async (schedule) => (await redactSchedules([schedule], rules, allowsCaller))[0]!,
     schedules: (schedules) => redactSchedules(schedules, rules, allowsCaller),
   };
-  const filtered = withMiddleware(runs, { results });
-  const isVisible = (call: Call): boolean | Promise<boolean> => {
+  const filtered = withMiddleware(runs, { results: resultRedactors });
+  /** Whether the call may reach `filtered`. Every other call goes to `redacted`, which returns no content. */
+  const mayForward = async (call: Call): Promise<boolean> => {
     switch (call.operation.residency) {
       case "run":
-        return isRunVisible(call.request.runId!);
+        return await isRunVisible(call.request.runId!);
       case "thread":
-        return isThreadVisible(call);
+        return await isThreadVisible(call);
       case "entries":
-        return call.operation.returns in results;
+        // Each entry of the result has its own rule, so the call is safe only if a redactor checks the entries.
+        return call.operation.returns in resultRedactors;
+      // The service filters these calls itself, by `readerRegion`.
       case "service":
       case "none":
         return true;
@@ -73,11 +79,11 @@ export function filterRunsByRegion(runs: RunsApi, region: string, rules: RuleLoo
   return interceptCalls({
     async unary(call) {
       const request = call.operation.residency === "service" ? { ...call.request, readerRegion: region } : call.request;
-      return await forward((await isVisible(call)) ? filtered : redacted, { ...call, request });
+      return await forward((await mayForward(call)) ? filtered : redacted, { ...call, request });
     },
     async *stream(call) {
-      yield* (await isVisible(call))
-        ? joinWhileVisible(runs, async () => isVisible(call), call)
+      yield* (await mayForward(call))
+        ? joinWhileVisible(runs, () => mayForward(call), call)
         : forwardStream(redacted, call);
     },
   });

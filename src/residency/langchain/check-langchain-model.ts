@@ -3,10 +3,11 @@
 import { readEnvironmentVariable } from "../../util/optional-runtime-apis.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { ambientRun } from "../ambient-run.ts";
-import { checkAndRecordRequest, recordOutboundEvent } from "../outbound/check-request.ts";
+import { checkAndRecordRequest } from "../outbound/check-request.ts";
 import { findClientEndpoint } from "../outbound/client-endpoint.ts";
 import { describeHostDeclaration, isGuardEnforced, outboundSettings } from "../outbound/outbound-settings.ts";
 import { hidesRouting, routedZoneOfModel } from "../outbound/provider-routing.ts";
+import { recordOutboundEvent } from "../outbound/record-outbound-event.ts";
 
 /** The key in a model's `metadata` that declares its region. */
 export const regionKey = "agentmatic_region";
@@ -47,7 +48,7 @@ export async function checkLangChainModel(
       checkRegion(region, what);
     } catch (thrown) {
       const run = ambientRun();
-      if (run) await recordOutboundEvent(run, { event: "blocked", region, reason: target });
+      if (run) await recordOutboundEvent(run, { event: "blocked", region, target });
       throw thrown;
     }
   };

@@ -1,21 +1,18 @@
-/**
- * Decides on each request and connection of a pinned process or of a run with a residency rule, and lists the hosts in the
- * run's audit record.
- */
+/** Decides whether a pinned process, or a run with a residency rule, may send a request or open a connection. */
 import { AgentmaticError } from "../../errors.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
 import { installedMetrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { emitWarning } from "../../util/optional-runtime-apis.ts";
 import { readProperty } from "../../util/read-property.ts";
-import { type AmbientRun, ambientRun, outsideRun } from "../ambient-run.ts";
-import type { OutboundEvent } from "../audit/audit-record.ts";
+import { type AmbientRun, ambientRun } from "../ambient-run.ts";
 import { langChainScope } from "../langchain/langchain-scope.ts";
 import { allowsRegion, formatRegions } from "../rule.ts";
 import { describeHostDeclaration, outboundSettings } from "./outbound-settings.ts";
 import { isOwnHost } from "./own-hosts.ts";
 import { pinnedRule, unknownLocationAdvice } from "./pinned-rule.ts";
 import { routedZoneOfUrl } from "./provider-routing.ts";
+import { type OutboundContact, recordOutboundEvent } from "./record-outbound-event.ts";
 
 export interface RequestDecision {
   /** Present if the request must not be sent. */
@@ -24,16 +21,20 @@ export interface RequestDecision {
   readonly recorded?: Promise<void> | undefined;
 }
 
-/** Keeps a run that crawls the web from filling its audit record. Further hosts share one entry for each outcome. */
-export const maxAuditedHosts = 32;
-/** The longest DNS name with a port. */
-const maxHostChars = 259;
+interface Violation {
+  readonly rule: ResidencyRule;
+  /** The region that the rule excludes, or "" for a host that is not in the table. */
+  readonly region: string;
+  /** Whether the host itself is allowed, but its provider routes the model's calls to `region`. */
+  readonly isRouted: boolean;
+}
+
+const maxWarnedHosts = 32;
 const maxCauseDepth = 8;
 const refusalDetails = { filter: "residency", reason: "outbound-guard" };
 /** The `details.reason` of the errors of `checkRequest` and `checkOutboundCall`. */
 const refusalReasons: readonly unknown[] = ["outbound-guard", "outbound-call"];
 
-const recordedEvents: WeakMap<AmbientRun, Map<string, Promise<void> | undefined>> = new WeakMap();
 const warnedHosts: Set<string> = new Set();
 
 // Shared by all copies of this package, because one may have wrapped `node:net` and another `node:http`.
@@ -46,13 +47,13 @@ export function isGuarded(): boolean {
   return guard === "pinned" || (guard !== "off" && ambientRun()?.residency !== undefined);
 }
 
-/** Decides on a request that needs checking: see `isGuarded`. */
+/** Decides whether an HTTP request may be sent. Call this only if `isGuarded()` is true. */
 export function checkRequest(url: URL): RequestDecision {
   const run = ambientRun();
   return decide(url, run?.residency ? run : undefined);
 }
 
-/** Returns an error if a connection other than an HTTP/1.1 request's must not be opened or used. */
+/** Returns an error if a socket, HTTP/2 session or WebSocket must not be opened or used. */
 export function checkConnection(url: URL): AgentmaticError | undefined {
   if (!isGuarded() || isOwnHost(url)) return undefined;
   const run = ambientRun();
@@ -62,7 +63,10 @@ export function checkConnection(url: URL): AgentmaticError | undefined {
   return decide(url, run?.residency && !isExempt ? run : undefined).error;
 }
 
-/** Lets `open` synchronously open the connection of a request that has been checked, in whichever run's context. */
+/**
+ * Exempts the connections that `open` creates synchronously from the current run's rule. Their request has already passed
+ * `checkRequest`, and a connection pool may open them in the async context of another run.
+ */
 export function forCheckedRequest<T>(open: () => T): T {
   const outer = globals[checkedKey];
   globals[checkedKey] = true;
@@ -79,30 +83,43 @@ function decide(url: URL, run: AmbientRun | undefined): RequestDecision {
   if (url.host === "" || (!run && isOwnHost(url))) return {};
   const { hosts, guard } = outboundSettings();
   const hostRegion = hosts.regionOf(url) ?? "";
-  const regions = [hostRegion, routedZoneOfUrl(url) ?? hostRegion];
-  const findOutside = (rule: ResidencyRule) => regions.find((region) => !allowsRegion(rule, region));
-  const rules = [run?.residency, guard === "pinned" ? pinnedRule() : undefined];
-  const broken = rules.find((rule) => rule && findOutside(rule) !== undefined);
-  const region = broken ? findOutside(broken)! : hostRegion;
-  const event = !broken ? "contacted" : guard === "report" ? "reported" : "blocked";
-  const recorded = run && recordOutboundEvent(run, { event, region, reason: url.host });
-  if (!broken || event !== "blocked") return { recorded };
+  const violation =
+    findViolation(run?.residency, url, hostRegion) ??
+    findViolation(guard === "pinned" ? pinnedRule() : undefined, url, hostRegion);
+  const contact = { target: url.host, region: violation?.region ?? hostRegion };
+  const record = (event: OutboundContact["event"]) => run && recordOutboundEvent(run, { ...contact, event });
+  if (!violation) return { recorded: record("contacted") };
+  if (guard === "report") return { recorded: record("reported") };
 
-  const subject = region === hostRegion ? `Host ${url.host}` : `The model at ${url.host}`;
-  const owner = broken === run?.residency ? "the run's residency rule" : "the rule that this process is pinned to";
-  const fix = region ? "" : ` To declare its region, ${describeHostDeclaration(url)}.`;
-  const text = `${subject} is in ${region || "no known region"}, outside of ${owner} (${formatRegions(broken.regions) || unknownLocationAdvice}): the request was not sent.${fix}`;
+  const recorded = record("blocked");
+  const error = createRefusal(url, violation, run);
   (run?.metrics ?? installedMetrics).add(metricNames.residencyRefusals, 1, { gate: "call" });
-  // Background senders swallow their errors.
-  if (!run && warnedHosts.size < maxAuditedHosts && !warnedHosts.has(url.host)) {
-    warnedHosts.add(url.host);
-    emitWarning(text);
-  }
-  const details = { ...refusalDetails, host: url.host };
-  const error = new AgentmaticError("ResidencyViolation", text, { details });
-  // LangChain retries every error without this mark.
-  Object.defineProperty(error, Symbol.for("langchain.errors.retryable"), { value: false });
+  if (!run) warnOnce(url.host, error.message);
   return { recorded, error };
+}
+
+function findViolation(rule: ResidencyRule | undefined, url: URL, hostRegion: string): Violation | undefined {
+  if (!rule) return undefined;
+  if (!allowsRegion(rule, hostRegion)) return { rule, region: hostRegion, isRouted: false };
+  const routedZone = routedZoneOfUrl(url);
+  return routedZone && !allowsRegion(rule, routedZone) ? { rule, region: routedZone, isRouted: true } : undefined;
+}
+
+function createRefusal(url: URL, { rule, region, isRouted }: Violation, run: AmbientRun | undefined): AgentmaticError {
+  const subject = isRouted ? `The model at ${url.host}` : `Host ${url.host}`;
+  const ruleName = rule === run?.residency ? "the run's residency rule" : "the rule that this process is pinned to";
+  const fix = region ? "" : ` To declare its region, ${describeHostDeclaration(url)}.`;
+  const text = `${subject} is in ${region || "no known region"}, outside of ${ruleName} (${formatRegions(rule.regions) || unknownLocationAdvice}): the request was not sent.${fix}`;
+  const error = new AgentmaticError("ResidencyViolation", text, { details: { ...refusalDetails, host: url.host } });
+  // LangChain retries every error without this mark.
+  return Object.defineProperty(error, Symbol.for("langchain.errors.retryable"), { value: false });
+}
+
+/** Code outside runs, such as a trace exporter, often swallows its errors, so nobody would notice the refusal. */
+function warnOnce(host: string, message: string): void {
+  if (warnedHosts.size >= maxWarnedHosts || warnedHosts.has(host)) return;
+  warnedHosts.add(host);
+  emitWarning(message);
 }
 
 /** Resolves once the request may be sent and is audited. Throws `ResidencyViolation`. */
@@ -110,27 +127,6 @@ export async function checkAndRecordRequest(url: URL): Promise<void> {
   const { error, recorded } = checkRequest(url);
   await recorded;
   if (error) throw error;
-}
-
-/** Audits the first event for each target in an attempt, and logs it if it breaks the rule. */
-export function recordOutboundEvent(run: AmbientRun, given: OutboundEvent): Promise<void> | undefined {
-  const known = recordedEvents.get(run) ?? new Map<string, Promise<void> | undefined>();
-  recordedEvents.set(run, known);
-  const { event } = given;
-  const target = given.reason.slice(0, maxHostChars);
-  const hasRoom = known.size < maxAuditedHosts || known.has(`${event} ${target}`);
-  const [reason, region] = hasRoom ? [target, given.region] : ["(other hosts)", ""];
-  const key = `${event} ${reason}`;
-  if (known.has(key)) return known.get(key);
-  return outsideRun(() => {
-    known.set(key, run.audit?.({ event, reason, region }));
-    if (event === "contacted") return known.get(key);
-    const message = `${event === "blocked" ? "Blocked" : "Sent"} a request outside the run's residency rule`;
-    // A run without a checkpointer has no audit record, and by default no logger either.
-    if (event === "reported" && !run.audit) emitWarning(`${message}: ${reason}`);
-    else run.logger.log("warn", message, { runId: run.runId, target: reason, region });
-    return known.get(key);
-  });
 }
 
 /** Returns the refusal that caused `thrown`, since clients and middleware wrap it in their own errors. Otherwise `thrown`. */

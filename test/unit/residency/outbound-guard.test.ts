@@ -16,8 +16,9 @@ import {
   tool,
 } from "../../../src/mod.ts";
 import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
-import { checkRequest, maxAuditedHosts } from "../../../src/residency/outbound/check-request.ts";
+import { checkRequest } from "../../../src/residency/outbound/check-request.ts";
 import { HostRegions } from "../../../src/residency/outbound/host-regions.ts";
+import { maxAuditedHosts } from "../../../src/residency/outbound/record-outbound-event.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { startRecordingServer } from "../../support/recording-server.ts";
