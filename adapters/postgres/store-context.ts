@@ -42,7 +42,7 @@ export interface StoreConnection {
 export class StoreContext {
   readonly client: StoreConnection;
   readonly statements: Statements;
-  readonly reads: Readonly<Record<"document" | "head" | "run" | "currentCheckpoint", ReadBatcher>>;
+  readonly reads: Readonly<Record<"document" | "documentRange" | "head" | "run" | "currentCheckpoint", ReadBatcher>>;
   readonly #options: StoreContextOptions;
   #pendingIdentity: Promise<StoreIdentity> | undefined;
   #verifiedIdentity: StoreIdentity | undefined;
@@ -61,11 +61,12 @@ export class StoreContext {
     };
     client.verifyStore = (query) => this.#verifyStore(query);
     this.statements = statements(options.schema, options.unfenced);
-    const { getDocument, head, getRun, getCurrentSince } = this.statements;
+    const { getDocument, listDocuments, head, getRun, getCurrentSince } = this.statements;
     const batched = (statement: string, rowBytes?: string) =>
       new ReadBatcher((text, parameters) => this.client.run(text, parameters), statement, rowBytes);
     this.reads = {
       document: batched(getDocument, "length(value)"),
+      documentRange: batched(listDocuments, "length(value)"),
       head: batched(head),
       run: batched(getRun, "length(spec) + length(input)"),
       currentCheckpoint: batched(getCurrentSince, "length(written) + coalesce(length(body), 0)"),

@@ -1,4 +1,6 @@
 /** Document operations. Each compare-and-set is a single statement and therefore atomic. */
+import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
+import { linkPrefix } from "../../../src/run/store/document-index.ts";
 import {
   checkDocument,
   checkDocumentKey,
@@ -57,6 +59,11 @@ export async function listDocuments(store: StoreContext, query: DocumentsQuery):
   const { from, after, to } = documentRange(query);
   checkText("after", after);
   await store.ready();
+  // A page of threads lists each thread's links. They are tiny, unlike the other ranges, which a batch might read twice.
+  if (query.prefix === linkPrefix) {
+    const rows = await store.reads.documentRange.read(from, after, to, String(query.limit));
+    return rows.map(toDocument).sort((a, b) => compareCodePoints(a.key, b.key));
+  }
   const statement = query.omitValues ? store.statements.listDocumentVersions : store.statements.listDocuments;
   return (await store.client.run(statement, [from, after, to, query.limit])).map(toDocument);
 }
