@@ -5,6 +5,7 @@
 import process from "node:process";
 import { ClusterConfig, Coordinator } from "../../../../adapters/cluster/mod.ts";
 import { openStore } from "../../../../adapters/host/config/open-store-from-url.ts";
+import type { QueueOptions } from "../../../../src/coordinator/queue/limits.ts";
 import { AgentmaticError } from "../../../../src/mod.ts";
 import type { RunHandle } from "../../../../src/run/runner-interface.ts";
 import { gated, type RelayInput, relay, relayStart } from "../graphs.ts";
@@ -18,13 +19,16 @@ export interface ChildOptions {
   readonly url: string;
   readonly workers: readonly string[];
   readonly takeoverMs?: number;
+  readonly queue?: QueueOptions;
+  /** The queue key of every run. */
+  readonly key?: string;
   readonly runs: readonly ChildRun[];
 }
 
-const { url, workers, takeoverMs, runs } = JSON.parse(process.argv[2]!) as ChildOptions;
+const { url, workers, takeoverMs, queue = {}, key, runs } = JSON.parse(process.argv[2]!) as ChildOptions;
 const saver = await openStore(url);
 const limits = takeoverMs === undefined ? {} : { takeoverMs };
-const config = new ClusterConfig({ topology: "coordinator-worker", workers, ...limits });
+const config = new ClusterConfig({ topology: "coordinator-worker", workers, queue, ...limits });
 const coordinator = new Coordinator({ config, saver });
 
 await coordinator.connect();
@@ -47,7 +51,7 @@ async function follow(run: ChildRun): Promise<void> {
 }
 
 function begin({ runId, graph, input }: ChildRun): Promise<RunHandle> {
-  const config = { threadId: `t-${runId}`, runId };
+  const config = { threadId: `t-${runId}`, runId, ...(key && { key }) };
   return graph === "relay"
     ? bindGraph(relay, coordinator, saver).start(relayStart(input), config, [])
     : bindGraph(gated, coordinator, saver).start(input, config, []);
