@@ -315,7 +315,8 @@ export class CoordinatorCore implements Runner {
     if (this.#fleet.isMisconfigured) this.#dispatcher.failJustAccepted();
     if (this.#consensus) await this.#awaitConsensus(tracked, handle);
     if (signal) cancelOnAbort(signal, tracked.end, () => this.cancel(runId), this.ports, logNames(spec));
-    return { ...handle, created, record };
+    // Spreading the handle would allocate the promise behind `end`, which a caller that only submits never reads.
+    return Object.assign(handle, { created, record });
   }
 
   /** Like `start`, but stores the run unassigned. The first coordinator to join it dispatches it. */

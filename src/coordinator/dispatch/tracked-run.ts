@@ -50,8 +50,8 @@ export interface DispatchLatency {
 
 export class TrackedRun {
   readonly #backlog: BacklogStats;
-  readonly #result: PromiseWithResolvers<RunEnd> = Promise.withResolvers();
-  // These two are created on first use, because most runs of a large backlog have no subscriber.
+  // These three are created on first use, because most runs of a large backlog have no subscriber.
+  #resolvers: PromiseWithResolvers<RunEnd> | undefined;
   #events: RunEventStream | undefined;
   #avoidedWorkers: Set<string> | undefined;
   #phase: TrackedPhase = "checking";
@@ -129,6 +129,11 @@ export class TrackedRun {
     return this.#result.promise;
   }
 
+  get #result(): PromiseWithResolvers<RunEnd> {
+    this.#resolvers ??= Promise.withResolvers();
+    return this.#resolvers;
+  }
+
   get link(): WorkerLink | undefined {
     return this.#link;
   }
@@ -178,7 +183,14 @@ export class TrackedRun {
     this.#wantsOutput ||= options.output ?? true;
     const subscription = (kinds.length > 0 ? this.events : noEvents).subscribe(kinds, options);
     if (workerlessPhases.has(this.#phase)) this.#events?.endBacklog();
-    return { runId: this.runId, ...subscription, end: this.end };
+    const getEnd = () => this.end;
+    return {
+      runId: this.runId,
+      ...subscription,
+      get end() {
+        return getEnd();
+      },
+    };
   }
 
   /** Asks the run's worker for every event kind that has a subscriber. Returns false if the link cannot send. */

@@ -36,7 +36,7 @@ export interface QueueEntryOptions {
 /** The virtual time charged per run. A priority's share is the inverse of its cost. */
 const costs: Readonly<Record<Priority, number>> = { high: 1, normal: 8, low: 64 };
 
-interface QueueEntry<T> extends QueueEntryOptions {
+interface QueueEntry<T> extends Omit<QueueEntryOptions, "needs" | "notBeforeMs"> {
   heapIndex: number;
   readonly readyMs: number;
   readonly item: T;
@@ -133,8 +133,11 @@ export class RunQueue<T> {
     // A run that a worker rejected has already been charged, and keeps its concurrency slot.
     const hasStarted = options.hasStarted || this.#running.has(item);
     const order = ++this.#order;
+    // A backlog has many entries, so each leaves out the options that it no longer needs.
     const entry: QueueEntry<T> = {
-      ...options,
+      key: options.key,
+      priority: options.priority,
+      sinceMs: options.sinceMs,
       hasStarted,
       item,
       tenant,
