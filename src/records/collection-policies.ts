@@ -149,7 +149,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
   limit: { owner: "cluster" },
   peers: { owner: "cluster" },
   queue: { owner: "cluster" },
-  // A quota holds only the IDs of unfinished runs, under a hashed name, and is deleted when its key is no longer in use.
+  // A quota holds only the IDs of unfinished runs, under a hashed name. Erasure removes both in `eraseFromQuotas`.
   quota: { owner: "cluster" },
   unscheduled: { owner: "cluster" },
 };

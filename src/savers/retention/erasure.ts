@@ -40,6 +40,7 @@ import { stateThreadOf, threadOf } from "../../run/store/langgraph-thread-ids.ts
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import { threadKeyPrefix } from "../../waits/children/child-documents.ts";
 import { assertDecryptable } from "../encryption/assert-decryptable.ts";
+import { eraseFromQuotas } from "./erase-from-quotas.ts";
 import { findMentions } from "./find-mentions.ts";
 
 /** The tenant or person whose data `erase` deletes. */
@@ -146,6 +147,7 @@ class Erasure {
     await this.#eraseDocuments(this.#collections);
     for (const threadId of this.#namedThreads) if (!records.threads.has(threadId)) await this.#eraseRemainsOf(threadId);
     await this.#eraseUndecryptableDocuments();
+    await eraseFromQuotas(saver, records, ids);
     await deleteObsoleteEntries(saver, this.#documentKeys, clock.wallMs());
     for (const threadId of records.threads) await deleteByKey(saver, markerPrefix + threadId);
     await eraseCaches(saver, ids);

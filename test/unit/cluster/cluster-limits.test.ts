@@ -4,10 +4,11 @@ import { expect, test } from "vitest";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
 import { ClusterLimits } from "../../../src/coordinator/queue/cluster-scope/cluster-limits.ts";
-import { decodeQuota, quotaKey } from "../../../src/coordinator/queue/cluster-scope/quota-document.ts";
 import type { KeyLimits, QueueOptions } from "../../../src/coordinator/queue/limits.ts";
 import type { AgentmaticError } from "../../../src/errors.ts";
 import { entrypoint, MemorySaver } from "../../../src/mod.ts";
+import { decodeQuota, quotaKey } from "../../../src/run/store/quota-document.ts";
+import { erase } from "../../../src/savers/retention/erasure.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { generator, givenSeed } from "../../support/seed.ts";
@@ -174,6 +175,24 @@ test("a parent that began to wait after its coordinator died holds no permit", a
   await cluster.until(() => cluster.runState("next").status === "succeeded");
   // The parent is still on its worker. A suspension would have freed the permit too.
   expect([cluster.runState("next").status, cluster.runState().status]).toEqual(["succeeded", "running"]);
+});
+
+test("erasure removes a person's quota and permits, and keeps the usage of others", async () => {
+  const { cluster, seen, quotas } = await createCluster(60_000);
+  const { coordinator, proc } = addReplica(cluster, { concurrency: 2, rate: { perMinute: 1, burst: 2 } });
+  for (const [runId, user, key] of [
+    ["own", "mia", "mia"],
+    ["shared", "mia", "team"],
+    ["other", "bob", "team"],
+  ] as const)
+    await cluster.settle(coordinator.start(cluster.request({ runId, threadId: runId, key, context: { user } })));
+  await cluster.until(() => seen.starts.size === 3);
+  proc.kill();
+  const before = decodeQuota((await quotas()).find(({ key }) => key === quotaKey("team")));
+  expect([(await quotas()).length, before.permits.size]).toEqual([2, 2]);
+
+  await erase(cluster.world.open(), { user: "mia" }, { cancel: true });
+  expect((await quotas()).map(decodeQuota)).toEqual([{ ...before, permits: new Map([["other", 1]]) }]);
 });
 
 test("runs without limits never touch a quota", async () => {

@@ -4,13 +4,13 @@ import { shutdownError } from "../../../run/errors/shutdown-error.ts";
 import { keyOf, type RunSpec } from "../../../run/run-record.ts";
 import type { DocumentKey } from "../../../run/store/collections.ts";
 import { sweepDocuments } from "../../../run/store/document-scans-and-updates.ts";
+import { quotaPrefix, reclaimPermits } from "../../../run/store/quota-document.ts";
 import { Poller } from "../../../util/poller.ts";
 import type { TrackedRun } from "../../dispatch/tracked-run.ts";
 import type { BacklogStats } from "../backlog-stats.ts";
 import { limitsForKey, type QueueOptions } from "../limits.ts";
 import { KeyQuota } from "./key-quota.ts";
-import { quotaPrefix } from "./quota-document.ts";
-import { type QuotaStore, reclaimPermits, reclaimWaiting, updateQuota } from "./update-quota.ts";
+import { type QuotaStore, reclaimWaiting, updateQuota } from "./update-quota.ts";
 
 export interface ClusterLimitsOptions extends QuotaStore {
   readonly queue: QueueOptions;
@@ -107,7 +107,7 @@ export class ClusterLimits {
     await sweepDocuments(this.#options.saver, quotaPrefix, async ({ key }) => {
       if (this.#closed) return;
       await updateQuota(this.#options, key as DocumentKey, async (quota) => {
-        await reclaimPermits(this.#options, quota, () => false);
+        await reclaimPermits(this.#options.saver, quota);
         await reclaimWaiting(this.#options, quota);
       });
     });

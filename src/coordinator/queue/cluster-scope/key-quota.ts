@@ -5,12 +5,12 @@
 import { AgentmaticError } from "../../../errors.ts";
 import type { DocumentKey } from "../../../run/store/collections.ts";
 import { maxDocumentBytes } from "../../../run/store/document-store-interface.ts";
+import { encodeQuota, type Quota, quotaKey, reclaimPermits } from "../../../run/store/quota-document.ts";
 import { TokenBucket } from "../../../run/token-bucket.ts";
 import { Poller } from "../../../util/poller.ts";
 import type { TrackedRun } from "../../dispatch/tracked-run.ts";
 import type { KeyLimits } from "../limits.ts";
-import { encodeQuota, type Quota, quotaKey } from "./quota-document.ts";
-import { type QuotaStore, reclaimPermits, reclaimWaiting, updateQuota } from "./update-quota.ts";
+import { type QuotaStore, reclaimWaiting, updateQuota } from "./update-quota.ts";
 
 export interface KeyQuotaOptions extends QuotaStore {
   readonly key: string;
@@ -230,7 +230,7 @@ export class KeyQuota {
       await reclaimWaiting(this.#options, quota);
     const isFull = quota.permits.size >= concurrency || this.#freeStarts === 0;
     if (!isFull || ports.clock.monotonicMs() < this.#nextReclaimMs || !this.#hasQueued()) return;
-    await reclaimPermits(this.#options, quota, (runId) => this.#held.has(runId) || this.#ended.has(runId));
+    await reclaimPermits(this.#options.saver, quota, (runId) => this.#held.has(runId) || this.#ended.has(runId));
     this.#nextReclaimMs = ports.clock.monotonicMs() + updateIntervalMs;
   }
 

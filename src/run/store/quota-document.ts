@@ -1,8 +1,12 @@
 /** The document in which coordinators share one queue key's use of its limits. It exists only while the key is in use. */
-import { hashJson } from "../../../run/request/metadata.ts";
-import type { DocumentKey } from "../../../run/store/collections.ts";
-import { readVersionedDocument } from "../../../run/store/document-scans-and-updates.ts";
-import { damagedDocument, type StoredDocument } from "../../../run/store/document-store-interface.ts";
+
+import type { Ids } from "../../ports.ts";
+import { hashJson } from "../request/metadata.ts";
+import { isTerminal } from "../run-record.ts";
+import { type DocumentKey, writeDocument } from "./collections.ts";
+import { isUnreadable, readVersionedDocument, retryOnConflict } from "./document-scans-and-updates.ts";
+import { type DocumentStore, damagedDocument, type StoredDocument } from "./document-store-interface.ts";
+import type { RunStore } from "./run-store-interface.ts";
 
 export interface Quota {
   /** The runs that count against `concurrency`, each with the latest attempt that was allowed to start. */
@@ -39,4 +43,47 @@ export function decodeQuota(document: StoredDocument | undefined): Quota {
 export function encodeQuota({ permits, waiting, blocked, fullMs }: Quota): string | undefined {
   if (permits.size + waiting.size + blocked.size === 0 && fullMs === 0) return undefined;
   return JSON.stringify({ format, permits: [...permits], waiting: [...waiting], blocked: [...blocked], fullMs });
+}
+
+/** Calls `change` again after a conflict, and returns the result of the call that took effect. */
+export function changeQuota<T>(
+  store: DocumentStore,
+  ids: Ids,
+  key: DocumentKey,
+  change: (quota: Quota) => Promise<T>,
+): Promise<T> {
+  return retryOnConflict(async () => {
+    const stored = await store.getDocument(key);
+    const quota = decodeQuota(stored);
+    const before = encodeQuota(quota);
+    const result = await change(quota);
+    const after = encodeQuota(quota);
+    if (after === before) return result;
+    const expected = stored?.version ?? null;
+    if (after === undefined) await store.deleteDocument(key, expected!);
+    else await writeDocument(store, { key, expected, version: ids.next(), value: new TextEncoder().encode(after) });
+    return result;
+  });
+}
+
+/**
+ * Removes the permits of runs that have ended or were handed off before they started. The records decide, not a timeout,
+ * because a run goes on executing after its coordinator has died.
+ */
+export async function reclaimPermits(
+  store: RunStore,
+  { permits }: Quota,
+  isInUse: (runId: string) => boolean = () => false,
+): Promise<void> {
+  const checks = [...permits].map(async ([runId, attempt]) => {
+    if (isInUse(runId)) return;
+    try {
+      const state = (await store.getRun(runId))?.state;
+      if (!state || isTerminal(state.status) || (state.claimSeq === null && state.attempt > attempt))
+        permits.delete(runId);
+    } catch (thrown) {
+      if (!isUnreadable(thrown)) throw thrown;
+    }
+  });
+  await Promise.all(checks);
 }
