@@ -91,7 +91,7 @@ export class LocalRunner implements Runner {
   readonly #objectDeltas: ObjectDeltaGate | undefined;
   readonly #incarnation: string;
   readonly #regionChecker: RegionChecker = createRegionChecker(installedMetrics);
-  /** The runs that a call is taking over. The store would let a second call claim a queued one again, and both would execute it. */
+  /** The runs that a call is taking over. A second call would make an identical hand-off, which a store may take for a retry. */
   readonly #takeovers: Set<string> = new Set();
   #enforcer: ResidencyEnforcer;
   readonly #poller: ThreadPoller;
@@ -214,7 +214,7 @@ export class LocalRunner implements Runner {
       if (active && (held || this.#mayExecute(active, isOwnRun && created, stalls))) {
         if (isOwnRun) {
           const execute = (taken: HeldClaim) => this.#execute(taken, request, buffer, signal, control);
-          const end = await (held ? execute(held) : this.#takeOver(active, execute));
+          const end = await (held ? execute(held) : this.#takeOver(active, execute, created));
           if (end && isTerminal(end.status)) return end;
           held = undefined;
         } else await this.#waitForEarlierRun(this.#recoverEarlierRun(active, request), current, signal);
@@ -302,10 +302,14 @@ export class LocalRunner implements Runner {
     await this.#takeOver(record, (held) => this.#execute(held, { ...request, whole: undefined }));
   }
 
-  async #takeOver(record: RunRecord, execute: (held: HeldClaim) => Promise<RunEnd>): Promise<RunEnd | undefined> {
+  async #takeOver(
+    record: RunRecord,
+    execute: (held: HeldClaim) => Promise<RunEnd>,
+    isCreator = false,
+  ): Promise<RunEnd | undefined> {
     this.#takeovers.add(record.spec.runId);
     try {
-      const held = await this.#tryClaim(record);
+      const held = await this.#tryClaim(record, isCreator);
       return held && (await execute(held));
     } finally {
       this.#takeovers.delete(record.spec.runId);
@@ -313,7 +317,7 @@ export class LocalRunner implements Runner {
   }
 
   /** Returns `undefined` if another process claimed the run first or the run has ended. The caller then polls again. */
-  async #tryClaim(record: RunRecord): Promise<HeldClaim | undefined> {
+  async #tryClaim(record: RunRecord, isCreator: boolean): Promise<HeldClaim | undefined> {
     const { ports, plan } = this.#options;
     const claimedMs = ports.clock.monotonicMs();
     const nonce = ports.ids.next();
@@ -321,7 +325,7 @@ export class LocalRunner implements Runner {
       const threadRule = await retryStoreCall(ports, () =>
         this.#enforcer.checkThread(record.spec.threadId, plan.residency),
       );
-      const claim = await retryStoreCall(ports, () => this.#claim(record, nonce));
+      const claim = await retryStoreCall(ports, () => this.#claim(record, nonce, isCreator));
       return claim && { claim, claimedMs, threadRule };
     } catch (thrown) {
       if (AgentmaticError.is(thrown, "StaleAttempt", "Conflict")) return undefined;
@@ -385,12 +389,16 @@ export class LocalRunner implements Runner {
     }
   }
 
-  async #claim(record: RunRecord, nonce: string): Promise<Claim | undefined> {
+  /**
+   * The store lets an attempt be claimed twice, so each attempt must have one claimant. The first attempt belongs to the call
+   * that created the run. Every other call competes for a new attempt by compare-and-set.
+   */
+  async #claim(record: RunRecord, nonce: string, isCreator: boolean): Promise<Claim | undefined> {
     const { saver, ports } = this.#options;
     let { attempt } = record.state;
     const { runId, threadId } = record.spec;
-    if (record.state.status === "running") {
-      // The previous owner died. If it made no progress, this counts toward the run's attempt limit (P14).
+    if (!isCreator || attempt > 1 || record.state.status === "running") {
+      // The previous owner died. If it started the run and made no progress, this counts toward the run's attempt limit (P14).
       const next = handOff(record, this.#incarnation, "lost", ports.clock.wallMs());
       if (isPoison(next, record.spec.maxAttempts)) return await this.#markDead(record, next);
       attempt = (await saver.updateRun(runId, next)).state.attempt;
