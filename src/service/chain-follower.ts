@@ -8,7 +8,8 @@ import type { Follow, JoinFrame, JoinOptions, RunResult, RunsApi, WaitOptions } 
 import { isHeldRun, isResumedByCaller } from "../run/chain-links.ts";
 import { endedAsHeld } from "../run/classify-run-end.ts";
 import { shutdownError } from "../run/errors/shutdown-error.ts";
-import type { RunRecord, RunSpec } from "../run/run-record.ts";
+import type { RunRecord } from "../run/run-record.ts";
+import { type RunSummary, type SpecSummary, summarizeRun } from "../run/run-summary.ts";
 import type { FollowPolicy } from "../waits/chain/follow-policy.ts";
 import { readChain, readLatestRun, readNextRun } from "../waits/chain/read-chain.ts";
 import type { RunChain } from "../waits/chain/run-chain.ts";
@@ -23,7 +24,7 @@ export interface ChainFollowerOptions {
   readonly chain: RunChain;
   /** Observes one run. */
   readonly runs: Pick<RunsApi, "wait" | "join">;
-  readonly cancel: (spec: RunSpec) => Promise<void>;
+  readonly cancel: (spec: SpecSummary) => Promise<void>;
 }
 
 /** The same error also reports corrupt data, which does not pass. */
@@ -72,20 +73,20 @@ export class ChainFollower {
     { follow, onDisconnect, ...options }: Following<WaitOptions>,
     signal?: AbortSignal,
   ): Promise<RunResult> {
-    const first = await this.#read(runId);
+    const { first, latestId } = await this.#findLatest(runId, follow);
     let lostRuns = 0;
     try {
-      for (let run = await this.latest(first, follow); ; ) {
+      for (let currentId = latestId; ; ) {
         try {
-          const result = await this.#options.runs.wait(run.spec.runId, options, signal);
-          const next = await this.#next(runId, result, follow, signal);
+          const result = await this.#options.runs.wait(currentId, options, signal);
+          const next = await this.#next(runId, result, follow, signal).then(summarizeIfFound);
           if (!next) return underRequestedId(result, runId, { ...options, follow });
-          run = next;
+          currentId = next.spec.runId;
         } catch (thrown) {
           // A failover can lose a later run of the chain and keep the work, which is then woken again.
-          const isGone = AgentmaticError.is(thrown, "NotFound", "DataLoss") && run.spec.runId !== runId;
+          const isGone = AgentmaticError.is(thrown, "NotFound", "DataLoss") && currentId !== runId;
           if (!isGone || ++lostRuns > maxLostRuns) throw thrown;
-          run = await this.latest(await this.#read(runId), follow);
+          currentId = (await this.#findLatest(runId, follow)).latestId;
         }
       }
     } catch (thrown) {
@@ -95,8 +96,14 @@ export class ChainFollower {
     }
   }
 
-  async *join(runId: string, options: Following<JoinOptions>, signal?: AbortSignal): AsyncGenerator<JoinFrame, void> {
+  /** A follower stays while its run is queued, so it must not keep whole records, which have the input. */
+  async #findLatest(runId: string, follow: FollowScope | undefined): Promise<{ first: RunSummary; latestId: string }> {
     const first = await this.#read(runId);
+    return { first: summarizeRun(first), latestId: (await this.latest(first, follow)).spec.runId };
+  }
+
+  async *join(runId: string, options: Following<JoinOptions>, signal?: AbortSignal): AsyncGenerator<JoinFrame, void> {
+    const first = await this.#read(runId).then(summarizeRun);
     let isDisconnect = true;
     try {
       const result = yield* this.#streamEvents(first, options, signal);
@@ -113,7 +120,7 @@ export class ChainFollower {
 
   /** Returns the last run's result, or undefined if the caller disconnected. */
   async *#streamEvents(
-    first: RunRecord,
+    first: RunSummary,
     { follow, onDisconnect: _handled, after, ...options }: Following<JoinOptions>,
     signal: AbortSignal | undefined,
   ): AsyncGenerator<JoinFrame, RunResult | undefined> {
@@ -132,19 +139,19 @@ export class ChainFollower {
           else yield prefix && frame.id ? { ...frame, id: prefix + frame.id } : frame;
         }
       }
-      const next = result && (await this.#next(first.spec.runId, result, follow, signal));
+      const next = result && (await this.#next(first.spec.runId, result, follow, signal).then(summarizeIfFound));
       if (!next) return result;
       run = next;
     }
   }
 
-  async #locate(first: RunRecord, after: string | undefined): Promise<{ run: RunRecord; after?: string }> {
+  async #locate(first: RunSummary, after: string | undefined): Promise<{ run: RunSummary; after?: string }> {
     if (after === undefined) return { run: first };
     const { ticket, cursor } = parseChainCursor(after);
     if (ticket === undefined) return { run: first, after };
     const run = (await readChain(this.#options.saver, first)).find((member) => member.ticket >= ticket);
     if (!run) throw invalid("after", `is not the ID of an event of run ${first.spec.runId}; join it from the start`);
-    return run.ticket === ticket ? { run, after: cursor } : { run };
+    return { run: summarizeRun(run), ...(run.ticket === ticket && { after: cursor }) };
   }
 
   /** Waits for the run that continues an ended one. Returns null if the work has ended or needs a person. */
@@ -202,6 +209,10 @@ export class ChainFollower {
     if (!record) throw runNotFound(runId);
     return record;
   }
+}
+
+function summarizeIfFound(run: RunRecord | null): RunSummary | null {
+  return run && summarizeRun(run);
 }
 
 /** A remote runner asks for encoded results, and needs the record's own ID to follow its waits. */

@@ -4,11 +4,12 @@ import { AgentmaticError } from "../../errors.ts";
 import { groupIntoChains, linkKindOf, submittedRunId, wakeRunId } from "../../run/chain-links.ts";
 import { zoneOf } from "../../run/ids.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
+import type { RunSummary } from "../../run/run-summary.ts";
 import { eachRun, maxRunsPerQuery, type RunStore } from "../../run/store/run-store-interface.ts";
 import { wakeInputOf } from "../wake-run-request.ts";
 
 /** Returns the run's whole chain in order. It is empty for a run that belongs to none, such as a rejected answer. */
-export async function readChain(saver: Saver, { spec }: RunRecord): Promise<readonly RunRecord[]> {
+export async function readChain(saver: Saver, { spec }: RunSummary): Promise<readonly RunRecord[]> {
   const chains = groupIntoChains(await readThreadRuns(saver, spec.threadId));
   return chains.find((chain) => chain.some((run) => run.spec.runId === spec.runId)) ?? [];
 }

@@ -5,6 +5,7 @@ import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { FeedRegistry, toFeedRun } from "../../../src/feed/feed-registry.ts";
 import { decodeValue, encodeValue } from "../../../src/mod.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
+import { RunsService } from "../../../src/service/runs-service.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { retainedMemory } from "../../support/retained-memory.ts";
@@ -102,6 +103,22 @@ test("the feeds of queued runs keep no payloads", async () => {
   });
   expect((await retainedBytes()) - before).toBeLessThan(backlogBytes / 5);
   feeds.close();
+});
+
+test.each([false, true])("callers that wait for queued runs keep no payloads (follow: %s)", async (follow) => {
+  const { cluster, addCoordinator, request, fill, drain } = await createCluster();
+  const { coordinator } = addCoordinator();
+  const service = new RunsService(coordinator);
+  await fill((n) => coordinator.start(request(n)));
+  const before = await retainedBytes();
+  const callers = Array.from({ length: runs }, (_, n) =>
+    Promise.all([service.wait(`r${n}`, { follow }), service.join(`r${n}`, { follow, events: [] }).next()]),
+  );
+  await cluster.advance(1_000);
+  expect((await retainedBytes()) - before).toBeLessThan(backlogBytes / 5);
+  expect(await drain()).toBe(runs);
+  await cluster.settle(Promise.all(callers));
+  service.close();
 });
 
 test("a takeover loads few payloads at a time and keeps none", async () => {
