@@ -80,6 +80,7 @@ import { type BackgroundJobs, closeJobs, startJobs } from "./background-jobs.ts"
 import { type CallerRule, createCallerApi } from "./bind-caller-residency-rule.ts";
 import { ChainFollower, checkFollow, parseChainCursor } from "./chain-follower.ts";
 import { createCleanupJobs } from "./cleanup-jobs.ts";
+import { createDataApi } from "./data/data-api.ts";
 import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";
 import { DisconnectCanceller } from "./disconnect-canceller.ts";
 import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.ts";
@@ -91,7 +92,6 @@ import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
 import { validateEncodedRun } from "./operations/validate-encoded-run.ts";
 import { joinedEvent, runResult, runView, withOutcome } from "./response-views.ts";
 import { Schedules } from "./schedules.ts";
-import { DataService } from "./thread-search-and-store-service.ts";
 import { WaitingRuns } from "./waiting-run-operations.ts";
 import { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
 import { storeReplacementTimer } from "./webhooks/replacement-timer.ts";
@@ -203,7 +203,7 @@ export class RunsService implements RunsApi {
   /** Returns the methods for thread records, search and the long-term store. */
   data(callerRule: CallerRule): DataApi {
     const { saver, enforcer, ports } = this.#coordinator;
-    return new DataService({
+    return createDataApi({
       schedules: this.#schedules,
       waits: this.#waits,
       saver,

@@ -7,8 +7,8 @@ import type { DataApi } from "../../src/run/api/thread-search-and-store-api.ts";
 import { buildRunSpec } from "../../src/run/request/build-run-spec.ts";
 import type { JsonObject } from "../../src/run/request/json-types.ts";
 import type { RunRecord, RunStatus } from "../../src/run/run-record.ts";
+import { createDataApi } from "../../src/service/data/data-api.ts";
 import { runView } from "../../src/service/response-views.ts";
-import { DataService } from "../../src/service/thread-search-and-store-service.ts";
 import { noMetrics as metrics } from "../../src/telemetry/metrics/metrics-interface.ts";
 import { RunChain } from "../../src/waits/chain/run-chain.ts";
 
@@ -30,7 +30,7 @@ export function openDataApi(
   const reject = () => Promise.reject(new Error("This call needs a coordinator."));
   const chain = new RunChain({ saver, ports, start: reject, cancelRun: reject, isInRegion: async () => true });
   const waits = { signal: reject, chain };
-  return new DataService({
+  return createDataApi({
     schedules: { repairIndex: async () => {} },
     waits,
     saver,
