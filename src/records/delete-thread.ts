@@ -213,8 +213,6 @@ export async function deleteHistoryDocuments(saver: Saver, threadId: string, run
   for (const { deleteOfRuns } of ownedCollections()) await deleteOfRuns?.(saver, threadId, runIds);
 }
 
-export { hasRunsOrState };
-
 /** Returns a thread's documents in the selected collections, in the order of deletion. */
 export async function findThreadDocuments(
   saver: Saver,

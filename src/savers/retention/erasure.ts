@@ -4,6 +4,8 @@
  */
 
 import { eraseCaches } from "../../checkpoint/erasable-caches.ts";
+import { hasRunsOrState } from "../../checkpoint/has-runs-or-state.ts";
+import { withCompanionId } from "../../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
@@ -15,12 +17,7 @@ import {
   removeDocument,
   replaceDocument,
 } from "../../records/declared-documents.ts";
-import {
-  findThreadDocuments,
-  finishThreadDeletions,
-  hasRunsOrState,
-  ThreadDeletion,
-} from "../../records/delete-thread.ts";
+import { findThreadDocuments, finishThreadDeletions, ThreadDeletion } from "../../records/delete-thread.ts";
 import { listUndecryptableDocuments } from "../../records/list-undecryptable-documents.ts";
 import { SubjectRecords } from "../../records/subject-records.ts";
 import { markSubjectUnscheduled } from "../../records/unscheduled-threads.ts";
@@ -36,7 +33,7 @@ import {
   retryOnConflict,
 } from "../../run/store/document-scans-and-updates.ts";
 import { documentConflict } from "../../run/store/document-store-interface.ts";
-import { stateThreadOf, threadOf } from "../../run/store/langgraph-thread-ids.ts";
+import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import { threadKeyPrefix } from "../../waits/children/child-documents.ts";
 import { assertDecryptable } from "../encryption/assert-decryptable.ts";
@@ -209,7 +206,7 @@ class Erasure {
   /** Erases what a deletion keeps, such as the residency rule, unless someone else has data on the thread. */
   async #eraseRemainsOf(threadId: string): Promise<void> {
     const saver = this.#saver;
-    const ids = [threadId, stateThreadOf(threadId) ?? []].flat();
+    const ids = withCompanionId(threadId);
     for (const id of ids) if (await hasRunsOrState(saver, id)) return;
     if ((await findThreadDocuments(saver, threadId, ({ deletion }) => deletion !== "keep")).length > 0) return;
     for (const { owner, deletion, prefix } of this.#collections)
