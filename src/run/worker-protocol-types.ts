@@ -83,6 +83,8 @@ export interface Dispatch {
   readonly omitOutput?: boolean;
   /** True if every worker of the coordinator can read objects that are stored as deltas. */
   readonly objectDeltas?: boolean;
+  /** The run's queue key has a concurrency limit, so the run must queue again after it has waited for its children. */
+  readonly hasConcurrencyLimit?: boolean;
   /** The `region` of `hello`, for a dispatch that is sent outside a session. */
   readonly coordinatorRegion?: string | undefined;
   /** The coordinator's custom zones, which the residency rules of subgraphs may name. Sent only for a run with a rule. */

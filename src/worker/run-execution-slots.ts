@@ -261,7 +261,9 @@ export class RunExecutionSlots {
     const publisher = new RunEventPublisher(this.eventLogs.open(dispatch));
     if (subscriber) publisher.subscribe(subscriber, dispatch.events);
     const cancellation = new CancellationScope();
-    const slot = this.#parents.createSlot((isWaiting) => publisher.waitingChanged(dispatch.attempt, isWaiting));
+    const slot = this.#parents.createSlot(dispatch, (isWaiting) =>
+      publisher.waitingChanged(dispatch.attempt, isWaiting),
+    );
     const end = this.#executor.execute(dispatch, publisher, cancellation, slot);
     const active: ActiveRun = { dispatch, publisher, cancellation, end };
     this.#active.set(dispatch.runId, active);

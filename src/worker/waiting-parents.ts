@@ -1,5 +1,6 @@
 /** The runs that stay in a worker's memory without a slot while they wait for their children. */
 import type { ParentSlot } from "../engine/children/resident-parent.ts";
+import type { Dispatch } from "../run/worker-protocol-types.ts";
 
 /** Further parents are suspended at once, or keep their slot if they cannot be. */
 export const maxWaitingParents = 256;
@@ -24,7 +25,7 @@ export class WaitingParents {
   }
 
   /** Returns the slot of one attempt. Call `remove` when that ends. */
-  createSlot(report: (isWaiting: boolean) => void): ParentSlot {
+  createSlot({ hasConcurrencyLimit = false }: Dispatch, report: (isWaiting: boolean) => void): ParentSlot {
     const move = (from: Set<ParentSlot>, to: Set<ParentSlot>) => {
       from.delete(slot);
       to.add(slot);
@@ -32,6 +33,7 @@ export class WaitingParents {
       this.#onChange();
     };
     const slot: ParentSlot = {
+      hasConcurrencyLimit,
       release: () => {
         if (!this.#continued.has(slot) && this.size >= maxWaitingParents) return false;
         move(this.#continued, this.#waiting);

@@ -15,12 +15,14 @@ import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
 import type { Metrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { isRestricted, toIdAttributes } from "../../telemetry/tracing/run-id-attributes.ts";
 import type { Span, Spans } from "../../telemetry/tracing/tracing-interface.ts";
+import { limitsForKey, type QueueOptions } from "../queue/limits.ts";
 import type { Fleet } from "../workers/fleet.ts";
 import type { WorkerLink } from "../workers/worker-link.ts";
 import type { DispatchLatency, TrackedRun } from "./tracked-run.ts";
 
 export interface DispatchSenderOptions {
   readonly fleet: Fleet;
+  readonly queue: QueueOptions;
   readonly regionChecker: RegionChecker;
   /** The zones that this coordinator adds to the built-in ones. */
   readonly zones: ZoneTable;
@@ -121,6 +123,7 @@ export class DispatchSender {
       events: spec.streams ? [...new Set([...tracked.events.kinds, ...spec.streams])] : tracked.events.kinds,
       ...(zones?.length ? { zones: Object.fromEntries(zones) } : {}),
       ...(this.#options.fleet.allWorkersHave("object-deltas") ? { objectDeltas: true } : {}),
+      ...(limitsForKey(this.#options.queue, tracked.key).concurrency ? { hasConcurrencyLimit: true } : {}),
       ...(inline ? { inline } : {}),
       // A caller that joins later reads the state from the store, which is impossible if that is private to the worker.
       ...(tracked.wantsOutput || inline ? {} : { omitOutput: true }),

@@ -15,7 +15,6 @@ import { exponentialDelayMs, withJitter } from "../../util/backoff.ts";
 import type { ClusterLimits } from "../queue/cluster-scope/cluster-limits.ts";
 import type { KeyQuota } from "../queue/cluster-scope/key-quota.ts";
 import { consensusWait, explainPlacement, threadWait } from "../queue/explain-wait.ts";
-import type { QueueOptions } from "../queue/limits.ts";
 import { RunQueue } from "../queue/run-queue.ts";
 import type { Fleet } from "../workers/fleet.ts";
 import type { WorkerLink } from "../workers/worker-link.ts";
@@ -35,7 +34,6 @@ export interface PlacerOptions extends DispatchSenderOptions {
   /** Present if peers assign runs by consensus. */
   readonly consensus?: ConsensusClient;
   readonly strategy: Strategy;
-  readonly queue: QueueOptions;
   /** Present if the limits of queue keys hold over all coordinators. */
   readonly clusterLimits?: ClusterLimits | undefined;
   readonly cancel: (runId: string) => Promise<void>;

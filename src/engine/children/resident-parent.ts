@@ -9,6 +9,8 @@ import type { FoundChild } from "./child-results.ts";
 
 /** The worker's slot of a run. */
 export interface ParentSlot {
+  /** Whether `retake` could exceed the limit of the run's queue key. Such a parent is suspended, so that its next run queues. */
+  readonly hasConcurrencyLimit: boolean;
   /** Lets another run use the slot. Returns false if the worker already keeps as many parents as it may. */
   release(): boolean;
   /** Takes a slot again at once, even if none is free. */
@@ -66,8 +68,12 @@ export class ResidentParent {
   /** Call this whenever the task has become idle. */
   add(task: WaitingTask): void {
     this.#tasks.add(task);
-    this.#hasReleasedSlot ||= this.#slot?.release() ?? true;
+    if (!this.#slot?.hasConcurrencyLimit || !this.#scope.waits || task.isPinned) this.#releaseSlot();
     this.#schedule();
+  }
+
+  #releaseSlot(): void {
+    this.#hasReleasedSlot ||= this.#slot?.release() ?? true;
   }
 
   remove(task: WaitingTask): void {
@@ -133,6 +139,8 @@ export class ResidentParent {
     const isForced = awaited.some(({ child }) => child.end);
     for (const task of tasks) {
       const isStuck = !changed.has(task) && !task.suspendIf(isDue || isForced);
+      // A parent that cannot be suspended would otherwise keep the permit that its children need.
+      if (isStuck && isLongWait) this.#releaseSlot();
       if (isStuck && askedForMs >= hiddenWaitWarningMs) task.warnAboutHiddenWait();
     }
   }

@@ -146,11 +146,13 @@ test("one replica's backlog does not starve another replica's run of the same ke
   expect(await cluster.until(() => seen.starts.has("late"), 2_500)).toBe(true);
 });
 
-async function startParent() {
+/** With `isHidden`, a task awaits the child through a native promise, so the parent cannot be suspended. */
+async function startParent(isHidden = false) {
   const child = entrypoint("child", async () => "done");
   const parent = entrypoint("parent", async (_: unknown, ctx) => {
     await cluster.sim.sleep(500);
-    return await ctx.runChild(child, 0);
+    const result = (async () => await ctx.runChild(child, 0))();
+    return await (isHidden ? ctx.task("await", () => result) : result);
   });
   const cluster: TestCluster = new TestCluster(parent.plan);
   await cluster.addWorker("w", { graphs: [parent.plan, child.plan], slots: 10 });
@@ -163,12 +165,41 @@ async function startParent() {
 test("a waiting parent leaves its permit to its child", async () => {
   const { cluster, first } = await startParent();
   new RunsService(first.coordinator).startTimers();
-  expect(await cluster.until(() => cluster.runState().status === "succeeded", 3_000)).toBe(true);
-  expect([...cluster.world.store.runs.values()].map(({ spec }) => spec.key)).toEqual(["acme", "acme"]);
+  const runs = () => [...cluster.world.store.runs.values()].map(({ spec, state }) => `${spec.key} ${state.status}`);
+  await cluster.until(() => runs()[2] === "acme succeeded", 3_000);
+  expect(runs()).toEqual(["acme interrupted", "acme succeeded", "acme succeeded"]);
+});
+
+test.each(["coordinator", "cluster"] as const)("parents that continue keep to the limit (scope %s)", async (scope) => {
+  let [active, peak, finished] = [0, 0, 0];
+  const work = async (ms: number) => {
+    peak = Math.max(peak, ++active);
+    await cluster.sim.sleep(ms);
+    active--;
+  };
+  const child = entrypoint("child", () => work(10));
+  const parent = entrypoint("parent", async (_: unknown, ctx) => {
+    await ctx.runChild(child, 0);
+    await work(1_000);
+    finished++;
+  });
+  const cluster: TestCluster = new TestCluster(parent.plan);
+  await cluster.addWorker("w", { graphs: [parent.plan, child.plan], slots: 30 });
+  const { coordinator, start } = addReplica(cluster, { concurrency: 2 }, scope);
+  new RunsService(coordinator).startBackgroundJobs();
+  await cluster.settle(Promise.all(Array.from({ length: 12 }, (_, n) => start(`r${n}`))));
+  await cluster.until(() => finished === 12, 30_000);
+  expect({ finished, peak }).toEqual({ finished: 12, peak: 2 });
+});
+
+test("a parent that cannot be suspended does not keep its child from starting", async () => {
+  const { cluster, first } = await startParent(true);
+  new RunsService(first.coordinator).startBackgroundJobs();
+  expect(await cluster.until(() => cluster.runState().status === "succeeded", 10_000)).toBe(true);
 });
 
 test("a parent that began to wait after its coordinator died holds no permit", async () => {
-  const { cluster, first, childGraph: graph } = await startParent();
+  const { cluster, first, childGraph: graph } = await startParent(true);
   first.proc.kill();
   const { coordinator } = addReplica(cluster, { concurrency: 1 });
   await cluster.settle(coordinator.start(cluster.request({ runId: "next", threadId: "next", key: "acme", graph })));
