@@ -150,6 +150,7 @@ export class Placer {
       ...(residency ? { regions: residency.regions } : {}),
       ...(pinned === undefined ? {} : { pinned }),
       ...(capabilities.length > 0 ? { capabilities } : {}),
+      ...(spec.kind === "resume" || (state?.attempt ?? 1) > 1 ? { mayReplay: true as const } : {}),
       ...(avoid && avoid.size > 0 ? { avoid } : {}),
     };
   }
