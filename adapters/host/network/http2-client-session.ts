@@ -104,8 +104,7 @@ export class ClientSession {
 
   /** Resolves once the server has shown that it is alive, or the connection has been closed because it did not. */
   ping(): Promise<void> {
-    // Node cannot send a ping after GOAWAY.
-    if (this.#ping || !this.acceptsRequests) return this.#ping?.promise ?? Promise.resolve();
+    if (this.#ping || !this.#canPing) return this.#ping?.promise ?? Promise.resolve();
     const ping = Promise.withResolvers<void>();
     const sentMs = performance.now();
     const onTimeout = () => {
@@ -123,10 +122,13 @@ export class ClientSession {
       this.#ping = undefined;
       this.#updateRef();
     });
-    this.#session.ping((error) => {
+    const onReply = (error: Error | null) => {
       if (!error) this.markAlive();
       if (!error || !this.acceptsRequests) ping.resolve();
-    });
+    };
+    // Node cannot send PING after GOAWAY, but a server must also acknowledge SETTINGS (RFC 9113, section 6.5.3).
+    if (this.acceptsRequests) this.#session.ping(onReply);
+    else this.#session.settings({}, onReply);
     return ping.promise;
   }
 
@@ -140,8 +142,13 @@ export class ClientSession {
     this.#session.destroy(reason, constants.NGHTTP2_CANCEL);
   }
 
+  /** After GOAWAY, Deno reports no acknowledgement of SETTINGS, so a live server would seem silent. */
+  get #canPing(): boolean {
+    return "Deno" in globalThis ? this.acceptsRequests : !this.#session.destroyed;
+  }
+
   #scheduleKeepAlive(): void {
-    if (this.#keepAliveTimer || this.#streams === 0 || !this.acceptsRequests) return;
+    if (this.#keepAliveTimer || this.#streams === 0 || !this.#canPing) return;
     if (!Number.isFinite(this.#pingIntervalMs)) return;
     const check = async () => {
       if (this.#streams > 0 && this.needsPing) await this.ping();

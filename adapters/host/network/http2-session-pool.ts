@@ -41,7 +41,7 @@ export class SessionPool {
   }
 
   notifyResponseByteRead(stream: ClientHttp2Stream): void {
-    if (this.#current?.owns(stream)) this.#current.markAlive();
+    for (const session of this.#sessions) if (session.owns(stream)) session.markAlive();
   }
 
   /** Closes the connection unless the server answers a ping. Call it after a call has timed out. */

@@ -1,7 +1,9 @@
 /** Vitest fails the run on any unhandled error, so these tests also show that no network event ends the process. */
+import { once } from "node:events";
 import { createServer, type Http2Session } from "node:http2";
-import { type AddressInfo, connect, type Socket } from "node:net";
+import { type AddressInfo, connect, createServer as createTcpServer, type Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
+import { Code } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { subscribeToLiveness } from "../../../adapters/cluster/transport/event-loop-liveness-client.ts";
 import { SessionPool } from "../../../adapters/host/network/http2-session-pool.ts";
@@ -78,6 +80,34 @@ test("concurrent calls to a silent host share one connection attempt", async () 
 
   expect(host.sockets.size).toBe(1);
   expect((await calls).map(({ status }) => status)).toEqual(["rejected", "rejected", "rejected"]);
+});
+
+test("a stream outlasts GOAWAY while its host answers, and fails once the host is silent", async () => {
+  const server = createServer().listen(0, "127.0.0.1");
+  const sockets: Socket[] = [];
+  const relay = createTcpServer((client) => {
+    const upstream = connect((server.address() as AddressInfo).port, "127.0.0.1");
+    for (const socket of [client, upstream]) sockets.push(socket.on("error", () => {}));
+    client.pipe(upstream).pipe(client);
+  }).listen(0, "127.0.0.1");
+  await Promise.all([once(server, "listening"), once(relay, "listening")]);
+  const url = `http://127.0.0.1:${(relay.address() as AddressInfo).port}`;
+  const pool = new SessionPool(url, { pingIntervalMs: 5, pingTimeoutMs: 2_000, session: {} });
+  onTestFinished(() => {
+    pool.abort();
+    for (const socket of sockets) socket.destroy();
+    for (const each of [server, relay]) each.close();
+  });
+  const [[served], stream] = await Promise.all([once(server, "stream"), pool.request("GET", "/", {})]);
+  served.on("error", () => {}).respond();
+  served.session.close();
+
+  // More checks than the ten that Node lets go unanswered.
+  for (let checks = 0; checks < 12; checks++) await once(served.session, "remoteSettings");
+  expect(stream.destroyed).toBe(false);
+  for (const socket of sockets) socket.unpipe();
+
+  expect(await once(stream, "error")).toMatchObject([{ code: Code.Unavailable }]);
 });
 
 test("the liveness reports just end if the client's certificate cannot be read", async () => {
