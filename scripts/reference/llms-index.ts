@@ -4,7 +4,8 @@ import { join } from "node:path";
 import manifest from "../../package.json" with { type: "json" };
 import { root } from "../command.ts";
 
-const introduction = `Paths are relative to this file, and the pages describe the installed version. When you write code:
+const introduction = `Paths are relative to this file, and the pages describe the installed version. Links to examples and sources need a
+clone of the repository. When you write code:
 
 - Import only from \`agentmatic\` and its subpaths, such as \`agentmatic/postgres\`.
 - A node or tool runs again from its start after a pause or crash. Put I/O before a pause in \`ctx.task\`, and turn on \`replay: "strict"\`.

@@ -75,6 +75,7 @@ describe("the packed package", () => {
       "CHANGELOG.md",
       "LICENSE",
       "README.md",
+      "SECURITY.md",
       "console",
       "deploy",
       "dist",
