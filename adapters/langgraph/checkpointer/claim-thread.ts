@@ -14,7 +14,7 @@ import {
   isHolderRunning,
   readClaimHolder,
 } from "../../../src/checkpoint/langgraph/abandoned-thread-claims.ts";
-import type { Claim, Saver, ThreadHead } from "../../../src/checkpoint/saver.ts";
+import type { Claim, Commit, Saver, ThreadHead } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
 import { ThreadRuleStore } from "../../../src/residency/thread-rule-store.ts";
@@ -51,6 +51,8 @@ export interface HostedAttempt extends ClaimHolder {
   readonly companionId: string;
   /** Rejects once the attempt has lost its run. */
   checkLease(): Promise<void> | undefined;
+  /** Called after each commit to the companion thread. */
+  onCommit(commit: Commit): void;
 }
 
 export interface ClaimThreadOptions {

@@ -147,7 +147,7 @@ export class InvocationWriter {
         if (writes.some(({ ns, kind }) => ns === "" && kind === "interrupt")) this.#hasFailed = false;
         if (writes.every(({ ns, kind }) => ns === held.lastCheckpointNs && kind === "done")) {
           await this.#putResults(held, writes);
-        } else await this.#commit(held, { ...this.#nextCommit(held, commitId), writes });
+        } else await this.#commitWrites(held, commitId, writes);
       },
       commitId,
     );
@@ -194,6 +194,20 @@ export class InvocationWriter {
     return held.chain.append(writes);
   }
 
+  /**
+   * An interrupt or error may depend on earlier task results that a failover has lost, and a commit does not check those (P32).
+   * The commit therefore repeats the newest ones, and further requests repeat any that did not fit.
+   */
+  async #commitWrites(held: HeldClaim, commitId: string, writes: readonly TaskWrites[]): Promise<void> {
+    held.chain?.saved.remove(writes);
+    const { before = [], within = [] } = held.chain?.saved.split() ?? {};
+    await this.#commit(held, { ...this.#nextCommit(held, commitId), writes: [...within, ...writes] });
+    for (const batch of before) {
+      await putWritesDurably(this.#saver, { fence: held.claim.fence, writes: batch, afterSeq: held.seq }, this.#ports);
+      held.chain?.saved.remove(batch);
+    }
+  }
+
   async #commit(held: HeldClaim, commit: Commit): Promise<void> {
     await held.chain?.prepareCommit(commit);
     await commitDurably(this.#saver, commit, this.#ports);
@@ -201,6 +215,7 @@ export class InvocationWriter {
     held.seq = commit.seq;
     held.lastCheckpointNs = commit.checkpoint?.ns;
     this.#expected = { at: "commit", commitId: commit.commitId };
+    this.#options.holder?.onCommit(commit);
   }
 
   /** Runs writes one at a time, because each commit needs the number of the previous one. */

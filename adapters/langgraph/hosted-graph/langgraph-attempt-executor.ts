@@ -157,6 +157,7 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       try {
         return await (claim.record.spec.kind === "update" ? this.#update(opened) : this.#execute(opened));
       } catch (thrown) {
+        if (AgentmaticError.is(thrown, "FencedOut", "NotFound")) await opened.thread.failoverCheck.checkStore();
         // Another writer has taken the companion thread, so a new attempt could apply the input twice.
         if (AgentmaticError.is(thrown, "FencedOut")) throw thrown;
         const canRetry = retries < maxStoreRetries && AgentmaticError.is(thrown, "Unavailable", "ThreadBusy");

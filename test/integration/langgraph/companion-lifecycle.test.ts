@@ -5,6 +5,7 @@ import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { MemorySaver, type Saver } from "../../../src/mod.ts";
 import { deleteThread } from "../../../src/records/delete-thread.ts";
 import { erase, exportPersonalData, ThreadExpiry } from "../../../src/savers/mod.ts";
+import { copyThread } from "../../../src/transfer/mod.ts";
 import { portsAt } from "../../support/data-api.ts";
 import { State } from "./sample-graphs.ts";
 
@@ -39,4 +40,13 @@ it("a personal export lists the companion's data under the thread's own ID", asy
   for await (const { threadId, data } of exportPersonalData(await seedStore(), { user: "mia" }))
     if (JSON.stringify(data).includes("private draft")) threadIds.add(threadId);
   expect([...threadIds]).toEqual(["t"]);
+});
+
+it("a thread that was copied to another store refuses runs until its companion follows", async () => {
+  const [source, to] = [await seedStore(), new MemorySaver()];
+  const invoke = () => fromLangGraph(builder, { checkpointer: to }).invoke({ log: ["second"] }, config);
+  await copyThread(source, "t", { to });
+  await expect(invoke()).rejects.toMatchObject({ code: "FailedPrecondition" });
+  await copyThread(source, "lg/t", { to });
+  expect(await invoke()).toEqual({ log: ["first", "second"] });
 });

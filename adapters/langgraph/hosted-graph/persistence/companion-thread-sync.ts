@@ -13,13 +13,14 @@ import {
   readPublishedDetails,
 } from "../../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import { hasWrapperChannels } from "../../../../src/checkpoint/langgraph/legacy-wrapper-state.ts";
-import type { RunFinish, StoredCheckpoint, TaskWrites, ThreadHead } from "../../../../src/checkpoint/saver.ts";
+import type { Commit, RunFinish, StoredCheckpoint, TaskWrites, ThreadHead } from "../../../../src/checkpoint/saver.ts";
 import { isStoppedWrite } from "../../../../src/checkpoint/stopped-messages.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import type { CommitParts } from "../../../../src/engine/persistence/checkpoint-journal.ts";
 import type { Values } from "../../../../src/engine/state/apply-channel-writes.ts";
 import { buildRunFinish, type Snapshot } from "../../../../src/engine/state/in-memory-snapshot.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
+import { isPlaceholderRun } from "../../../../src/run/lifecycle/claim-only-runs.ts";
 import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
@@ -34,6 +35,7 @@ import {
 } from "../interrupts/interrupt-ledger.ts";
 import type { StoredSuperstep } from "./attempt-saver.ts";
 import { CheckpointPublisher, type PublishOptions } from "./checkpoint-publisher.ts";
+import { CompanionFailoverCheck } from "./companion-failover-check.ts";
 import {
   buildResultCheckpoint,
   invocationCheckpointId,
@@ -43,6 +45,7 @@ import {
 } from "./legacy-wrapper-threads.ts";
 
 export class CompanionThreadSync {
+  readonly failoverCheck: CompanionFailoverCheck;
   readonly #run: RuntimeContext;
   readonly #reader: AgentmaticSaver;
   readonly #publisher: CheckpointPublisher;
@@ -58,6 +61,7 @@ export class CompanionThreadSync {
 
   constructor(run: RuntimeContext, graph: CompiledLangGraph, isLegacyCall: boolean) {
     this.#run = run;
+    this.failoverCheck = new CompanionFailoverCheck(run);
     this.#isLegacyCall = isLegacyCall;
     this.#reader = new AgentmaticSaver(run.saver, { invoke: this.invoke });
     this.#publisher = new CheckpointPublisher(run, graph, this.#reader);
@@ -84,7 +88,8 @@ export class CompanionThreadSync {
   /** Identifies this run to a checkpointer, which then rejects writes if the thread has changed since `sync`. */
   get invoke(): HostedInvocation {
     const { residency, runId, attempt, threadId, checkLease } = this.#run.scope;
-    const holder = { runId, attempt, checkLease, companionId: toStoredThreadId(threadId) };
+    const onCommit = (commit: Commit) => this.failoverCheck.recordCommit(commit);
+    const holder = { runId, attempt, checkLease, onCommit, companionId: toStoredThreadId(threadId) };
     const label = this.#wrapperInvocation?.label ?? runLabel(this.#run.claim.record.spec);
     return { label, holder, base: this.#companionHead?.commitId ?? null, ...(residency ? { residency } : {}) };
   }
@@ -108,6 +113,8 @@ export class CompanionThreadSync {
       const text = `Thread ${scope.threadId} holds the state of a native graph. Run the LangGraph.js graph on another thread.`;
       throw new AgentmaticError("FailedPrecondition", text);
     }
+    this.failoverCheck.checkHead(head);
+    if (latest && !head?.checkpointId) await this.#checkNotImportedAlone(latest);
     this.#companionHead = head;
     if (latest?.checkpoint.runId === scope.runId) await this.#findWrapperInvocation(latest, isWrapper);
     this.#load(head?.checkpointId ? latest : undefined);
@@ -136,7 +143,7 @@ export class CompanionThreadSync {
   }
 
   async publish(superstep: StoredSuperstep): Promise<void> {
-    await this.#publisher.publish(superstep, this.#publishOptions);
+    await this.failoverCheck.trackPublication(() => this.#publisher.publish(superstep, this.#publishOptions));
     this.#run.scope.streamedText?.clear();
     this.#ledger = undefined;
     this.#pending = undefined;
@@ -174,6 +181,7 @@ export class CompanionThreadSync {
     stoppedWrites: readonly TaskWrites[] = [],
   ): Promise<void> {
     const { journal, runId } = this.#run.scope;
+    if (!error) await this.failoverCheck.confirm();
     const { checkpointId, next } = this.snapshot;
     const writes: TaskWrites[] = ledger && checkpointId ? this.#toLedgerWrites(ledger) : [];
     if (writes.length > 0 || next.length > 0) {
@@ -205,6 +213,14 @@ export class CompanionThreadSync {
       };
     };
     await journal.finish({ ns: "", build });
+  }
+
+  /** A run on such a thread would start from empty state, although the service shows the imported one. */
+  async #checkNotImportedAlone({ checkpoint: { threadId, runId } }: StoredCheckpoint): Promise<void> {
+    const writer = await this.#run.saver.getRun(runId);
+    if (!writer || !isPlaceholderRun(writer.spec)) return;
+    const text = `Thread ${threadId} is a copy that lacks its LangGraph.js state. Copy that state to ${toStoredThreadId(threadId)} as well, or delete the thread.`;
+    throw new AgentmaticError("FailedPrecondition", text);
   }
 
   /** Readers look for interrupts at the thread's latest checkpoint, so a result checkpoint keeps a copy of the ledger. */

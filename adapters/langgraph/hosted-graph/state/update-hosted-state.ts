@@ -48,6 +48,7 @@ export async function updateHostedState(
     await copyCompanion(run, thread, request.threadId);
     const { checkpointId } = request;
     const head = await run.saver.head(toStoredThreadId(run.scope.threadId));
+    if (head) thread.failoverCheck.recordCommit(head);
     if (head?.checkpointId === checkpointId) return;
     return await applyUpdate(run, graph, thread, { values: null, asNode: "__copy__", checkpointId, configurable });
   }

@@ -1,0 +1,72 @@
+/**
+ * Detects that a store failover has lost an attempt's commits to the companion thread (P32). The run's own thread has a
+ * separate head, so its commits would succeed regardless:
+ *
+ * 1. The worker stores a user's answer in the companion, and a failover loses that commit.
+ * 2. The worker ends the run, which reports the next question.
+ * 3. The next run finds the first question still open in the companion, and gives it the second answer.
+ *
+ * A run therefore ends in this order: its last change to the companion, a commit to its own thread, another look at the
+ * companion, and its final commit. The look detects a failover before the first of those two commits, and a later failover
+ * makes the second one conflict. A successful invocation needs no extra call, because it publishes its last checkpoint and
+ * then releases its claim with a commit.
+ */
+import { mayRollBack } from "../../../../src/checkpoint/may-roll-back.ts";
+import type { Commit, ThreadHead } from "../../../../src/checkpoint/saver.ts";
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
+import { retryStoreCall } from "../../../../src/engine/persistence/store-retry.ts";
+import { AgentmaticError } from "../../../../src/errors.ts";
+import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
+
+export class CompanionFailoverCheck {
+  readonly #run: RuntimeContext;
+  /** The number of the attempt's last commit that changed the companion's state, or 0. */
+  #changedSeq = 0;
+  #needs: "nothing" | "commit-and-look" | "look" = "nothing";
+
+  constructor(run: RuntimeContext) {
+    this.#run = run;
+  }
+
+  /** Call this after each commit to the companion. One with `finish` only releases the claim. */
+  recordCommit({ seq, finish }: Pick<Commit, "seq" | "finish">): void {
+    if (!finish) {
+      this.#changedSeq = seq;
+      this.#needs = "commit-and-look";
+    } else if (this.#needs === "look") this.#needs = "nothing";
+  }
+
+  /** Runs `commit`, which commits to the run's own thread. */
+  async trackPublication(commit: () => Promise<void>): Promise<void> {
+    const changedSeq = this.#changedSeq;
+    await commit();
+    if (this.#needs === "commit-and-look" && changedSeq === this.#changedSeq) this.#needs = "look";
+  }
+
+  /** Call this before the run's final commit. It throws like `checkHead`. */
+  async confirm(): Promise<void> {
+    if (this.#needs === "nothing" || !mayRollBack(this.#run.saver)) return;
+    if (this.#needs === "commit-and-look") await this.#run.scope.journal.commit({ ns: "", build: () => ({}) });
+    await this.checkStore();
+  }
+
+  /** Reads the companion's head for `checkHead`. */
+  async checkStore(): Promise<void> {
+    const { saver, scope, infrastructureError } = this.#run;
+    const read = retryStoreCall(scope.ports, () => saver.head(toStoredThreadId(scope.threadId)));
+    this.checkHead(await read.catch((thrown) => Promise.reject(infrastructureError(thrown))));
+  }
+
+  /** Hands the run off if `head` lacks one of the attempt's commits. Throws `FencedOut` if the whole companion is gone. */
+  checkHead(head: ThreadHead | undefined): void {
+    if ((head?.seq ?? 0) >= this.#changedSeq) return;
+    const { scope, infrastructureError } = this.#run;
+    // The application may have deleted the companion, and another attempt would bring its data back.
+    if (!head) {
+      const text = `The state of thread ${scope.threadId} was deleted during the run, or lost in a store failover. Submit the input again.`;
+      throw new AgentmaticError("FencedOut", text);
+    }
+    const text = `A store failover lost commit ${this.#changedSeq} of thread ${toStoredThreadId(scope.threadId)}.`;
+    throw infrastructureError(new AgentmaticError("Unavailable", text));
+  }
+}
