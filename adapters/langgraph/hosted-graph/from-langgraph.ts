@@ -193,7 +193,11 @@ export class LangGraphGraph {
       yield formatChunk(chunk, subgraphs, includesMode);
   }
 
-  /** Works like LangGraph's `streamEvents`. If another worker takes over the run, unfinished runnables start again. */
+  /**
+   * Works like LangGraph's `streamEvents`. If another worker takes over the run, unfinished runnables start again. Versions 1
+   * and 2 withdraw abandoned tokens as `stream` does, with a token event whose chunk has `response_metadata.retracted`. Version 3
+   * sends an `error` event with the code `aborted` on the `messages` channel.
+   */
   streamEvents(input: unknown, config: EventsConfig, filter?: EventFilter): AsyncGenerator<StreamEvent, void>;
   streamEvents(input: unknown, config: ProtocolConfig): Promise<GraphRunStream>;
   streamEvents(input: unknown, config: EventsConfig | ProtocolConfig, filter: EventFilter = {}): unknown {
@@ -267,8 +271,13 @@ export class LangGraphGraph {
   async *#callbackEvents(input: unknown, config: EventsConfig, filter: EventFilter): AsyncGenerator<StreamEvent, void> {
     const { modes, includesMode } = this.#streamModes(config);
     const { version, subgraphs = false } = config;
-    const stream = { modes: [...modes, "events"], subgraphs, events: { version, includesMode } };
-    for await (const [, mode, event] of this.#chunks(input, config, stream)) {
+    const stream = {
+      modes: [...modes, "events"],
+      subgraphs,
+      events: { version, includesMode },
+      retracts: true,
+    } as const;
+    for await (const [, mode, event] of withRetractions(this.#chunks(input, config, stream))) {
       if (mode === "events" && matchesFilter(event as StreamEvent, filter)) yield event as StreamEvent;
     }
   }
@@ -282,9 +291,13 @@ export class LangGraphGraph {
     const chunks = this.#chunks(
       input,
       { ...config, signal },
-      { modes, subgraphs: true, events: { version: "v3", includesMode: true } },
+      { modes, subgraphs: true, events: { version: "v3", includesMode: true }, retracts: true },
     );
-    return createGraphRunStream(chunks as never, [...graph.streamTransformers, ...transformers], controller);
+    return createGraphRunStream(
+      withRetractions(chunks) as never,
+      [...graph.streamTransformers, ...transformers],
+      controller,
+    );
   }
 
   async *#chunks(

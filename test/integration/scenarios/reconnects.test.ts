@@ -318,6 +318,20 @@ it.each(hostedFaults)("a direct hosted stream retracts abandoned text after %s",
   await playAnswer(scene, fault, { ended: read(), texts: () => [...texts.values()] });
 });
 
+it.each(hostedFaults)("a direct hosted streamEvents retracts abandoned text after %s", async (fault) => {
+  const scene = await setUp("hosted");
+  const texts = new Map<string, string>();
+  const read = async () => {
+    const events = scene.replicas[0]!.hosted().streamEvents(userInput("Hi"), { threadId, version: "v2" });
+    for await (const { event, run_id: id, data } of events) {
+      if (event !== "on_chat_model_stream") continue;
+      if (data.chunk.response_metadata.retracted) texts.delete(id);
+      else texts.set(id, (texts.get(id) ?? "") + data.chunk.text);
+    }
+  };
+  await playAnswer(scene, fault, { ended: read(), texts: () => [...texts.values()] });
+});
+
 it.each(["useStream v1", "useStream v2"] as const)(
   "a hosted graph and its model get the last draft that %s showed",
   async (name) => {

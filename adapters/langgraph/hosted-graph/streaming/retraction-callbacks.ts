@@ -20,7 +20,7 @@ interface ModelCall {
  */
 export function retractionCallbacks(scope: RunScope, { client, stream }: HostedSettings): InlineCallbackHandler[] {
   const hasTokens = stream.modes?.some((mode) => mode === "messages" || mode === "protocol");
-  const notifies = hasTokens && (!client || client.retracts);
+  const notifies = client ? client.retracts && (hasTokens || stream.modes?.includes("events")) : hasTokens;
   if (!notifies && !scope.streamedText) return [];
   const calls = new Map<string, ModelCall>();
   const tasksByChain = new Map<string | undefined, string>();
@@ -42,7 +42,8 @@ export function retractionCallbacks(scope: RunScope, { client, stream }: HostedS
     if (startedTasks.has(task))
       for (const [callId, call] of [...calls]) if (`${call.task}|`.startsWith(`${task}|`)) await retractCall(callId);
     startedTasks.add(task);
-    // A direct caller sees no commits, so it cannot tell which tasks a hand-off repeats.
+    // A caller of `LangGraphGraph` receives no commit events, so it cannot tell which tasks a hand-off repeats. The
+    // worker therefore withdraws the earlier output of every task that it starts.
     if (client && scope.attempt > 1) await notify({ task });
   };
   const handler = new InlineCallbackHandler("agentmatic_retraction", {
