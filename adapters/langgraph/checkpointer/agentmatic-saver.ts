@@ -25,7 +25,7 @@ import { serializeWrites, toTaskWrites } from "../codec/pending-writes.ts";
 import { toStoredThreadId } from "../codec/stored-thread-id.ts";
 import type { ExpectedHead, HostedAttempt } from "./claim-thread.ts";
 import { loadDeltaHistory, ReturnedCheckpoints } from "./delta-channel-history.ts";
-import { InvocationWriter } from "./invocation-writer.ts";
+import { type CheckpointFactory, InvocationWriter } from "./invocation-writer.ts";
 import { InvocationWriterRegistry, isLoopCall } from "./invocation-writer-registry.ts";
 import { listCheckpoints } from "./list-checkpoints.ts";
 import { withResidencyGuard } from "./residency-guard.ts";
@@ -175,13 +175,14 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
     const [writer, expected] = this.#resolveWriter(config, thread, ns, parentId, prepared.isCopy);
     await this.#dropWriterIfFenced(thread, writer, async () => {
       let channels: CheckpointChannels | undefined;
-      await writer.put(async ({ seq, runId }) => {
+      const build: CheckpointFactory = async ({ seq, runId }) => {
         const parent = parentId === null ? undefined : await this.#loadChannels(writer, thread, ns, parentId);
         const location = { ns, parentId, runId, atMs: this.#ports.clock.wallMs() };
         const built = await buildCheckpoint(prepared, location, seq, parent, this.serde);
         channels = built.channels;
         return built.checkpoint;
-      }, expected);
+      };
+      await writer.put(build, { ns, expected });
       if (channels) writer.cacheChannels(ns, channels);
       this.#writers.recordWrite(config, thread, writer);
     });

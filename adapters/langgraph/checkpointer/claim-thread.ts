@@ -85,7 +85,7 @@ export async function claimThread(options: ClaimThreadOptions, expected: Expecte
     } catch (thrown) {
       await abandonClaim(saver, runId, thrown);
       if (!AgentmaticError.is(thrown, "StaleAttempt", "FencedOut")) throw thrown;
-      // If this process stalled while it was claiming, a coordinator may have taken the claim for abandoned.
+      // If this process stalled while it was claiming, a coordinator may have released the claim as abandoned.
       if (retries < maxReclaims && wasReleased(await saver.getRun(runId))) continue;
       throw thrown.code === "FencedOut" ? thrown : writeConflictError(threadId, thrown);
     }

@@ -53,6 +53,23 @@ interface HeldClaim {
 /** Builds a checkpoint once its commit number and run ID are known. */
 export type CheckpointFactory = (position: { readonly seq: number; readonly runId: string }) => Promise<NewCheckpoint>;
 
+export interface PutOptions {
+  readonly ns: string;
+  /** Set only for direct writes, which are made outside any invocation. */
+  readonly expected?: ExpectedHead | undefined;
+  /** Pending writes to store in the same commit. */
+  readonly writes?: readonly TaskWrites[];
+}
+
+/** Writes can be added to a checkpoint until its commit starts. */
+interface QueuedCheckpoint {
+  readonly ns: string;
+  readonly writes: TaskWrites[];
+  readonly stored: Promise<void>;
+}
+
+/** Larger task results are stored separately, so that they cannot push a checkpoint's commit over a size limit. */
+const maxJoinedBytes = 65_536;
 /** The number of namespaces whose latest checkpoint a writer caches. */
 const maxCachedNamespaces = 64;
 
@@ -72,6 +89,11 @@ export class InvocationWriter {
    */
   #hasFailed = false;
   #writesInFlight = 0;
+  /** How many of the writes in flight have not started. */
+  #writesWaiting = 0;
+  /** Set if the write that was queued last is a checkpoint. */
+  #queuedCheckpoint: QueuedCheckpoint | undefined;
+  #onWriteQueued: (() => void) | undefined;
   #cancelRelease: (() => void) | undefined;
   readonly #channelCache: Map<string, CheckpointChannels> = new BoundedMap(maxCachedNamespaces);
   readonly #preservedResults: Set<string> = new Set();
@@ -113,21 +135,28 @@ export class InvocationWriter {
     return this.#write(undefined, async () => {});
   }
 
-  /** Commits a checkpoint. Only direct writes, which are made outside any invocation, pass `expected`. */
-  async put(build: CheckpointFactory, expected?: ExpectedHead, writes?: readonly TaskWrites[]): Promise<void> {
+  /** Commits a checkpoint. */
+  async put(build: CheckpointFactory, { ns, expected, writes: given = [] }: PutOptions): Promise<void> {
     const commitId = this.#ports.ids.next();
-    await this.#write(
+    const writes = [...given];
+    const stored = this.#write(
       expected,
       async (held) => {
         // An earlier attempt committed, but its response was lost.
         if (isCommit(held.commitId, commitId)) return;
         const checkpoint = await build({ seq: held.seq + 1, runId: held.claim.record.spec.runId });
         if (checkpoint.ns === "") this.#hasFailed = false;
-        await this.#commit(held, { ...this.#nextCommit(held, commitId), checkpoint, ...(writes && { writes }) });
+        await this.#commit(held, {
+          ...this.#nextCommit(held, commitId),
+          checkpoint,
+          ...(writes.length > 0 && { writes }),
+        });
         if (checkpoint.ns === "") held.rootId = checkpoint.checkpointId;
       },
       commitId,
     );
+    this.#queuedCheckpoint = { ns, writes, stored };
+    await stored;
   }
 
   /**
@@ -137,8 +166,12 @@ export class InvocationWriter {
    */
   async putWrites(given: readonly TaskWrites[], expected?: ExpectedHead): Promise<void> {
     const writes = given.filter((write) => write.kind !== "done" || !this.#preservedResults.has(keyOf(write)));
-    if (writes.length === 0) return;
+    if (writes.length > 0) await this.#putWrites(writes, expected, this.#options.holder !== undefined);
+  }
+
+  async #putWrites(writes: readonly TaskWrites[], expected: ExpectedHead | undefined, mayJoin: boolean): Promise<void> {
     const commitId = this.#ports.ids.next();
+    let joined: QueuedCheckpoint | undefined;
     await this.#write(
       expected,
       async (held) => {
@@ -146,11 +179,31 @@ export class InvocationWriter {
         if (writes.some(({ kind }) => kind === "error")) this.#hasFailed = true;
         if (writes.some(({ ns, kind }) => ns === "" && kind === "interrupt")) this.#hasFailed = false;
         if (writes.every(({ ns, kind }) => ns === held.lastCheckpointNs && kind === "done")) {
-          await this.#putResults(held, writes);
+          if (mayJoin) joined = await this.#joinNextCheckpoint(writes);
+          if (!joined) await this.#putResults(held, writes);
         } else await this.#commitWrites(held, commitId, writes);
       },
       commitId,
     );
+    // The task has finished, so its result must be stored even if the checkpoint is rejected.
+    await joined?.stored.catch(() => this.#putWrites(writes, expected, false));
+  }
+
+  /**
+   * LangGraph stores a superstep's checkpoint right after its last task result. If that is the only other write queued by the next
+   * turn of the event loop, the result joins its commit, which saves a round trip.
+   */
+  async #joinNextCheckpoint(writes: readonly TaskWrites[]): Promise<QueuedCheckpoint | undefined> {
+    if (writes.reduce((bytes, { data }) => bytes + data.length, 0) > maxJoinedBytes) return undefined;
+    if (this.#writesWaiting === 0) {
+      const { promise, resolve } = Promise.withResolvers<void>();
+      this.#onWriteQueued = resolve;
+      await promise.finally(this.#ports.timers.after(0, resolve));
+    }
+    const next = this.#queuedCheckpoint;
+    if (this.#writesWaiting !== 1 || next?.ns !== writes[0]!.ns) return undefined;
+    next.writes.push(...writes);
+    return next;
   }
 
   /**
@@ -225,9 +278,13 @@ export class InvocationWriter {
     commitId?: string,
   ): Promise<void> {
     this.#writesInFlight += 1;
+    this.#writesWaiting += 1;
+    this.#queuedCheckpoint = undefined;
+    this.#onWriteQueued?.();
     this.#updateActiveWriters();
     try {
       await this.#enqueue(async () => {
+        this.#writesWaiting -= 1;
         this.#cancelRelease?.();
         try {
           await this.#writeWithReclaim(expected, body, commitId);

@@ -40,11 +40,13 @@ import { type CallProgress, type ReplacedTurn, settleCalls } from "./settle-call
  * A chat's input without messages only asks staff again, after a turn that was stopped or failed before it could.
  *
  * @param head The thread's latest checkpoint, unless the run starts from another or the thread has none.
+ * @param keptBefore The result of `findKeptTicketLimit`.
  */
 export async function prepareTurnInput(
   context: RuntimeContext,
   loop: GraphLoop,
   head: StoredCheckpoint | undefined,
+  keptBefore: number | undefined,
 ): Promise<{ readonly input: unknown } | undefined> {
   const { plan, claim, scope } = context;
   const input = context.input();
@@ -62,7 +64,7 @@ export async function prepareTurnInput(
   if (!scope.settings.chat || !isObject(input) || !Array.isArray(input.messages)) return { input };
   const reminder = { id: `${scope.runId}/reminder`, role: "assistant", content: [] };
   const own = isReminder ? [repeatStaffRequests(settled, reminder)] : input.messages;
-  const kept = await callStore(context, () => readKeptWrites(context));
+  const kept = keptBefore === undefined ? [] : await callStore(context, () => readKeptWrites(context, keptBefore));
   return { input: { ...input, messages: omitUnknownRemovals(settled, [...kept, ...own]) } };
 }
 
@@ -120,16 +122,23 @@ function readProgress(head: StoredCheckpoint, args: unknown, path: string): Call
   return [{ toolCallId, stage: "awaiting-staff", taskId, ...details }];
 }
 
-async function readKeptWrites({ saver, claim: { head, record } }: RuntimeContext): Promise<unknown[]> {
-  if (record.ticket === 1) return [];
-  const { threadId } = record.spec;
-  const [current, own] = await Promise.all([
-    readCurrentTurn(saver, threadId, head.runId),
-    readSubmission(saver, record),
-  ]);
-  if (own.ticket <= (current?.ticket ?? 0) + 1) return [];
-  const kept = await readKeptRuns(saver, await listAbortedRuns(saver, threadId), head.runId);
-  return kept.filter(({ ticket }) => ticket < own.ticket).flatMap(({ spec }) => chatWritesOf(spec)!);
+/**
+ * Returns the ticket below which stopped runs may have left messages for this turn to take, or undefined if no run lies between
+ * the previous turn and this one. The result cannot change while the run holds its claim.
+ */
+export async function findKeptTicketLimit(context: RuntimeContext): Promise<number | undefined> {
+  const { saver, claim } = context;
+  const { head, record } = claim;
+  if (record.ticket === 1) return undefined;
+  const [current, own] = await callStore(context, () =>
+    Promise.all([readCurrentTurn(saver, record.spec.threadId, head.runId), readSubmission(saver, record)]),
+  );
+  return own.ticket > (current?.ticket ?? 0) + 1 ? own.ticket : undefined;
+}
+
+async function readKeptWrites({ saver, claim, scope }: RuntimeContext, beforeTicket: number): Promise<unknown[]> {
+  const kept = await readKeptRuns(saver, await listAbortedRuns(saver, scope.threadId), claim.head.runId);
+  return kept.filter(({ ticket }) => ticket < beforeTicket).flatMap(({ spec }) => chatWritesOf(spec)!);
 }
 
 /** Returns the update that turns `before` into `after`, which has no new messages. */

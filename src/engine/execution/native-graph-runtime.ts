@@ -13,6 +13,7 @@ import { isAnswerRejection } from "../../run/classify-run-end.ts";
 import { interruptsLiveRun } from "../../run/lifecycle/multitask-strategies.ts";
 import { hasDelivered } from "../../waits/chain/answer-binding.ts";
 import { findChainRollback } from "../../waits/chain/find-chain-rollback.ts";
+import type { HeldRun } from "../../waits/held/held-run-queue.ts";
 import { wakeInputOf } from "../../waits/wake-run-request.ts";
 import { DurableCleanup } from "../cleanup/durable-cleanup.ts";
 import { loadConversation, mayHaveOpenCalls } from "../conversation/load-conversation.ts";
@@ -40,7 +41,7 @@ import { selectOutput } from "../state/select-graph-output.ts";
 import { parseStateUpdate } from "../state/state-update-request.ts";
 import { inputToUpdates, validateInput } from "../state/validate-updates.ts";
 import type { DurableWaitManager } from "../waits/durable-wait-manager.ts";
-import { checkNoHeldRuns, holdIfWaiting } from "../waits/hold-input.ts";
+import { checkNoHeldRuns, holdIfWaiting, readHeldRuns } from "../waits/hold-input.ts";
 import { runEndedError } from "./cancellation-scope.ts";
 import { GraphLoop, type LoopResult } from "./graph-loop.ts";
 import type { GraphRuntime, RuntimeContext } from "./graph-runtime-interface.ts";
@@ -155,7 +156,7 @@ export class NativeRuntime implements GraphRuntime {
     if (!isNew || record.spec.kind !== "input") return this.#loadThread();
     this.#loop.initialize();
     return this.#scope.settings.chat
-      ? this.#startTurn(undefined, false)
+      ? this.#findKeptTicketLimit().then((keptBefore) => this.#startTurn(undefined, false, keptBefore))
       : this.#loop.acceptInput(this.#context.input());
   }
 
@@ -168,7 +169,13 @@ export class NativeRuntime implements GraphRuntime {
       ? undefined
       : await asInfrastructureCall(retryStoreCall(ports, () => findChainRollback(saver, claim.record)));
     const from = continuing ? claim.head.checkpointId : rolledBack ? rolledBack.base : (state.base ?? null);
-    const found = from === null ? undefined : await this.#scope.journal.load("", from);
+    const isInput = !continuing && spec.kind === "input";
+    // These reads share a round trip, because each of them delays the first token.
+    const [found, held, keptBefore] = await Promise.all([
+      from === null ? undefined : this.#scope.journal.load("", from),
+      isInput && !spec.chain && !spec.displaces ? readHeldRuns(saver, this.#scope) : undefined,
+      isInput && this.#scope.settings.chat ? this.#findKeptTicketLimit() : undefined,
+    ]);
     const stored = found && rolledBack ? omitRolledBackWrites(found, rolledBack.runIds) : found;
     if (from !== null && !stored)
       throw new AgentmaticError(
@@ -178,7 +185,7 @@ export class NativeRuntime implements GraphRuntime {
     this.#loop.initialize();
     const head = from === claim.head.checkpointId ? stored : undefined;
     if (this.#inbox && head && !continuing && (await this.#inbox.isInputAnswered(head))) return await this.#skip();
-    if (!continuing && spec.kind !== "resume" && (await this.#holdIfWaiting(head))) {
+    if (!continuing && spec.kind !== "resume" && (await this.#holdIfWaiting(head, held))) {
       await this.#loop.finish("interrupted");
       return { status: "interrupted", interrupts: [] };
     }
@@ -195,15 +202,23 @@ export class NativeRuntime implements GraphRuntime {
       const isAgent = this.#context.plan.channels.get("messages")?.keepsFinished;
       const keep = (head && isAgent) || interruptsLiveRun(spec);
       if (this.#scope.settings.chat || (isAgent && mayHaveOpenCalls(this.snapshot)))
-        return await this.#startTurn(head, keep);
+        return await this.#startTurn(head, keep, keptBefore);
       return await this.#loop.acceptInput(this.#context.input(), keep);
     }
     return spec.kind === "resume" ? await this.#resume(stored, rolledBack !== undefined) : await this.#update(stored);
   }
 
-  async #startTurn(head: StoredCheckpoint | undefined, keep: boolean): Promise<LoopResult | undefined> {
+  async #findKeptTicketLimit(): Promise<number | undefined> {
+    return await (await loadConversation()).findKeptTicketLimit(this.#context);
+  }
+
+  async #startTurn(
+    head: StoredCheckpoint | undefined,
+    keep: boolean,
+    keptBefore: number | undefined,
+  ): Promise<LoopResult | undefined> {
     const { prepareTurnInput } = await loadConversation();
-    const turn = await prepareTurnInput(this.#context, this.#loop, head);
+    const turn = await prepareTurnInput(this.#context, this.#loop, head, keptBefore);
     return turn ? await this.#loop.acceptInput(turn.input, keep) : await this.#skip();
   }
 
@@ -223,11 +238,11 @@ export class NativeRuntime implements GraphRuntime {
   }
 
   /** `head` is undefined if the run starts from an earlier checkpoint, which discards a wait unless the run was queued. */
-  async #holdIfWaiting(head: StoredCheckpoint | undefined): Promise<boolean> {
+  async #holdIfWaiting(head: StoredCheckpoint | undefined, held: readonly HeldRun[] | undefined): Promise<boolean> {
     const { saver, claim } = this.#context;
     const { spec } = claim.record;
     const current = head ?? (spec.holdable ? await this.#scope.journal.load("") : undefined);
-    return await holdIfWaiting(saver, spec, current, this.#scope, () => this.#validateInput());
+    return await holdIfWaiting(saver, spec, current, this.#scope, () => this.#validateInput(), held);
   }
 
   async #validateInput(): Promise<void> {

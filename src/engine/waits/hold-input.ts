@@ -19,6 +19,7 @@ import { retryStoreCall } from "../persistence/store-retry.ts";
 /**
  * Returns true if the run has joined the thread's held runs, and must now end without a checkpoint.
  *
+ * @param listed The thread's held runs, if the caller has read them under this claim.
  * @throws `ThreadBusy` if it may not be held and would silently discard a wait or overtake a held run.
  */
 export async function holdIfWaiting(
@@ -27,6 +28,7 @@ export async function holdIfWaiting(
   head: StoredCheckpoint | undefined,
   scope: RunScope,
   validateInput: () => Promise<void>,
+  listed?: readonly HeldRun[],
 ): Promise<boolean> {
   const { ports, settings, cancellation } = scope;
   const { runId, threadId, chain, createdAtMs, deadlineMs = Number.POSITIVE_INFINITY } = spec;
@@ -36,7 +38,7 @@ export async function holdIfWaiting(
   const blocking = head?.writes.length && (await callStore(() => readBlockingWait(saver, spec, head)));
   if (!spec.holdable) {
     if (blocking && (spec.kind === "update" || !asksOnlyForChildren(head))) throw waitingError(spec, blocking);
-    if (spec.kind === "input" && !chain) await checkNoHeldRuns(saver, scope);
+    if (spec.kind === "input" && !chain) await checkNoHeldRuns(saver, scope, listed);
     if (!blocking) return false;
     // Invalid input replaces nothing.
     await validateInput();
@@ -47,7 +49,7 @@ export async function holdIfWaiting(
     chain?.link === "wake"
       ? listedId === runId || listedId === chain.after
       : listedId === runId && ticket === scope.ticket;
-  let held = await callStore(() => queue.list());
+  let held = listed ?? (await readHeldRuns(saver, scope));
   if (chain?.link === "wake" && !held.some(isOwn)) {
     // A failover has lost the entry, or even the hold itself. In that case the input must not be applied here as well.
     const previous = await callStore(() => saver.getRun(chain.after));
@@ -74,12 +76,16 @@ export async function holdIfWaiting(
   return true;
 }
 
-/** Throws `ThreadBusy` for new input that may not be held, if a held run is waiting for its turn. */
-export async function checkNoHeldRuns(saver: Saver, { threadId, ports }: RunScope): Promise<void> {
+export function readHeldRuns(saver: Saver, { threadId, ports }: RunScope): Promise<readonly HeldRun[]> {
   const queue = new HeldRunQueue(saver, threadId, ports.ids);
-  const [next] = await asInfrastructureCall(retryStoreCall(ports, () => queue.list()));
+  return asInfrastructureCall(retryStoreCall(ports, () => queue.list()));
+}
+
+/** Throws `ThreadBusy` for new input that may not be held, if a held run is waiting for its turn. */
+export async function checkNoHeldRuns(saver: Saver, scope: RunScope, listed?: readonly HeldRun[]): Promise<void> {
+  const [next] = listed ?? (await readHeldRuns(saver, scope));
   if (!next) return;
-  const text = `Thread ${threadId} is busy: run ${baseRunId(next.runId)} is next in its queue. Submit input with whenBusy: "hold" to queue behind it.`;
+  const text = `Thread ${scope.threadId} is busy: run ${baseRunId(next.runId)} is next in its queue. Submit input with whenBusy: "hold" to queue behind it.`;
   throw new AgentmaticError("ThreadBusy", text);
 }
 

@@ -73,6 +73,10 @@ export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
     maxConcurrency: config.integer("max_concurrency", 1),
     subgraphs,
   });
+  // Clients see a waiting thread as busy, so a run that asks for the queue also waits for that. A hosted graph has no waits,
+  // so `hold` and `enqueue` mean the same for it, and `hold` is admitted without a read.
+  const mayBeHeld =
+    fields.string("multitask_strategy") || draft.isAwaitingChildren || (graph.plan.hosted && input !== undefined);
   return omitUndefined({
     graph: assistant.graph_id,
     input: input === undefined ? undefined : fromClientInput(graph, input),
@@ -83,9 +87,7 @@ export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
       checkpoint.string("checkpoint_id") ??
       fields.string("checkpoint_id") ??
       config.nested("configurable").string("checkpoint_id"),
-    // Clients see a waiting thread as busy, so a run that asks for the queue also waits for that.
-    whenBusy:
-      strategy === "enqueue" && (fields.string("multitask_strategy") || draft.isAwaitingChildren) ? "hold" : strategy,
+    whenBusy: strategy === "enqueue" && mayBeHeld ? "hold" : strategy,
     maxSteps: config.integer("recursion_limit", 1) ?? config.integer("recursionLimit", 1),
     webhook: fields.string("webhook"),
     context: call.context,

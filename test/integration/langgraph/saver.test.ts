@@ -1,7 +1,7 @@
 // On every store, AgentmaticSaver must behave like LangGraph.js's own MemorySaver.
 import { Annotation, Command, DeltaChannel, interrupt, MemorySaver, START, StateGraph } from "@langchain/langgraph";
 import { afterEach, describe, expect, it } from "vitest";
-import { AgentmaticSaver } from "../../../adapters/langgraph/mod.ts";
+import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { systemPorts } from "../../../src/ports.ts";
@@ -73,6 +73,22 @@ describe.each(harnesses.map((harness) => [harness.name, harness] as const))(
       const ours = await runConversation(featureGraph(await saver()));
       const theirs = await runConversation(featureGraph(new MemorySaver()));
       expect(withoutIds(ours)).toEqual(withoutIds(theirs));
+    });
+
+    it("stores the same task results for a hosted graph that pauses and resumes", async () => {
+      const context = await harness.create();
+      contexts.push(context);
+      const readTasks = async (graph: Pick<Graph, "invoke" | "getStateHistory">) => {
+        const config = { configurable: { thread_id: "talk" } };
+        await graph.invoke({ log: ["in"] }, config);
+        await graph.invoke(new Command({ resume: "yes" }), config);
+        const history = [];
+        for await (const { values, tasks } of graph.getStateHistory(config))
+          history.push([values, tasks.map(({ name, result }) => [name, result])]);
+        return history;
+      };
+      const hosted = fromLangGraph(featureGraph(new MemorySaver()), { checkpointer: await context.open() });
+      expect(await readTasks(hosted as never)).toEqual(await readTasks(featureGraph(new MemorySaver())));
     });
 
     it("lists and deletes threads independently", async () => {

@@ -51,7 +51,7 @@ export async function forkForResume(
     activeWriters: new Set(),
     ...(residency ? { residency } : {}),
   });
-  await writer.put(build, undefined, writes).finally(() => writer.release());
+  await writer.put(build, { ns: "", writes }).finally(() => writer.release());
 }
 
 /** Keeps each task's last interrupt, and the resume values of its earlier ones. */

@@ -22,6 +22,7 @@ import type { OpenInterrupt } from "../../../../src/checkpoint/decode-stored-int
 import { encodeNamespace } from "../../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
+import { START } from "../../../../src/graph/execution-plan.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
@@ -37,7 +38,7 @@ export interface AttemptSaverOptions {
   readonly isInputApplied: boolean;
   /** Called before a graph resumes from an earlier attempt's checkpoint. Throws to stop the graph there. */
   readonly beforeResume: (tuple: CheckpointTuple) => Promise<void>;
-  /** Called once a root checkpoint is stored, with the writes that led to it. The next superstep waits for it. */
+  /** Called once a root checkpoint is stored, with the writes that led to it. The next node waits for it. */
   readonly afterCheckpoint: (stored: StoredSuperstep) => Promise<void>;
   readonly rollback?: HostedRollback | undefined;
   readonly unkeyedResume?: UnkeyedResume | undefined;
@@ -69,7 +70,10 @@ export interface HostedRollback {
 
 /** The task ID under which LangGraph stores Command writes that are not addressed to a task. */
 const nullTaskId = "00000000-0000-0000-0000-000000000000";
-/** Ends the marker of a task that already had resume values. Workers before release 0.3 must not take it for a first one. */
+/**
+ * The suffix of the marker of a task that already had resume values. Without it, workers before release 0.3 would read the
+ * marker as that of a task's first resume value, and hide the earlier values.
+ */
 const laterResumeSuffix = "/later";
 
 export class AttemptSaver extends AgentmaticSaver {
@@ -91,8 +95,13 @@ export class AttemptSaver extends AgentmaticSaver {
   readonly #loopIds: Map<string, string> = new Map();
   /** Records which task took an unkeyed resume value. Later progress must not be stored before that. */
   #delivery: Promise<void> | undefined;
-  /** By checkpoint ID. These writes wait for a marker, and a crash would lose them if the next checkpoint came first. */
+  /**
+   * The writes of resumed tasks, by checkpoint ID. Each is stored only after its marker (see `#markerTaskId`). The next
+   * checkpoint waits for them, because a crash would lose any that it had overtaken.
+   */
   readonly #resumedTaskWrites: Map<string, Promise<void>[]> = new Map();
+  /** The latest call of `afterCheckpoint`. The calls run in order, and none follows a failed one. */
+  #lastCallback: Promise<void> = Promise.resolve();
   #isClosed = false;
   #hasWritten = false;
   #failure: { readonly thrown: unknown } | undefined;
@@ -137,6 +146,7 @@ export class AttemptSaver extends AgentmaticSaver {
   async close(): Promise<void> {
     this.#isClosed = true;
     await Promise.allSettled(this.#writesInFlight);
+    await Promise.allSettled([this.#lastCallback]);
     await this.release();
   }
 
@@ -195,9 +205,13 @@ export class AttemptSaver extends AgentmaticSaver {
     this.#rootWrites.delete(loopId);
     if (metadata.source === "loop") this.raisedInterrupts.clear();
     const changed = metadata.source === "fork" ? undefined : Object.keys(newVersions);
-    await this.#options
-      .afterCheckpoint({ tuple: { config, parentConfig, checkpoint, metadata }, writes, changed })
+    const superstep = { tuple: { config, parentConfig, checkpoint, metadata }, writes, changed };
+    this.#lastCallback = this.#lastCallback
+      .then(() => this.#options.afterCheckpoint(superstep))
       .catch((thrown: unknown) => this.#fail(thrown));
+    // The superstep after new input only applies that input, so its checkpoint is stored while this one is published.
+    if (metadata.source === "input" && START in checkpoint.channel_values) this.#lastCallback.catch(() => undefined);
+    else await this.#lastCallback;
     return config;
   }
 

@@ -24,6 +24,7 @@ import { isPlaceholderRun } from "../../../../src/run/lifecycle/claim-only-runs.
 import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
+import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
 import {
@@ -132,6 +133,8 @@ export class CompanionThreadSync {
     const tuple = await this.readTuple(checkpointId);
     if (this.isInputApplied) {
       const parent = tuple.parentConfig && (await this.#reader.getTuple(tuple.parentConfig));
+      // An input checkpoint is published while its successor is stored, so a crash can leave both unpublished.
+      if (parent?.metadata?.source === "input") await this.moveTo(storedIdOf(parent));
       return await this.publish({ tuple, writes: parent?.pendingWrites ?? [] });
     }
     const ledger = inherited ?? (await createLedger(interruptsOf(tuple)));
