@@ -161,7 +161,8 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
         // Another writer has taken the companion thread, so a new attempt could apply the input twice.
         if (AgentmaticError.is(thrown, "FencedOut")) throw thrown;
         const canRetry = retries < maxStoreRetries && AgentmaticError.is(thrown, "Unavailable", "ThreadBusy");
-        // A hand-off records only the error's code, which would not show that LangGraph lacks something.
+        // A TypeError may mean that the installed LangGraph.js lacks an API. It is logged here, because a hand-off
+        // records only the error's code.
         if (thrown instanceof TypeError) {
           const fields = { runId: scope.runId, langgraph: langGraphVersion() ?? "unknown", cause: thrown.message };
           scope.ports.logger.log("error", "Failed to invoke a LangGraph.js graph", fields);
@@ -202,7 +203,7 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       if (result.end === "failed") throw this.#graphError(result.thrown);
       if (result.end !== "drained") return await this.#complete(opened, result);
       if (scope.draining()) throw infrastructureError(new AgentmaticError("Unavailable", "the worker is draining"));
-      // Otherwise only a node asked LangGraph to drain, and the run continues.
+      // If neither the worker nor the caller requested the drain, a node did, and the loop invokes the graph again.
       if (scope.control?.drained) return await finish(thread, "interrupted");
     }
   }

@@ -10,7 +10,10 @@ export function withoutKeys(error: unknown): unknown {
   return message === error.message ? error : { name: error.name, message };
 }
 
-/** Leaves state alone, even if it has a field named `error`. */
+/**
+ * Removes API keys from the errors in a stream chunk. The graph's state is unchanged, even if it has a field named
+ * `error`.
+ */
 export function withoutKeysInChunk(mode: unknown, chunk: unknown): unknown {
   if (!isObject(chunk)) return chunk;
   switch (mode) {

@@ -33,7 +33,10 @@ export interface InterruptLedger {
   readonly answers: readonly StoredResumeValue[];
   /** The `update` and `goto` that accompanied the answers. */
   readonly turns: readonly LangGraphCommandFields[];
-  /** Set if the graph was invoked with only some of the answers. Releases before 0.3 held them until they had all. */
+  /**
+   * Set if the graph was invoked with only some of the answers. Workers before release 0.3 invoked it only once every
+   * interrupt had an answer.
+   */
   readonly isPartial?: boolean | undefined;
   /** Set if a subgraph was edited since, which gives its interrupts new IDs. */
   readonly isEdited?: boolean | undefined;
@@ -71,7 +74,10 @@ export function isInterruptId(text: string): boolean {
   return /^[0-9a-f]{32}$/.test(text);
 }
 
-/** Returns the interrupts in a LangGraph checkpoint. Only a fork may resume those of tasks that have finished since. */
+/**
+ * Returns the interrupts in a LangGraph checkpoint. The interrupts of finished tasks count only for a fork, which
+ * executes those tasks again.
+ */
 export function interruptsOf(tuple: CheckpointTuple | undefined, includeFinished = false): OpenInterrupt[] {
   const writes = tuple?.pendingWrites ?? [];
   const finished = finishedTaskIds(writes);

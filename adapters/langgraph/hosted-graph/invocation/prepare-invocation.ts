@@ -113,7 +113,8 @@ async function findOpenInterrupts(
 
 function prepareResume(thread: CompanionThreadSync, ledger: InterruptLedger): PreparedInvocation {
   if (!ledger.isEdited || ledger.interrupts.length > 1) return toResume(ledger);
-  // The interrupt's new ID is unknown, so the value goes to whichever comes first, and to no other in a later attempt.
+  // A state update has given the interrupt a new, unknown ID, so the value goes to the first interrupt that is
+  // raised. The ledger records that delivery, so that a later attempt does not give the value to a second interrupt.
   const { isDelivered = false, answers } = ledger;
   const markDelivered = () => thread.saveLedger({ ...ledger, isDelivered: true });
   const resume = isDelivered ? undefined : answers[0]?.value;

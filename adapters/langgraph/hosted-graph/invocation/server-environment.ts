@@ -20,7 +20,10 @@ export interface HostedStoreOptions extends AgentmaticStoreOptions {
 }
 
 const uuidPattern = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
-/** What replaces a store in each run, or undefined if it had items at its first run. Later runs must not switch stores. */
+/**
+ * The replacement of each in-memory store, or undefined if the store already had items when a run first used it. The
+ * decision is remembered, so that later runs do not switch stores.
+ */
 const replacements: WeakMap<BaseStore, WeakMap<AmbientRun, BaseStore> | undefined> = new WeakMap();
 
 /** Whether `user_id` defaults to the authenticated user. Release 0.2 left it unset. Throws `InvalidArgument` for a bad setting. */

@@ -72,7 +72,7 @@ class Drained extends Error {}
 function backportBoundaries(loop: Loop): void {
   const stopIfDraining = loop.checkpointer?.[boundaryHook];
   if (!stopIfDraining || "_awaitCheckpointerPromises" in loop) return;
-  // These releases take every subgraph for a replay, and so would run its finished tasks again.
+  // Early 1.x releases treat every resumed subgraph as a replay, and would run its finished tasks again.
   const { checkpoint_ns: ns = "", checkpoint_map: replayed = {} } = loop.config.configurable ?? {};
   if (loop.isNested && !(ns in replayed)) loop.skipDoneTasks = true;
   const putWrites = loop.putWrites.bind(loop);

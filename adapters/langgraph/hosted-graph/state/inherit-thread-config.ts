@@ -1,4 +1,7 @@
-/** Gives a graph factory the config of the thread's runs, so that a state update or a copy meets the graph that they used. */
+/**
+ * Gives a graph factory the config of the thread's runs, so that it builds the same graph for a state update or a
+ * copy.
+ */
 
 import { decodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../../../src/checkpoint/saver.ts";
@@ -17,7 +20,10 @@ type Fields = Readonly<Record<string, unknown>>;
 /** How many copies of copies are followed to the thread that had runs. */
 const maxCopyDepth = 10;
 
-/** The update keeps its own user and run ID. Its other keys win too, unless they are only an assistant's defaults. */
+/**
+ * Merges an earlier run's config into the update's. The user and run ID are always the update's own. Its other keys
+ * also take precedence, unless they only come from an assistant's defaults.
+ */
 export async function inheritThreadConfig(
   run: RuntimeContext,
   own: InvocationConfig,
@@ -46,7 +52,10 @@ interface Location {
   readonly checkpointId?: string | undefined;
 }
 
-/** Returns the run that wrote the checkpoint, or else the thread's last one before `update`. A copy leads to its source. */
+/**
+ * Returns the run that wrote the checkpoint, or else the thread's last run before `update`. For a copied thread, the
+ * search continues in the source thread.
+ */
 async function findGraphRun(
   saver: Saver,
   { threadId, checkpointId }: Location,

@@ -48,8 +48,8 @@ async function emitVerbatim(
   if (mode === "protocol" && stream.compactProtocol) {
     const event = data as ProtocolEvent;
     if (repeatsCommit(event)) return;
-    // Tokens can share a template only without their `seq` and timestamp. Older servers need both, so they must not
-    // recognize the mode: they show the text when its block finishes.
+    // Tokens can share a template only without their `seq` and timestamp, which older servers require. Packed tokens
+    // therefore use a mode that an older server ignores. That server shows the text when its content block finishes.
     const { timestamp: _timestamp, ...params } = event.params;
     if (scope.packsTokens && event.method === "messages" && isTextDelta(params))
       return scope.emit(await packerOf(scope).packDelta([path, "protocol-token", params], toEvent));
