@@ -1,4 +1,5 @@
 /** New input for a thread whose run waits for children, in virtual time. */
+
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
 import {
@@ -11,8 +12,9 @@ import {
   StateGraph,
 } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
+import { RunsService } from "../../../src/service/runs-service.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
-import { listChannel } from "./test-cluster.ts";
+import { listChannel, TestCluster } from "./test-cluster.ts";
 
 const childMs = 60_000;
 const thread = { threadId: "t" };
@@ -64,6 +66,25 @@ describe("rollback", () => {
     expect(await app.invoke({ name: "after" }, rollback)).toMatchObject({ log: ["before", "after"] });
   });
 
+  test("undoes a suspended parent on a cluster, and cancels its child", async () => {
+    const builder = new StateGraph({ log: listChannel() })
+      .addNode("work", async ({ log }, ctx) => {
+        if (log.at(-1) === "parent") await ctx.runChild("family", { log: ["child"] });
+        if (log.at(-1) === "child") await ctx.waitForSignal("never");
+      })
+      .addEdge(START, "work");
+    const cluster = new TestCluster(builder.plan({ name: "family" }));
+    await cluster.addWorker("w0");
+    const runs = new RunsService(cluster.addCoordinator().coordinator);
+    for (const runId of ["before", "parent", "after"]) {
+      await cluster.settle(runs.submit({ graph: "family", runId, input: { log: [runId] }, ...thread, ...rollback }));
+      await cluster.advance(30_000);
+    }
+    expect((await cluster.settle(runs.wait("after"))).output).toEqual({ log: ["before", "after"] });
+    const childRuns = [...cluster.world.store.runs.values()].filter(({ spec }) => spec.parent);
+    expect(childRuns.at(-1)?.state.status).toBe("cancelled");
+  });
+
   test("of a rollback does not bring back the first parent's steps", async () => {
     await using app = setUp();
     await app.runFor(30_000, "parent");
@@ -88,14 +109,16 @@ describe("rollback", () => {
 });
 
 describe("a child's question stays open", () => {
-  const answer = new Command({ resume: "yes" });
-
   test("after invalid input", async () => {
     await using app = setUp();
     await app.invoke({ name: "ask" });
+    const [question] = (await app.graph.getState(thread))!.tasks.flatMap(({ interrupts }) => interrupts);
     await expect(app.invoke({ name: 7 })).rejects.toMatchObject({ code: "InvalidArgument" });
     await app.ports.advance(30_000);
-    expect(await app.invoke(answer)).toEqual({ name: "ask", log: ["ask", "yes"] });
+    expect(await app.invoke(new Command({ resume: { [question!.id]: "yes" } }))).toEqual({
+      name: "ask",
+      log: ["ask", "yes"],
+    });
   });
 
   test("after input that would overtake a held run", async () => {
@@ -103,7 +126,7 @@ describe("a child's question stays open", () => {
     await app.invoke({ name: "ask" });
     await app.runFor(1_000, "held", { whenBusy: "hold" });
     await expect(app.invoke({ name: "late" }, { whenBusy: "reject" })).rejects.toMatchObject({ code: "ThreadBusy" });
-    await app.invoke(answer);
+    await app.invoke(new Command({ resume: "yes" }));
     await app.ports.advance(1_000);
     expect((await app.graph.getState(thread))?.values.log).toEqual(["ask", "yes", "held"]);
   });
