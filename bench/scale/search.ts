@@ -4,6 +4,7 @@ import postgres from "postgres";
 import { ClusterConfig, langGraphFetch } from "../../adapters/cluster/mod.ts";
 import { PostgresSaver } from "../../adapters/postgres/mod.ts";
 import { Annotation, START, StateGraph } from "../../src/mod.ts";
+import { cpuTimeMs } from "../e2e/harness/process-stats.ts";
 import type { Row } from "../e2e/harness/report.ts";
 import type { BenchCluster } from "./bench-cluster.ts";
 import { copyThread } from "./copy-thread.ts";
@@ -65,13 +66,14 @@ export async function* search(cluster: BenchCluster, threads = 1_000_000): Async
 }
 
 /** Takes the minimum of several samples, because background queries are counted too. */
-async function measure({ counter }: BenchCluster, send: () => Promise<number>): Promise<Row> {
+async function measure({ counter, store }: BenchCluster, send: () => Promise<number>): Promise<Row> {
   const best = { threads: "", queries: Number.POSITIVE_INFINITY, ms: Number.POSITIVE_INFINITY };
+  const cpuBeforeMs = cpuTimeMs(store.pid!);
   for (let sample = 0; sample < samples; sample++) {
     const [queries, startMs] = [counter.requests, performance.now()];
     best.threads = await send().then(String, ({ status }) => `HTTP ${status}`);
     best.queries = Math.min(best.queries, counter.requests - queries);
     best.ms = Math.min(best.ms, performance.now() - startMs);
   }
-  return best;
+  return { ...best, "mean Postgres CPU ms": (cpuTimeMs(store.pid!) - cpuBeforeMs) / samples };
 }
