@@ -10,6 +10,7 @@ import { renderDockerignore } from "../image/excluded-files.ts";
 import { declaredVersion, type PackageManagerName, readLockfile } from "../image/package-managers.ts";
 import { planImage } from "../image/plan-image.ts";
 import { renderDockerfile } from "../image/render-dockerfile.ts";
+import { checkKeptSettings } from "./check-kept-settings.ts";
 import { createTarball } from "./create-tarball.ts";
 import { pinProject } from "./pin-project.ts";
 import { type TemplateName, templates } from "./templates.ts";
@@ -55,6 +56,7 @@ export function createProject(
   const { template, region } = options;
   const files = renderTemplates(folder, runtime, template);
   if (region !== undefined) pinProject(files, region);
+  checkKeptSettings(folder, files.get(".env")!, region);
   const existing = [...files.keys(), "Dockerfile"].filter((name) => existsSync(join(folder, name)));
   const conflicts = existing.filter((name) => ![...optionalFiles, ...ignoreFiles].includes(name));
   if (conflicts.length > 0) {
