@@ -17,7 +17,7 @@ export class AnswerErrorReporter {
     try {
       if (end.status !== "cancelled" && !this.#texts.has(end)) throwIfFailed(end);
     } catch (thrown) {
-      this.#texts.set(end, this.#report(thrown, "The answer failed", end.runId));
+      this.#texts.set(end, this.#report(thrown, summarizeFailure(thrown), end.runId));
     }
     return this.#texts.get(end);
   }
@@ -30,4 +30,12 @@ export class AnswerErrorReporter {
     const text = this.#onError?.(thrown);
     return typeof text === "string" ? text : `${summary} (${AgentmaticError.from(thrown).code}, run ${runId}).`;
   }
+}
+
+/** An error's message may reveal internals. The exception is a schema's reason for rejecting what the user has sent. */
+function summarizeFailure(thrown: unknown): string {
+  const { code, details, message } = AgentmaticError.from(thrown);
+  const prefix = `${details.field}: `;
+  const isRejectedReply = code === "InvalidArgument" && prefix.startsWith("resume.") && message.startsWith(prefix);
+  return isRejectedReply ? `Your reply was rejected: ${message.slice(prefix.length)}` : "The answer failed";
 }

@@ -27,13 +27,14 @@ describe.each(["in process", "on a cluster"])("an approval %s", (where) => {
       await graph.stopTimers();
       await cluster?.[Symbol.asyncDispose]();
     });
-    const chat = await TestChat.load(chatHandler(graph, { authorize: () => true }), { reconnects: true });
+    const handler = chatHandler(graph, { authorize: () => true });
+    const chat = await TestChat.load(handler, { reconnects: true });
     await chat.sendMessage({ text: "Pay." });
     await graph.signal("c1", "go", null);
     await expect.poll(() => look).toHaveBeenCalled();
     const { saver } = await graph.openThread("c1");
     const countRuns = async () => (await saver.listRuns({ statuses: ["queued", "running"], limit: 9 })).length;
-    return { chat, pay, countRuns };
+    return { chat, handler, pay, countRuns };
   }
 
   it("is queued behind the woken call", async () => {
@@ -44,6 +45,28 @@ describe.each(["in process", "on a cluster"])("an approval %s", (where) => {
     result.resolve("found");
     await expect.poll(() => chat.transcript[1]).toBe(finished);
     expect(pay).toHaveBeenCalledOnce();
+  });
+
+  it("reaches a page that is reloaded meanwhile once the woken call has ended", async () => {
+    const result = Promise.withResolvers<string>();
+    const { handler } = await setUp(() => result.promise);
+    const reloaded = await TestChat.load(handler);
+    const resumed = reloaded.resumeStream();
+    result.resolve("found");
+    await resumed;
+    expect(reloaded.transcript[1]).toBe("tool-pay: approval-requested | tool-look: found");
+  });
+
+  it("stays open beside a question whose reply is rejected with a reason", async () => {
+    const schema = z.string("must be a city");
+    const { handler, countRuns } = await setUp((context) => context.interrupt("Where?", { schema }));
+    await expect.poll(countRuns).toBe(0);
+    const chat = await TestChat.load(handler);
+    const { transcript } = chat;
+    const { id } = chat.lastMessage!.parts.at(-1) as { id: string };
+    await chat.sendMessage(undefined, { body: { resume: { [id]: 7 } } });
+    expect(chat.error?.message).toContain("must be a city");
+    expect((await TestChat.load(handler)).transcript).toEqual(transcript);
   });
 
   it("shows the result that the page has missed", async () => {
