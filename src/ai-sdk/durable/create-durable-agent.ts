@@ -1,9 +1,12 @@
+import { lazyImport } from "../../util/lazy-import.ts";
 import type { CallTarget } from "./caller/call-agent.ts";
 import type { Fields } from "./fields.ts";
 
+const loadCaller = lazyImport(() => import("./caller/call-agent.ts"));
+
 export function createDurableAgent(name: string, id: string | undefined, target: CallTarget): unknown {
   const call = (mode: "generate" | "stream") => async (parameters: Fields) =>
-    await (await import("./caller/call-agent.ts")).callAgent(target, mode, parameters);
+    await (await loadCaller()).callAgent(target, mode, parameters);
   const { graph, settings } = target;
   return {
     version: "agent-v1",

@@ -8,6 +8,7 @@ import { checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { Send } from "../../graph/command.ts";
 import { type AgentDescription, END, START } from "../../graph/execution-plan.ts";
 import { ephemeral } from "../../graph/state/specialized-channels.ts";
+import { lazyImport } from "../../util/lazy-import.ts";
 import type { DurableChannels, DurableState, OpenCall } from "./agent-state.ts";
 import {
   checkModelOptions,
@@ -46,6 +47,8 @@ export interface DurableOptions
 /** The agent's `stopWhen` limits a call. This only ends a loop that would never stop. */
 const maxSteps = 10_000;
 
+const loadAgentStep = lazyImport(() => import("./execution/run-agent-step.ts"));
+
 /**
  * Makes a `ToolLoopAgent` of the AI SDK durable. The SDK's own loop runs over stored model responses and tool results, so after a
  * crash no finished call is repeated. Export the result for workers to serve, or pass it to `chatHandler`.
@@ -70,12 +73,7 @@ export function durable<Source extends AgentShape & { readonly settings: object 
   const { settings } = source;
   const { plan } = new StateGraph<DurableChannels>(createChannels())
     .addNode("agent", async (state, context) =>
-      (await import("./execution/run-agent-step.ts")).runAgentStep(
-        source,
-        { llmRegion, price, budget },
-        state,
-        context,
-      ),
+      (await loadAgentStep()).runAgentStep(source, { llmRegion, price, budget }, state, context),
     )
     .addNode<OpenCall>("tools", async (call, context) =>
       (await import("./execution/answer-open-call.ts")).answerOpenCall(settings.tools as ToolSet, call, context),
@@ -110,7 +108,10 @@ function checkAgent(agent: unknown): SdkAgent {
 
 function createChannels(): DurableChannels {
   return {
-    messages: createConversationChannel(),
+    messages: {
+      ...createConversationChannel(),
+      recover: async (step) => (await import("./execution/recover-step.ts")).recoverStep(step),
+    },
     usage: usageChannel,
     // The answers to parallel open calls all write the same call.
     call: ephemeral({ guard: false }),

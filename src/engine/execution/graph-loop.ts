@@ -182,6 +182,7 @@ export class GraphLoop implements Waiter {
     const checked = validateInput(this.#plan, inputToUpdates(this.#plan, input));
     // Unless a schema must run first, reducers read the input before `invoke` returns, so the caller may reuse its arrays.
     const updates = checked instanceof Promise ? await checked : checked;
+    if (keep && this.#pendingWrites.length > 0) await this.#recoverMessages(updates);
     const { entry } = this.#plan;
     const id = formatCheckpointId(this.#checkpointPrefix, this.#snapshot.step + 1);
     const { goto, sends } = emptyResult;
@@ -207,6 +208,15 @@ export class GraphLoop implements Waiter {
       "input",
       [],
     );
+  }
+
+  async #recoverMessages(updates: TaskResult["updates"]): Promise<void> {
+    const recover = this.#plan.channels.get("messages")?.recover;
+    if (!recover || this.completedTasks().length > 0) return;
+    const { checkpointId, values } = this.#snapshot;
+    const input = updates.filter(([channel]) => channel === "messages").map(([, value]) => value);
+    const messages = await recover({ checkpointId, values, writes: this.#pendingWrites, input });
+    this.#applyCommands([{ ...emptyResult, updates: [["messages", messages]] }]);
   }
 
   async #parseAgentContext(): Promise<void> {

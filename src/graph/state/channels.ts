@@ -34,6 +34,18 @@ export interface Channel<Value, Update = Value> {
   readonly keepsFinished?: true;
   /** Converts a caller's value before it is stored with a run. Used for files in agent messages. */
   readonly toStorable?: (update: unknown) => unknown;
+  /** @internal With `keepsFinished`, returns an update that keeps what a discarded superstep's unfinished tasks have done. */
+  readonly recover?: (step: DiscardedStep) => Promise<unknown>;
+}
+
+/** A superstep that new input replaces before any of its tasks has finished. */
+export interface DiscardedStep {
+  readonly checkpointId: string;
+  readonly values: Readonly<Record<string, unknown>>;
+  /** Its pending writes, which include the results of durable calls. */
+  readonly writes: readonly { readonly kind: string; readonly data: Uint8Array }[];
+  /** What the new input writes to the channel. */
+  readonly input: readonly unknown[];
 }
 
 export interface ReducedOptions<Value, Update> {

@@ -27,6 +27,14 @@ export interface RecorderOptions extends DurableModelOptions {
   readonly committed?: { readonly nextStep: number; readonly outcomes: Fields };
 }
 
+/** Identifies an outcome within its step. */
+export interface OutcomeKey {
+  /** Counts the step's model requests. */
+  readonly attempt: number;
+  readonly name: string;
+  readonly id: string;
+}
+
 interface AttemptOptions<Value> {
   /** Returns what is stored of the value. */
   readonly select?: (value: Value) => unknown;
@@ -165,7 +173,9 @@ export class CallRecorder {
       this.isReplaying = false;
       live = await settle(run, context);
       if (failsCall) unwrap(live);
-      return toStored("value" in live ? { value: select(live.value) } : live);
+      // `recoverStep` finds an agent's outcomes among the pending writes by this field.
+      const label = this.options.committed && { agentStepKey: key };
+      return toStored("value" in live ? { value: select(live.value), ...label } : live);
     };
     if (Object.hasOwn(this.#outcomes, key)) this.#unusedResults.delete(key);
     else if (this.isCommitted) return await this.halt(this.divergenceError(`"${name}" is new`));
@@ -274,8 +284,12 @@ export async function settle<Value>(
   }
 }
 
+export function parseOutcomeKey(key: string): OutcomeKey {
+  const [_call, _step, attempt, name, id] = JSON.parse(key.replace(/\d+$/, ""));
+  return { attempt, name, id };
+}
+
 /** Returns the tool's name if this is the key of a tool's result. */
 function toolOfKey(key: string): string | undefined {
-  const [_call, _step, _attempt, name] = JSON.parse(key.replace(/\d+$/, "")) as [string, number, number, string];
-  return /^tool (.*)/.exec(name)?.[1];
+  return /^tool (.*)/.exec(parseOutcomeKey(key).name)?.[1];
 }

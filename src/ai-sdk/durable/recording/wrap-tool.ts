@@ -22,6 +22,14 @@ interface SdkTool extends ToolPolicies {
   readonly [searchFunction]?: (options: { readonly query: string }) => unknown;
 }
 
+/** What is stored of a tool's execution. */
+export interface ToolRecord {
+  readonly outcome: Outcome<unknown>;
+  readonly usage: Usage | undefined;
+  /** Whether the model may see the result only through the tool's `toModelOutput`. */
+  readonly hasModelOutput: boolean;
+}
+
 /** The SDK replaces the `execute` of `toolSearch()`, and finds a custom search under this key. */
 const searchFunction = Symbol.for("vercel.ai.toolSearch.search");
 
@@ -63,17 +71,15 @@ function wrapExecute(name: string, tool: SdkTool, recorder: CallRecorder): ToolF
       readFinalOutput(tool.execute!(input, extendOptions(options, attempt)), onOutput);
     const policyTool = { ...policies, name, execute } as unknown as Tool;
     const outcome = await settle(() => executeWithPolicies(policyTool, input, toolContext, context), context);
-    return { outcome, usage: tracker.close() };
+    return { outcome, usage: tracker.close(), hasModelOutput: tool.toModelOutput !== undefined };
   };
 
   const record = async (input: unknown, options: CallOptions, onOutput?: (output: unknown) => void) => {
     const { toolCallId } = options;
     // Parallel calls start in any order, so only their input tells apart those that share an ID.
     const id = recorder.repeatedCallIds.has(toolCallId) ? JSON.stringify([toolCallId, toStored(input)]) : toolCallId;
-    const result: { outcome: Outcome<unknown>; usage: Usage | undefined } = await recorder.record(
-      `tool ${name}`,
-      id,
-      (context) => run(input, options, context, onOutput),
+    const result: ToolRecord = await recorder.record(`tool ${name}`, id, (context) =>
+      run(input, options, context, onOutput),
     );
     if (result.usage) recorder.addUsage(result.usage);
     return unwrap(result.outcome);

@@ -275,7 +275,94 @@ describe("what cannot be durable is rejected by name", () => {
   });
 });
 
+describe("a step that is stopped while its tools run", () => {
+  /** Call `a` finishes, and then `b` calls `block`. */
+  const open = (block: (options: Wire) => unknown, more: object = {}) => {
+    const execute = (_: object, options: Wire) => (options.toolCallId === "a" ? "paid" : block(options));
+    const model = mockModel([[...script[0]!, call("b", "refund")], script[1]!]);
+    return createShop(execute, { model, toolCallConcurrency: 1, tools: { refund: { inputSchema, execute, ...more } } });
+  };
+  const lastPrompt = ({ requests }: Wire) =>
+    requests
+      .at(-1)
+      .prompt.map(({ content }: Wire) =>
+        content.map((part: Wire) => part.text ?? part.output?.value ?? part.toolCallId),
+      );
+  const promptWith = (result: unknown) => [
+    [prompt],
+    ["One moment.", "a", "b"],
+    [result, expect.stringContaining("may or may not")],
+    ["Well?"],
+  ];
+
+  test.each([
+    ["generate", {}, "paid"],
+    ["stream", { toModelOutput: () => ({ type: "text", value: "hidden" }) }, expect.stringContaining("The tool ran")],
+  ])("is known to the model after an aborted %s", async (mode, more, result) => {
+    const controller = new AbortController();
+    const { agent, model } = open(() => controller.abort(), more);
+    const aborted = agent[mode]({ prompt, threadId, abortSignal: controller.signal });
+    await expect(aborted.then(({ text }: Wire) => text)).rejects.toThrow();
+    await agent.generate({ prompt: "Well?", threadId });
+    expect(lastPrompt(model)).toEqual(promptWith(result));
+  });
+
+  describe.each([
+    [
+      "a running tool",
+      ({ abortSignal }: Wire) => new Promise((resolve) => abortSignal.addEventListener("abort", resolve)),
+    ],
+    ["a wait", (options: Wire) => toolContext(options).waitForSignal("never")],
+  ])("by a chat, during %s,", (during, wait) => {
+    const stop = async () => {
+      const block = vi.fn(wait);
+      const { agent, model } = open(block);
+      const handler = chatHandler(agent, { authorize: () => true, maxWaitMs: 0 });
+      const chat = await TestChat.load(handler);
+      const sent = chat.sendMessage({ text: prompt });
+      await (during === "a wait" ? sent : until(() => block.mock.calls.length > 0, { what: "the second call" }));
+      await handler(new Request(`${api}/c1/stop`, { method: "POST" }));
+      await sent;
+      block.mockResolvedValue("paid");
+      return { chat, model, handler };
+    };
+
+    test("is known in the next turn", async () => {
+      const { chat, model, handler } = await stop();
+      await chat.sendMessage({ text: "Well?" });
+      expect(lastPrompt(model)).toEqual(promptWith("paid"));
+      const stopped = "One moment. | tool-refund: paid | tool-refund: output-error";
+      expect((await TestChat.load(handler)).transcript).toEqual([prompt, stopped, "Well?", "It is done."]);
+      expect(chat.transcript.at(-1)).toBe("It is done.");
+    });
+
+    test("is discarded with an edited message", async () => {
+      const { chat, model } = await stop();
+      await chat.sendMessage({ text: "Refund us", messageId: chat.messages[0]!.id });
+      expect(model.requests[1].prompt).toHaveLength(1);
+    });
+  });
+});
+
 describe("chatHandler", () => {
+  test("runs an approved tool before it delivers a steering message", async () => {
+    const refund = vi.fn(() => "paid");
+    const gate = Promise.withResolvers<undefined>();
+    const prepareCall = vi.fn().mockReturnValueOnce(undefined).mockReturnValueOnce(gate.promise);
+    const { agent, model } = createShop(refund, { toolApproval: { refund: "user-approval" }, prepareCall });
+    const handler = chatHandler(agent, { authorize: () => true, steering: true });
+    const chat = await TestChat.load(handler);
+    await chat.sendMessage({ text: prompt });
+    await chat.decide(true);
+    await until(() => prepareCall.mock.calls.length === 2, { what: "the approved call" });
+    const sent = (await TestChat.load(handler)).sendMessage({ text: "Hurry" });
+    await expect.poll(async () => (await TestChat.load(handler)).transcript).toContain("Hurry");
+    gate.resolve(undefined);
+    await sent;
+    expect(JSON.stringify(model.requests[1].prompt)).toMatch(/paid.*Hurry/);
+    expect(refund).toHaveBeenCalledOnce();
+  });
+
   test.each([
     [true, "paid"],
     [false, "output-denied"],
