@@ -13,7 +13,7 @@ import type { Visibility } from "./ui-parts.ts";
 
 /** What a client asks to do, for the application to allow or deny. */
 export interface ChatAccess {
-  /** Its body has already been read. */
+  /** The incoming request. The handler has already read its body. */
   readonly request: Request;
   /** Chosen by the client: up to 128 letters, digits and `_.:@-`. */
   readonly chatId: string;

@@ -39,7 +39,7 @@ interface Decision {
 
 /** A page that reconnects has asked to wait, and no `sendMessage` is pending on the response. */
 const minResumeWaitMs = 60_000;
-/** Each decision but the last cancels something, and only other requests can start more. */
+/** A request decides again after each cancellation. It reaches this limit only if other requests keep starting new work. */
 const maxDecisions = 20;
 
 /** Carries out authorized chat requests, as `decideChatAction` directs. */
@@ -125,7 +125,7 @@ export class ChatService {
     let state = await loadFor(thread, event);
     let cancelledPauseId: string | undefined;
     for (let round = 0; round < maxDecisions; round++) {
-      // A process outside the thread's regions leaves the cancellation of a pause to another.
+      // The pause may still look open: if this process is outside the thread's regions, a process inside them completes the cancellation.
       if (state.pauseId && state.pauseId === cancelledPauseId) state = { ...state, pauseId: undefined };
       const action = decideChatAction(state, event, this.#options);
       if (action.kind === "reject") throw action.error;

@@ -110,7 +110,8 @@ export class ChatThread {
 
   /** `resume` holds the answers by interrupt ID. With `subgraphs`, the run also streams the results of nested agents. */
   async resume(resume: Readonly<Record<string, unknown>>, subgraphs: boolean): Promise<RunHandle> {
-    // The run of a message that was delivered, or that is about to be held, takes the thread for a moment after a pause.
+    // After a pause, the run of each queued message briefly claims the thread, and finds that its message was already delivered or
+    // must be held. Resuming in that moment would fail with `ThreadBusy`.
     const live = await this.#reader.listLiveRuns();
     await this.waitForRuns(live.filter(({ spec }) => queuedMessageOf(spec)).map(({ spec }) => spec.runId));
     const start = (whenBusy: "reject" | "enqueue") =>

@@ -4,7 +4,7 @@ import { type StaffRequest, uniqueCallId } from "../../run/unfinished-calls.ts";
 import type { AgentMessage } from "../messages.ts";
 
 const unknown = "no result is known: this call may or may not have had its effect";
-/** It stays the same after the decision, which keeps the provider's cached prefix valid. */
+/** This text stays in the prompt after staff has decided, which keeps the provider's cached prefix valid. */
 const awaitingStaff =
   "Not executed yet: staff must approve this call. The request stays open, so do not call the tool again for it. Once staff has decided, the call appears again below with its result.";
 

@@ -96,7 +96,7 @@ export function toChatState(facts: ChatFacts): ChatState {
   const { checkpoint, runs, kept, previous, client } = facts;
   const isClosed = previous !== undefined && closesQuestions(previous);
   const hasError = previous?.state.outcome?.error !== undefined;
-  // Only its run ends a wait, whereas an answer also continues failed work.
+  // After a failure, questions stay open because answering one continues the work. Waits do not, since no run will end them.
   const open = isClosed ? [] : checkpoint.interrupts.filter((interrupt) => !hasError || needsAnswer(interrupt));
   const pause = splitInterrupts(open, client.isStaff);
   const { active, queued } = orderRuns(facts, open);

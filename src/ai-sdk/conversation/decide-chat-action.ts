@@ -133,7 +133,8 @@ function replaceTurn(state: ChatState, question: AgentMessage, policy: ChatPolic
   const { messages, uncommitted } = state;
   const position = messages.findIndex(({ id }) => id === question.id);
   const removals = messages.slice(position + 1).map(({ id }) => removeMessage(id!));
-  // A lone message is skipped if its ID has an answer, which a stopped edit may have yet to remove. It is then sent twice.
+  // The engine skips a run whose only input is a message that already has an answer. The thread can still hold such an answer if
+  // an edit was stopped before removing it. So without removals, the question is written twice to prevent the skip.
   return (
     stopTurn(state, position, policy) ?? {
       kind: "start",

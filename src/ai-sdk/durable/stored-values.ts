@@ -13,7 +13,7 @@ type StoredInstance =
   | { readonly [tag]: "error"; readonly error: StoredError; readonly markers: string[]; readonly fields: unknown }
   | { readonly [tag]: "literal"; readonly entries: [string, unknown][] };
 
-/** Any other instance becomes the data that a model would get of it. Functions and circular references are left out. */
+/** An instance of an unknown class becomes its JSON form, as for a model. Functions and circular references are left out. */
 export function toStored(value: unknown, parents: object[] = []): unknown {
   if (typeof value === "function" || typeof value === "symbol") return undefined;
   if (typeof value !== "object" || value === null) return value;

@@ -211,7 +211,7 @@ export class AssistantAnswerStream {
       this.#isHeldForStaff = waits.some(isStaffApproval);
     }
     const turn = splitChatTurns(conversation.messages).find(({ answerId }) => answerId === this.#answerId);
-    // Only its own run can say why a message got no answer.
+    // If a message got no answer, only the run that was queued for that message has the reason.
     if (!turn || keptIds?.has(turn.question?.id)) return this.#options.queuedRunId;
     if (currentTurn(conversation).answerId !== this.#answerId) return undefined;
     writer.writeInterrupts(conversation.interrupts);

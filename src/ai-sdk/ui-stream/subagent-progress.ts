@@ -5,7 +5,7 @@ import { AgentMessageTracker } from "../../feed/agent-message-tracker.ts";
 export interface SubagentProgress {
   /** The name of the agent that is writing. */
   readonly agent: string;
-  /** Its current response, or the last 2,000 characters of it. */
+  /** The last 2,000 characters of the sub-agent's current response. */
   readonly text: string;
   /** The tools that this response calls. */
   readonly tools: readonly string[];

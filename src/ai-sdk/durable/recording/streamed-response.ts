@@ -68,7 +68,7 @@ export class StreamedResponse {
     else this.parts.push(part);
   }
 
-  /** The SDK would rename a repeated ID with its generator, at a moment that could change the IDs of approvals. */
+  /** Makes part IDs unique. Otherwise the SDK would draw a new ID from the generator that also numbers approvals, and shift their IDs. */
   #send(part: Part): void {
     const kind = part.type.startsWith("text-") ? "text" : part.type.startsWith("reasoning-") ? "reasoning" : undefined;
     if (!kind || !("id" in part) || part.id === undefined) {

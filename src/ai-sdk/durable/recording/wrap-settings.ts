@@ -71,7 +71,7 @@ export function wrapSettings(
   };
 }
 
-/** If each step is committed, its decision needs no record: a committed step was followed by another. */
+/** An agent's decision to stop is not stored: a replay knows that the loop continued after each committed step. */
 function wrapStopConditions(conditions: readonly Hook[], recorder: CallRecorder, commitsSteps: boolean): Hook {
   const isMet = async (options: Fields) => (await Promise.all(conditions.map((each) => each(options)))).some(Boolean);
   return (options) =>
