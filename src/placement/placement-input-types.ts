@@ -19,6 +19,8 @@ export interface WorkerView {
 
 /** The properties of a run that determine where it can be placed. */
 export interface Placeable {
+  /** Set if the run may replay a node that another worker has begun. @internal */
+  readonly mayReplay?: true;
   readonly runId: string;
   readonly threadId: string;
   readonly graph: { readonly name: string; readonly version: string };

@@ -121,7 +121,7 @@ export function findCandidates(all: readonly WorkerView[], run: Placeable): Cand
   // A single pass suffices: the furthest filter that any worker reached is the one that none passed.
   const last = filters.length - 1;
   let furthest = 0;
-  for (const worker of all) {
+  for (const worker of run.mayReplay ? withoutOlderWorkers(all, run) : all) {
     const failed = firstFailed(worker, run);
     furthest = Math.max(furthest, failed);
     if (failed >= last) eligible.push(worker);
@@ -131,6 +131,13 @@ export function findCandidates(all: readonly WorkerView[], run: Placeable): Cand
   const { avoid } = run;
   const preferred = avoid ? workers.filter(({ info }) => !avoid.has(info.workerId)) : workers;
   return { workers: closestToStore(preferred.length > 0 ? preferred : workers, run), eligible };
+}
+
+/** During an upgrade from release 0.3, the node may have begun on a newer worker, whose stored calls an older one would repeat. */
+function withoutOlderWorkers(all: readonly WorkerView[], run: Placeable): readonly WorkerView[] {
+  const newer = all.filter(({ info }) => hasCapability(info, "call-identity"));
+  const isSuitable = (worker: WorkerView) => firstFailed(worker, run) >= filters.indexOf(permits);
+  return newer.length < all.length && newer.some(isSuitable) ? newer : all;
 }
 
 /**

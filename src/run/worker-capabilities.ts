@@ -19,6 +19,7 @@ interface CapabilityDefinition {
 
 /** The names are sent between releases, so never rename or remove one. */
 export type Capability =
+  | "call-identity"
   | "chain-limits"
   | "child-runs"
   | "cleanup"
@@ -29,6 +30,8 @@ export type Capability =
   | "stated-owner";
 
 const definitions: Record<Capability, CapabilityDefinition> = {
+  /** Replays nested tasks, calls with an `id` and calls after a question, which an older worker could run again. */
+  "call-identity": {},
   "chain-limits": { isNeededBy: (_spec, settings) => settings.chainLimits !== undefined },
   /** An older worker could neither start a child's own children nor enforce the limits that it inherits. */
   "child-runs": { isNeededBy: (spec) => spec.parent !== undefined },

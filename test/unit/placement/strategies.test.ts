@@ -127,3 +127,12 @@ test("a run that needs a capability waits for a capable worker, and other runs u
   expect(findCandidates([old, { ...upgraded, permits: 0 }], run).failed?.name).toBe("permits");
   expect(unplaceableError([old], run)).toMatchObject({ code: "FailedPrecondition", details: { filter: "capability" } });
 });
+
+test("a run that may replay goes to a worker of release 0.3 only if no newer one is available", () => {
+  const old = worker("old");
+  const upgraded = { ...worker("new"), info: { ...worker("new").info, capabilities: ["call-identity"] } };
+  const run: Placeable = { ...runOn("t"), mayReplay: true };
+  expect(findCandidates([old, upgraded], run).workers).toEqual([upgraded]);
+  expect(findCandidates([old, { ...upgraded, permits: 0 }], run).failed?.name).toBe("permits");
+  expect(findCandidates([old, { ...upgraded, draining: true }], run).workers).toEqual([old]);
+});
