@@ -47,8 +47,10 @@ export interface QuestionSignature {
   readonly hash?: string;
   /** The result that the task was reacting to when it asked. */
   readonly turn?: string;
-  /** Set if the task caught this wait's interrupt instead of passing it on. */
-  readonly isCaught?: true;
+  /** Set if the task paused after plain I/O in sequential code, and so cut off no concurrent branch. */
+  readonly isOutsideBranches?: boolean;
+  /** The nesting depths of the functions that have passed this wait's interrupt on at once. The root graph's node has depth 0. */
+  readonly passedOnAt?: readonly number[];
 }
 
 /** An item of an `interrupt` write, raised by the task or one of its subgraphs. */

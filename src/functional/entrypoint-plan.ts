@@ -60,7 +60,8 @@ export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointF
   checkFunction("entrypoint", name, run);
   const perform = async (state: Readonly<Record<string, unknown>>, context: NodeContext) =>
     finalWrites(await run(state[START] as never, context as NodeRunContext));
-  const node = draftNode(name, perform, policies);
+  // A replay reads the source of `wrapped` to notice that a deploy has changed the function.
+  const node = draftNode(name, Object.assign(perform, { wrapped: run }), policies);
   const draft: Draft = {
     spec: { [START]: ephemeral(), [END]: { kind: "last" }, [PREVIOUS]: { kind: "last" } },
     nodes: [node],

@@ -36,7 +36,6 @@ export interface DurableCallOptions {
 /** A task that makes more calls than this is assumed to be in an endless loop. */
 const maxCallsPerTask = 10_000;
 
-/** A call after a failure has no key or timing, because a retry may rightly make it at another position. */
 interface StoredCall extends CallSignature {
   readonly name: string;
   readonly result: unknown;
@@ -149,7 +148,7 @@ class DurableCall {
     this.#index = index;
     this.#callOptions = callOptions;
     this.#args = args;
-    this.#id = `${parent.taskId}/${index}`;
+    this.#id = callOptions.sharedId ?? `${parent.taskId}/${index}`;
     this.#isStreamed = isStreamed(options.scope, options.location);
     // A label identifies the call whatever precedes it.
     const failed = typeof index === "string" ? undefined : parent.failures.lastId;
@@ -266,9 +265,7 @@ class DurableCall {
     // A timed-out attempt and its retry may both finish the same call. The first result wins.
     const first = results.find(this.#id);
     if (first) return first.result;
-    const call: StoredCall = this.#after
-      ? { name, result, after: this.#after, ...(signature && { turn: signature.turn! }) }
-      : { name, result, ...signature };
+    const call: StoredCall = { name, result, ...signature, ...(this.#after && { after: this.#after }) };
     if (scope.journal.persists) await this.#save(call);
     else results.remember(this.#id, () => call);
     this.#emitUpdate(result, false);

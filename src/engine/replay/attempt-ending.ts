@@ -6,6 +6,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { GraphInterrupt, type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { graphEndedError } from "../execution/cancellation-scope.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
+import { interruptId } from "../interrupts/resume-values.ts";
 import type { Outcome } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
@@ -27,13 +28,13 @@ export interface AwaitedChildRuns extends ChildResults {
   onWaitReleased(): void;
   /** Starts or stops looking for results while the attempt stays in memory. */
   setResident(isResident: boolean): void;
-  /** Ends the attempt with its children's interrupts and these, unless it has something to do again. */
+  /** Ends the attempt with the given interrupts and those of its children, unless a result has arrived meanwhile. */
   suspend(interrupts: readonly Interrupt[]): void;
   /** Completes the calls that the function did not await. */
   finish(outcome: Outcome): Promise<void>;
 }
 
-/** How many calls in a row the other branches of a paused attempt may start, and for how long. They may be endless loops. */
+/** Limit the calls that other branches start in a row once one branch has paused, because such a branch may be an endless loop. */
 const maxLateRounds = 16;
 const maxLateMs = 1_000;
 /** How long a pause is held back for a running call, which may itself be waiting for that pause in a way that cannot be seen. */
@@ -54,15 +55,15 @@ export class AttemptEnding {
   children: AwaitedChildRuns | undefined;
   /** Whether the function has returned or failed. */
   hasFinished = false;
-  /** Whether the function has ignored the interrupt of a wait that seemed to have lost a race. */
+  /** Whether the function has ignored the interrupt of a wait that lost a hidden race (`pauses.ts`). */
   hasIgnoredWait = false;
-  /** Whether such a wait pauses the function nevertheless. */
+  /** Whether the function is paused by a wait that it either caught or left behind in a hidden race. */
   mayAwaitRaceLoser = false;
   readonly #attempt: TaskAttempt;
   readonly #sequencer: ResultSequencer;
   readonly #blocked: BlockedCalls;
   readonly #onQuestion: () => void;
-  /** The failures that overtook a pause, each with that pause. */
+  /** Maps the error of a call to the pause that was being held when it failed. If the function throws that error, it pauses instead. */
   readonly #overtaking: Map<unknown, GraphInterrupt> = new Map();
   /** Set once the function has ended with an interrupt, or is treated as if it had. */
   #interrupted: { readonly interrupt: GraphInterrupt; readonly close: (final: GraphInterrupt) => void } | undefined;
@@ -74,6 +75,8 @@ export class AttemptEnding {
   #isClosed = false;
   #isSuspending = false;
   #isHandingOff = false;
+  /** Whether a wait that may have lost a hidden race has stopped a function that was still running calls. */
+  #hasStoppedPossibleWinner = false;
   #refusedCalls = 0;
 
   constructor(attempt: TaskAttempt, sequencer: ResultSequencer, blocked: BlockedCalls, onQuestion: () => void) {
@@ -81,7 +84,7 @@ export class AttemptEnding {
     this.#sequencer = sequencer;
     this.#blocked = blocked;
     this.#onQuestion = onQuestion;
-    this.pauses = new Pauses(attempt.options.scope);
+    this.pauses = new Pauses(attempt);
   }
 
   /** Whether the attempt is certain to pause, unless another result arrives first. */
@@ -145,6 +148,7 @@ export class AttemptEnding {
   pause(interrupt: GraphInterrupt): Promise<GraphInterrupt> {
     // A tool's function has already ended the attempt, and the node is passing its interrupt on.
     if (this.#isClosed) return Promise.resolve(interrupt);
+    if (this.#isReleasing) this.pauses.onPassedOn(interrupt);
     // The function may have taken the winner of a race without making a call since, and a replay must pick the same one.
     const storingOrder = this.#attempt.failures.persistOrder();
     if (storingOrder) void this.#attempt.trackChild(storingOrder);
@@ -162,7 +166,7 @@ export class AttemptEnding {
     if (this.#isHandingOff) return new Promise(() => this.#sequencer.wake());
     this.hasFinished = true;
     this.#stop();
-    // A call that the function did not await starts only after this write.
+    // A call that the function did not await is still waiting for the stored order of results, and must get to start.
     const { persisting } = this.#attempt.failures;
     return this.children ? Promise.all([this.children.finish(outcome), persisting]) : persisting;
   }
@@ -186,8 +190,9 @@ export class AttemptEnding {
     // A run that is not stored cannot be woken by its children.
     const mustSuspend = isWaiting && this.#attempt.options.scope.waits !== undefined;
     if (this.#interrupted || pauses.barrier || pauses.hasAwaited) this.#limitOtherBranches();
+    else if (this.#rounds) this.#continueAfterPause();
     if (this.#isHandingOff && !isWorking) void this.#handOff();
-    else if (pauses.hasAwaited && this.#mayRelease(isWorking, isWaiting)) this.#release(!isWorking && !isWaiting);
+    else if (pauses.hasAwaited && this.#mayRelease(isWorking, isWaiting)) this.#release(isWorking, isWaiting);
     else if (pauses.barrier && !this.#interrupted && this.#isHeldTooLong) this.#abandon(pauses.barrier);
     else if (hasStopped && isWaiting && this.#isSuspending) children.suspend(this.#finalInterrupts());
     else if (hasStopped && this.#interrupted && !mustSuspend) this.#close();
@@ -212,23 +217,38 @@ export class AttemptEnding {
     return !isWaiting || this.#isSuspending || (this.isPausing && !this.children!.isPinned);
   }
 
-  #release(isIdle: boolean): void {
+  #release(isWorking: boolean, isWaiting: boolean): void {
+    const { pauses } = this;
+    const isIdle = !isWorking && !isWaiting;
     const wasHeldTooLong = this.#isHeldTooLong && !isIdle;
     this.#isReleasing = true;
     this.#restartHoldTimer();
     this.children?.onWaitReleased();
     this.#attempt.timing.onResult(pauseTurn);
-    if (this.pauses.release(isIdle)) this.#onQuestion();
-    this.#sequencer.atTurnEnd(() => {
+    if (pauses.release(isIdle)) this.#onQuestion();
+    const onTurnEnd = (): void => {
+      if (pauses.releaseDeferred()) {
+        this.#sequencer.atTurnEnd(onTurnEnd);
+        return;
+      }
       this.#isReleasing = false;
-      if (this.#interrupted && wasHeldTooLong) this.pauses.removeBarrier();
-      this.mayAwaitRaceLoser ||= !this.#interrupted && this.pauses.isKeptInDoubt;
-      if (!this.pauses.onTurnEnd() || this.#interrupted) return;
-      // The function has ignored the pause, and continues as if there had been none.
-      this.hasIgnoredWait ||= this.pauses.waits.length > 0;
-      this.#cancelHoldTimer?.();
-      this.#rounds = this.#attempt.reportedChildren = undefined;
-    });
+      if (this.#interrupted && wasHeldTooLong) pauses.removeBarrier();
+      const isFree = pauses.onTurnEnd();
+      if (this.#interrupted) return;
+      if (isFree) this.#continueAfterPause();
+      else if (pauses.wereOvertaken && !pauses.isCaught) {
+        this.#hasStoppedPossibleWinner ||= isWorking;
+        this.mayAwaitRaceLoser ||= !isWorking;
+      }
+    };
+    this.#sequencer.atTurnEnd(onTurnEnd);
+  }
+
+  /** Lets a function that has ignored a question or a race's loser continue as if there had been no pause. */
+  #continueAfterPause(): void {
+    this.hasIgnoredWait ||= this.pauses.waits.length > 0;
+    this.#cancelHoldTimer?.();
+    this.#rounds = this.#attempt.reportedChildren = undefined;
   }
 
   /** A round ends when all calls that were running at its start have ended. Replayed calls end at once, and do not count. */
@@ -257,10 +277,20 @@ export class AttemptEnding {
   }
 
   #finalInterrupts(): Interrupt[] {
-    if (this.pauses.barrier && !this.#interrupted) this.pauses.onCaught();
-    this.pauses.markIfCaught();
-    const all = [...(this.#interrupted?.interrupt.interrupts ?? []), ...this.pauses.waits];
-    return [...new Map(all.map((interrupt) => [interrupt.id, interrupt])).values()];
+    const interrupts = this.pauses.listInterrupts(this.#interrupted?.interrupt);
+    const hasWinner = this.#hasStoppedPossibleWinner || this.pauses.hasThrownLoser;
+    return hasWinner ? [...interrupts, ...this.#wakeAtOnce()] : interrupts;
+  }
+
+  /** Returns a sleep that is already due, so that a replay continues a race's winner. Without new results it returns none. */
+  #wakeAtOnce(): Interrupt[] {
+    const { scope, task } = this.#attempt.options;
+    const id = interruptId(`${task.id}!/continue-${this.#sequencer.deliveredCount}`, 0);
+    if (scope.resumeValues.has(id)) return [];
+    const untilMs = scope.ports.clock.wallMs();
+    return [
+      { id, node: task.node.name, value: { type: "sleep", untilMs }, wait: { kind: "sleep", untilMs }, signature: {} },
+    ];
   }
 
   #close(): void {

@@ -3,6 +3,7 @@
  * in a stored order (`result-sequencer.ts`). A pause ends the attempt once its other branches have finished their calls
  * (`attempt-ending.ts`). See docs/internals/replay.md.
  */
+import type { QuestionSignature } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { AgentmaticError } from "../../errors.ts";
 import { type GraphInterrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { hashArguments } from "../durable-calls/call-signature.ts";
@@ -10,11 +11,14 @@ import { originalError, replaceByStoredForm } from "../durable-calls/stored-erro
 import { resolveInterruptId } from "../interrupts/interrupt.ts";
 import type { Outcome, Replay } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
+import { hasAsyncContext } from "../tasks/current-attempt.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { tagSubgraphError } from "../tasks/wrap-node-errors.ts";
 import { AttemptEnding, type AwaitedChildRuns } from "./attempt-ending.ts";
 import { BlockedCalls } from "./blocked-calls.ts";
 import { CallIdentifier, type Identity } from "./call-identifier.ts";
+import type { Starting } from "./call-matcher.ts";
+import { CallSite } from "./call-site.ts";
 import { ObservedPromise } from "./observed-promise.ts";
 import { QuestionCheck } from "./question-check.ts";
 import { type Call, ReplayProblems } from "./replay-problems.ts";
@@ -22,6 +26,22 @@ import { ResultSequencer } from "./result-sequencer.ts";
 
 const question = { kind: "wait", name: "interrupt" } as const;
 const wait = { kind: "wait", name: "sleep() or waitForSignal" } as const;
+
+/** A call, with the promise that the function holds for it. */
+interface PendingCall<T> {
+  readonly call: Call;
+  readonly result: ObservedPromise<T>;
+  /** See `QuestionSignature.isOutsideBranches`. */
+  readonly isOutsideBranches: boolean;
+  /** Set once the call has started. */
+  work?: Promise<T>;
+  /** Set once a task has started. */
+  taskId?: string;
+  /** The number of results that had been delivered when code last began to wait for `result`. */
+  awaitedAt?: number;
+  /** What has to happen once the call has started. */
+  readonly onStarted: (() => void)[];
+}
 
 /** Returns the attempt's replay, which is created on first use. */
 export function replayOf(attempt: TaskAttempt): AttemptReplay {
@@ -87,15 +107,25 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const refusal = this.admit();
     if (refusal) return refusal;
     if (this.#attempt.timing.isDelayed && call.id === undefined) this.sequencer.onDelayedCall();
+    const result = ObservedPromise.create<T>(() => this.#onAwaited(pending));
+    const pending: PendingCall<T> = {
+      call,
+      result,
+      onStarted: [],
+      isOutsideBranches: call.kind === "wait" && this.#isOutsideBranches(),
+    };
+    if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
     try {
-      return this.#identifier.identify(call, (identity) => {
-        const run = () => this.#start(call, identity, start);
+      const starting = this.#identifier.identify(call, (identity) => {
+        const run = () => this.#start(pending, identity, start);
         const mayFollowCaughtQuestion = call.id === undefined && this.#identifier.late.isPastQuestion;
         return mayFollowCaughtQuestion ? this.#startUnlessCaught(run) : run();
       });
+      starting?.catch(result.reject);
     } catch (thrown) {
-      return rejected(thrown);
+      result.reject(thrown);
     }
+    return result;
   }
 
   ask<T>(call: Call, start: (identity: Identity) => T): T {
@@ -104,10 +134,15 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (refusal) throw refusal;
     this.#onCall();
     const identity = this.#identifier.identifyQuestion(call);
-    const signature = { hash: hashArguments(call.args), turn: attempt.timing.turn };
+    const signature = {
+      hash: hashArguments(call.args),
+      turn: attempt.timing.turn,
+      ...(this.#isOutsideBranches() && { isOutsideBranches: true }),
+    };
     const id = resolveInterruptId(attempt.locateInterrupt(call, identity));
     const { resumeValues, questions } = attempt.options.scope;
     const isAnswered = resumeValues.has(id);
+    if (!isAnswered) this.#identifier.checkLegacyAnswer();
     if (typeof identity.slot === "number") this.#questions.check(call, id, signature);
     this.#identifier.late.onQuestion(identity.slot, isAnswered);
     const open = isAnswered && identity.owner === attempt ? questions?.get(id)?.open : undefined;
@@ -131,13 +166,22 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (interrupt) {
       if (this.ending.mayAwaitRaceLoser && this.ending.pauses.isCaught) this.#problems.warn("replay-wait-kept", wait);
       this.#identifier.late.onInterrupted(interrupt.interrupts);
-      return this.ending.pause(interrupt).then((thrown) => ({ thrown: this.#problems.error ?? thrown }));
+      return this.ending.pause(interrupt).then((thrown) => {
+        this.#reportOutlastedWait(false);
+        return { thrown: this.#problems.error ?? thrown };
+      });
     }
-    if ("value" in outcome && this.#identifier.late.isPastQuestion) this.#reportCaughtQuestion();
-    if ("value" in outcome && this.ending.hasIgnoredWait) this.#problems.warn("replay-wait-ignored", wait);
+    this.#reportOutlastedWait("value" in outcome);
+    if ("value" in outcome) this.#checkReturn();
     const { error } = this.#problems;
     const final = error ? { thrown: error } : outcome;
     return this.ending.finish(final)?.then(() => final) ?? final;
+  }
+
+  /** Only the matcher uses the answer, so an attempt without plain I/O saves the stack trace. */
+  #isOutsideBranches(): boolean {
+    const { timing, runningChildren } = this.#attempt;
+    return timing.hasPlainIo && runningChildren === 0 && !new CallSite().isInBranch;
   }
 
   #onCall(): void {
@@ -146,8 +190,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.sequencer.wake();
   }
 
-  /** The call comes from another branch only if the function passes the question's interrupt on in the same turn. */
-  #startUnlessCaught<T>(start: () => Promise<T>): Promise<T> {
+  /**
+   * Starts a call that follows an unanswered question. If the function passes the question's interrupt on in the same turn, the
+   * call comes from another branch. Otherwise it may come from a `catch` or `finally` block, which a strict graph refuses.
+   */
+  #startUnlessCaught(start: () => Starting): Starting {
     const check = () => {
       if (!this.ending.isInterrupted) this.#problems.failIfStrict("replay-interrupt-caught", question);
     };
@@ -155,78 +202,105 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       if (this.#attempt.options.scope.onStrictProblem) this.sequencer.atTurnEnd(check);
       return start();
     }
-    const result = new Promise<void>((resolve) => this.sequencer.atTurnEnd(resolve)).then(() => {
+    return new Promise<void>((resolve) => this.sequencer.atTurnEnd(resolve)).then(() => {
       check();
       return start();
     });
-    result.catch(() => undefined);
-    return result;
   }
 
-  #start<T>(call: Call, identity: Identity, start: (identity: Identity) => Promise<T>): Promise<T> {
+  #start<T>(pending: PendingCall<T>, identity: Identity, start: (identity: Identity) => Promise<T>): undefined {
     const attempt = this.#attempt;
-    const isStored = call.kind === "task" && attempt.options.calls.stored(`${identity.owner.taskId}/${identity.slot}`);
-    if (call.kind === "task" && !isStored && this.ending.handsOff()) return new Promise(() => undefined);
+    const { call, result } = pending;
+    if (call.kind === "task") pending.taskId = identity.sharedId ?? `${identity.owner.taskId}/${identity.slot}`;
+    const isNewTask = pending.taskId !== undefined && !attempt.options.calls.stored(pending.taskId);
+    if (isNewTask && this.ending.handsOff()) return;
+    if (isNewTask && !attempt.options.calls.failureTracker.findCaught(pending.taskId!))
+      this.#identifier.checkLegacyAnswer();
     const key = this.#resultKey(call, identity);
-    const { resumedCount, children } = attempt;
-    const before = { calls: children?.length ?? 0, results: this.sequencer.deliveredCount };
+    const index = attempt.children?.length ?? 0;
     this.sequencer.onCalled(key);
-    const work = attempt.trackChild(start(identity));
-    const { promise, resolve, reject } = Promise.withResolvers<T>();
-    promise.catch(() => undefined);
     const deliver = (hasFailed: boolean, pass: () => void) =>
       this.sequencer.onResult(key, hasFailed, {
         deliver: () => {
-          if (this.#problems.error) reject(this.#problems.error);
+          if (this.#problems.error) result.reject(this.#problems.error);
           else pass();
           return this.#identifier.late.onDelivered(call.kind, identity.slot, key);
         },
       });
-    // Observing takes further microtasks, which would reorder the calls that releases before 0.3 stored.
-    const hasEnded = isStored || (call.kind === "wait" && attempt.resumedCount > resumedCount);
-    let isAwaited = Boolean(hasEnded);
-    const onStopped = (thrown: unknown) => {
-      this.sequencer.onStopped(key);
-      if (!isGraphInterrupt(thrown) || this.sequencer.isOver) return reject(thrown);
-      for (const interrupt of thrown.interrupts) Object.assign(interrupt, { signature: interrupt.signature ?? {} });
-      if (isChildWait(thrown)) return attempt.options.scope.childRuns!.defer!(attempt, thrown.interrupts);
-      this.ending.pauses.hold({
-        interrupt: thrown,
-        hasId: call.id !== undefined,
-        isAwaited: () => isAwaited,
-        isOvertaken: () => this.sequencer.deliveredCount > before.results,
-        isReported: () => before.calls < (attempt.reportedChildren ?? Number.POSITIVE_INFINITY),
-        release: () => reject(thrown),
-      });
-    };
-    work.then(
-      (value) => deliver(false, () => resolve(value)),
+    pending.work = attempt.trackChild(start(identity));
+    pending.work.then(
+      (value) => {
+        if (isNewTask || call.kind === "subgraph") this.ending.pauses.onWorkFinished();
+        deliver(false, () => result.resolve(value));
+      },
       (thrown: unknown) => {
-        if (isControlFlowException(thrown)) return onStopped(thrown);
+        if (isControlFlowException(thrown)) {
+          this.sequencer.onStopped(key);
+          return this.#onStopped(pending, index, thrown);
+        }
         deliver(true, () => {
           this.ending.onFailure(thrown);
-          reject(this.#problems.isStrict ? replaceByStoredForm(thrown) : thrown);
+          result.reject(this.#problems.isStrict ? replaceByStoredForm(thrown) : thrown);
         });
       },
     );
-    if (hasEnded) return promise;
-    const observed = ObservedPromise.create<T>(() => {
-      isAwaited = true;
-      this.#onAwaited(work, promise);
-    });
-    promise.then(observed.resolve, observed.reject);
-    return observed;
+    for (const step of pending.onStarted) step();
   }
 
-  /** A durable call that awaits a paused call from outside itself would otherwise never end. */
-  #onAwaited(work: Promise<unknown>, result: Promise<unknown>): void {
+  /** Handles a call that has ended without a result. `index` is its place among the attempt's `children`. */
+  #onStopped<T>(pending: PendingCall<T>, index: number, thrown: unknown): void {
+    const attempt = this.#attempt;
+    const { call, result } = pending;
+    if (!isGraphInterrupt(thrown) || this.sequencer.isOver) {
+      result.reject(thrown);
+      return;
+    }
+    for (const interrupt of thrown.interrupts) {
+      // What an inner function has noted about its own branches does not hold for this one.
+      const { isOutsideBranches: _inner, ...signature }: QuestionSignature = interrupt.signature ?? {};
+      Object.assign(interrupt, {
+        signature: { ...signature, ...(pending.isOutsideBranches && { isOutsideBranches: true }) },
+      });
+    }
+    if (isChildWait(thrown)) {
+      attempt.options.scope.childRuns!.defer!(attempt, thrown.interrupts);
+      return;
+    }
+    this.ending.pauses.hold({
+      call,
+      interrupt: thrown,
+      isAwaited: () => pending.awaitedAt !== undefined,
+      hasLostRace: () => result.hasLostRace,
+      isOvertaken: () => this.sequencer.deliveredCount > (pending.awaitedAt ?? 0),
+      isReported: () => index < (attempt.reportedChildren ?? Number.POSITIVE_INFINITY),
+      release: () => result.reject(thrown),
+    });
+  }
+
+  #onAwaited<T>(pending: PendingCall<T>): void {
     const { caller } = this.#attempt;
-    if (this.ending.pauses.hasAwaited) this.sequencer.wake();
-    if (caller === this.#attempt) return;
-    replayOf(caller).blocked.awaitSibling(result);
+    pending.awaitedAt = this.sequencer.deliveredCount;
     this.sequencer.wake();
+    if (caller === this.#attempt) return;
+    // A task that awaits a paused call from outside itself would otherwise never end.
+    replayOf(caller).blocked.awaitSibling(pending.result);
     const { childRuns } = caller.options.scope;
-    work.catch((thrown: unknown) => isChildWait(thrown) && childRuns!.defer!(caller, thrown.interrupts));
+    const passChildWait = (thrown: unknown) => isChildWait(thrown) && childRuns!.defer!(caller, thrown.interrupts);
+    whenStarted(pending, () => void pending.work!.catch(passChildWait));
+  }
+
+  /** Notes the use of a nested task's promise by the node or by another of its tasks. */
+  #onUsed<T>(pending: PendingCall<T>): void {
+    const maker = this.#attempt;
+    const user = maker.root.caller;
+    // Without an async context, the maker's own code would be taken for the node's.
+    if (user === maker.caller || !hasAsyncContext()) return;
+    whenStarted(pending, () => replayOf(user).#identifier.shared.onAwaited(pending.call, pending.taskId!, maker));
+  }
+
+  #reportOutlastedWait(hasReturned: boolean): void {
+    const loser = this.ending.pauses.findOutlastedLoser(hasReturned);
+    if (loser) this.#problems.warn("replay-wait-outlasted", loser);
   }
 
   /** The keys of calls with a position are those that release 0.3 stored. */
@@ -235,9 +309,13 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     return kind + (kind === "wait" ? this.#waitCount++ : slot);
   }
 
-  #reportCaughtQuestion(): void {
+  /** Reports the problems that show only when the function returns. */
+  #checkReturn(): void {
+    this.#identifier.late.onReturned();
+    if (this.ending.hasIgnoredWait) this.#problems.warn("replay-wait-ignored", wait);
     try {
-      this.#problems.failOrWarn("replay-interrupt-caught", question);
+      this.#identifier.checkLegacyAnswer();
+      if (this.#identifier.late.isPastQuestion) this.#problems.failOrWarn("replay-interrupt-caught", question);
     } catch {
       // The error has been recorded as the attempt's outcome.
     }
@@ -248,6 +326,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     tagSubgraphError(error);
     for (let replay: AttemptReplay | undefined = this; replay; replay = replay.outer) replay.#problems.error ??= error;
   }
+}
+
+function whenStarted<T>({ work, onStarted }: PendingCall<T>, step: () => void): void {
+  if (work) step();
+  else onStarted.push(step);
 }
 
 function isChildWait(thrown: unknown): thrown is GraphInterrupt {

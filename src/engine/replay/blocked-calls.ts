@@ -35,7 +35,7 @@ export class BlockedCalls {
   }
 
   /** Notes that a durable call awaits a promise of the attempt that made it. */
-  awaitSibling(sibling: Promise<unknown>): void {
+  awaitSibling(sibling: { whenSettled(callback: () => void): void }): void {
     const { outer } = this;
     if (!outer) return;
     const count = (change: number) => {
@@ -43,10 +43,7 @@ export class BlockedCalls {
       outer.#update();
     };
     count(1);
-    sibling.then(
-      () => count(-1),
-      () => count(-1),
-    );
+    sibling.whenSettled(() => count(-1));
   }
 
   onBusy(): void {

@@ -7,7 +7,7 @@
  *
  * The call then borrows the node's position. The loan is stored, so that the node skips it when it replays the finished task.
  */
-import { readInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
+import { readInterrupts, type StoredInterrupt } from "../../checkpoint/decode-stored-interrupts.ts";
 import { type CallSignature, callIdPattern, hashArguments } from "../durable-calls/call-signature.ts";
 import { interruptId } from "../interrupts/resume-values.ts";
 import type { CallKind } from "../tasks/call-types.ts";
@@ -32,6 +32,8 @@ export class BorrowedPositions {
   readonly #loans: StoredList<Loan>;
   readonly #reserved: Set<string> = new Set();
   readonly #skippedNames: Set<string> = new Set();
+  /** The positions between a wait of the node and the equal one that an earlier release paused at. See `onOwnWait`. */
+  #gap: Loan | undefined;
 
   constructor(attempt: TaskAttempt, late: readonly LateCall[]) {
     this.#attempt = attempt;
@@ -42,8 +44,7 @@ export class BorrowedPositions {
 
   /** Whether an earlier release has stored data for the node. */
   get isLegacy(): boolean {
-    let root = this.#attempt;
-    while (root.parent) root = root.parent;
+    const { root } = this.#attempt;
     return readLegacyTasks(root).has(root.taskId.replace(/~error$/, ""));
   }
 
@@ -54,6 +55,11 @@ export class BorrowedPositions {
     return positions[kind];
   }
 
+  /** Keeps a later position free for the rest of this execution. Returns false if another call holds it. */
+  reservePosition(kind: CallKind, position: number): boolean {
+    return !this.#reserved.has(kind + position) && Boolean(this.#reserved.add(kind + position));
+  }
+
   /** Returns the position of a call that `borrower` makes through this attempt's `ctx`, or undefined if it needs none. */
   lend(call: Call, borrower: TaskAttempt, key: string): number | undefined {
     const known = this.#loans.items.find((loan) => loan.key === key);
@@ -61,6 +67,7 @@ export class BorrowedPositions {
     const { kind, width = 1 } = call;
     const next = this.nextPosition(kind);
     const position = (kind === "wait" && this.#findOpenWait(call, borrower, next)) || next;
+    if (kind === "wait") this.#gap = undefined;
     const loans: Loan[] = [{ kind, position, width, key }];
     if (position > next) loans.push({ kind, position: next, width: position - next });
     for (const loan of loans) this.#reserve(loan);
@@ -82,6 +89,35 @@ export class BorrowedPositions {
       positions.task++;
     }
     return !this.#skippedNames.has(name);
+  }
+
+  /**
+   * Call this before the node's own wait takes its position. An earlier release may have paused as follows:
+   *
+   * 1. A task asks through the node's `ctx` at position 0, gets its answer, and finishes.
+   * 2. The node asks at position 1, and pauses.
+   * 3. The replay skips the task, so the node's question takes position 0 and gets the task's answer.
+   *
+   * At step 3 this looks like a node that asks one question twice. It shows when the node goes on without reaching position 1.
+   */
+  onOwnWait(call: Call): void {
+    if (call.name === "sleep" || call.name === "raceWaits" || this.#attempt.positions.task === 0 || !this.isLegacy)
+      return;
+    const next = this.nextPosition("wait");
+    const [open, ...others] = this.#listOpenWaits();
+    if (open && others.length === 0 && open.position >= next && isSameWait(call, open.interrupt))
+      this.#gap = open.position > next ? { kind: "wait", position: next, width: open.position - next } : undefined;
+  }
+
+  /** Whether a wait has had the answer of a finished task, provided that the node now does new work or ends. */
+  get hasGap(): boolean {
+    return this.#gap !== undefined;
+  }
+
+  /** Stores that finished tasks have used the positions of the gap, so that the next execution skips them. */
+  storeGap(): void {
+    this.#attempt.failures.waitBeforeNextCall(this.#loans.append([this.#gap!]));
+    this.#gap = undefined;
   }
 
   /** Takes the next position for a late call, if an earlier release has stored a call there. */
@@ -114,27 +150,33 @@ export class BorrowedPositions {
   }
 
   /** In a loop of tasks that each wait, the finished tasks have used the positions before the one that is still open. */
-  #findOpenWait({ name, args }: Call, borrower: TaskAttempt, next: number): number | undefined {
+  #findOpenWait(call: Call, borrower: TaskAttempt, next: number): number | undefined {
     const { options, taskId } = this.#attempt;
     const index = Number(callIdPattern.exec(borrower.taskId)?.[1] ?? 0);
     const before = Array.from({ length: index }, (_, each) => options.calls.stored(`${taskId}/${each}`)?.name);
     const isLoop = before.includes(borrower.options.task.node.name);
-    for (const [id, { open }] of options.scope.questions ?? []) {
+    if (call.name === "interrupt" ? index === 0 : !isLoop) return undefined;
+    return this.#listOpenWaits().find(({ position, interrupt }) => position >= next && isSameWait(call, interrupt))
+      ?.position;
+  }
+
+  /** Lists the interrupts at which an earlier release paused. One that has no position of this attempt gets `NaN`. */
+  #listOpenWaits(): { readonly position: number; readonly interrupt: StoredInterrupt }[] {
+    const { options, taskId } = this.#attempt;
+    return [...(options.scope.questions ?? [])].flatMap(([id, { open }]) => {
       const position = id.startsWith(`${taskId}!`) ? Number(id.slice(taskId.length + 1)) : Number.NaN;
-      if (!open || open.signature || !(position >= next)) continue;
-      const { kind, signal } = open.wait ?? {};
-      const isSame =
-        name === "interrupt"
-          ? index > 0 && hashArguments([open.value]) === hashArguments(args)
-          : isLoop && (name === "sleep" ? kind === "sleep" : signal === args[0]);
-      if (isSame) return position;
-    }
-    return undefined;
+      return open && !open.signature ? [{ position, interrupt: open }] : [];
+    });
   }
 
   #reserve({ kind, position, width }: Loan): void {
     for (let offset = 0; offset < width; offset++) this.#reserved.add(kind + (position + offset));
   }
+}
+
+function isSameWait({ name, args }: Call, { value, wait }: StoredInterrupt): boolean {
+  if (name === "interrupt") return hashArguments([value]) === hashArguments(args);
+  return name === "sleep" ? wait?.kind === "sleep" : wait?.signal === args[0];
 }
 
 function readLegacyTasks({ options: { calls } }: TaskAttempt): ReadonlySet<string> {

@@ -6,13 +6,15 @@
  * 3. Any other call is identified by its position, which is repeatable unless the attempt has made a call after plain I/O.
  *    A strict graph then fails. Other graphs try to restore the order by arguments (`call-matcher.ts`).
  */
+import { hash } from "../../util/string-hash.ts";
 import { type CallSignature, hashArguments } from "../durable-calls/call-signature.ts";
 import type { CallIdentity, CallKind, Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { BorrowedPositions } from "./borrowed-positions.ts";
-import { CallMatcher, type MatcherHost } from "./call-matcher.ts";
+import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts";
 import { LateCalls } from "./late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
+import { SharedCalls } from "./shared-calls.ts";
 
 export type Identity = CallIdentity<TaskAttempt>;
 
@@ -23,6 +25,7 @@ export interface IdentifierHost extends MatcherHost {
 
 export class CallIdentifier {
   readonly late: LateCalls;
+  readonly shared: SharedCalls;
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
   readonly #host: IdentifierHost;
@@ -35,25 +38,24 @@ export class CallIdentifier {
     this.#problems = problems;
     this.#host = host;
     this.late = new LateCalls(attempt, problems, host.atTurnEnd);
+    this.shared = new SharedCalls(attempt);
     this.borrowed = new BorrowedPositions(attempt, this.late.withPositions);
   }
 
-  /** Calls `start` with the identity of a task, subgraph or wait, as soon as that is known. */
-  identify<T>(call: Call, start: (identity: Identity) => Promise<T>): Promise<T> {
+  /** Calls `start` with the identity of a task, subgraph or wait, as soon as that is known. Returns a promise if that is later. */
+  identify(call: Call, start: (identity: Identity) => Starting): Starting {
     const signature = { turn: this.#attempt.timing.turn };
+    const sharedId = this.shared.find(call);
+    if (sharedId) return start({ owner: this.#attempt, slot: `shared-${hash(sharedId)}`, sharedId });
     const fixed = this.#findFixedIdentity(call);
     if (fixed) return start({ ...fixed, signature });
     const startAt = (slot: Slot) => start({ owner: this.#attempt, slot, signature });
     const late = this.late.find(call) ?? this.#addIfLate(call);
-    if (late instanceof Promise) {
-      const result = late.then(startAt);
-      result.catch(() => undefined);
-      return result;
-    }
+    if (late instanceof Promise) return late.then(startAt);
     if (late !== undefined) return startAt(late);
-    const startAtPosition = (matched?: CallSignature) =>
+    const startAtPosition = (matched?: CallSignature, reserved?: number) =>
       start({
-        ...this.#takePosition(call),
+        ...(reserved === undefined ? this.#takePosition(call) : { owner: this.#attempt, slot: reserved }),
         signature: { ...signature, ...matched },
         verify: (stored) => this.#verify(call, signature.turn, stored),
       });
@@ -69,6 +71,13 @@ export class CallIdentifier {
     return slot === undefined ? this.#takePosition(call) : { owner: this.#attempt, slot };
   }
 
+  /** Call this before the function does new work or returns. Throws if it has used the answer of a task of an earlier release. */
+  checkLegacyAnswer(): void {
+    if (!this.borrowed.hasGap) return;
+    this.borrowed.storeGap();
+    this.#problems.fail("replay-after-upgrade", { kind: "wait", name: "interrupt() or waitForSignal" });
+  }
+
   /** Call this when a question gets the answer that an earlier release paused for. Calls stored beyond it were late. */
   adoptLegacyCalls(): void {
     this.late.adopt(this.borrowed.takeUnreplayedTasks());
@@ -82,6 +91,7 @@ export class CallIdentifier {
       return { owner: attempt, slot };
     }
     if (attempt.timing.hasPlainIo) this.#problems.failIfStrict("replay-after-plain-io", call);
+    this.late.onCall(call);
     const { contextOwner: owner } = call;
     if (owner.taskId === attempt.taskId || !attempt.options.scope.journal.persists) return undefined;
     const key = `${attempt.taskId.slice(owner.taskId.length)}#${this.#callsThroughOuterContext++}`;
@@ -100,6 +110,7 @@ export class CallIdentifier {
   }
 
   #takePosition(call: Call): Identity {
+    if (call.kind === "wait") this.borrowed.onOwnWait(call);
     this.borrowed.nextPosition(call.kind);
     return { owner: this.#attempt, slot: this.#attempt.takePosition(call) };
   }
@@ -128,7 +139,13 @@ export class CallIdentifier {
     const [id, otherId] = kind === "task" ? [attempt.taskId, subgraphs] : [subgraphs, attempt.taskId];
     // Nothing can overtake a subgraph call before the function's first await, so it needs no write.
     if (kind === "subgraph" && attempt.isExecuting && calls.signaturesOf(id).indexByKey.size === 0) return undefined;
-    const sequence = { id, otherId, kind, nextIndex: () => this.borrowed.nextPosition(kind) };
+    const sequence = {
+      id,
+      otherId,
+      kind,
+      nextIndex: () => this.borrowed.nextPosition(kind),
+      reserve: (index: number) => this.borrowed.reservePosition(kind, index),
+    };
     this.#matchers[kind] ??= new CallMatcher(attempt, sequence, this.#problems, this.#host);
     return this.#matchers[kind];
   }

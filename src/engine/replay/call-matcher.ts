@@ -1,7 +1,10 @@
 /**
  * Keeps durable calls and subgraphs at their stored positions when plain I/O, such as a `fetch`, makes concurrent branches reach
- * them in another order. Arguments may change between executions, as timestamps do, so they only delay a call and never identify
- * it. This is a best effort for graphs that are not strict, and reorders nothing in a task without plain I/O between its calls.
+ * them in another order. A call that arrives early is held until the calls before it have arrived, or until a time limit.
+ *
+ * Arguments may change between executions, as timestamps do, so in sequential code they never identify a call. In a concurrent
+ * branch, a call with stored arguments gets its stored position, or fails if another call has taken it. Strict graphs do not use
+ * the matcher, and it reorders nothing in a task without plain I/O between its calls.
  */
 import { AgentmaticError } from "../../errors.ts";
 import { isGraphInterrupt } from "../../graph/nodes/node-context.ts";
@@ -14,6 +17,7 @@ import {
   startedSuffix,
 } from "../durable-calls/call-signature.ts";
 import type { DurableCalls, TaskAttempt } from "../tasks/task-attempt.ts";
+import { CallSite } from "./call-site.ts";
 import type { Call as CallRequest, ReplayProblems } from "./replay-problems.ts";
 
 /** The durable calls or the subgraphs of an attempt. The n-th is stored as `${id}/${n}`. */
@@ -23,7 +27,15 @@ interface CallSequence {
   readonly otherId: string;
   readonly kind: "task" | "subgraph";
   nextIndex(): number;
+  /** Takes a position beyond the next one. Returns false if another call has it. */
+  reserve(index: number): boolean;
 }
+
+/** Undefined if a call has started. Otherwise a promise that rejects if the call is refused later. */
+export type Starting = Promise<unknown> | undefined;
+
+/** Starts a call at a reserved position, or else at the next one. */
+type Start = (signature: CallSignature, reserved?: number) => Starting;
 
 export interface MatcherHost {
   /** Whether several branches have continued after their children, while others still wait. */
@@ -33,9 +45,11 @@ export interface MatcherHost {
 interface Call extends CallSignature {
   readonly name: string;
   readonly storedIndex: number | undefined;
-  /** The first call has no timing, although it too may follow plain I/O. */
+  /** Whether this is the attempt's first call and follows plain I/O. A first call is stored without a `timing`. */
   readonly isFirstAfterIo: boolean;
   readonly batch: Batch;
+  /** Whether the call comes from one of several concurrent branches. Checked only if it differs from the stored call. */
+  readonly isInBranch: boolean;
 }
 
 /** Calls that were made synchronously, as by `items.map`. */
@@ -60,6 +74,8 @@ export class CallMatcher {
   readonly #held: Map<Call, () => void> = new Map();
   readonly #keylessNames: Set<string> = new Set();
   readonly #unsaved: StartedCall[] = [];
+  /** The tasks that started without a stored signature, because no call had followed plain I/O yet. */
+  readonly #unsigned: StartedCall[] = [];
   #lastUnfinished: number | undefined;
   #batch: Batch | undefined;
   #isReleasing = false;
@@ -75,30 +91,33 @@ export class CallMatcher {
   }
 
   /** Calls `start`, which takes the sequence's next position, when it is this call's turn. */
-  admit<T>({ name, args }: CallRequest, start: (signature: CallSignature) => Promise<T>): Promise<T> {
+  admit({ name, args }: CallRequest, start: Start): Starting {
     const { isFirstCall, isDelayed, turn } = this.#attempt.timing;
     const isFirstAfterIo = isFirstCall && isDelayed;
-    const signature = { ...this.#createSignature(name, args), turn };
-    const { key } = signature;
+    const created = this.#createSignature(name, args);
+    const { key } = created;
     if (!key) this.#checkKeylessCall(name);
     const storedIndex = key ? this.#signatures.indexByKey.get(key) : undefined;
-    const call = { ...signature, name, storedIndex, isFirstAfterIo, batch: this.#joinBatch(storedIndex) };
+    const isInBranch = key !== undefined && this.#dependsOnBranch(storedIndex) && new CallSite().isInBranch;
+    // A retry may rightly make a sequential call after a failure at another position, so its arguments are not stored.
+    const signature = this.#attempt.failures.lastId === undefined || isInBranch ? { ...created, turn } : { turn };
+    const call = { ...created, name, storedIndex, isFirstAfterIo, isInBranch, batch: this.#joinBatch(storedIndex) };
     // A first call that has waited for its position is no longer the first.
     const timed = () =>
       isFirstAfterIo && this.#sequence.nextIndex() > 0 ? { ...signature, timing: "delayed" as const } : signature;
-    const run = () => this.#reportSwap(call) ?? this.#start(name, timed(), start);
+    const run = () => this.#reportSwap(call) ?? this.#start(call, timed(), start);
     if (this.#held.size === 0 && !this.#isEarly(call)) return run();
     const released = new Promise<void>((release) => this.#held.set(call, release));
     this.#releaseNext();
-    const result = this.#attempt.trackChild(released).then(() => {
-      const work = run();
-      this.#held.delete(call);
-      this.#isReleasing = false;
-      this.#releaseNext();
-      return work;
+    return this.#attempt.trackChild(released).then(() => {
+      try {
+        return run();
+      } finally {
+        this.#held.delete(call);
+        this.#isReleasing = false;
+        this.#releaseNext();
+      }
     });
-    result.catch(() => undefined);
-    return result;
   }
 
   /** Whether an equal call is stored at a position that has not been taken yet. */
@@ -109,24 +128,76 @@ export class CallMatcher {
   }
 
   /**
-   * A subgraph's signature is stored before it starts, because it has no other record. So is that of a task after plain I/O, so
-   * that an unfinished one keeps its answers and its idempotency key.
+   * Starts a call. A subgraph's signature is stored first, because a subgraph has no other record here. A task's signature is
+   * stored first if plain I/O could overtake the task in a replay, so that it keeps its answers and idempotency key.
    */
-  #start<T>(name: string, signature: CallSignature, start: (signature: CallSignature) => Promise<T>): Promise<T> {
-    const { failures, timing } = this.#attempt;
+  #start(call: Call, signature: CallSignature, start: Start): Starting {
+    const { timing } = this.#attempt;
     const { id, kind, nextIndex } = this.#sequence;
-    const callId = `${id}/${nextIndex()}${kind === "task" ? startedSuffix : ""}`;
-    const saveUnfinished = () => this.#save({ id: callId, name, signature: { ...signature, isUnfinished: true } });
-    const expected = this.#expected;
-    const isNew =
-      failures.lastId === undefined && (!expected || (expected.isUnfinished && expected.key !== signature.key));
-    if (kind === "task" && isNew && timing.hasPlainIo && signature.key) saveUnfinished();
-    if (kind === "subgraph" && isNew) this.#save({ id: callId, name, signature });
-    const result = start(signature);
+    const reserved = this.#reserveOtherPosition(call);
+    const index = reserved ?? nextIndex();
+    const started = { id: `${id}/${index}${kind === "task" ? startedSuffix : ""}`, name: call.name, signature };
+    const expected = this.#storedAt(index);
+    const isNew = !expected || (expected.isUnfinished && expected.key !== signature.key);
+    if (kind === "task" && isNew && signature.key) this.#unsigned.push(started);
+    if (timing.hasPlainIo || this.#attempt.positions.subgraph > 0) this.#signUnfinishedTasks();
+    if (kind === "subgraph" && isNew && (signature.key || !call.key)) this.#save(started);
+    const result = start(signature, reserved);
     // The result is withheld at a pause, so the pause is read from the subgraph's own promise.
     if (kind === "subgraph" && timing.hasPlainIo && !expected?.isUnfinished)
-      this.#attempt.children?.at(-1)?.catch((thrown: unknown) => isGraphInterrupt(thrown) && saveUnfinished());
+      this.#attempt.children
+        ?.at(-1)
+        ?.catch((thrown: unknown) => isGraphInterrupt(thrown) && this.#saveUnfinished(started));
     return result;
+  }
+
+  /** Returns a position for a branch's call if the next one belongs to a call that has not arrived. */
+  #reserveOtherPosition({ name, storedIndex, isInBranch }: Call): number | undefined {
+    const { nextIndex, reserve } = this.#sequence;
+    if (!isInBranch || !this.#hasPlainIo || storedIndex === nextIndex()) return undefined;
+    if (storedIndex !== undefined) {
+      // Calls that a branch makes together keep their order, even if their arguments rotate.
+      const keepsOrder = !this.#hasTimedOut && this.#wereMadeInOneTurn(storedIndex);
+      if (keepsOrder || storedIndex < nextIndex() || !reserve(storedIndex)) return undefined;
+      this.#warn(name);
+      return storedIndex;
+    }
+    const expected = this.#expected;
+    if (!expected?.key || !this.#hasTimedOut) return undefined;
+    if (expected.name === name) {
+      // Either the arguments have changed, or the stored call is still in its I/O. In that case `#reportSwap` fails it.
+      this.#warn(name);
+      return undefined;
+    }
+    let index = Math.max(...this.#signatures.indexByKey.values());
+    while (this.#storedAt(index) || !reserve(index)) index++;
+    return index;
+  }
+
+  #wereMadeInOneTurn(last: number): boolean {
+    return this.#wereTogetherUpTo(last) && this.#storedAt(last)?.turn === this.#expected?.turn;
+  }
+
+  /** Whether it matters if the call is in a branch. Finding that out takes a stack trace. */
+  #dependsOnBranch(storedIndex: number | undefined): boolean {
+    if (this.#attempt.failures.lastId !== undefined || this.#held.size > 0) return true;
+    const isUnexpected =
+      storedIndex === undefined ? this.#expected !== undefined : storedIndex !== this.#sequence.nextIndex();
+    return isUnexpected && this.#hasPlainIo;
+  }
+
+  get #hasPlainIo(): boolean {
+    return this.#attempt.timing.hasPlainIo || this.mayBeReordered;
+  }
+
+  #signUnfinishedTasks(): void {
+    const { calls } = this.#attempt.options;
+    for (const started of this.#unsigned.splice(0))
+      if (!calls.stored(started.id.slice(0, -startedSuffix.length))) this.#saveUnfinished(started);
+  }
+
+  #saveUnfinished(started: StartedCall): void {
+    this.#save({ ...started, signature: { ...started.signature, isUnfinished: true } });
   }
 
   /** Signatures are stored in order, because a gap would leave a position that any call could take. */
@@ -185,40 +256,49 @@ export class CallMatcher {
 
   /** The stored call at the next position. */
   get #expected(): ReturnType<DurableCalls["stored"]> {
+    return this.#storedAt(this.#sequence.nextIndex());
+  }
+
+  #storedAt(index: number): ReturnType<DurableCalls["stored"]> {
     const { calls } = this.#attempt.options;
-    const id = `${this.#sequence.id}/${this.#sequence.nextIndex()}`;
+    const id = `${this.#sequence.id}/${index}`;
     return calls.stored(id) ?? calls.stored(id + startedSuffix);
   }
 
   get mayBeReordered(): boolean {
-    // Only the first of the calls that a branch makes together is marked, and that may be one of the other kind.
+    // If a branch starts a task and a subgraph together after plain I/O, only the first is marked, so both sequences are checked.
     return [this.#signatures, this.#attempt.options.calls.signaturesOf(this.#sequence.otherId)].some(
       ({ timings }) => timings.has("delayed") || timings.has("concurrent"),
     );
   }
 
-  /** Whether a call that followed plain I/O has not finished. Its pause may have cut short a branch that was still in its own. */
+  /** Whether a stored call ahead is unfinished. If that call paused the run, another branch may not have finished its plain I/O. */
   get #hasUnfinishedAhead(): boolean {
-    const { calls } = this.#attempt.options;
-    const { id, nextIndex } = this.#sequence;
-    const isUnfinished = (index: number) =>
-      (calls.stored(`${id}/${index}`) ?? calls.stored(`${id}/${index}${startedSuffix}`))?.isUnfinished;
+    const isUnfinished = (index: number) => this.#storedAt(index)?.isUnfinished;
     this.#lastUnfinished ??= Math.max(-1, ...[...this.#signatures.indexByKey.values()].filter(isUnfinished));
-    return this.#lastUnfinished >= nextIndex();
+    return this.#lastUnfinished >= this.#sequence.nextIndex();
+  }
+
+  /** Whether the last execution may have ended while a branch was still in its I/O, so that the branch's next call is new. */
+  get #mayHaveCutOffBranch(): boolean {
+    const open = [...(this.#attempt.options.scope.questions?.values() ?? [])].filter((question) => question.open);
+    return open.length === 0 || open.some(({ signature }) => signature && !signature.isOutsideBranches);
   }
 
   get #wasSuspended(): boolean {
     return this.#attempt.options.scope.waits?.hasAwaitedChildren === true;
   }
 
-  #isEarly({ key, storedIndex, isFirstAfterIo, batch }: Call): boolean {
+  #isEarly({ key, storedIndex, isFirstAfterIo, isInBranch, batch }: Call): boolean {
     if (this.#hasTimedOut) return false;
     const mayHaveOvertaken = this.mayBeReordered || isFirstAfterIo;
     if (storedIndex === undefined) {
       // Unknown arguments have usually just changed. If branches were cut short, the call may be a new one instead.
       const { scope, retryAttempt } = this.#attempt.options;
       const wasCutShort = this.#wasSuspended || scope.attempt > 1 || retryAttempt > 1;
-      return this.#expected?.key !== undefined && ((wasCutShort && mayHaveOvertaken) || this.#hasUnfinishedAhead);
+      if (this.#expected?.key === undefined) return false;
+      if (isInBranch && this.#hasPlainIo && this.#mayHaveCutOffBranch) return true;
+      return (wasCutShort && mayHaveOvertaken) || this.#hasUnfinishedAhead;
     }
     if (storedIndex <= this.#sequence.nextIndex() || this.#expected?.key === key) return false;
     // Calls that are made together in both executions keep their order, unless they exactly repeat a later part.
@@ -235,11 +315,14 @@ export class CallMatcher {
   }
 
   /** Without evidence of concurrent branches, a swap looks the same as a correct loop whose random arguments repeat. */
-  #reportSwap({ name, key, storedIndex }: Call): Promise<never> | undefined {
+  #reportSwap({ name, key, storedIndex, isInBranch }: Call): Promise<never> | undefined {
     if (storedIndex === undefined || storedIndex >= this.#sequence.nextIndex()) return undefined;
     const expected = this.#expected;
     if (expected?.key === key) return undefined;
-    // A real swap also had an early call, or pushes one past the stored positions.
+    // Another call has taken this call's position. If the two have really changed places, then either the other call gave up
+    // waiting for this one, or this one now lands beyond the stored positions.
+    if (isInBranch && this.#hasTimedOut)
+      this.#problems.fail("replay-order-changed", { kind: this.#sequence.kind, name });
     const isLikely = this.mayBeReordered && (!expected || this.#hasTimedOut);
     if (isLikely && (this.#signatures.timings.has("concurrent") || this.#wasSuspended))
       return Promise.reject(swappedError(this.#sequence.kind, name));
@@ -274,6 +357,8 @@ export class CallMatcher {
   #findNext(): Call | undefined {
     const held = [...this.#held.keys()];
     const expected = this.#expected;
+    const due = held.find(({ isInBranch, storedIndex }) => isInBranch && storedIndex === this.#sequence.nextIndex());
+    if (due && (this.#hasTimedOut || held[0]!.storedIndex === undefined) && due.batch !== held[0]!.batch) return due;
     if (!this.mayBeReordered) return this.#isEarly(held[0]!) ? undefined : held[0];
     if (this.#hasTimedOut || !expected) return held.find((call) => !this.#isEarly(call));
     const named = held.filter(({ name }) => name === expected.name);

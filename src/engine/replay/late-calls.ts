@@ -14,6 +14,7 @@ import { hashArguments } from "../durable-calls/call-signature.ts";
 import { plainIoTurn } from "../durable-calls/call-timing.ts";
 import type { CallKind, Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import { type CallOrigin, CallOrigins } from "./call-origins.ts";
 import type { Call, CallName, ReplayProblems } from "./replay-problems.ts";
 import { StoredList } from "./stored-list.ts";
 
@@ -23,12 +24,14 @@ export interface LateCall extends CallName {
   readonly content: string;
   /** Undefined for a call that release 0.3 stored. */
   readonly turn: string | undefined;
-  /** How many positions of its kind were taken before it. An equal call that comes earlier is another one. */
+  /** How many positions of its kind were taken before the call. An equal call that arrives before those is not its repeat. */
   readonly position: number;
   /** For a question: a hash of the outcomes of the questions before it. */
   readonly trail?: string;
   /** Set if the function waited for the call before it passed the interrupt on, so a `catch` or `finally` may have made it. */
   readonly isUnwinding?: true;
+  /** Present for tasks and subgraphs. */
+  readonly origin?: CallOrigin;
   /** Set if a new sleep has replaced this one. */
   readonly isReplaced?: true;
 }
@@ -60,17 +63,21 @@ export class LateCalls {
   /** The late calls of this execution. */
   readonly #made: Map<string, LateCall> = new Map();
   readonly #delivered: LateCall[] = [];
+  readonly #origins: CallOrigins;
+  /** The tasks and subgraphs of this execution that share a name with an earlier late call. */
+  readonly #possibleRepeats: Map<string, CallName> = new Map();
   readonly #labelPrefix: string;
   #unstored: LateCall[] = [];
   #undecided: UndecidedCall[] = [];
   #trail = "";
-  /** A replaced sleep may have continued another branch, so the turns after it say nothing about changed arguments. */
+  /** Whether equal sleeps have been restarted. Branches may then wake in a new order, so a call with new arguments is a new call. */
   #hasReplacedSleep: boolean;
 
   constructor(attempt: TaskAttempt, problems: ReplayProblems, atTurnEnd: (step: () => void) => void) {
     this.#attempt = attempt;
     this.#problems = problems;
     this.#atTurnEnd = atTurnEnd;
+    this.#origins = new CallOrigins(attempt);
     this.#stored = StoredList.open(attempt, "late");
     this.#labelPrefix = `late-${this.#stored.items.length}`;
     this.#hasReplacedSleep = this.#stored.items.some(({ isReplaced }) => isReplaced);
@@ -83,18 +90,30 @@ export class LateCalls {
     return this.#stored.items.filter(({ slot }) => typeof slot === "number");
   }
 
+  /** Call this synchronously for every call that has no `id`. */
+  onCall(call: Call): void {
+    const mayBeLate = this.isPastQuestion || this.#earlier.has(nameKey(call));
+    this.#origins.onCall(call, mayBeLate && call.kind !== "wait");
+  }
+
+  /** Warns if the function has returned without an earlier call that one of its new calls may have been a changed version of. */
+  onReturned(): void {
+    for (const [name, call] of this.#possibleRepeats)
+      if (this.#earlier.get(name)!.some((late) => !this.#claimed.has(late)))
+        this.#problems.warn("replay-call-changed", call);
+  }
+
   /** Returns the slot of the earlier late call that a task, subgraph or wait repeats, or undefined if it repeats none. */
   find(call: Call): Slot | Promise<Slot> | undefined {
+    if (call.kind !== "wait" && this.#earlier.has(nameKey(call))) this.#possibleRepeats.set(nameKey(call), call);
     const candidates = this.#candidatesFor(call);
     if (candidates.length === 0) return undefined;
     const content = contentOf(this.#attempt, call);
     // Equal sleeps are common, and can only be told apart by counting those of the whole turn.
     const repeated = call.name === "sleep" && call.kind === "wait" ? undefined : this.#findEqual(call, content);
-    // A `finally` block repeats its call after the answer. A `catch` block does not, and this call may only share its name.
-    if (repeated?.isUnwinding && call.args.length === 0 && this.#isInTurn(repeated) && !this.isPastQuestion)
-      this.#problems.warn("replay-ambiguous-call", call);
+    if (repeated && call.kind !== "wait") this.#checkRepeat(call, repeated);
     if (repeated) return this.#claim(repeated);
-    if (!candidates.some((late) => !this.#claimed.has(late) && this.#isInTurn(late))) return undefined;
+    if (!candidates.some((late) => this.#mayBeChangedTo(call, late))) return undefined;
     const undecided = { call, content, decided: Promise.withResolvers<Slot>() };
     if (this.#attempt.timing.turn === plainIoTurn && !candidates.some((late) => late.content === content))
       return undefined;
@@ -119,7 +138,16 @@ export class LateCalls {
     const { timing, positions } = this.#attempt;
     const content = contentOf(this.#attempt, call);
     const slot = position ?? `${this.#labelPrefix}-${this.#made.size}-${content.slice(0, 8)}`;
-    const late = { kind, name, slot, content, turn: timing.turn, position: position ?? positions[kind] };
+    const origin = this.#origins.originOf(call);
+    const late = {
+      kind,
+      name,
+      slot,
+      content,
+      turn: timing.turn,
+      position: position ?? positions[kind],
+      ...(origin && { origin }),
+    };
     const isQuestion = kind === "wait" && name === "interrupt";
     this.#made.set(slotKey(kind, slot), isQuestion ? { ...late, trail: this.#trail } : late);
     // Most late questions never reach the caller, and need no record.
@@ -162,7 +190,7 @@ export class LateCalls {
   }
 
   #candidatesFor({ kind, name, args }: Call): readonly LateCall[] {
-    const earlier = this.#earlier.size > 0 && this.#earlier.get(`${kind}/${name}`);
+    const earlier = this.#earlier.size > 0 && this.#earlier.get(nameKey({ kind, name }));
     const { positions, timing } = this.#attempt;
     // After plain I/O, a call may overtake those that preceded it, and only its arguments identify it.
     const mayOvertake = timing.hasPlainIo && args.length > 0;
@@ -171,7 +199,9 @@ export class LateCalls {
 
   /** Throws if this execution has more equal calls than the earlier ones had, so that any of them could be the new one. */
   #findEqual(call: Call, content: string): LateCall | undefined {
-    const equal = this.#candidatesFor(call).filter((late) => late.content === content);
+    const equal = this.#candidatesFor(call).filter(
+      (late) => late.content === content && !this.#isOtherCall(call, late),
+    );
     const unclaimed = equal.filter((late) => !this.#claimed.has(late));
     const inTurn = unclaimed.find((late) => this.#isInTurn(late));
     if (inTurn) return inTurn;
@@ -185,8 +215,33 @@ export class LateCalls {
     return moved;
   }
 
+  /** Whether the code shows that a call is not the earlier one, although its name and arguments are equal. */
+  #isOtherCall(call: Call, late: LateCall): boolean {
+    const { site, hasOtherSource } = this.#origins.compare(call, late.origin);
+    // Branches may reach one memoized or queued call from different places, so a sibling's call must also differ in its function.
+    return site === "other" && (hasOtherSource || late.isUnwinding === true);
+  }
+
+  /** A `finally` block repeats its call after the answer. A `catch` block does not, so an equal call may only share its name. */
+  #checkRepeat(call: Call, late: LateCall): void {
+    const { site, hasOtherSource } = this.#origins.compare(call, late.origin);
+    const mayBeFromCatch = late.isUnwinding && call.args.length === 0;
+    if (mayBeFromCatch && hasOtherSource && site !== "same") this.#problems.fail("replay-ambiguous-call", call);
+    // Sites also look the same if both traces end inside a helper function.
+    const isInDoubt = site === "unknown" || (this.#isInTurn(late) && !this.isPastQuestion);
+    if ((mayBeFromCatch && isInDoubt) || hasOtherSource || site === "other")
+      this.#problems.warn("replay-ambiguous-call", call);
+  }
+
+  /** Whether a call with other arguments, such as a new timestamp, may repeat the earlier one. */
+  #mayBeChangedTo(call: Call, late: LateCall): boolean {
+    return (
+      !this.#claimed.has(late) && this.#isInTurn(late) && this.#origins.compare(call, late.origin).site !== "other"
+    );
+  }
+
   #decide(): void {
-    const groups = Map.groupBy(this.#undecided.splice(0), ({ call }) => `${call.kind}/${call.name}`);
+    const groups = Map.groupBy(this.#undecided.splice(0), ({ call }) => nameKey(call));
     for (const group of groups.values()) {
       try {
         this.#decideChanged(group[0]!.call.name === "sleep" ? this.#decideEqualSleeps(group) : group);
@@ -196,7 +251,10 @@ export class LateCalls {
     }
   }
 
-  /** If a new sleep has joined equal ones, all start again, because none may end early. Returns the sleeps without equals. */
+  /**
+   * Matches the sleeps of one turn with earlier sleeps of the same length. If there are more now, any could be the new one, so all
+   * start again and none ends early. Returns the sleeps that have no earlier equal.
+   */
   #decideEqualSleeps(sleeps: readonly UndecidedCall[]): readonly UndecidedCall[] {
     return [...Map.groupBy(sleeps, ({ content }) => content)].flatMap(([content, group]) => {
       const equal = this.#leftInTurn(group[0]!.call).filter((late) => late.content === content);
@@ -213,17 +271,25 @@ export class LateCalls {
     });
   }
 
-  /** Calls without an equal are new, unless earlier calls of their name are left over, whose arguments have then changed. */
+  /**
+   * Identifies calls of one name that equal no earlier call. If as many earlier calls of this turn are unclaimed, these calls repeat
+   * them with changed arguments. If none is unclaimed, these calls are new.
+   */
   #decideChanged(group: readonly UndecidedCall[]): void {
     if (group.length === 0) return;
     const { call } = group[0]!;
-    const left = this.#leftInTurn(call).filter(({ isUnwinding }) => !isUnwinding && !this.#hasReplacedSleep);
+    const mayRepeat = (late: LateCall, each: Call) =>
+      late.isUnwinding ? this.#origins.compare(each, late.origin).site === "same" : this.#mayBeChangedTo(each, late);
+    const left = this.#leftInTurn(call).filter(
+      (late) => !this.#hasReplacedSleep && group.some((each) => mayRepeat(late, each.call)),
+    );
     if (left.length > 0 && left.length !== group.length && left[0]!.turn !== undefined)
       this.#problems.fail("replay-ambiguous-call", call);
     if (left.length > 0) this.#problems.failIfStrict("replay-ambiguous-call", call);
     for (const [index, { call: each, decided }] of group.entries()) {
       const late = left[index];
       if (late) this.#inferred.add(late);
+      if (late?.origin) this.#problems.warn("replay-call-changed", each);
       decided.resolve(late ? this.#claim(late) : this.add(each));
     }
   }
@@ -248,7 +314,7 @@ export class LateCalls {
   }
 
   #addEarlier(late: LateCall): void {
-    const name = `${late.kind}/${late.name}`;
+    const name = nameKey(late);
     if (!this.#earlier.has(name)) this.#earlier.set(name, []);
     this.#earlier.get(name)!.push(late);
   }
@@ -269,6 +335,10 @@ export class LateCalls {
 /** The formula is that of `CallSignature.key`, so that the calls of release 0.3 can be recognized too. */
 function contentOf({ taskId }: TaskAttempt, { name, args }: Call): string {
   return hash(`${taskId}/${name}/${hashArguments(args)}`);
+}
+
+function nameKey({ kind, name }: CallName): string {
+  return `${kind}/${name}`;
 }
 
 function slotKey(kind: CallKind, slot: Slot): string {

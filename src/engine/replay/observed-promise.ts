@@ -1,45 +1,138 @@
+/**
+ * The promise of a durable call. It reports who waits for it, and knows when it has lost a race. Both follow from the language
+ * specification: `await` and the combinators first read a promise's `constructor` (PromiseResolve), and only `Promise.race` and
+ * `Promise.any` pass the same built-in callback to the `then` of every member.
+ */
 import { isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 
-/** A promise that reports whenever someone begins to wait for it, or for one derived with `then`, `catch` or `finally`. */
+type Callback = ((value: never) => unknown) | null | undefined;
+
+/** A call of `then`. */
+interface Subscription {
+  readonly onFulfilled: Callback;
+  readonly onRejected: Callback;
+  readonly derived: ObservedPromise<unknown>;
+}
+
+/** The `onFulfilled` callbacks of the races that a member has won. */
+const wonRaces: WeakSet<object> = new WeakSet();
+/** The `onRejected` callback of a failed member, by its `onFulfilled`. Only the members of `Promise.race` share both. */
+const failedRaces: WeakMap<object, Callback> = new WeakMap();
+
 export class ObservedPromise<T> extends Promise<T> {
   resolve!: (value: T) => void;
   reject!: (reason: unknown) => void;
+  /** Like the callback of `create`, but also called after the promise has settled. */
+  onUsed: (() => void) | undefined;
   #onAwaited: (() => void) | undefined;
-  /** The original promise and all that derive from it. */
-  #related: Promise<unknown>[] = [];
+  #original: ObservedPromise<unknown> = this as ObservedPromise<unknown>;
+  readonly #subscriptions: Subscription[] = [];
+  /** Counts the reads of `constructor` that no `then` has followed, each of which is an `await`. */
+  #awaitCount = 0;
+  #wasJustRead = false;
+  /** Set while the built-in `then` reads `constructor` to choose the class of its result. */
+  #derivedClass: unknown;
 
-  /** The rejection of this promise is never reported as unhandled. */
+  static {
+    // Answering `Promise` also makes `await` take as many microtasks as for a native promise.
+    // biome-ignore lint/complexity/noThisInStatic: a bundler may assign the class's name only after this block
+    Object.defineProperty(this.prototype, "constructor", {
+      get(this: object): unknown {
+        return #original in this ? (this.#derivedClass ?? this.#onConstructorRead()) : Promise;
+      },
+    });
+  }
+
+  /**
+   * The rejection of this promise is never reported as unhandled.
+   *
+   * @param onAwaited Called whenever code begins to wait for the pending promise, or for one derived from it.
+   */
   static create<T>(onAwaited: () => void): ObservedPromise<T> {
     let settlers!: Pick<ObservedPromise<T>, "resolve" | "reject">;
     const promise = new ObservedPromise<T>((resolve, reject) => {
       settlers = { resolve, reject };
     });
-    // A subclass takes further microtasks to await, so a settled one would lose `Promise.race` to a later native promise.
-    const makeNative = () => {
-      for (const related of promise.#related.splice(0)) Object.setPrototypeOf(related, Promise.prototype);
-    };
-    // A pause can end the function before it has awaited a derived promise, which would otherwise crash the process.
-    const onRejected = (reason: unknown) => {
-      const related = [...promise.#related];
-      makeNative();
-      if (isGraphInterrupt(reason)) for (const each of related) each.catch(() => undefined);
-    };
-    void Promise.prototype.then.call(promise, makeNative, onRejected);
-    promise.#related.push(promise);
     promise.#onAwaited = onAwaited;
-    return Object.assign(promise, settlers);
+    promise.resolve = (value) => {
+      promise.#onAwaited = undefined;
+      settlers.resolve(value);
+    };
+    promise.reject = (reason) => {
+      promise.#onAwaited = undefined;
+      // A pause can end the function before it has awaited a derived promise, which would otherwise crash the process.
+      promise.#markHandled(isGraphInterrupt(reason));
+      settlers.reject(reason);
+    };
+    return promise;
   }
 
-  // biome-ignore lint/suspicious/noThenProperty: `await` calls this on a subclass, which is how it is observed
+  /** Whether only races wait for this promise, and other durable calls have decided all of them. */
+  get hasLostRace(): boolean {
+    if (this.#awaitCount > 0 || this.#subscriptions.length === 0) return false;
+    return this.#subscriptions.every((each) => isDecidedRace(each) || each.derived.hasLostRace);
+  }
+
+  /** Lets the engine follow the promise without counting as a waiter. */
+  whenSettled(callback: () => void): void {
+    void this.#derive(Promise, callback, callback);
+  }
+
+  // biome-ignore lint/suspicious/noThenProperty: overriding `then` is how the promise is observed
   override then<Fulfilled = T, Rejected = never>(
     onFulfilled?: ((value: T) => Fulfilled | PromiseLike<Fulfilled>) | null,
     onRejected?: ((reason: unknown) => Rejected | PromiseLike<Rejected>) | null,
   ): Promise<Fulfilled | Rejected> {
-    this.#onAwaited?.();
-    const derived = super.then(onFulfilled, onRejected) as ObservedPromise<Fulfilled | Rejected>;
-    derived.#onAwaited = this.#onAwaited;
-    derived.#related = this.#related;
-    this.#related.push(derived);
+    if (this.#wasJustRead) this.#awaitCount--;
+    this.#wasJustRead = false;
+    this.#report();
+    if (isBuiltInResolver(onFulfilled)) {
+      const onFailed = (reason: unknown) => isGraphInterrupt(reason) || failedRaces.set(onFulfilled!, onRejected);
+      void this.#derive(Promise, () => wonRaces.add(onFulfilled!), onFailed);
+    }
+    const derived = this.#derive(ObservedPromise, onFulfilled, onRejected) as ObservedPromise<unknown>;
+    derived.#original = this.#original;
+    this.#subscriptions.push({ onFulfilled, onRejected, derived });
+    return derived as Promise<Fulfilled | Rejected>;
+  }
+
+  #derive(derivedClass: unknown, onFulfilled: Callback, onRejected: Callback): Promise<unknown> {
+    this.#derivedClass = derivedClass;
+    const derived = super.then(onFulfilled as () => unknown, onRejected as () => unknown);
+    this.#derivedClass = undefined;
     return derived;
   }
+
+  #onConstructorRead(): PromiseConstructor {
+    this.#awaitCount++;
+    this.#wasJustRead = true;
+    void Promise.resolve().then(() => {
+      this.#wasJustRead = false;
+    });
+    this.#report();
+    return Promise;
+  }
+
+  #report(): void {
+    this.#original.#onAwaited?.();
+    this.#original.onUsed?.();
+  }
+
+  #markHandled(includesDerived: boolean): void {
+    const promises = [this as ObservedPromise<unknown>];
+    for (const promise of promises) {
+      promise.whenSettled(() => undefined);
+      if (includesDerived) for (const { derived } of promise.#subscriptions) promises.push(derived);
+    }
+  }
+}
+
+function isDecidedRace({ onFulfilled, onRejected }: Subscription): boolean {
+  if (!onFulfilled) return false;
+  return wonRaces.has(onFulfilled) || (Boolean(onRejected) && failedRaces.get(onFulfilled) === onRejected);
+}
+
+/** A program's own callback may be shared by calls that do not race, as in `calls.map((call) => call.then(log))`. */
+function isBuiltInResolver(callback: Callback): boolean {
+  return typeof callback === "function" && callback.name === "" && /\[native code\]\s*\}$/.test(String(callback));
 }

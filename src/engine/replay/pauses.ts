@@ -2,98 +2,158 @@
  * Makes sure that catching a pause cannot cancel it. A paused call throws only when the function has nothing else to do, so that
  * its other branches have made their calls. Whatever follows then comes from a `catch` or `finally` block, or from
  * `Promise.allSettled`. After a wait, such calls throw the pause again, and the function's result is discarded.
+ *
+ * The loser of a race must not pause the function. If the race has the calls' own promises, the loser is known and never thrown
+ * (`observed-promise.ts`). An async function around a call hides the race, and the loser is then recognized in three steps:
+ *
+ * 1. In one execution the wait throws, and the function passes that interrupt on in the same turn. So no `catch` block holds it up.
+ * 2. In a later execution, another result arrives first.
+ * 3. The wait throws again, and the function does not react.
  */
 import { GraphInterrupt, type Interrupt } from "../../graph/nodes/node-context.ts";
-import type { RunScope } from "../execution/run-scope-types.ts";
+import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import type { Call } from "./replay-problems.ts";
 
 export interface PausedCall {
+  readonly call: Call;
   readonly interrupt: GraphInterrupt;
-  /** Whether the call's promise is being awaited. */
+  /** Whether code has begun to wait for the call's promise. */
   isAwaited(): boolean;
-  /** Whether another result has been delivered since the call was made. */
+  /** See `ObservedPromise.hasLostRace`. */
+  hasLostRace(): boolean;
+  /** Whether another result has been delivered since code last began to wait for the call. */
   isOvertaken(): boolean;
-  /** Whether the caller will be shown the call's questions in any case. */
+  /** Whether the run's caller will be shown the call's questions in any case. */
   isReported(): boolean;
-  readonly hasId: boolean;
   /** Rejects the call's promise. */
   release(): void;
 }
 
 export class Pauses {
-  /** What every call throws now. */
+  /** The interrupt that every further call throws. */
   barrier: GraphInterrupt | undefined;
   /** The waits that have been thrown at the function, with the questions of the same calls. */
   readonly waits: Interrupt[] = [];
-  /** Whether a wait that may have lost a race pauses the function, because it has an `id` or the graph is strict. */
-  isKeptInDoubt = false;
-  readonly #scope: RunScope;
+  /** Whether every wait of the latest release was overtaken, and so may have lost a hidden race. */
+  wereOvertaken = false;
+  /** Whether the function has continued past the barrier, instead of only running a `finally` block. */
+  isCaught = false;
+  readonly #attempt: TaskAttempt;
   readonly #held: Set<PausedCall> = new Set();
+  readonly #thrownWaits: PausedCall[] = [];
+  /** The held waits that could have ended before a running call did, had the run been able to pause. */
+  readonly #outlasted: Set<PausedCall> = new Set();
+  /** The calls of the latest release that throw one turn after `#probe`. */
+  #deferred: PausedCall[] = [];
+  /** The wait that throws first and alone, because a function can pass only one interrupt on. */
+  #probe: PausedCall | undefined;
+  /** The wait that would have thrown first without the probe. */
+  #firstNew: PausedCall | undefined;
   /** Whether the barrier outlasts the current turn. */
   #isFirm = false;
-  #isCaught = false;
 
-  constructor(scope: RunScope) {
-    this.#scope = scope;
+  constructor(attempt: TaskAttempt) {
+    this.#attempt = attempt;
   }
 
-  hold(call: PausedCall): void {
-    this.#held.add(call);
-  }
-
-  /** Whether the function has continued past the barrier, instead of only running a `finally` block. */
-  get isCaught(): boolean {
-    return this.#isCaught;
+  hold(paused: PausedCall): void {
+    this.#held.add(paused);
+    // Each pause replaces the stored interrupts, so earlier evidence has to be copied.
+    if (hasWait(paused.interrupt) && this.#wasPassedOn(paused)) this.#markPassedOn(paused);
   }
 
   get hasAwaited(): boolean {
-    for (const call of this.#held) if (call.isAwaited()) return true;
+    for (const paused of this.#held) if (isNeeded(paused)) return true;
     return false;
   }
 
-  /** The interrupt of the first awaited call that certainly pauses the function. */
+  /** The interrupt of the first awaited call that cannot have lost a race since an earlier execution paused for it. */
   get firstCertain(): GraphInterrupt | undefined {
-    for (const call of this.#held) if (call.isAwaited() && !this.#mayHaveLostRace(call)) return call.interrupt;
+    const { questions } = this.#attempt.options.scope;
+    for (const paused of this.#held) {
+      const mayHaveLost = paused.isOvertaken() && paused.interrupt.interrupts.every(({ id }) => questions?.has(id));
+      if (isNeeded(paused) && !mayHaveLost) return paused.interrupt;
+    }
+    return undefined;
+  }
+
+  /** Whether a wait was thrown while its rival was still running, and that rival has finished since. */
+  get hasThrownLoser(): boolean {
+    return this.#thrownWaits.some((paused) => paused.hasLostRace());
+  }
+
+  /** Call this when a task or subgraph has run in this execution, before its result is delivered. */
+  onWorkFinished(): void {
+    if (this.#held.size === 0 && this.#thrownWaits.length === 0) return;
+    const nowMs = this.#attempt.options.scope.ports.clock.wallMs();
+    const mayHaveEnded = ({ wait }: Interrupt) => wait?.kind === "signal" || (wait?.untilMs ?? nowMs) < nowMs;
+    for (const paused of [...this.#held, ...this.#thrownWaits])
+      if (!paused.isOvertaken() && isNeeded(paused) && paused.interrupt.interrupts.some(mayHaveEnded))
+        this.#outlasted.add(paused);
+  }
+
+  /** Finds a wait that may have lost a race only because a run cannot pause while a task is running. */
+  findOutlastedLoser(hasReturned: boolean): Call | undefined {
+    for (const paused of this.#outlasted) if (hasReturned || paused.hasLostRace()) return paused.call;
     return undefined;
   }
 
   /**
-   * Throws the pauses at the function, and returns whether one of them was only a question.
+   * Throws the pauses at the function, and returns whether one of them was only a question. Call `releaseDeferred` after the turn.
    *
    * @param isIdle Whether only plain I/O could continue the function otherwise.
    */
   release(isIdle: boolean): boolean {
-    const awaited = [...this.#held].filter((call) => call.isAwaited());
+    const awaited = [...this.#held].filter(isNeeded);
     // The function passes on the first interrupt that reaches it, which should be one that is reported anyway.
-    const reported = awaited.filter((call) => call.isReported());
-    let hasQuestion = false;
-    for (const call of reported.length > 0 ? reported : awaited) {
-      this.#held.delete(call);
-      call.release();
-      if (!hasWait(call.interrupt)) {
-        hasQuestion = true;
-        continue;
-      }
-      for (const interrupt of call.interrupt.interrupts) this.waits.push(interrupt);
-      const isInDoubt = this.#mayHaveLostRace(call);
-      this.isKeptInDoubt ||= isInDoubt && isIdle && (call.hasId || this.#scope.isStrict === true);
-      this.#isFirm ||= !isInDoubt || this.isKeptInDoubt;
-      this.barrier ??= new GraphInterrupt(this.waits);
+    const reported = awaited.filter((paused) => paused.isReported());
+    const released = reported.length > 0 ? reported : awaited;
+    const waits = released.filter(({ interrupt }) => hasWait(interrupt));
+    const hasQuestion = waits.length < released.length;
+    const newWaits = waits.filter((paused) => !paused.isOvertaken());
+    this.wereOvertaken = waits.length > 0 && newWaits.length === 0;
+    for (const paused of released) this.#held.delete(paused);
+    for (const paused of waits) this.#addToBarrier(paused, isIdle);
+    // Up to release 0.3, only an earlier member could win a race of waits, so the last member is the one to examine.
+    const probe = !hasQuestion && newWaits.length > 1 ? newWaits.at(-1) : undefined;
+    if (probe) {
+      this.#probe = probe;
+      this.#firstNew = newWaits[0];
+      this.#deferred = released.filter((paused) => paused !== probe);
     }
+    for (const paused of probe ? [probe] : released) paused.release();
     return hasQuestion;
+  }
+
+  /** Throws the rest of the latest release. Returns false if nothing was left. */
+  releaseDeferred(): boolean {
+    const deferred = this.#deferred.splice(0);
+    for (const paused of deferred) paused.release();
+    return deferred.length > 0;
   }
 
   /** Rejects the calls of a function that has ended. */
   releaseAll(): void {
-    for (const call of this.#held) call.release();
+    for (const paused of this.#held) {
+      // If the run pauses, a loser must not consume a signal that a later wait needs.
+      if (paused.hasLostRace() && awaitsOnlySignal(paused)) Object.assign(paused.interrupt, { interrupts: [] });
+      else paused.release();
+    }
     this.#held.clear();
+  }
+
+  /** Notes that the function has ended with this interrupt in the turn in which it was thrown. */
+  onPassedOn(interrupt: GraphInterrupt): void {
+    const paused = this.#thrownWaits.find((each) => each.interrupt === interrupt);
+    if (paused && !this.isCaught) this.#markPassedOn(paused);
   }
 
   /** Notes that the function has made a call or ended without passing the barrier's interrupt on. */
   onCaught(): void {
-    this.#isFirm = this.#isCaught = true;
+    this.#isFirm = this.isCaught = true;
   }
 
-  /** Removes a barrier that the function has not reacted to, because its wait had lost a race. Returns whether none is left. */
+  /** Removes the barrier if its waits have lost a hidden race. Returns whether no barrier is left. */
   onTurnEnd(): boolean {
     if (!this.#isFirm) this.barrier = undefined;
     return !this.barrier;
@@ -102,27 +162,54 @@ export class Pauses {
   /** Lets the other branches of a function that has passed the interrupt on finish their calls. */
   removeBarrier(): void {
     this.barrier = undefined;
-    this.#isFirm = this.isKeptInDoubt = false;
+    this.#isFirm = false;
   }
 
-  /** Stores with the waits whether they were caught, which later executions cannot always observe. */
-  markIfCaught(): void {
-    for (const interrupt of this.waits)
-      if (this.#isCaught || this.#scope.questions?.get(interrupt.id)?.signature?.isCaught)
-        Object.assign(interrupt, { signature: { ...interrupt.signature, isCaught: true } });
+  /** Lists what the function pauses for. The order matters, because a signal goes to the first wait for its name. */
+  listInterrupts(passedOn: GraphInterrupt | undefined): Interrupt[] {
+    const first = passedOn === this.#probe?.interrupt ? this.#firstNew?.interrupt : passedOn;
+    const all = [...(first?.interrupts ?? []), ...this.waits];
+    return [...new Map(all.map((interrupt) => [interrupt.id, interrupt])).values()];
   }
 
-  /**
-   * `Promise.race` ignores the loser's error, just as a `catch` block that awaits plain I/O seems to. A loser was passed on in an
-   * earlier execution, in which it paused the race, and now another result has come first.
-   */
-  #mayHaveLostRace(call: PausedCall): boolean {
-    const wasPassedOn = ({ id }: Interrupt) => {
-      const stored = this.#scope.questions?.get(id);
-      return stored !== undefined && !stored.signature?.isCaught;
-    };
-    return call.isOvertaken() && call.interrupt.interrupts.every(wasPassedOn);
+  #addToBarrier(paused: PausedCall, isIdle: boolean): void {
+    this.#thrownWaits.push(paused);
+    for (const interrupt of paused.interrupt.interrupts) this.waits.push(interrupt);
+    // A `catch` block could still have been added around a hidden loser, by code that awaits it again after the race.
+    const isGuaranteed = isIdle && (paused.call.id !== undefined || this.#attempt.options.scope.isStrict === true);
+    this.#isFirm ||= isGuaranteed || !paused.isOvertaken() || !this.#wasPassedOn(paused);
+    this.barrier ??= new GraphInterrupt(this.waits);
   }
+
+  /** Releases before 0.4 stored no signature, and paused only if the function passed an interrupt on. */
+  #wasPassedOn({ interrupt }: PausedCall): boolean {
+    return interrupt.interrupts.every(({ id }) => {
+      const stored = this.#attempt.options.scope.questions?.get(id);
+      return stored !== undefined && (!stored.signature || stored.signature.passedOnAt?.includes(this.#depth));
+    });
+  }
+
+  #markPassedOn({ interrupt }: PausedCall): void {
+    for (const each of interrupt.interrupts) {
+      const passedOnAt = [...new Set(each.signature?.passedOnAt).add(this.#depth)];
+      Object.assign(each, { signature: { ...each.signature, passedOnAt } });
+    }
+  }
+
+  get #depth(): number {
+    let depth = 0;
+    for (let attempt = this.#attempt.outer; attempt; attempt = attempt.outer) depth++;
+    return depth;
+  }
+}
+
+function isNeeded(paused: PausedCall): boolean {
+  return paused.isAwaited() && !paused.hasLostRace();
+}
+
+/** A wait with a time limit has to stay open, because its time would start again if the function awaited it later. */
+function awaitsOnlySignal({ call, interrupt }: PausedCall): boolean {
+  return call.kind === "wait" && interrupt.interrupts.every(({ wait }) => wait?.kind === "signal" && !wait.untilMs);
 }
 
 /** Whether the thread would continue without an answer. */

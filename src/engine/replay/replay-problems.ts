@@ -15,6 +15,7 @@ const questionFixes = "Give each call an id, or put each branch's question in a 
 /** The `details.reason` of an error or warning. */
 export type ReplayProblem =
   | "replay-after-plain-io"
+  | "replay-after-upgrade"
   | "replay-order-changed"
   | "replay-ambiguous-call"
   | "replay-question-changed"
@@ -22,11 +23,15 @@ export type ReplayProblem =
   | "replay-duplicate-id"
   | "replay-wait-ignored"
   | "replay-wait-kept"
+  | "replay-wait-outlasted"
+  | "replay-call-changed"
   | "replay-interrupt-caught";
 
 /** Each text follows the name of the call. */
 const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-after-plain-io": `follows plain I/O, so a replay could confuse it with another call. ${bothFixes}`,
+  "replay-after-upgrade":
+    "got the answer of a task that a release before 0.4 had finished. The thread has been repaired: retry the run, or invoke the graph with null.",
   "replay-order-changed": `was reached in another order than before, so this replay could confuse it with another call. ${bothFixes}`,
   "replay-ambiguous-call": `follows a question, and a replay cannot tell it from an earlier call of that name in another branch or a catch or finally block. ${questionFixes}`,
   "replay-question-changed": `asks another question than the one that was answered, so this replay may give it another's answer. ${bothFixes}`,
@@ -35,7 +40,10 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-wait-ignored":
     "had not ended, and was taken for the loser of a Promise.race. Use raceWaits for a race, and give other waits an id.",
   "replay-wait-kept":
-    "has not ended, and pauses the run although it may have lost a Promise.race. Use raceWaits for a race, or put the plain I/O after it in a task.",
+    "has not ended, and pauses the run. It was either caught, or lost a Promise.race from inside an async function. For a race, use raceWaits or pass the calls' own promises.",
+  "replay-wait-outlasted":
+    "cannot win a race against a running task, because the run pauses only after its tasks. Give the task a timeout, or race a child run instead.",
+  "replay-call-changed": `ran while a question was open, and was then called with other arguments or from other code. A replay cannot be sure whether both are the same call. ${questionFixes}`,
   "replay-interrupt-caught":
     "was caught before it was answered, so no replay will return its answer. Rethrow the error if isGraphInterrupt(error) is true, and use Promise.all instead of Promise.allSettled.",
 };

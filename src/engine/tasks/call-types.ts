@@ -11,6 +11,8 @@ export interface CallRequest<Attempt> {
   readonly name: string;
   readonly args: readonly unknown[];
   readonly id: string | undefined;
+  /** The function of a task. */
+  readonly run?: unknown;
   /** The attempt whose `ctx` was used. It encloses the calling attempt, or is that attempt. */
   readonly contextOwner: Attempt;
   /** The number of positions that the call takes. Default: 1. */
@@ -26,6 +28,8 @@ export type Slot = number | string;
 export interface CallIdentity<Attempt> {
   readonly owner: Attempt;
   readonly slot: Slot;
+  /** Replaces the ID that the owner and slot give a task, if another task made the call first (`shared-calls.ts`). */
+  readonly sharedId?: string;
   readonly signature?: CallSignature;
   /** Throws unless the stored call at this slot may be replayed for this call. */
   readonly verify?: (stored: { readonly name: string } & CallSignature) => void;

@@ -21,6 +21,11 @@ export function runInTaskContext<T>(context: NodeContext, body: () => T): T {
   return fallback ? fallback.run(context, body) : body();
 }
 
+/** Whether `currentAttempt` still knows a durable call after its first `await`. */
+export function hasAsyncContext(): boolean {
+  return Boolean(asyncContext() ?? fallback);
+}
+
 /** Returns the `TaskAttempt` of the innermost node or durable call that the async context knows of. */
 export function currentAttempt(): unknown {
   const context = asyncContext()?.get() ?? fallback?.getStore();

@@ -33,7 +33,7 @@ export type ContextTask = Pick<Task, "id" | "index" | "path" | "isErrorHandler">
   readonly node: { readonly name: string };
 };
 
-export type IdentifiedCall = CallOptions & Pick<Identity, "signature" | "verify">;
+export type IdentifiedCall = CallOptions & Pick<Identity, "sharedId" | "signature" | "verify">;
 
 type Call = CallRequest<TaskAttempt>;
 type Identity = CallIdentity<TaskAttempt>;
@@ -137,6 +137,11 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   /** The enclosing attempt in the same graph. */
   get parent(): TaskAttempt | undefined {
     return this.options.whole ?? this.options.within?.attempt;
+  }
+
+  /** The attempt of the node. */
+  get root(): TaskAttempt {
+    return this.parent?.root ?? this;
   }
 
   /** The enclosing attempt, also across graphs. */
@@ -304,14 +309,23 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   }
 
   /** Implements `ctx.task`. */
-  runDurableCall(options: CallOptions, args: readonly unknown[], work: () => unknown): Promise<unknown> {
+  runDurableCall(
+    options: CallOptions,
+    args: readonly unknown[],
+    run: (...args: unknown[]) => unknown,
+  ): Promise<unknown> {
     const id = typeof options.id === "function" ? options.id(...args) : options.id;
     if (id === undefined && options.id) throw invalid(`task "${options.name}": id`, "must return a non-empty string");
-    return this.caller.#call(this.#request("task", options.name, args, id), ({ owner, slot, ...checks }) => {
-      // A retry may have reached the same call, which must not run twice.
-      if (owner.#abandoned || this.#abandoned) return Promise.reject(attemptEndedError());
-      return owner.options.calls.call(owner.options, owner, slot, { ...options, ...checks }, args, work);
-    });
+    return this.caller.#call(
+      { ...this.#request("task", options.name, args, id), run },
+      ({ owner, slot, ...checks }) => {
+        // A retry may have reached the same call, which must not run twice.
+        if (owner.#abandoned || this.#abandoned) return Promise.reject(attemptEndedError());
+        return owner.options.calls.call(owner.options, owner, slot, { ...options, ...checks }, args, () =>
+          run(...args),
+        );
+      },
+    );
   }
 
   /** Implements `ctx.invoke`. */

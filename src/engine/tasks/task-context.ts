@@ -199,7 +199,7 @@ export class TaskContext implements NodeContext, ChildRunContext {
   }
   get task(): NodeContext["task"] {
     return (nameOrOptions, run, ...args) => {
-      const result = this.#attempt.runDurableCall(parseTaskOptions(nameOrOptions), args, () => run(...args));
+      const result = this.#attempt.runDurableCall(parseTaskOptions(nameOrOptions), args, run as () => unknown);
       return result as Promise<Awaited<ReturnType<typeof run>>>;
     };
   }

@@ -206,13 +206,26 @@ export interface NodeContext {
    */
   invoke(graph: Nestable, input: unknown, options?: CallIdOptions): Promise<unknown>;
   /**
-   * Runs `run` as a durable call. Its result is stored and replayed when the node runs again after a crash or an
-   * interrupt. A call that was in flight during a crash runs again with the same idempotency key. An error that the node
-   * catches is replayed too, and an uncaught one makes a retry run the call again.
+   * Runs `run` as a durable call. With a checkpointer, its result is stored, and is returned without running it again when the node
+   * is replayed after a pause, crash or retry. The result must be serializable.
+   *
+   * - **If the process dies** before the result is stored, `run` runs again with the same idempotency key. Inside a task
+   *   with an `id`, or under `replay: "strict"`, `ctx.idempotencyUuid` is that key. Otherwise use `getConfig().idempotencyUuid`.
+   * - **If `run` throws**, the task's own `retryPolicy` applies. Without one, or after its last attempt, the promise rejects.
+   * - **If the node catches that error** and makes another durable call, the error is stored, and a replay rejects with it. Built-in
+   *   errors and `AgentmaticError` keep their class. Others keep their name, message, cause and primitive fields.
+   * - **If the node fails with that error**, or with one that has it as its `cause`, a retry of the node runs the task again.
+   * - **If `run` pauses**, the promise rejects with a `GraphInterrupt`, which the node must pass on. `run` starts again afterwards.
+   * - **If the store fails**, the run's attempt ends even if the node catches the error.
    *
    * A call is identified by its `id`, or else by its position, which plain I/O in concurrent branches can change.
    *
-   * @throws `FailedPrecondition` with a `details.reason` if a replay could confuse the call with another.
+   * @throws `FailedPrecondition` with a `details.reason` if a replay could confuse the call with another, and `ResourceExhausted`
+   * after 10,000 tasks in one node.
+   * @example
+   * ```ts
+   * const receipt = await ctx.task({ name: "charge", id: order.id }, charge, order);
+   * ```
    */
   task<Arguments extends unknown[], Result>(
     nameOrOptions: string | TaskOptions<NoInfer<Arguments>>,
@@ -236,7 +249,7 @@ export interface Interrupt {
   /** @internal See `InterruptView.inputWithDefaults`. */
   readonly inputWithDefaults?: unknown;
   /** @internal See `QuestionSignature`. */
-  readonly signature?: { readonly hash?: string; readonly turn?: string; readonly isCaught?: true };
+  readonly signature?: { readonly hash?: string; readonly turn?: string; readonly passedOnAt?: readonly number[] };
   /** Present if the thread resumes automatically, at `untilMs` or on the named signal. */
   readonly wait?: {
     readonly kind: "sleep" | "signal" | "deadline" | "child";

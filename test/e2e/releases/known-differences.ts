@@ -68,6 +68,9 @@ export const knownDifferences: Record<Release, Record<string, readonly string[]>
       "integration/features/child-run-replays: a task that hides its wait for a child finishes, and logs",
       "integration/features/child-runs: in virtual time an input that changes on replay fails",
     ],
+    "expects a swap of results to fail, which no longer happens": [
+      "integration/features/child-run-replays: a call whose result went to an overlapping one fails",
+    ],
     "checks a replacement of LangGraph.js that this suite does not apply": [
       "integration/langgraph/oldest-langgraph: runs on a release without RunControl",
     ],

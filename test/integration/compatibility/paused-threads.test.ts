@@ -3,6 +3,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
+import { errorWith } from "../../support/error-matchers.ts";
 import { root } from "../../support/imports.ts";
 import { checkoutRelease, releases } from "../../support/releases.ts";
 import { until } from "../../support/wait.ts";
@@ -39,6 +40,35 @@ describe.each(releases)("a thread that release %s left paused", (release) => {
   });
 });
 
+test("a node's question that release 0.3 left open after a task had asked is refused, and is right in a retry", async () => {
+  const program: PausingProgram = {
+    pauses: 2,
+    define:
+      ({ effect }) =>
+      async (ctx) => [
+        await ctx.task("ask", () => ctx.interrupt("alice")),
+        await ctx.task("pay", effect, ctx.interrupt<string>("bob")),
+      ],
+    output: ["yes to alice", "yes to bob"],
+    effects: ["yes to bob"],
+  };
+  await using cleanup = new AsyncDisposableStack();
+  const folder = await mkdtemp(join(tmpdir(), "agentmatic-paused-"));
+  cleanup.defer(() => rm(folder, { recursive: true }));
+  const store = `sqlite:${join(folder, "store.db")}`;
+  const effects: string[] = [];
+  {
+    await using released = await openThread(checkoutRelease("0.3.0"), store, program, effects, 0);
+    await released.start();
+    await released.endPause();
+  }
+
+  await using current = await openThread(root, store, program, effects, 0);
+  await expect(current.endPause()).rejects.toEqual(errorWith("FailedPrecondition", { reason: "replay-after-upgrade" }));
+  expect(await current.retry()).toEqual(program.output);
+  expect(effects).toEqual(program.effects);
+});
+
 async function openThread(checkout: string, store: string, program: PausingProgram, effects: string[], skewMs: number) {
   const api = await loadPublicApi(checkout, [".", "./node", "./sqlite"]);
   api.install();
@@ -72,6 +102,7 @@ async function openThread(checkout: string, store: string, program: PausingProgr
   return {
     isFinished,
     readOutput: async () => (await readState()).values,
+    retry: () => graph.invoke(null, config),
     async start() {
       await graph.invoke("", config);
       await waitForNextPause();

@@ -334,9 +334,9 @@ const lateFirstCall = () => [
   [minute, 20],
 ];
 
-test("a call whose result went to an overlapping one fails", async () => {
-  const overlap = () => delay(getConfig() as NodeRunContext, 100);
-  await expect(reorderedCalls(lateFirstCall(), overlap)).rejects.toThrow('task "run" was given to an earlier call');
+test("overlapping calls keep their results although the first arrives a minute late", async () => {
+  const overlap = (n: number) => delay(getConfig() as NodeRunContext, 100).then(() => n);
+  expect(await reorderedCalls(lateFirstCall(), overlap)).toEqual({ result: [0, 1] });
 });
 
 test("a possible swap between calls that never overlapped logs a warning", async () => {

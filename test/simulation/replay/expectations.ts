@@ -36,7 +36,9 @@ function mayBeRefused(program: Program, { hasEqualCalls }: Reference): boolean {
   if (program.hasIds) return false;
   const hasIo = contains(program.body, "io");
   const asksInBranches = asksWithin(program, isConcurrent);
-  if (program.isStrict) return hasIo || asksInBranches || asksWithin(program, swallowsPauses);
+  const catchesQuestion = asksWithin(program, (step) => swallowsPauses(step) || step.kind === "guard");
+  // A task's wait for another task's promise counts as plain I/O.
+  if (program.isStrict) return hasIo || contains(program.body, "shared") || asksInBranches || catchesQuestion;
   // A program with plain I/O that is neither strict nor has IDs is only generated with distinct arguments.
   return !hasIo && asksInBranches && hasEqualCalls;
 }

@@ -28,6 +28,9 @@ const weights = {
   branches: 4,
   loop: 4,
   try: 2,
+  guard: 2,
+  race: 1,
+  shared: 1,
   throw: 2,
   subgraph: 2,
   child: 1,
@@ -35,7 +38,7 @@ const weights = {
   sleep: 1,
 } satisfies Record<Step["kind"], number>;
 
-const nestingKinds: readonly Step["kind"][] = ["branches", "loop", "try", "subgraph", "child"];
+const nestingKinds: readonly Step["kind"][] = ["branches", "loop", "try", "guard", "shared", "subgraph", "child"];
 const maxDepth = 3;
 const maxRepetitions = 4;
 
@@ -129,6 +132,23 @@ class ProgramGenerator {
         const handler = this.#chance(0.6) ? this.#block(inner) : [];
         return { kind, site: this.#sites++, swallowsPauses, body, handler };
       }
+      case "guard": {
+        const cleanup: Step[] = this.#kinds.includes("io") && this.#chance(0.5) ? [{ kind: "io" }] : [];
+        if (this.#chance(0.8)) cleanup.push(this.#taskAround([]));
+        const body = this.#block({ ...inner, mayFailNode: false });
+        return { kind, clause: this.#pick(["catch", "finally"]), body, cleanup };
+      }
+      case "race": {
+        const winner = this.#chance(0.5) ? this.#pause("sleep") : { ...this.#taskAround([]), isSlow: true };
+        // The loser of a hidden race may pause a run that continues with plain I/O.
+        const isWrapped = place.depth === 0 && !this.#kinds.includes("io") && this.#chance(0.5);
+        const method = this.#pick(["race", "race", "any"]);
+        return { kind, site: this.#sites++, method, winner, isLoserFirst: this.#chance(0.5), isWrapped };
+      }
+      case "shared": {
+        const users = [0, 1].map(() => this.#taskAround(this.#block(this.#placeBelow("all", inner))));
+        return { kind, memoized: { ...this.#taskAround([]), isSlow: this.#chance(0.5) }, users };
+      }
       case "loop": {
         const count = place.repetitions === 1 ? this.#pick([2, 2, 3]) : 2;
         const repeated = { ...inner, repetitions: place.repetitions * count };
@@ -147,6 +167,8 @@ class ProgramGenerator {
   #isAllowed(kind: Step["kind"], place: Place): boolean {
     if (nestingKinds.includes(kind) && (place.depth >= maxDepth || this.#remainingSteps <= 0)) return false;
     if (kind === "loop") return place.repetitions * 2 <= maxRepetitions;
+    // The loser is a bare wait, which only an ID identifies after plain I/O.
+    if (kind === "race") return this.#class !== "distinct-tasks";
     if (kind === "throw") return place.mayThrow;
     if (kind === "question") return place.mayAsk;
     return kind !== "signal" || place.mayAwaitSignal;
@@ -165,7 +187,7 @@ class ProgramGenerator {
     return { kind: "task", site: this.#sites++, name, args, body, isSlow: false, retriedBy: undefined };
   }
 
-  #pause(kind: Pause["kind"]): Step {
+  #pause(kind: Pause["kind"]): Task | Pause {
     const pause = { kind, site: this.#sites++ };
     return this.#class === "distinct-tasks" || this.#chance(0.25) ? this.#taskAround([pause]) : pause;
   }

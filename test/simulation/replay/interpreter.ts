@@ -6,8 +6,11 @@ import {
   type Block,
   type Child,
   contains,
+  type Guard,
   type Join,
   type Pause,
+  type Race,
+  type Shared,
   type Step,
   type Subgraph,
   type Task,
@@ -26,6 +29,8 @@ export interface Scope {
   readonly restarts: "subgraph" | "child" | undefined;
   /** Set if an earlier step swallowed a pause, so that this execution must do no more work here. */
   readonly followsPause?: true;
+  /** Set in a `catch` block that rethrows a pause. The reference never runs that block. */
+  readonly isPauseCleanup?: true;
 }
 
 /** One logical call: a step in one iteration of its loops. */
@@ -55,6 +60,9 @@ export interface Host {
 /** The value of a step that caught a pause. No such value may leave the execution that produced it. */
 const swallowedPause = "swallowed a pause";
 
+/** The signal that the loser of a race waits for. */
+export const unsentSignal = "unsent";
+
 export function hasSwallowedPause(value: unknown): boolean {
   return Array.isArray(value) ? value.some(hasSwallowedPause) : value === swallowedPause;
 }
@@ -75,12 +83,16 @@ export function rootScope(mayFail: boolean): Scope {
 export async function runBlock(block: Block, scope: Scope, host: Host): Promise<unknown[]> {
   const values: unknown[] = [];
   for (const step of block) {
-    const call = { step, id: "site" in step ? `s${step.site}${scope.iteration}` : "", scope: after(values, scope) };
+    const call = callOf(step, after(values, scope));
     const value = (await startStep(call, host)) ?? null;
     if (step.kind !== "try" && "site" in step) host.onResult(call, value);
     values.push(value);
   }
   return values;
+}
+
+function callOf<Of extends Step>(step: Of, scope: Scope): Call<Of> {
+  return { step, id: "site" in step ? `s${step.site}${scope.iteration}` : "", scope };
 }
 
 function after(values: readonly unknown[], scope: Scope): Scope {
@@ -113,6 +125,12 @@ function startStep(call: Call, host: Host): unknown {
       return host.child({ ...call, step }, scope.mayFail ? { ...scope, restarts: "child" } : scope).catch(unwrap);
     case "try":
       return runTry({ ...call, step }, host);
+    case "guard":
+      return runGuard(step, scope, host);
+    case "race":
+      return runRace(step, scope, host);
+    case "shared":
+      return runShared(step, scope, host);
     case "branches":
       return join(
         step.join,
@@ -158,6 +176,37 @@ async function runTry(call: Call<Try>, host: Host): Promise<unknown> {
     const caught = describeCaught(thrown);
     return [caught, await runBlock(step.handler, after([caught], scope), host)];
   }
+}
+
+async function runGuard({ clause, body, cleanup }: Guard, scope: Scope, host: Host): Promise<unknown> {
+  try {
+    return await runBlock(body, scope, host);
+  } catch (thrown) {
+    if (clause === "catch" && isGraphInterrupt(thrown))
+      await runBlock(cleanup, { ...scope, isPauseCleanup: true }, host);
+    throw thrown;
+  } finally {
+    if (clause === "finally") await runBlock(cleanup, scope, host);
+  }
+}
+
+function runRace({ site, method, winner, isLoserFirst, isWrapped }: Race, scope: Scope, host: Host): Promise<unknown> {
+  const win = () => startStep(callOf(winner, scope), host);
+  const lose = () => host.signal(callOf({ kind: "signal", site }, scope), unsentSignal);
+  const starts = isLoserFirst ? [lose, win] : [win, lose];
+  const rivals = starts.map(isWrapped ? async (start) => await start() : (start) => start());
+  if (method === "race") return Promise.race(rivals);
+  return Promise.any(rivals).catch(({ errors }: AggregateError) => Promise.reject(errors[0]));
+}
+
+function runShared({ memoized, users }: Shared, scope: Scope, host: Host): Promise<unknown> {
+  let shared: unknown;
+  const use = async (call: Call<Task>) => {
+    shared ??= startStep(callOf(memoized, scope), host);
+    return [await shared, await runTask(call, host)];
+  };
+  const calls = users.map((user) => callOf(user, scope));
+  return Promise.all(calls.map((call) => host.task(call, argumentsOf(call.step.args, call.id), () => use(call))));
 }
 
 async function join(kind: Join, branches: readonly Promise<unknown>[]): Promise<unknown> {

@@ -28,6 +28,7 @@ export class Monitor {
   /** `key` is undefined without an async context, where a task cannot read its own idempotency key. */
   onTaskStarted({ id, scope }: Call, key: string | undefined): void {
     if (scope.followsPause) this.#report("a task ran after a caught pause", id);
+    if (scope.isPauseCleanup) return;
     if (!this.#reference.tasks.has(id)) this.#report("a task ran that the reference does not run", id);
     if (this.#finishedTasks.has(id) && !scope.restarts) this.#report("a finished task ran again", id);
     if (key === undefined) return;
@@ -48,7 +49,8 @@ export class Monitor {
     remember(this.#sleepStartsMs, id, nowMs);
   }
 
-  onResult({ id, step }: Call, value: unknown, nowMs: number): void {
+  onResult({ id, step, scope }: Call, value: unknown, nowMs: number): void {
+    if (scope.isPauseCleanup) return;
     const expected = this.#reference.results.get(id);
     if (!isDeepStrictEqual(value, expected)) {
       const kind = hasSwallowedPause(value) ? "a pause was skipped" : `a ${step.kind} got a wrong value`;

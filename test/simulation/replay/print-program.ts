@@ -32,6 +32,23 @@ function printStep(program: Program, step: Step, indexes: readonly string[]): st
     const branches = step.branches.map((branch) => `(async () => ${print(branch)})(),`);
     return printJoin(step.join, `[\n${indent(branches.join("\n"))}\n]`);
   }
+  const printCall = (call: Step) => printStep(program, call, indexes).replace(/^await |;$/g, "");
+  if (step.kind === "guard") {
+    const clause =
+      step.clause === "catch"
+        ? `catch (pause) ${print(step.cleanup, ["throw pause;"])}`
+        : `finally ${print(step.cleanup)}`;
+    return `try ${print(step.body)} ${clause}`;
+  }
+  if (step.kind === "race") {
+    const calls = [printCall(step.winner), 'ctx.waitForSignal("unsent")'];
+    const rivals = calls.map((call) => (step.isWrapped ? `(async () => await ${call})()` : call));
+    return `await Promise.${step.method}([${(step.isLoserFirst ? rivals.toReversed() : rivals).join(", ")}]);`;
+  }
+  if (step.kind === "shared") {
+    const users = printJoin("all", `[${step.users.map(printCall).join(", ")}]`);
+    return `/* Each of the next tasks first awaits: shared ??= ${printCall(step.memoized)} */\n${users}`;
+  }
   if (step.kind === "loop") {
     const index = `i${indexes.length}`;
     const range = `[${Array.from({ length: step.count }, (_, each) => each).join(", ")}]`;

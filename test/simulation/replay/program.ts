@@ -10,7 +10,19 @@ export interface Program {
 }
 
 export type Block = readonly Step[];
-export type Step = Task | Subgraph | Child | Pause | Throw | Try | Loop | Branches | { readonly kind: "io" };
+export type Step =
+  | Task
+  | Subgraph
+  | Child
+  | Pause
+  | Throw
+  | Try
+  | Guard
+  | Race
+  | Shared
+  | Loop
+  | Branches
+  | { readonly kind: "io" };
 
 /** Numbers a step within its program. Together with the indexes of the enclosing loops, it identifies a logical call. */
 interface Sited {
@@ -58,6 +70,31 @@ export interface Try extends Sited {
   readonly handler: Block;
 }
 
+/** Cleans up in a `finally` block, or in a `catch` block that rethrows a pause. */
+export interface Guard {
+  readonly kind: "guard";
+  readonly clause: "catch" | "finally";
+  readonly body: Block;
+  readonly cleanup: Block;
+}
+
+/** Races a call against a signal that never arrives. */
+export interface Race extends Sited {
+  readonly kind: "race";
+  readonly method: "race" | "any";
+  readonly winner: Task | Pause;
+  readonly isLoserFirst: boolean;
+  /** Whether each call is made by an async function, which hides the race from the engine. */
+  readonly isWrapped: boolean;
+}
+
+/** Concurrent tasks that each begin by awaiting one memoized task. */
+export interface Shared {
+  readonly kind: "shared";
+  readonly memoized: Task;
+  readonly users: readonly Task[];
+}
+
 /** `all` is `Promise.all`. The other two are `Promise.allSettled`, after which `settled` rethrows a pause. */
 export type Join = "all" | "settled" | "settled-swallowing";
 
@@ -77,6 +114,9 @@ export interface Branches {
 export function blocksOf(step: Step): readonly Block[] {
   if (step.kind === "branches") return step.branches;
   if (step.kind === "try") return [step.body, step.handler];
+  if (step.kind === "guard") return [step.body, step.cleanup];
+  if (step.kind === "race") return [[step.winner]];
+  if (step.kind === "shared") return [[step.memoized], step.users];
   return "body" in step ? [step.body] : [];
 }
 
@@ -90,7 +130,7 @@ export function contains(block: Block, kind: Step["kind"]): boolean {
 }
 
 export function isConcurrent(step: Step): boolean {
-  return step.kind === "branches" || (step.kind === "loop" && step.join !== "sequential");
+  return step.kind === "branches" || step.kind === "shared" || (step.kind === "loop" && step.join !== "sequential");
 }
 
 export function swallowsPauses(step: Step): boolean {

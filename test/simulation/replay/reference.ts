@@ -1,5 +1,5 @@
 /** Runs a program once, without durability: tasks are function calls, and every pause ends at once. */
-import { answerTo, type Host, rootScope, runBlock } from "./interpreter.ts";
+import { answerTo, type Host, rootScope, runBlock, unsentSignal } from "./interpreter.ts";
 import { plannedMessage } from "./planned-errors.ts";
 import type { Program } from "./program.ts";
 
@@ -41,6 +41,7 @@ export async function runReference(program: Program): Promise<Reference> {
     child: ({ step }, scope) => runBlock(step.body, scope, host),
     question: ({ id }) => answerTo(id),
     async signal(_call, name) {
+      if (name === unsentSignal) return await new Promise(() => undefined);
       const payload = `signal ${signals.filter((signal) => signal.name === name).length} for ${name}`;
       signals.push({ name, payload });
       return payload;

@@ -52,6 +52,12 @@ function smallerSteps(step: Step, needsTasks: boolean): Step[] {
     const shorter = branches.flatMap((branch, index) => smaller(branch).map((block) => branches.with(index, block)));
     return [...fewer, ...shorter].map((each) => ({ ...step, branches: each }));
   }
+  if (step.kind === "shared") {
+    const { users } = step;
+    return users.flatMap((user, index) =>
+      smaller(user.body).map((body) => ({ ...step, users: users.with(index, { ...user, body }) })),
+    );
+  }
   if (!("body" in step)) return [];
   const steps: Step[] = smaller(step.body).map((body) => ({ ...step, body }));
   if (step.kind === "try") steps.push(...smaller(step.handler).map((handler) => ({ ...step, handler })));

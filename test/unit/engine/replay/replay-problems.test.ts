@@ -97,24 +97,11 @@ describe("a caught interrupt", () => {
     expect((await runProgram(program, strict)).error).toEqual(refused("replay-interrupt-caught"));
     expect(await runProgram(program)).toMatchObject({ output: "default", warnings: ["replay-interrupt-caught"] });
   });
-
-  it("warns before a task gets the result of an equal one in the catch block", async () => {
-    const program: Program = async (ctx) => {
-      try {
-        ctx.interrupt("Pay Ada?");
-        return await ctx.task("notify", () => "approved");
-      } catch (error) {
-        await ctx.task("notify", () => "failed");
-        throw error;
-      }
-    };
-    expect((await runProgram(program)).warnings).toEqual(["replay-ambiguous-call"]);
-  });
 });
 
-describe("a wait that lost a race, followed by plain I/O", () => {
+describe("a wait that lost a race from inside an async function, followed by plain I/O", () => {
   const program: Program = async (ctx) => {
-    const winner = await Promise.race([1_000, 100].map((ms) => ctx.sleep(ms).then(() => ms)));
+    const winner = await Promise.race([100, 1_000].map(async (ms) => await ctx.sleep(ms).then(() => ms)));
     await io(ctx);
     return winner;
   };

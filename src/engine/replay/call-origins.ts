@@ -1,0 +1,69 @@
+/**
+ * Tells a call in a `catch` block from a call of the same name that follows the answer. Both programs below make one call before
+ * the answer and one after it, but only the second repeats its call:
+ *
+ *     try { interrupt(); await task("x", a); } catch (error) { await task("x", b); throw error; }
+ *     try { interrupt(); } finally { await task("x", b); }
+ *
+ * Only the code shows the difference, so a late call is stored with its site and a hash of its function.
+ */
+import { hash } from "../../util/string-hash.ts";
+import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import { CallSite, compareSites, type Frame } from "./call-site.ts";
+import type { Call } from "./replay-problems.ts";
+
+export interface CallOrigin {
+  /** A hash of the node's source and of the site of the attempt's first call. Sites are comparable only while it is unchanged. */
+  readonly revision: string;
+  /** A hash of the source of the task's function. */
+  readonly source: string;
+  readonly frames: readonly Frame[];
+}
+
+export interface OriginComparison {
+  readonly site: ReturnType<typeof compareSites>;
+  readonly hasOtherSource: boolean;
+}
+
+export class CallOrigins {
+  readonly #attempt: TaskAttempt;
+  readonly #sites: WeakMap<Call, CallSite> = new WeakMap();
+  readonly #origins: WeakMap<Call, CallOrigin> = new WeakMap();
+  #firstSite: CallSite | undefined;
+  #revision: string | undefined;
+
+  constructor(attempt: TaskAttempt) {
+    this.#attempt = attempt;
+  }
+
+  /** Call this synchronously for every call. A stack trace is taken only for the first one, and where `isNeeded` is set. */
+  onCall(call: Call, isNeeded: boolean): void {
+    if (this.#firstSite && !isNeeded) return;
+    const site = new CallSite();
+    this.#firstSite ??= site;
+    if (isNeeded) this.#sites.set(call, site);
+  }
+
+  originOf(call: Call): CallOrigin | undefined {
+    const site = this.#sites.get(call);
+    if (site && !this.#origins.has(call)) {
+      this.#revision ??= hash(`${this.#nodeSource()}/${this.#firstSite!.frames.filter(([, , column]) => column)}`);
+      this.#origins.set(call, { revision: this.#revision, source: hash(String(call.run)), frames: site.frames });
+    }
+    return this.#origins.get(call);
+  }
+
+  compare(call: Call, stored: CallOrigin | undefined): OriginComparison {
+    const origin = stored && this.originOf(call);
+    if (!origin) return { site: "unknown", hasOtherSource: false };
+    const site = origin.revision === stored.revision ? compareSites(origin.frames, stored.frames) : "unknown";
+    return { site, hasOtherSource: origin.source !== stored.source };
+  }
+
+  #nodeSource(): string {
+    const { root } = this.#attempt;
+    const { location, task } = root.options;
+    const run = location.plan.nodes.get(task.node.name)?.run as { readonly wrapped?: unknown } | undefined;
+    return String(run?.wrapped ?? run);
+  }
+}

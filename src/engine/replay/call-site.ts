@@ -1,0 +1,78 @@
+/**
+ * Reads from a stack trace where the program made a call. A site never identifies a call, since a deploy can move it. It only
+ * decides between calls that are otherwise equal, and a runtime without such stack traces leaves them undecided.
+ */
+import { hash } from "../../util/string-hash.ts";
+
+/** A hash of the function's name and file, and a position. A frame that is suspended at an `await` has no column. */
+export type Frame = readonly [label: string, line: number, column?: number];
+
+/** The part of V8's stack trace API (https://v8.dev/docs/stack-trace-api) that is used here. */
+interface RuntimeFrame {
+  getFunctionName(): string | null;
+  getFileName(): string | null | undefined;
+  getLineNumber(): number | null;
+  getColumnNumber(): number | null;
+  isAsync?(): boolean;
+  getPromiseIndex?(): number | null;
+}
+
+const maxFrames = 48;
+
+export class CallSite {
+  /** The runtime builds the frames when they are first read, which is the expensive part. */
+  readonly #error: Error = withErrorSetting("stackTraceLimit", maxFrames, () => new Error());
+
+  /** Whether `Promise.all`, `allSettled` or `any` awaits the calling code. This shows only after that code's first `await`. */
+  get isInBranch(): boolean {
+    return this.#read().some((frame) => typeof frame.getPromiseIndex?.() === "number");
+  }
+
+  /** The frames from the call up to the start of the node or task. */
+  get frames(): readonly Frame[] {
+    const frames = this.#read();
+    const engine = frames.findIndex((frame) => /^(runDurableCall|#invoke)$/.test(frame.getFunctionName() ?? ""));
+    // The frame after that one is the method of `ctx`.
+    return frames.slice(engine < 0 ? 0 : engine + 2).map(toFrame);
+  }
+
+  /** The text of a trace would not do, because source map tools leave out which frames are suspended. */
+  #read(): readonly RuntimeFrame[] {
+    const keepFrames = (_error: Error, frames: unknown) => frames;
+    const trace: unknown = withErrorSetting("prepareStackTrace", keepFrames, () => this.#error.stack);
+    const frames: RuntimeFrame[] = Array.isArray(trace) ? trace : [];
+    const start = frames.findIndex((frame) => frame.getFunctionName() === "runSuspendable");
+    return frames
+      .slice(0, start < 0 ? undefined : start)
+      .filter((frame) => !/^(node|ext):/.test(frame.getFileName() ?? ""));
+  }
+}
+
+/** Two sites are `other` only if they pass through different statements of one function. */
+export function compareSites(a: readonly Frame[], b: readonly Frame[]): "same" | "other" | "unknown" {
+  for (const [index, [label, line, column]] of a.slice(0, b.length).entries()) {
+    const [otherLabel, otherLine, otherColumn] = b[index]!;
+    if (label !== otherLabel) return "unknown";
+    if (line !== otherLine || (column && otherColumn && column !== otherColumn)) return "other";
+  }
+  // A trace from before the first `await` continues into the engine, and a later one does not.
+  return a.length > 0 && b.length > 0 ? "same" : "unknown";
+}
+
+function toFrame(frame: RuntimeFrame): Frame {
+  // The folder is left out, because each worker may have the code in another one.
+  const file = frame.getFileName()?.split(/[/\\]/).at(-1);
+  const label = hash(`${frame.getFunctionName()}/${file}/${frame.getPromiseIndex?.()}`).slice(0, 6);
+  const line = frame.getLineNumber() ?? 0;
+  return frame.isAsync?.() ? [label, line] : [label, line, frame.getColumnNumber() ?? 0];
+}
+
+function withErrorSetting<T>(name: string, value: unknown, run: () => T): T {
+  const before: unknown = Reflect.get(Error, name);
+  Reflect.set(Error, name, value);
+  try {
+    return run();
+  } finally {
+    Reflect.set(Error, name, before);
+  }
+}

@@ -1,0 +1,75 @@
+import { describe, expect, it } from "vitest";
+import { type Program, runProgram, setups } from "./program.ts";
+
+describe.each(setups)("in $title", (setup) => {
+  it.each(["first", "last"])("keeps a wait whose catch block does plain I/O, in the %s branch", async (place) => {
+    const program: Program = async (ctx, { io }) => {
+      const collect = async () => {
+        try {
+          return await ctx.waitForSignal("paid");
+        } catch {
+          return await io(5).then(() => "skipped");
+        }
+      };
+      return (await Promise.all(place === "first" ? [collect(), ctx.sleep(20)] : [ctx.sleep(20), collect()])).join("");
+    };
+    expect(await runProgram(program, { ...setup, signals: [["paid", 20]] })).toMatchObject({ output: "20" });
+  });
+
+  it("keeps a race's loser that is awaited again and caught", async () => {
+    const program: Program = async (ctx, { io }) => {
+      const [reminder, payment] = [ctx.sleep(20), ctx.waitForSignal("paid")];
+      await Promise.race([reminder, payment]);
+      return await payment.catch(() => io(5).then(() => "skipped"));
+    };
+    expect(await runProgram(program, { ...setup, signals: [["paid", 20]] })).toMatchObject({ output: 20 });
+  });
+
+  it.each(["race", "any"])("continues with plain I/O after a caught Promise.%s of waits", async (method) => {
+    const program: Program = async (ctx, { io }) => {
+      const sleeps = [1_000, 100, 500].map((ms) => ctx.sleep(ms).then(() => ms));
+      const winner = await (method === "race" ? Promise.race(sleeps) : Promise.any(sleeps)).catch(() => "skipped");
+      await io(10);
+      return winner;
+    };
+    expect(await runProgram(program, setup)).toMatchObject({ output: 100, warnings: [] });
+  });
+
+  it("does not take waits that share a callback for a race", async () => {
+    const done = () => "done";
+    const program: Program = (ctx) => Promise.all([100, 200].map((ms) => ctx.sleep(ms).then(done)));
+    expect(await runProgram(program, setup)).toMatchObject({ output: ["done", "done"], elapsedMs: 200 });
+  });
+
+  it("leaves a signal to a later wait once the first has lost its race", async () => {
+    const program: Program = async (ctx) => {
+      await Promise.race([ctx.waitForSignal("paid"), ctx.sleep(20)]);
+      await ctx.sleep(200);
+      return await ctx.waitForSignal("paid", { timeoutMs: 1_000 });
+    };
+    expect(await runProgram(program, { ...setup, signals: [["paid", 20]] })).toMatchObject({ output: 20 });
+  });
+
+  it("runs any number of tasks after a race of async functions", async () => {
+    const program: Program = async (ctx, { io, effect }) => {
+      await Promise.race([3_600_000, 20].map(async (ms) => await ctx.sleep(ms)));
+      for (let step = 0; step < 40; step++) await ctx.task("step", () => io(10).then(() => effect("step")));
+    };
+    const { effects, elapsedMs } = await runProgram(program, setup);
+    expect(effects).toHaveLength(40);
+    expect(elapsedMs).toBeLessThan(3_600_000);
+  });
+
+  it.each([
+    { taskMs: 50, sleepMs: 100, warnings: [] },
+    { taskMs: 500, sleepMs: 100, warnings: ["replay-wait-outlasted"] },
+    { taskMs: 20_000, sleepMs: 60_000, warnings: [] },
+  ])(
+    "ends a race between a task of $taskMs ms and a sleep of $sleepMs ms with the task",
+    async ({ taskMs, sleepMs, warnings }) => {
+      const program: Program = (ctx, { io }) =>
+        Promise.race([ctx.sleep(sleepMs), ctx.task("work", () => io(taskMs).then(() => "task"))]);
+      expect(await runProgram(program, setup)).toMatchObject({ output: "task", elapsedMs: taskMs, warnings });
+    },
+  );
+});

@@ -1,0 +1,96 @@
+import { describe, expect, it } from "vitest";
+import { errorWith } from "../../../support/error-matchers.ts";
+import { inBranches, type Program, runProgram, setups } from "./program.ts";
+
+describe.each(setups.filter(({ isStrict }) => !isStrict))("in $title", (setup) => {
+  describe.each<[string, Program]>([
+    ["the node", (ctx) => ctx.interrupt("Pay Ada?")],
+    ["a task", (ctx) => ctx.task("ask", () => ctx.interrupt("Pay Ada?"))],
+  ])("after a question of %s", (_title, ask) => {
+    it("does not give a task the result of an equal one in the catch block", async () => {
+      const program: Program = async (ctx, outside) => {
+        const notify = (text: string) => ctx.task("notify", () => outside.effect(text));
+        try {
+          await ask(ctx, outside);
+          return await notify("approved");
+        } catch (error) {
+          await notify("failed");
+          throw error;
+        }
+      };
+      expect(await runProgram(program, setup)).toMatchObject({ output: "approved", effects: ["failed", "approved"] });
+    });
+
+    it("runs the task of a finally block once, beside an equal one in the try block", async () => {
+      const program: Program = async (ctx, outside) => {
+        try {
+          await ask(ctx, outside);
+          return await ctx.task("step", () => outside.effect("pay"));
+        } finally {
+          await ctx.task("step", () => outside.effect("unlock"));
+        }
+      };
+      expect(await runProgram(program, setup)).toMatchObject({ output: "pay", effects: ["unlock", "pay"] });
+    });
+  });
+
+  it("does not rerun a task with a new timestamp that another branch ran while a question was open", async () => {
+    const program: Program = async (ctx, { effect, execution }) => {
+      const ask = async () => ctx.interrupt("Pay Ada?");
+      const [asked] = await Promise.allSettled([ask(), ctx.task("pay", effect, `at ${execution}`)]);
+      if (asked.status === "rejected") throw asked.reason;
+    };
+    expect(await runProgram(program, setup)).toMatchObject({ effects: ["at 0"], warnings: ["replay-call-changed"] });
+  });
+
+  it.each(["Ada", "Bo"])("runs a memoized task once if the task for %s finishes first", async (first) => {
+    const program: Program = (ctx, { effect }) => {
+      let token: Promise<string> | undefined;
+      return inBranches((name) =>
+        ctx.task("review", async () => {
+          token ??= ctx.task("step", () => effect("token"));
+          const steps = [await token, await ctx.task("step", () => effect(name))];
+          if (name !== first) ctx.interrupt(`Pay ${name}?`);
+          return steps.join();
+        }),
+      );
+    };
+    const { output, effects } = await runProgram(program, setup);
+    expect(output).toEqual(["token,Ada", "token,Bo"]);
+    expect(effects.toSorted()).toEqual(["Ada", "Bo", "token"]);
+  });
+
+  describe("when a question has cut off a branch that comes first in the replay", () => {
+    const payAfter =
+      (slowMs: number): Program =>
+      (ctx, { io, effect, execution }) =>
+        inBranches(async (name, branch) => {
+          await io(branch === Math.min(execution, 1) ? 10 : slowMs);
+          const paid = await ctx.task("pay", effect, name);
+          if (name === "Ada") ctx.interrupt("Thank Ada?");
+          return paid;
+        });
+
+    it("gives tasks with distinct arguments their own results", async () => {
+      expect(await runProgram(payAfter(100), setup)).toMatchObject({ output: ["Ada", "Bo"], effects: ["Ada", "Bo"] });
+    });
+
+    it("fails if the stored call arrives only after its result was given away", async () => {
+      const { error } = await runProgram(payAfter(5_000), setup);
+      expect(error).toEqual(errorWith("FailedPrecondition", { reason: "replay-order-changed" }));
+    });
+  });
+
+  it.each([20, 5_000])("keeps distinct tasks apart after a caught error and %i ms of plain I/O", async (slowMs) => {
+    const program: Program = async (ctx, { io, effect, execution }) => {
+      await ctx.task("try", () => Promise.reject(new Error("declined"))).catch(() => undefined);
+      const paid = await inBranches(async (name, branch) => {
+        await io(branch === Math.min(execution, 1) ? 10 : slowMs);
+        return await ctx.task("pay", effect, name);
+      });
+      ctx.interrupt("Done?");
+      return paid;
+    };
+    expect(await runProgram(program, setup)).toMatchObject({ output: ["Ada", "Bo"], effects: ["Ada", "Bo"] });
+  });
+});
