@@ -12,6 +12,7 @@ import type { CallIdentity, CallKind, Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { BorrowedPositions } from "./borrowed-positions.ts";
 import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts";
+import { CallSite } from "./call-site.ts";
 import { LateCalls } from "./late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
 import { SharedCalls } from "./shared-calls.ts";
@@ -130,12 +131,23 @@ export class CallIdentifier {
     if (stored.name !== call.name || !isSameTurn) this.#problems.fail("replay-order-changed", call);
   }
 
+  /**
+   * A failure restarts completed subgraphs, often with new input, so each retry has its own signatures. Branches with plain I/O
+   * keep those of the first attempt, because the idempotency keys inside a subgraph depend on its position.
+   */
+  #subgraphSequenceId(): string {
+    const { taskId, failureCount, options } = this.#attempt;
+    const [first, current] = [`${taskId}/subgraphs-0`, `${taskId}/subgraphs-${failureCount}`];
+    if (failureCount === 0 || options.calls.signaturesOf(current).indexByKey.size > 0) return current;
+    return this.#attempt.timing.hasPlainIo && new CallSite().isInBranch ? first : current;
+  }
+
   #matcherFor({ kind }: Call): CallMatcher | undefined {
     const attempt = this.#attempt;
     const { scope, calls } = attempt.options;
     if (kind === "wait" || this.#problems.isStrict || !scope.journal.persists || attempt.isOver) return undefined;
-    // A failure restarts completed subgraphs, so their signatures no longer apply.
-    const subgraphs = `${attempt.taskId}/subgraphs-${attempt.failureCount}`;
+    if (this.#matchers[kind]) return this.#matchers[kind];
+    const subgraphs = this.#subgraphSequenceId();
     const [id, otherId] = kind === "task" ? [attempt.taskId, subgraphs] : [subgraphs, attempt.taskId];
     // Nothing can overtake a subgraph call before the function's first await, so it needs no write.
     if (kind === "subgraph" && attempt.isExecuting && calls.signaturesOf(id).indexByKey.size === 0) return undefined;
@@ -146,7 +158,7 @@ export class CallIdentifier {
       nextIndex: () => this.borrowed.nextPosition(kind),
       reserve: (index: number) => this.borrowed.reservePosition(kind, index),
     };
-    this.#matchers[kind] ??= new CallMatcher(attempt, sequence, this.#problems, this.#host);
+    this.#matchers[kind] = new CallMatcher(attempt, sequence, this.#problems, this.#host);
     return this.#matchers[kind];
   }
 }

@@ -56,8 +56,10 @@ export class CallOrigins {
   compare(call: Call, stored: CallOrigin | undefined): OriginComparison {
     const origin = stored && this.originOf(call);
     if (!origin) return { site: "unknown", hasOtherSource: false };
-    const site = origin.revision === stored.revision ? compareSites(origin.frames, stored.frames) : "unknown";
-    return { site, hasOtherSource: origin.source !== stored.source };
+    const hasOtherSource = origin.source !== stored.source;
+    if (origin.revision !== stored.revision) return { site: "unknown", hasOtherSource };
+    const site = compareSites(origin.frames, stored.frames);
+    return { site: site === "unknown" && hasOtherSource ? "other" : site, hasOtherSource };
   }
 
   #nodeSource(): string {

@@ -52,11 +52,18 @@ export class CallSite {
 export function compareSites(a: readonly Frame[], b: readonly Frame[]): "same" | "other" | "unknown" {
   for (const [index, [label, line, column]] of a.slice(0, b.length).entries()) {
     const [otherLabel, otherLine, otherColumn] = b[index]!;
-    if (label !== otherLabel) return "unknown";
+    if (label !== otherLabel) return compareCallers(a.slice(index), b.slice(index));
     if (line !== otherLine || (column && otherColumn && column !== otherColumn)) return "other";
   }
   // A trace from before the first `await` continues into the engine, and a later one does not.
   return a.length > 0 && b.length > 0 ? "same" : "unknown";
+}
+
+/** A suspended trace omits the functions that do not await, so the comparison continues at its next function. */
+function compareCallers(a: readonly Frame[], b: readonly Frame[]): "other" | "unknown" {
+  const [suspended, running] = a[0]![2] === undefined ? [a, b] : [b, a];
+  const index = running.findIndex(([label]) => label === suspended[0]![0]);
+  return index >= 0 && compareSites(suspended, running.slice(index)) === "other" ? "other" : "unknown";
 }
 
 function toFrame(frame: RuntimeFrame): Frame {

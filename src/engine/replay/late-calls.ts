@@ -59,6 +59,8 @@ export class LateCalls {
   readonly #claimed: Set<LateCall> = new Set();
   /** The earlier calls that were claimed by a call with other arguments or in another turn. */
   readonly #inferred: Set<LateCall> = new Set();
+  /** The earlier calls that a `finally` block has repeated from the same site, each with the turn in which it did. */
+  readonly #repeatTurns: Map<LateCall, string> = new Map();
   readonly #passedTurns: Set<string> = new Set(["", pauseTurn]);
   /** The late calls of this execution. */
   readonly #made: Map<string, LateCall> = new Map();
@@ -206,7 +208,12 @@ export class LateCalls {
     const inTurn = unclaimed.find((late) => this.#isInTurn(late));
     if (inTurn) return inTurn;
     const { turn, hasPlainIo } = this.#attempt.timing;
-    const isSurplus = (late: LateCall) => this.#inferred.has(late) || (late.turn === turn && turn !== plainIoTurn);
+    const isSurplus = (late: LateCall) => {
+      // A loop may pass through the same `finally` block again in a later turn.
+      const repeatTurn = this.#repeatTurns.get(late);
+      if (repeatTurn === undefined && this.#inferred.has(late)) return true;
+      return (repeatTurn ?? late.turn) === turn && turn !== plainIoTurn;
+    };
     if (equal.some((late) => this.#claimed.has(late) && isSurplus(late)))
       this.#problems.fail("replay-ambiguous-call", call);
     // A call in a `finally` block moves to a later turn once the question is answered.
@@ -225,11 +232,12 @@ export class LateCalls {
   /** A `finally` block repeats its call after the answer. A `catch` block does not, so an equal call may only share its name. */
   #checkRepeat(call: Call, late: LateCall): void {
     const { site, hasOtherSource } = this.#origins.compare(call, late.origin);
+    if (late.isUnwinding && site === "same") this.#repeatTurns.set(late, this.#attempt.timing.turn);
     const mayBeFromCatch = late.isUnwinding && call.args.length === 0;
     if (mayBeFromCatch && hasOtherSource && site !== "same") this.#problems.fail("replay-ambiguous-call", call);
     // Sites also look the same if both traces end inside a helper function.
-    const isInDoubt = site === "unknown" || (this.#isInTurn(late) && !this.isPastQuestion);
-    if ((mayBeFromCatch && isInDoubt) || hasOtherSource || site === "other")
+    const isInDoubt = site === "unknown" || (mayBeFromCatch && this.#isInTurn(late) && !this.isPastQuestion);
+    if ((late.isUnwinding && isInDoubt) || hasOtherSource || site === "other")
       this.#problems.warn("replay-ambiguous-call", call);
   }
 

@@ -40,7 +40,7 @@ function mayBeRefused(program: Program, { hasEqualCalls }: Reference): boolean {
   // A task's wait for another task's promise counts as plain I/O.
   if (program.isStrict) return hasIo || contains(program.body, "shared") || asksInBranches || catchesQuestion;
   // A program with plain I/O that is neither strict nor has IDs is only generated with distinct arguments.
-  return !hasIo && asksInBranches && hasEqualCalls;
+  return !hasIo && (asksInBranches || catchesQuestion) && hasEqualCalls;
 }
 
 function asksWithin({ body }: Program, isEnclosing: (step: Step) => boolean): boolean {

@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import { entrypoint } from "../../../../src/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { inBranches, type Program, runProgram, setups } from "./program.ts";
 
@@ -19,6 +20,21 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("in $title", (setup) =
         }
       };
       expect(await runProgram(program, setup)).toMatchObject({ output: "approved", effects: ["failed", "approved"] });
+    });
+
+    it("runs the task of a finally block once in each round of a loop", async () => {
+      const program: Program = async (ctx, outside) => {
+        const unlocked: string[] = [];
+        for (const round of ["1", "2", "3"]) {
+          try {
+            await ask(ctx, outside);
+          } finally {
+            unlocked.push(await ctx.task("unlock", () => outside.effect(round)));
+          }
+        }
+        return unlocked;
+      };
+      expect(await runProgram(program, setup)).toMatchObject({ output: ["1", "2", "3"], effects: ["1", "2", "3"] });
     });
 
     it("runs the task of a finally block once, beside an equal one in the try block", async () => {
@@ -79,6 +95,19 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("in $title", (setup) =
       const { error } = await runProgram(payAfter(5_000), setup);
       expect(error).toEqual(errorWith("FailedPrecondition", { reason: "replay-order-changed" }));
     });
+  });
+
+  it("keeps the idempotency keys inside distinct subgraphs when the node is retried after plain I/O", async () => {
+    const program: Program = async (ctx, { lookUp, effect, execution }) => {
+      const pay = entrypoint("pay", (name: string, inner) => effect(`${name} ${inner.idempotencyKey}`));
+      await inBranches(async (name, branch) => {
+        await lookUp(branch);
+        await ctx.invoke(pay, name);
+      });
+      if (execution === 0) throw new Error("timeout");
+    };
+    const { effects } = await runProgram(program, { ...setup, maxAttempts: 2 });
+    expect(effects.slice(2).toSorted()).toEqual(effects.slice(0, 2));
   });
 
   it.each([20, 5_000])("keeps distinct tasks apart after a caught error and %i ms of plain I/O", async (slowMs) => {
