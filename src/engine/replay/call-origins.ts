@@ -25,6 +25,9 @@ export interface OriginComparison {
   readonly hasOtherSource: boolean;
 }
 
+/** Every attempt with a call pays for this trace, so it ends a few frames beyond the nine or ten of the engine. */
+const firstSiteFrames = 14;
+
 export class CallOrigins {
   readonly #attempt: TaskAttempt;
   readonly #sites: WeakMap<Call, CallSite> = new WeakMap();
@@ -38,10 +41,8 @@ export class CallOrigins {
 
   /** Call this synchronously for every call. A stack trace is taken only for the first one, and where `isNeeded` is set. */
   onCall(call: Call, isNeeded: boolean): void {
-    if (this.#firstSite && !isNeeded) return;
-    const site = new CallSite();
-    this.#firstSite ??= site;
-    if (isNeeded) this.#sites.set(call, site);
+    this.#firstSite ??= new CallSite(firstSiteFrames);
+    if (isNeeded) this.#sites.set(call, new CallSite());
   }
 
   originOf(call: Call): CallOrigin | undefined {

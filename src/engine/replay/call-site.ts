@@ -20,8 +20,12 @@ interface RuntimeFrame {
 const maxFrames = 48;
 
 export class CallSite {
-  /** The runtime builds the frames when they are first read, which is the expensive part. */
-  readonly #error: Error = withErrorSetting("stackTraceLimit", maxFrames, () => new Error());
+  readonly #error: Error;
+
+  /** The runtime builds the frames only when they are first read, which is the expensive part. */
+  constructor(frameLimit: number = maxFrames) {
+    this.#error = withErrorSetting("stackTraceLimit", frameLimit, () => new Error());
+  }
 
   /** Whether `Promise.all`, `allSettled` or `any` awaits the calling code. This shows only after that code's first `await`. */
   get isInBranch(): boolean {
