@@ -8,6 +8,7 @@ import { Command, type Saver, systemPorts } from "../../../src/mod.ts";
 import { buildGraph } from "../../fixtures/child-runs/graph.ts";
 import { buildGraph as buildCalls } from "../../fixtures/replay-calls/graph.ts";
 import { buildGraph as buildBranches } from "../../fixtures/replay-order/graph.ts";
+import { buildGraph as buildShared } from "../../fixtures/replay-shared/graph.ts";
 import { until } from "../../support/wait.ts";
 
 /** Opens a copy of a fixture. */
@@ -59,4 +60,11 @@ test("a new process recognizes stored calls by ID, by their enclosing task and a
   const result = await graph.invoke(new Command({ resume: "yes" }), { threadId: "t" });
   expect(result).toEqual(["failed", "named", "nested", "yes", "late"]);
   expect(run.mock.calls).toEqual([["yes"]]);
+});
+
+test("a new process repeats neither a memoized task nor the task of a finally block", async () => {
+  const run = vi.fn((name: string) => name);
+  const { graph } = await open("replay-shared", (store) => buildShared(store, run));
+  expect(await graph.invoke(new Command({ resume: "yes" }), { threadId: "t" })).toEqual(["token", "yes"]);
+  expect(run).not.toHaveBeenCalled();
 });
