@@ -33,6 +33,8 @@ const prefix = "unscheduled/";
 /** Exists while a store's schedules fire. Without it, deletions write no markers. */
 const activityKey = `${prefix}active` as const;
 const tickPrefix = `${prefix}tick-` as const;
+/** A tick's marker has only its run's time at first. Its lifetime starts when a sweep finds it. */
+const undatedVersion = "deleted";
 const format = 1;
 const hashDigits = 32;
 const activityRefreshMs = 60 * 60 * 1000;
@@ -77,7 +79,7 @@ export async function markTickDeleted(saver: Saver, runId: string): Promise<void
     const run = await saver.getRun(runId);
     const key = Object.keys(run?.spec.deletionMarkers ?? {}).find((name) => name.startsWith(tickPrefix));
     if (!run || !key || !isTerminal(run.state.status)) return;
-    const marker = { key: key as DocumentKey, value: encodeMarker(run.spec.createdAtMs), version: "deleted" };
+    const marker = { key: key as DocumentKey, value: encodeMarker(run.spec.createdAtMs), version: undatedVersion };
     await writeDocument(storeOf(saver, runId), { ...marker, expected: null });
   } catch (thrown) {
     // A run must be deleted even if it cannot be decrypted. After a conflict, the marker exists.
@@ -113,8 +115,18 @@ export async function markSubjectUnscheduled(
 export async function expireUnscheduledMarkers(saver: Saver, nowMs: number): Promise<void> {
   for (const store of zoneStores(saver)) {
     await sweepDocuments(store, prefix, async (marker) => {
-      if (writtenAtMs(marker) < nowMs - markerLifetimeMs) await deleteIfUnchanged(store, marker);
+      if (marker.version === undatedVersion) await dateMarker(store, marker.key as DocumentKey, nowMs);
+      else if (writtenAtMs(marker) < nowMs - markerLifetimeMs) await deleteIfUnchanged(store, marker);
     });
+  }
+}
+
+async function dateMarker(store: Saver, key: DocumentKey, nowMs: number): Promise<void> {
+  try {
+    await writeDocument(store, { key, value: encodeMarker(nowMs), version: "dated", expected: undatedVersion });
+  } catch (thrown) {
+    // Another sweep has dated it.
+    if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
   }
 }
 

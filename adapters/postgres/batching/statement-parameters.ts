@@ -148,10 +148,10 @@ function encodeSources(checkpoint: NewCheckpoint, ownSeq: number): string {
   return intArray(runs.flatMap((run) => (typeof run === "number" ? [run] : [run[0], -run[1]])));
 }
 
+type WriteKey = Pick<TaskWrites, "ns" | "checkpointId" | "taskId" | "kind">;
+
 export function putWritesParameters(entries: readonly TaskWritesRequest[]): string[] {
-  const keys = entries.flatMap(({ fence: { threadId }, afterWrites = [] }) =>
-    afterWrites.map((key) => ({ ...key, threadId })),
-  );
+  const keys = listRequiredWrites(entries);
   return [
     ...fenceColumns(entries),
     intArray(entries.map(({ afterSeq = 0 }) => afterSeq)),
@@ -192,6 +192,22 @@ function writeColumns(groups: readonly (readonly TaskWrites[])[], threads?: read
     textArray(rows.map(({ write }) => write.path)),
     byteArray(rows.map(({ write }) => write.data)),
   ];
+}
+
+/**
+ * Returns the earlier writes that must exist. If one is missing, the statement rejects all entries of its thread. So a write is
+ * left out if an unconditional entry stores it again, or else the entry that repairs a loss would be rejected too.
+ */
+function listRequiredWrites(entries: readonly TaskWritesRequest[]): (WriteKey & { threadId: string })[] {
+  const identify = ({ threadId, nonce }: TaskWritesRequest["fence"], { ns, checkpointId, taskId, kind }: WriteKey) =>
+    [threadId, nonce, ns, checkpointId, taskId, kind].join("\0");
+  const unconditional = entries.filter(({ afterWrites }) => !afterWrites?.length);
+  const restored = new Set(unconditional.flatMap(({ fence, writes }) => writes.map((write) => identify(fence, write))));
+  return entries.flatMap(({ fence, afterWrites = [] }) =>
+    afterWrites
+      .filter((key) => !restored.has(identify(fence, key)))
+      .map((key) => ({ ...key, threadId: fence.threadId })),
+  );
 }
 
 export function claimParameters(entries: readonly ClaimRequest[]): string[] {

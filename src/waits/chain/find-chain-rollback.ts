@@ -2,14 +2,12 @@
  * Extends a rollback over a parent's suspensions. The engine decides when a parent that waits for children leaves memory and
  * continues as a wake run, so that decision must not change which steps are undone.
  */
+import { openInterrupts, readResumeValues } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { submittedRunId } from "../../run/chain-links.ts";
 import { findRollback, type Rollback } from "../../run/lifecycle/multitask-strategies.ts";
 import type { RunRecord } from "../../run/run-record.ts";
-import { eachDocument } from "../../run/store/document-scans-and-updates.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
-import { logKeyPrefix } from "../children/child-documents.ts";
 import { wakeInputOf } from "../wake-run-request.ts";
 
 /** Like `findRollback`. Throws `FailedPrecondition` if retention has deleted a run that must be undone. */
@@ -17,7 +15,7 @@ export function findChainRollback(saver: Saver, record: RunRecord): Promise<Roll
   return findRollback(saver, record, (displacing, base) => listSuspendedRuns(saver, displacing, base));
 }
 
-/** Returns the displaced parent's runs in order, from the one that a caller started to the one that was suspended at `base`. */
+/** Returns the displaced parent's runs in order, from its last input, answer or wait to its suspension at `base`. */
 async function listSuspendedRuns(saver: Saver, record: RunRecord, base: string): Promise<RunRecord[]> {
   const { threadId, kind } = record.spec;
   if (kind !== "input") return [];
@@ -27,7 +25,7 @@ async function listSuspendedRuns(saver: Saver, record: RunRecord, base: string):
   const last = [...runs.values()]
     .map((run) => runs.get(displacedPauseOf(run, record)))
     .find((run) => run?.state.status === "interrupted" && run.state.outcome?.checkpointId === base);
-  if (!last || !(await hasChildren(saver, last))) return [];
+  if (!last || !(await pausedOnlyForChildren(saver, last))) return [];
   const suspended = [last];
   for (let wake = wakeInputOf(last.spec); wake; wake = wakeInputOf(suspended[0]!.spec)) {
     const earlier = runs.get(wake.after);
@@ -35,6 +33,7 @@ async function listSuspendedRuns(saver: Saver, record: RunRecord, base: string):
       const text = `whenBusy: cannot roll back run ${wake.after}, which has expired. Submit the input again to keep its steps.`;
       throw new AgentmaticError("FailedPrecondition", text);
     }
+    if (!(await pausedOnlyForChildren(saver, earlier))) break;
     suspended.unshift(earlier);
   }
   return suspended;
@@ -49,8 +48,11 @@ function displacedPauseOf({ spec, state, ticket }: RunRecord, displacing: RunRec
   return state.status === "interrupted" ? spec.runId : wake?.after;
 }
 
-async function hasChildren(saver: Saver, { spec }: RunRecord): Promise<boolean> {
-  const prefix = logKeyPrefix({ threadId: spec.threadId, runId: submittedRunId(spec) });
-  for await (const _ of eachDocument(saver, prefix, { strict: false, omitValues: true })) return true;
-  return false;
+/** False if the paused step also slept or waited for a signal. Such a wait is the user's, and a rollback stops at it. */
+async function pausedOnlyForChildren(saver: Saver, { spec, state }: RunRecord): Promise<boolean> {
+  const checkpointId = state.outcome?.checkpointId;
+  const writes = (checkpointId && (await saver.get(spec.threadId, "", checkpointId))?.writes) || [];
+  const resumed = writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
+  const kinds = [...openInterrupts(writes), ...resumed].flatMap(({ wait }) => wait?.kind ?? []);
+  return kinds.length > 0 && kinds.every((kind) => kind === "child");
 }

@@ -47,5 +47,9 @@ test.each(Object.keys(savers))("P32: %s rejects pending writes that follow a wri
   expect(await saver.putWrites([{ fence: held.fence, writes: [] }])).toEqual([{ ok: true }]);
 
   expect((await saver.get(held.threadId, ""))?.writes.map(({ taskId }) => taskId)).toEqual(["a", "b"]);
+
+  // The repair may share a batch with a sibling task's write, which still names the lost one.
+  const [, , repair] = await Promise.all([put("a"), put("d", "lost"), put("lost")]);
+  expect(repair).toEqual({ ok: true });
   await saver.close();
 });

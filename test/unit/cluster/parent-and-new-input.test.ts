@@ -98,6 +98,31 @@ describe("rollback", () => {
     expect(await app.invoke({ name: "after" }, rollback)).toMatchObject({ log: [name, "after"] });
   });
 
+  test.each(["working", "suspended"])("of a %s parent keeps the steps before its last signal", async (state) => {
+    const ports = virtualPorts();
+    const child = entrypoint("slow", () => sleep(ports.timers, childMs));
+    const graph = new StateGraph({ log: listChannel() })
+      .addNode("first", async (_state, ctx) => void (await ctx.runChild(child, 1)))
+      .addNode("wait", async (_state, ctx) => ({ log: [await ctx.waitForSignal<string>("pay")] }))
+      .addNode("work", async (_state, ctx) => {
+        await (state === "working" ? sleep(ports.timers, childMs) : ctx.runChild(child, 2));
+      })
+      .addConditionalEdges(START, ({ log }) => (log.includes("after") ? [] : "first"))
+      .addEdge("first", "wait")
+      .addEdge("wait", "work")
+      .addEdge("work", "wait")
+      .compile({ name: "payments", checkpointer: new MemorySaver(), ports });
+    graph.invoke({ log: ["start"] }, thread).catch(() => undefined);
+    for (const payment of ["one", "two"]) {
+      await ports.advance(2 * childMs);
+      await ports.settle(graph.signal("t", "pay", payment));
+    }
+    await ports.advance(childMs / 2);
+    const result = await ports.settle(graph.invoke({ log: ["after"] }, { ...thread, ...rollback }));
+    expect(result).toEqual({ log: ["start", "one", "after"] });
+    await graph.stopTimers();
+  });
+
   test("keeps the steps of a parent that was cancelled earlier", async () => {
     await using app = setUp();
     const controller = new AbortController();

@@ -2,6 +2,7 @@
 import { describe, expect, test, vi } from "vitest";
 import { MemorySaver, type Ports, type Saver } from "../../../src/mod.ts";
 import { ThreadHistory } from "../../../src/records/thread-history.ts";
+import { expireUnscheduledMarkers } from "../../../src/records/unscheduled-threads.ts";
 import { scheduledRunId } from "../../../src/run/request/normalize-scheduled-run.ts";
 import { deleteThread } from "../../../src/savers/mod.ts";
 import { RunsService } from "../../../src/service/runs-service.ts";
@@ -37,6 +38,8 @@ describe.each([{ atMs: dueMs }, { cron: "* * * * *" }])("the tick of %o", (timin
     expect(stepsPerRun).toBeGreaterThan(0);
 
     await deletions[deleted]!(saver, proc.ports);
+    // A sweep keeps the marker for a day, however old the deleted run was.
+    await expireUnscheduledMarkers(saver, 2 * 86_400_000);
     if (fate === "dies") proc.kill();
     else stall.resolve();
     const successor = new RunsService(cluster.addCoordinator().coordinator);
