@@ -156,7 +156,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
 
 function describeSchedule(document: StoredDocument): DocumentFacts {
   const { run, nextMs, atMs } = upgradeSchedule(readValue(document) as ScheduleView);
-  const pending = nextMs < neverMs && { dueMs: nextMs, usedAtMs: Number.POSITIVE_INFINITY };
+  const pending = nextMs < neverMs && { dueMs: nextMs, isPendingWork: true };
   const owners = [withAuthenticatedUser(run?.context ?? {}, run?.settings?.context)];
   return { threadId: run?.threadId, owners, residency: run?.context?.residency, usedAtMs: atMs, ...pending };
 }

@@ -63,6 +63,17 @@ export interface DocumentFacts {
   readonly hasUnlistedOwners?: boolean | undefined;
   /** Its own residency rule, besides that of its thread. */
   readonly residency?: ResidencyRule | undefined;
-  /** When it was last used. Infinity marks pending work, which also keeps its thread from expiring. */
+  /** When it was last used. */
   readonly usedAtMs?: number | undefined;
+  /** Set if it will start a run. Neither the document nor its thread expires until then. */
+  readonly isPendingWork?: boolean | undefined;
+}
+
+export function isOwnedPolicy(policy: CollectionPolicy): policy is OwnedPolicy {
+  return policy.owner !== "cluster" && policy.owner !== "document";
+}
+
+/** Whether a document is old enough to expire. */
+export function isUnusedSince({ usedAtMs = 0, isPendingWork }: DocumentFacts, sinceMs: number): boolean {
+  return !isPendingWork && usedAtMs < sinceMs;
 }

@@ -15,7 +15,7 @@ import type { DocumentStore, StoredDocument } from "../run/store/document-store-
 import { deleteSummary, isSummarized } from "../run/store/document-summaries.ts";
 import { writeThreadSummary } from "../run/store/thread-record.ts";
 import { collectionPolicies } from "./collection-policies.ts";
-import type { DocumentFacts, OwnedPolicy } from "./collection-policy.ts";
+import { type DocumentFacts, isOwnedPolicy, type OwnedPolicy } from "./collection-policy.ts";
 
 export interface OwnedCollection extends OwnedPolicy {
   readonly prefix: `${CollectionName}/`;
@@ -24,7 +24,7 @@ export interface OwnedCollection extends OwnedPolicy {
 /** Returns the collections that hold data of tenants and people, in the order of deletion. */
 export function ownedCollections(): OwnedCollection[] {
   return Object.entries(collectionPolicies).flatMap(([name, policy]) =>
-    "describe" in policy ? [{ ...policy, prefix: `${name as CollectionName}/` as const }] : [],
+    isOwnedPolicy(policy) ? [{ ...policy, prefix: `${name as CollectionName}/` as const }] : [],
   );
 }
 
@@ -90,10 +90,10 @@ export async function findLinkedDocuments(store: ZonedDocuments, threadId: strin
 
 /** Whether the document will start a run on its thread. */
 export function isPendingWork(document: StoredDocument): boolean {
-  return factsOf(document).usedAtMs === Number.POSITIVE_INFINITY;
+  return factsOf(document).isPendingWork === true;
 }
 
 function policyOf(key: string): OwnedPolicy | undefined {
   const policy = collectionPolicies[key.slice(0, key.indexOf("/")) as CollectionName];
-  return policy && "describe" in policy ? policy : undefined;
+  return policy && isOwnedPolicy(policy) ? policy : undefined;
 }

@@ -34,6 +34,7 @@ import { documentConflict, type StoredDocument } from "../run/store/document-sto
 import { eachRun, liveRuns } from "../run/store/run-store-interface.ts";
 import { deleteChildLogs, parentDeletedMessage } from "./child-logs.ts";
 import type { OwnedPolicy } from "./collection-policy.ts";
+import { isUnusedSince } from "./collection-policy.ts";
 import {
   factsOf,
   findDocument,
@@ -196,7 +197,7 @@ export async function deleteUnusedThreadDocuments(saver: Saver, threadId: string
   if (!(await hasRunsOrState(saver, threadId))) await deleteChildRuns(saver, { threadId });
   if (documents.some(isPendingWork)) return;
   for (const document of documents)
-    if ((factsOf(document).usedAtMs ?? 0) < beforeMs) await removeDocument(saver, document);
+    if (isUnusedSince(factsOf(document), beforeMs)) await removeDocument(saver, document);
 }
 
 /** Call this before deleting a run, whose record is the only way to find them. */

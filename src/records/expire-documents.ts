@@ -10,6 +10,7 @@ import { loadThreadRecord, threadRecordPrefix } from "../run/store/thread-record
 import { decodeTimer, timerPrefix } from "../run/store/timer-documents.ts";
 import { eachParent } from "../waits/children/each-parent.ts";
 import { hasPendingChildren } from "./child-logs.ts";
+import { isUnusedSince } from "./collection-policy.ts";
 import { factsOf, isPendingWork, ownedCollections, removeDocument } from "./declared-documents.ts";
 import { deleteChildRuns } from "./delete-thread.ts";
 
@@ -53,9 +54,9 @@ export async function deleteOrphanedDocuments(saver: Saver, sweep: OrphanSweep):
     // A thread's history documents are adjacent, and need only one check.
     let lastUsedId: string | undefined;
     await sweepDocuments(saver, prefix, async (document) => {
-      const { threadId, usedAtMs = 0 } = describe(document);
-      const id = owner === "history" ? threadId! : documentName(document.key);
-      if (usedAtMs >= sweep.beforeMs || id === lastUsedId) return;
+      const facts = describe(document);
+      const id = owner === "history" ? facts.threadId! : documentName(document.key);
+      if (!isUnusedSince(facts, sweep.beforeMs) || id === lastUsedId) return;
       if (await (owner === "run" ? saver.getRun(id) : isInUse(saver, id, sweep))) lastUsedId = id;
       else if ((await removeDocument(saver, document)) && prefix === threadRecordPrefix) threadRecords++;
     });
@@ -76,8 +77,8 @@ async function expireLinked(store: Saver, link: StoredDocument, sweep: OrphanSwe
     if (writtenAtMs < sweep.nowMs - writeGraceMs) await store.deleteDocument(link.key, link.version);
     return;
   }
-  const { threadId, usedAtMs = 0 } = factsOf(document);
-  if (threadId && usedAtMs < sweep.beforeMs && !(await isInUse(store, threadId, sweep)))
+  const facts = factsOf(document);
+  if (facts.threadId && isUnusedSince(facts, sweep.beforeMs) && !(await isInUse(store, facts.threadId, sweep)))
     await removeDocument(store, document);
 }
 
