@@ -70,8 +70,12 @@ export class SqlThreadLister implements ThreadLister {
       ? filter.termSets.map((_, index) => record.byAllTerms(`@terms${index}`)).join(" UNION ALL ")
       : source.sql;
     const matches = this.#matches(selectsByTerms ? { ...filter, termSets: [[]] } : filter);
-    const deleted = `SELECT u.id FROM (${inScope(thread.all, filter)} EXCEPT ${inScope(record.all, filter)}) u WHERE ${thread.firstRun("u.id")} IS NULL`;
-    const ids = `SELECT id FROM (${sql}) u EXCEPT ${record.byAnyTerm("@excludedTerms")} ${sql === this.#allThreads(filter) ? `EXCEPT ${deleted}` : ""}`;
+    const withoutExcluded = (ids: string) => `SELECT id FROM (${ids}) u EXCEPT ${record.byAnyTerm("@excludedTerms")}`;
+    const recorded = inScope(record.all, filter);
+    // A deleted thread keeps its row, but has neither a record nor a run.
+    const unrecorded = `SELECT u.id FROM (${inScope(thread.all, filter)} EXCEPT ${recorded}) u WHERE ${thread.firstRun("u.id")} IS NOT NULL`;
+    const ids =
+      sql === this.#allThreads(filter) ? `${withoutExcluded(recorded)} UNION ALL ${unrecorded}` : withoutExcluded(sql);
     const [row] = await this.#sql.query(`SELECT count(*) FROM (${ids}) x WHERE ${matches}`, parameters);
     return Number(row![0]);
   }
