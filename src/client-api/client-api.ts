@@ -23,7 +23,7 @@ import type { ResidencyRule } from "../run/run-record.ts";
 import { raceAbort } from "../util/race-abort.ts";
 import { heartbeatIntervalMs } from "../util/stream-keepalive.ts";
 import { type Caller, CallerScope, type ScopedConfig } from "./caller-scope.ts";
-import { checkEndUserCall } from "./end-user-limits.ts";
+import { checkEndUserAgentInput, checkEndUserCall } from "./end-user-limits.ts";
 import { executeGraphCall } from "./execute-graph-call.ts";
 import { type GraphHost, StandInGraphs } from "./stand-in-graphs.ts";
 
@@ -97,8 +97,8 @@ export class ClientApi {
   async #describe({ graph: name, version, args }: CallBody): Promise<Response> {
     // Each zone's store has its own catalog, and only a thread says which one applies.
     if (this.#host.saver.zones) return emptyResponse();
-    const { plan } = await this.#graphs.get({ name, version, threadId: "", rule: undefined, isEndUser: false });
-    if (args.kind === "agent" && !plan.channels.has("messages"))
+    const { graph } = await this.#graphs.get({ name, version, threadId: "", rule: undefined, isEndUser: false });
+    if (args.kind === "agent" && !graph.plan.channels.has("messages"))
       throw new AgentmaticError("NotFound", `"${name}" is not an agent. Call it with connectGraph().`);
     return emptyResponse();
   }
@@ -111,7 +111,14 @@ export class ClientApi {
     const limits = [...caller.rules, ...body.within, caller.context.residency].filter((each) => each !== undefined);
     const rule = intersectAllRules(limits.map((each) => expandRule(each, zones)));
     const isEndUser = caller.endUser !== undefined;
-    const graph = await this.#graphs.get({ name: body.graph, version: body.version, threadId, rule, isEndUser });
+    const { graph, isAgent } = await this.#graphs.get({
+      name: body.graph,
+      version: body.version,
+      threadId,
+      rule,
+      isEndUser,
+    });
+    if (isEndUser && isAgent()) checkEndUserAgentInput(body);
     await scope.checkThreadOwner(saver, config);
     const checkRegion = async () => {
       if (caller.region === undefined) return;

@@ -26,13 +26,51 @@ export function checkEndUserCall(name: CallName, { config, args }: CallBody): vo
   const allowed = [...allowedOptions, "configurable.thread_id", ...(isRead ? checkpointOptions : [])];
   const refused = listOptions(config).find((option) => !allowed.includes(option));
   if (refused) throw needsBackend(refused, "set this option");
+  if (readProperty(config, "whenBusy") === "rollback") throw needsBackend("whenBusy", "roll back finished steps");
 
   const command = readProperty(args.input, "command");
   if (readProperty(command, "update") !== undefined || readProperty(readProperty(command, "goto"), "length"))
     throw needsBackend("input", "send a Command with update or goto");
-  const messages = readProperty(readProperty(args.input, "value"), "messages") ?? [];
-  if (![messages].flat().every((message) => typeof message === "string" || readProperty(message, "role") === "user"))
-    throw needsBackend("input.messages", 'send a message whose role is not "user"');
+  checkNewUserMessages("input.messages", readProperty(readProperty(args.input, "value"), "messages"));
+}
+
+/** Throws `PermissionDenied` unless the input only adds user messages. An agent has no `input` schema to protect its other channels. */
+export function checkEndUserAgentInput({ args }: CallBody): void {
+  const input = readProperty(args.input, "value");
+  checkFields("input.", input, ["messages", "call"]);
+  checkAgentMessages("input.messages", readProperty(input, "messages"));
+
+  // A durable agent takes the arguments of `generate` and `stream` in `call`.
+  const call = readProperty(input, "call");
+  const parameters = readProperty(call, "parameters");
+  const promptNames = ["prompt", "messages"];
+  checkFields("", parameters, promptNames);
+  for (const name of promptNames) checkAgentMessages(name, readProperty(parameters, name));
+  // The events of callbacks show the agent's settings, such as its instructions.
+  if (readProperty(readProperty(readProperty(call, "caller"), "callbacks"), "length"))
+    throw needsBackend("callbacks", "pass callbacks such as onStart");
+}
+
+/** Agents keep their own records in message fields such as `backgroundResult`. */
+function checkAgentMessages(field: string, messages: unknown): void {
+  checkNewUserMessages(field, messages);
+  for (const [index, message] of [messages].flat().entries())
+    checkFields(`${field}[${index}].`, message, ["role", "content", "metadata"]);
+}
+
+function checkNewUserMessages(field: string, messages: unknown): void {
+  const isFromUser = (message: unknown) => typeof message === "string" || readProperty(message, "role") === "user";
+  for (const [index, message] of [messages ?? []].flat().entries()) {
+    if (!isFromUser(message)) throw needsBackend(field, 'send a message whose role is not "user"');
+    if (readProperty(message, "id") !== undefined)
+      throw needsBackend(`${field}[${index}].id`, "set a message's ID, which could replace an earlier message");
+  }
+}
+
+function checkFields(prefix: string, value: unknown, allowed: readonly string[]): void {
+  if (typeof value !== "object" || value === null) return;
+  const refused = Object.keys(value).find((name) => !allowed.includes(name));
+  if (refused !== undefined) throw needsBackend(`${prefix}${refused}`, "set this field");
 }
 
 export function denied(field: string, problem: string): AgentmaticError {

@@ -35,29 +35,37 @@ export interface GraphSelector {
   readonly isEndUser: boolean;
 }
 
+export interface StandIn {
+  readonly graph: CompiledGraph;
+  /** Whether any of its versions is a prebuilt or durable agent. A deploy can change that. */
+  isAgent(): boolean;
+}
+
 const maxCachedGraphs = 200;
 
 /** Keeps the graphs that calls execute on. The requests that share a graph also share the feeds of its runs. */
 export class StandInGraphs {
   readonly #host: GraphHost;
-  readonly #graphs: Map<string, CompiledGraph> = new Map();
+  readonly #graphs: Map<string, StandIn> = new Map();
 
   constructor(host: GraphHost) {
     this.#host = host;
   }
 
   /** Throws `NotFound` if no worker has registered the graph. */
-  async get({ name, version, threadId, rule, isEndUser }: GraphSelector): Promise<CompiledGraph> {
+  async get({ name, version, threadId, rule, isEndUser }: GraphSelector): Promise<StandIn> {
     const { saver, runner, ports, region, zones } = this.#host;
     const zone = saver.zones ? zoneOf(threadId) : "";
     const key = JSON.stringify([name, version, zone, rule, isEndUser]);
     const cached = this.#graphs.get(key);
     if (cached) return cached;
     let parsesContext = false;
+    let isAgent = false;
     const readPlan = async () => {
       const catalog = await readCatalog(saver.zones?.get(zone) ?? saver, name).catch(emptyIfNotSetUp);
       const matching = catalog.filter((entry) => version === undefined || servesVersion(entry.version, version));
       parsesContext = matching.some(({ agent, interfaces }) => !agent && interfaces?.[0]?.hasContextSchema);
+      isAgent = matching.some(({ agent }) => agent);
       return buildStandInPlan(name, matching, version);
     };
     const cluster: ClusterBinding = {
@@ -72,9 +80,10 @@ export class StandInGraphs {
       version === undefined
         ? (new DeployFollowingGraph(plan, readPlan, options) as unknown as CompiledGraph)
         : new CompiledGraph({ ...plan, followsDeploys: true }, options);
-    this.#graphs.set(key, graph);
+    const standIn = { graph, isAgent: () => isAgent };
+    this.#graphs.set(key, standIn);
     if (this.#graphs.size > maxCachedGraphs) this.#graphs.delete(this.#graphs.keys().next().value!);
-    return graph;
+    return standIn;
   }
 }
 
