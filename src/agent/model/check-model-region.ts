@@ -7,6 +7,9 @@ import type { LanguageModel } from "./ai-sdk-version-adapter.ts";
 /** Throws `ResidencyViolation` if the run may not use the model's region, or a zone that its provider routes to. */
 export function checkModelRegion(model: LanguageModel, declared: string | undefined, context: NodeContext): void {
   const usesHost = !hidesRouting(model.modelId);
+  // The request reaches its host before the provider routes it, so both places must be allowed.
+  const hostRegion = usesHost ? undefined : findClientRegion(model);
+  if (hostRegion) context.checkRegion(hostRegion, `the host of model "${model.modelId}"`);
   const region = declared ?? (usesHost ? findClientRegion(model) : undefined);
   const url = region === undefined && usesHost && findClientEndpoint(model);
   const alternative = url ? `, or ${describeHostDeclaration(url)}` : "";

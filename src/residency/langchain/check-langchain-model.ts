@@ -58,14 +58,18 @@ export async function checkLangChainModel(
   const declared = metadata[regionKey];
   // A default may be wrong, so it counts only while the guard checks the real request.
   const assumed = isEnforced && !declared ? findDefaultEndpoint(className) : undefined;
-  const url = hidesRouting(name) ? undefined : (findClientEndpoint(kwargs) ?? assumed);
-  if (!url && !declared && isEnforced && fetchProviders.includes(metadata.ls_provider)) return;
+  const url = findClientEndpoint(kwargs) ?? assumed;
+  const usesHost = !hidesRouting(name);
+  if (usesHost && !url && !declared && isEnforced && fetchProviders.includes(metadata.ls_provider)) return;
   // The guard would block the request anyway, but LangChain retries what the provider's client reports as a network error.
   if (url && isEnforced && hosts.regionOf(url) === undefined) await checkAndRecordRequest(url);
+  const hostRegion = url && hosts.regionOf(url);
+  // The request reaches its host before the provider routes it, so both places must be allowed.
+  if (url && hostRegion && !usesHost) await check(hostRegion, `the host of model "${name}"`, url.host);
   // Metadata can be inherited from the whole graph, so the model's own host is the more specific declaration.
-  const region = (url && hosts.regionOf(url)) ?? (typeof declared === "string" ? declared : "");
+  const region = (usesHost ? hostRegion : undefined) ?? (typeof declared === "string" ? declared : "");
   if (!region && isDeclaredByNode) return;
-  const alternative = url ? `, or ${describeHostDeclaration(url)}` : "";
+  const alternative = url && usesHost ? `, or ${describeHostDeclaration(url)}` : "";
   const hint = region
     ? ""
     : ` (declare its region with new ${className}({ metadata: { ${regionKey}: "REGION" } })${alternative})`;

@@ -3,6 +3,7 @@ import { createOpenAI } from "@ai-sdk/openai";
 import { FakeChatModel } from "@langchain/core/utils/testing";
 import { expect, test, vi } from "vitest";
 import { Agent, Annotation, configureOutbound, START, StateGraph } from "../../../src/mod.ts";
+import { checkLangChainModel } from "../../../src/residency/langchain/check-langchain-model.ts";
 import { HostRegions } from "../../../src/residency/outbound/host-regions.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { errorWith } from "../../support/error-matchers.ts";
@@ -69,6 +70,29 @@ test.each(["application-inference-profile/a1", "default-prompt-router/anthropic.
     expect([await ask(claude), await ask(modelId), await ask(modelId, { region: "eu" })]).toEqual([true, false, true]);
   },
 );
+
+test.each([
+  [region, region, true],
+  [region, undefined, false],
+  [region, "us-east-1", false],
+  ["us-east-1", region, false],
+])("an application profile on a host in %s, declared as %s, is allowed: %s", async (hostRegion, declared, expected) => {
+  using _ = configureOutbound({ hosts: { "bedrock.invalid": hostRegion } });
+  const modelId = arn.replace("inference-profile", "application-inference-profile/a1");
+  const baseUrl = "https://bedrock.invalid";
+  const model = Object.assign(scriptedModel(["Noted"]), { modelId, config: { baseUrl } });
+  const agent = Agent.builder("a")
+    .region(region)
+    .residency("eu")
+    .llm(model, declared ? { region: declared } : {});
+  expect(await isAllowed(agent.build().invoke("hi"))).toBe(expected);
+
+  const checked: string[] = [];
+  const chat = { id: ["ChatBedrock"], kwargs: { baseURL: baseUrl } };
+  const metadata = { ls_model_name: modelId, agentmatic_region: declared };
+  await checkLangChainModel([chat, [], "", "", {}, [], metadata], (each) => void checked.push(each));
+  expect(checked).toEqual([hostRegion, declared ?? ""]);
+});
 
 test("an agent skips a global profile and uses its fallback", async () => {
   const global = Object.assign(scriptedModel(["global"]), { modelId: `global.${claude}` });
