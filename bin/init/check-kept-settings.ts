@@ -2,23 +2,28 @@
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { AgentmaticError } from "../../src/errors.ts";
+import { parseEnvFile } from "../settings/parse-env-file.ts";
 
-const privacySetting = /^(AGENTMATIC_(?:OUTBOUND_GUARD|MEMORY_SCOPE|REGION|RESIDENCY))=.*/gm;
+const pinningSettings = ["AGENTMATIC_OUTBOUND_GUARD", "AGENTMATIC_REGION", "AGENTMATIC_RESIDENCY"];
+const privacySettings = [...pinningSettings, "AGENTMATIC_MEMORY_SCOPE"];
 
 /**
  * Warns about the privacy settings of `template` that an existing `.env` lacks.
  *
- * @throws `FailedPrecondition` instead if the project was to be pinned to `region`.
+ * @throws `FailedPrecondition` instead if the project was to be pinned to `region`, which also needs the template's values.
  */
 export function checkKeptSettings(folder: string, template: string, region: string | undefined): void {
   const path = join(folder, ".env");
   if (!existsSync(path)) return;
-  const own = readFileSync(path, "utf8");
-  const missing = [...template.matchAll(privacySetting)]
-    .filter(([, name]) => !new RegExp(`^\\s*(export\\s+)?${name}\\s*[=:]`, "m").test(own))
-    .map(([line]) => `\n  ${line}`);
+  const own = parseEnvFile(readFileSync(path, "utf8")).variables;
+  const wanted = parseEnvFile(template).variables;
+  const isMissing = (name: string) =>
+    region !== undefined && pinningSettings.includes(name) ? own[name] !== wanted[name] : !own[name];
+  const missing = privacySettings
+    .filter((name) => wanted[name] && isMissing(name))
+    .map((name) => `\n  ${name}=${wanted[name]}`);
   if (missing.length === 0) return;
-  const advice = `Add these lines to it:${missing.join("")}`;
+  const advice = `Set these variables in it:${missing.join("")}`;
   if (region !== undefined)
     throw new AgentmaticError("FailedPrecondition", `--region: your .env would leave the project unpinned. ${advice}`);
   console.warn(`Your .env lacks the privacy settings of a new project. ${advice}`);

@@ -12,3 +12,12 @@ test("init names the privacy settings that an existing .env lacks, and does not 
   checkKeptSettings(folder, template, undefined);
   expect(warn).toHaveBeenCalledExactlyOnceWith(expect.stringContaining(template.trim()));
 });
+
+test.each(["AGENTMATIC_REGION=us-east-1", "AGENTMATIC_RESIDENCY=", "AGENTMATIC_OUTBOUND_GUARD=off"])(
+  "init does not pin a project whose .env ends with %s",
+  (line) => {
+    const template = "AGENTMATIC_REGION=eu-west-1\nAGENTMATIC_RESIDENCY=eu\nAGENTMATIC_OUTBOUND_GUARD=pinned\n";
+    const folder = createProject({ ".env": template + line });
+    expect(() => checkKeptSettings(folder, template, "eu-west-1")).toThrow(line.split("=")[0]);
+  },
+);
