@@ -2,7 +2,7 @@
  * Empties caches after an erasure. An entry may have served several people, so all entries go.
  *
  * The erasing process clears its own. Other processes see a new version of one document in the store: before they use a node
- * cache, and whenever their `ErasureWatcher` polls.
+ * cache, and whenever their `ErasureWatcher` or `watchNodeCaches` polls.
  */
 import type { Ids } from "../ports.ts";
 import { cachedIdentity } from "../run/store/cached-identity.ts";

@@ -48,6 +48,7 @@ import { cancelDisplacedWait } from "../waits/chain/cancel-displaced-wait.ts";
 import { continuesWork, linkRun } from "../waits/chain/link-run.ts";
 import { EventBuffer } from "./event-buffer.ts";
 import { ThreadPoller } from "./thread-poller.ts";
+import { watchNodeCaches } from "./watch-node-caches.ts";
 
 export interface LocalRunnerOptions {
   readonly plan: Plan;
@@ -385,7 +386,10 @@ export class LocalRunner implements Runner {
     } finally {
       removeAbortListener?.();
       lease.release();
-      if (saver.shared) expireContentCaches(ports.timers);
+      if (saver.shared) {
+        expireContentCaches(ports.timers);
+        watchNodeCaches(saver, ports.timers);
+      }
     }
   }
 

@@ -3,7 +3,7 @@ import { beforeEach, expect, test, vi } from "vitest";
 import { CommitCache } from "../../../adapters/postgres/operations/commit-cache.ts";
 import { LruCache } from "../../../adapters/s3/lru-cache.ts";
 import { ErasureWatcher } from "../../../src/checkpoint/erasure-watcher.ts";
-import { Annotation, InMemoryCache, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { AgentmaticError, Annotation, InMemoryCache, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { EventBatchCodec } from "../../../src/rpc/worker/event-batch-codec.ts";
 import { decodeLinkResponse, encodeLinkResponse } from "../../../src/rpc/worker/proto-conversion.ts";
 import { StateDeltaCodec } from "../../../src/rpc/worker/state-delta-codec.ts";
@@ -74,6 +74,30 @@ test("empties the caches of an idle process after an erasure elsewhere, and only
   const readLater = fillStoreCaches();
   await app.ports.advance(600_000);
   expect(readLater()).toHaveLength(2);
+});
+
+test("an idle application without a watcher drops erased node results, and polls until its store is closed", async () => {
+  const [ports, cache] = [virtualPorts(), new InMemoryCache()];
+  const checkpointer = Object.assign(new MemorySaver(), { shared: true });
+  const [set, read] = [vi.spyOn(cache, "set"), vi.spyOn(checkpointer, "getDocument")];
+  const graph = new StateGraph({ text: Annotation<string>() })
+    .addNode("work", () => ({ text: "diagnosis" }), { cachePolicy: {} })
+    .addEdge(START, "work")
+    .compile({ checkpointer, cache, ports });
+  await graph.invoke({}, { threadId: "t" });
+  const [key] = set.mock.calls[0]!;
+  read.mockRejectedValueOnce(new AgentmaticError("Unavailable", "The store is down."));
+  await ports.advance(3_600_000);
+  expect(await cache.get(key)).toBeDefined();
+  await checkpointer.putDocument({ key: "cache/erasure", version: "1", expected: null, value: Uint8Array.of(1) });
+  await ports.advance(601_000);
+  expect(await cache.get(key)).toBeUndefined();
+
+  read.mockClear().mockRejectedValue(new AgentmaticError("FailedPrecondition", "The saver is closed."));
+  await ports.advance(3_600_000);
+  expect(read).toHaveBeenCalledTimes(1);
+  // Using the graph here keeps it from being garbage-collected during the test.
+  await graph.stopTimers();
 });
 
 test("the erasing process empties its own at once", async () => {
