@@ -134,9 +134,11 @@ export class DocumentBackedStore implements ItemsApi {
       }
       const kept = keepEmbedding ? own : undefined;
       const isPending = reembed && (!own || (await isSearchable(saver, documentKey, own)));
+      if (isPending && own && !own.embedded) throw unknownIndexedFields();
       const vectors = isPending ? pendingVectors : givenVectors;
       const { inRecord, inIndex } = placeVectors(saver, vectors);
       const inherited = keepEmbedding || reembed ? own?.embedded : undefined;
+      const embedded = reembed && !own ? "default" : (request.embeddedFields ?? inherited);
       const isLeftOut = !kept && vectors.length === 0 && saver.searchIndex?.nearest !== undefined;
       const nowMs = ports.clock.wallMs();
       // `ifUpdatedAtMs` must detect every write, even within one millisecond or from a slower clock.
@@ -148,7 +150,7 @@ export class DocumentBackedStore implements ItemsApi {
         residency: intersectRules(previous?.residency, residency),
         ...addWriter(own, writer),
         vectors: kept ? kept.vectors : inRecord,
-        embedded: request.embeddedFields ?? inherited ?? (isLeftOut ? false : undefined),
+        embedded: embedded ?? (isLeftOut ? false : undefined),
       };
       const versions = { version: ports.ids.next(), expected: document?.version ?? null };
       const fields = { threadId: threadOfItem(documentKey, record) };
@@ -279,13 +281,19 @@ export class DocumentBackedStore implements ItemsApi {
     return found.sort((a, b) => b.score! - a.score!).slice(offset, end);
   }
 
-  /** Embeds and saves an item that was written with `reembed`. Returns undefined if this search cannot rank it. */
+  /**
+   * Embeds and saves an item that was written with `reembed`. A search that cannot do so skips a new item, like any that was never
+   * indexed, but throws `FailedPrecondition` for an edited one, which would otherwise vanish from its results.
+   */
   async #embedAndScore(
     { source, document, record }: FoundItem,
     { embedder, embedding }: SearchItemsRequest,
   ): Promise<number | undefined> {
-    if (!embedder || !this.#mayEmbed(record, embedder.region)) return undefined;
-    const { fields, separateFields } = record.embedded || embedder;
+    if (!record.embedded || !embedder || !this.#mayEmbed(record, embedder.region)) {
+      if (record.embedded === "default") return undefined;
+      throw editNotEmbedded(record.item);
+    }
+    const { fields, separateFields } = record.embedded === "default" ? embedder : record.embedded;
     const texts = embeddingTexts(record.item.value, fields, separateFields);
     const vectors = texts.length > 0 ? await embedder.embed(texts) : [];
     for (const vector of vectors) checkVector("index.embed", vector);
@@ -500,6 +508,18 @@ function startsWithPattern(labels: readonly string[], pattern: readonly string[]
 
 function itemNotFound(): AgentmaticError {
   return new AgentmaticError("NotFound", "The item was not found.");
+}
+
+/** The index's default fields may include one that the application has kept from the embedding model. */
+function unknownIndexedFields(): AgentmaticError {
+  const text =
+    "reembed: the item does not record which of its fields are indexed. Edit it through your application, or keep its current embedding (keepEmbedding).";
+  return new AgentmaticError("FailedPrecondition", text, { details: { field: "reembed" } });
+}
+
+function editNotEmbedded({ namespace, key }: ItemAddress): AgentmaticError {
+  const text = `Item "${key}" in ${JSON.stringify(namespace)} was edited, and this search cannot embed its new value. Put the item again, or search once from a process that has the store, with an index.region that the item's residency rule allows.`;
+  return new AgentmaticError("FailedPrecondition", text);
 }
 
 function wrongZone(known: readonly string[]): AgentmaticError {

@@ -34,8 +34,11 @@ export interface ItemRecord extends Owned {
   readonly residency?: ResidencyRule | undefined;
   /** The results of `encodeVector`, unless the saver indexes vectors. They are encrypted with the item. */
   readonly vectors?: readonly string[] | undefined;
-  /** What the application embeds, if it said so. False if a saver that indexes vectors was given none. */
-  readonly embedded?: EmbeddedFields | false | undefined;
+  /**
+   * What the application embeds, if it said so. False if a saver that indexes vectors was given none, and "default" for an item
+   * that was created with `reembed` and has never been embedded.
+   */
+  readonly embedded?: EmbeddedFields | "default" | false | undefined;
 }
 
 /**

@@ -174,7 +174,8 @@ export interface PutItemRequest extends ItemRequest {
   readonly keepEmbedding?: boolean | undefined;
   /**
    * For writers without an embedding model. Discards the item's vectors, and lets the next search by `query` embed the new
-   * value. An existing item that was left out of semantic search stays out. Default: false.
+   * value. An existing item that was left out of semantic search stays out. Fails with `FailedPrecondition` if the item has vectors
+   * from unknown fields. Default: false.
    */
   readonly reembed?: boolean | undefined;
   /** @internal The fields from which `embedding` was computed, so that `reembed` uses the same ones. */
@@ -191,7 +192,7 @@ export interface SearchItemsRequest extends ItemScope {
   readonly filter?: JsonObject | undefined;
   /** Ranks the items that have an embedding of this length by similarity. */
   readonly embedding?: readonly number[] | undefined;
-  /** @internal Embeds the items that were written with `reembed`, which are otherwise skipped. Not for remote clients. */
+  /** @internal Embeds the items that were written with `reembed`. Not for remote clients. */
   readonly embedder?: ItemEmbedder | undefined;
   /** From 1 to 1,000. Default: 10. */
   readonly limit?: number | undefined;

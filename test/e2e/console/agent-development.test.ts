@@ -284,7 +284,8 @@ it("browses and edits memory, within the tenant, user and region", async () => {
   await ui.see("food/drink", "[aria-current=true]");
   await ui.press("Edit");
   await ui.fill({ value: '{ "likes": "coffee" }' });
-  await store.putItem({ ...diet, value: { likes: "juice" }, embedding: [1, 0], ttlMs: 86_400_000 });
+  const vectors = { embedding: [1, 0], embeddedFields: { fields: ["likes"] } };
+  await store.putItem({ ...diet, value: { likes: "juice" }, ...vectors, ttlMs: 86_400_000 });
   await ui.press("Save item");
   await ui.see("has changed", "dialog");
   await ui.see('likes: "juice"');

@@ -173,7 +173,7 @@ test("semantic search ranks alike with and without pgvector, and keeps an encryp
   expect(await sql.unsafe("SELECT key FROM secret.documents WHERE embedding IS NOT NULL")).toHaveLength(0);
 }, 300_000);
 
-test("an edit embeds an item of an earlier release only if Postgres has its vector", async () => {
+test("an edit never sends an item of an earlier release to the embedding model", async () => {
   const saver = new PostgresSaver({ url: await createDatabase() });
   onTestFinished(() => saver.close());
   await saver.setup();
@@ -182,14 +182,16 @@ test("an edit embeds an item of an earlier release only if Postgres has its vect
     const item = { namespace: ["n"], key, value: { text: "old" }, createdAtMs: 1, updatedAtMs: 1 };
     const document = { key: itemKey("", "", ["n"], key), version: key, expected: null, embedding };
     await saver.putDocument({ ...document, value: encodeItemRecord({ item }) });
-    await items.putItem({ namespace: ["n"], key, value: { text: key }, reembed: true, ifUpdatedAtMs: 1 });
   }
+  const edit = (key: string) => items.putItem({ namespace: ["n"], key, value: { text: key }, reembed: true });
+  await expect(edit("indexed")).rejects.toThrow("which of its fields are indexed");
+  await edit("unindexed");
   const sent: string[] = [];
   const embed = async (texts: string[]) => {
     sent.push(...texts);
     return texts.map(() => [0, 1]);
   };
   const store = longTermStore(saver, { index: { embed, fields: ["text"] } });
-  expect(await store.search([], { query: "query" })).toMatchObject([{ key: "indexed", score: 1 }]);
-  expect(sent).toEqual(["query", "indexed"]);
+  expect(await store.search([], { query: "query" })).toMatchObject([{ key: "indexed", score: 0 }]);
+  expect(sent).toEqual(["query"]);
 });

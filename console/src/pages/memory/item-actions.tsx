@@ -43,11 +43,11 @@ export function NewItem({ scope, prefix }: MemoryLocation): ReactNode {
 export function ItemActions({ scope, item }: { scope: MemoryLocation["scope"]; item: Item }): ReactNode {
   const { namespace, key, valueJson, updatedAt, expiresAt } = item;
   const address = { scope, namespace, key };
-  const save = ({ value = "" }: Fields) => {
+  const save = ({ value = "", keepEmbedding }: Fields) => {
     const ttlMs = expiresAt && Math.max(1, toMs(expiresAt) - Date.now());
     const request = { ...address, value: parseJsonObject("The value", value), ttlMs, ifUpdatedAtMs: toMs(updatedAt) };
     return putItem(
-      { ...request, reembed: true },
+      { ...request, ...(keepEmbedding ? { keepEmbedding: true } : { reembed: true }) },
       "The item has changed since you opened it. Go back, and edit its current value.",
     );
   };
@@ -58,6 +58,10 @@ export function ItemActions({ scope, item }: { scope: MemoryLocation["scope"]; i
         <p className="muted">
           If the item is in semantic search, your application embeds the new value when it next searches.
         </p>
+        <label className="row">
+          <input type="checkbox" name="keepEmbedding" />
+          Keep the current embedding
+        </label>
       </ActionDialog>
       <ActionDialog
         label="Delete"
