@@ -22,6 +22,8 @@ export interface CallResult {
   readonly output: { readonly value: unknown } | { readonly error: unknown };
   /** The stream parts that precede the first step, such as the results of approved tools. */
   readonly initialParts: readonly StreamPart[];
+  /** The keys of the callback events that a caller in another process must have received. */
+  readonly callbackKeys?: readonly string[];
 }
 
 export type CallEvent =
@@ -29,7 +31,10 @@ export type CallEvent =
   | { readonly type: "part"; readonly index: number; readonly part: StreamPart }
   /** The type of each tool, on which the form of UI chunks depends. */
   | { readonly type: "tools"; readonly tools: Readonly<Record<string, { readonly type?: string }>> }
-  | { readonly type: "callback"; readonly name: string; readonly event: unknown }
+  /** Precedes the callback events of each execution. */
+  | { readonly type: "callbacks-start" }
+  /** `key` is the same in each execution that sends the event. */
+  | { readonly type: "callback"; readonly name: string; readonly event: unknown; readonly key?: string }
   /** `error` is what the SDK's call, or the promises of its stream, rejected with. */
   | { readonly type: "end"; readonly result?: CallResult; readonly error?: unknown; readonly isStreamBroken?: boolean };
 

@@ -32,11 +32,11 @@ export async function callAgent(target: CallTarget, mode: CallRequest["mode"], g
   const sdk = await loadAiSdk();
   const internals = await probeSdk(sdk);
   const { settings } = target;
-  const follower = new CallFollower(functions, { ...internals, settings });
   const caller = identifyCaller(target, functions, config);
   const input = { call: { mode, parameters: toStored(parameters), ...(caller && { caller }) } };
   // The SDK's own helpers, such as `createAgentUIStream`, know nothing of threads and pass the whole history.
   if (target.location !== "memory") config.threadId ??= config.runId ?? systemPorts.ids.next();
+  const follower = new CallFollower(functions, { ...internals, settings }, config);
   // A call that repeats a `runId` reads the stored result, and leaves the events to the call that started the run.
   if (caller && target.location !== "remote" && !localCallers.has(caller.id)) localCallers.set(caller.id, follower);
   const run =

@@ -1,5 +1,6 @@
 /** Collects the events of one call, and turns them and the end of its run into what the SDK's own call would give. */
 import type { ToolSet } from "ai";
+import type { InvokeConfig } from "../../../api/invoke-config.ts";
 import { AgentmaticError } from "../../../errors.ts";
 import type { CallEvent, CallResult, LocalCaller, StreamPart } from "../call-protocol.ts";
 import type { Fields } from "../fields.ts";
@@ -16,6 +17,7 @@ export class CallFollower implements LocalCaller {
   tools: ToolSet | undefined;
   readonly log: PartLog = new PartLog();
   readonly #options: RestoreOptions;
+  readonly #threadId: string | undefined;
   readonly #onStarted: () => void;
   /** Undefined after a gap, until another execution starts. */
   #nextIndex: number | undefined;
@@ -23,19 +25,25 @@ export class CallFollower implements LocalCaller {
   /** Set if a callback has read a field that only the executing process has. */
   #callbackError: AgentmaticError | undefined;
   #callbacks: Promise<unknown> = Promise.resolve();
+  readonly #receivedKeys: Set<string> = new Set();
+  /** False while the call may be one that repeats a `runId`, which only reads the result of another call. */
+  #expectsCallbacks: boolean;
 
-  constructor(functions: Fields, options: RestoreOptions) {
+  constructor(functions: Fields, options: RestoreOptions, { runId, threadId }: InvokeConfig) {
     const { promise, resolve } = Promise.withResolvers<void>();
     this.started = promise;
     this.#onStarted = resolve;
     this.functions = functions;
     this.#options = options;
+    this.#expectsCallbacks = runId === undefined;
+    this.#threadId = threadId;
   }
 
   receive(event: CallEvent): void {
     if (event.type === "end") this.#end = event;
     else if (event.type === "tools") this.tools = event.tools as ToolSet;
-    else if (event.type === "callback") this.#notify(event.name, event.event as Fields);
+    else if (event.type === "callbacks-start") this.#expectsCallbacks = true;
+    else if (event.type === "callback") this.#notify(event.name, event.event as Fields, event.key);
     else this.#addPart(event.index, event.part);
   }
 
@@ -48,6 +56,7 @@ export class CallFollower implements LocalCaller {
     }
     await this.#callbacks;
     if (this.#callbackError) throw this.#callbackError;
+    if (this.#expectsCallbacks) this.#checkCallbacks(result);
     this.log.close({});
     return restoreResult(result, this.#options);
   }
@@ -76,8 +85,20 @@ export class CallFollower implements LocalCaller {
     this.#onStarted();
   }
 
+  /** No execution follows the last one, so nothing sends its lost events again. */
+  #checkCallbacks({ callbackKeys = [] }: CallResult): void {
+    const field = callbackKeys.find((key) => !this.#receivedKeys.has(key))?.split("/")[0];
+    if (!field) return;
+    const text = `${field}: the run has succeeded, but an event for this callback was lost on its way from the worker. Do not repeat the call: its messages are on thread "${this.#threadId}". Set callbacks that must not miss events on the agent.`;
+    throw new AgentmaticError("FailedPrecondition", text, {
+      details: { reason: "callbacks-missed", field, ...(this.#threadId && { threadId: this.#threadId }) },
+    });
+  }
+
   /** As in the SDK, callbacks run in order, and their own errors do not affect the call. */
-  #notify(name: string, event: Fields): void {
+  #notify(name: string, event: Fields, key: string | undefined): void {
+    if (key && this.#receivedKeys.has(key)) return;
+    if (key) this.#receivedKeys.add(key);
     const callback = this.functions[name] as (event: Fields) => unknown;
     this.#callbacks = this.#callbacks
       .then(() => callback(restoreEvent(event, this.#options)))

@@ -12,7 +12,7 @@ export interface RestoreOptions extends SdkInternals {
 
 /** Returns a `GenerateTextResult`. */
 export function restoreResult(stored: CallResult, options: RestoreOptions): Fields {
-  const { output, initialParts: _parts, steps, ...fields } = stored;
+  const { output, initialParts: _parts, callbackKeys: _keys, steps, ...fields } = stored;
   return Object.create(options.resultPrototype, {
     ...Object.getOwnPropertyDescriptors({ ...fields, steps: steps.map((step) => restoreStep(step, options)) }),
     output: { get: () => unwrap(output) },

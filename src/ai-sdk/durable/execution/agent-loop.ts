@@ -16,7 +16,7 @@ import type { Fields } from "../fields.ts";
 import { omitLocalFields } from "../local-fields.ts";
 import { type CallRecorder, initialStep } from "../recording/call-recorder.ts";
 import { type Prepare, recordPrepareCall } from "../recording/record-overrides.ts";
-import { isCallbackName, wrapCallbacks } from "../recording/wrap-callbacks.ts";
+import { forwardCallback, isCallbackName, wrapCallbacks } from "../recording/wrap-callbacks.ts";
 import { type StepOptions, wrapSettings } from "../recording/wrap-settings.ts";
 import { mapValues, toStored } from "../stored-values.ts";
 
@@ -47,6 +47,7 @@ export class AgentLoop {
   ownSettings: Fields;
   readonly #request: CallRequest;
   readonly #local: LocalCaller | undefined;
+  readonly #callbackKeys: string[] = [];
   #stop: PromiseWithResolvers<LoopStop> = Promise.withResolvers();
   #resume: () => void;
 
@@ -99,7 +100,7 @@ export class AgentLoop {
       prepareCall,
       onError: this.#wrapOnError(settings),
     });
-    const functions = wrapCallbacks(this.#callerFunctions(), "caller", recorder);
+    const functions = this.#callerFunctions();
     const call = {
       ...parameters,
       ...functions,
@@ -182,16 +183,22 @@ export class AgentLoop {
   }
 
   #callerFunctions(): Fields {
-    const forward = (name: string) => (event: object) => this.#send({ type: "callback", name, event });
+    if (this.#local) return wrapCallbacks(this.#local.functions, "caller", this.recorder);
+    const forward = (name: string) =>
+      forwardCallback(name, this.recorder, (event, key) => {
+        if (key) this.#callbackKeys.push(key);
+        this.#send({ type: "callback", name, event, key });
+      });
     const names = this.#request.caller?.callbacks.filter(isCallbackName) ?? [];
-    return this.#local?.functions ?? Object.fromEntries(names.map((name) => [name, forward(name)]));
+    if (names.length > 0) this.#send({ type: "callbacks-start" });
+    return Object.fromEntries(names.map((name) => [name, forward(name)]));
   }
 
   #succeed(result: CallResult): CallResult {
     if (this.recorder.isCommitted) throw this.recorder.divergenceError("the call ends there");
     // Another process reads the result from the thread's state.
     if (this.#local) this.#send({ type: "end", result });
-    return result;
+    return this.#callbackKeys.length > 0 ? { ...result, callbackKeys: this.#callbackKeys } : result;
   }
 
   #fail(end: Omit<Extract<CallEvent, { type: "end" }>, "type">, thrown: unknown): never {

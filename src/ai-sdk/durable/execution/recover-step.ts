@@ -33,7 +33,7 @@ export async function recoverStep({ checkpointId, values, writes, input }: Disca
   // Without a response, the step was running approved calls of the previous one.
   const results = getToolCalls(response ?? messages.findLast(({ role }) => role === "assistant")).flatMap(
     ({ toolCallId, toolName }): ModelMessage[] => {
-      const output = readOutput(toolCallId, toolName, calls);
+      const output = readOutput(findExecution(toolCallId, calls));
       return output ? [{ role: "tool", content: [{ type: "tool-result", toolCallId, toolName, output }] }] : [];
     },
   );
@@ -66,28 +66,39 @@ function readResponse(calls: readonly StoredCall[]): ThreadMessage | undefined {
     .join("");
   const toolCalls = parts.flatMap((part): ToolCallPart[] => {
     if (part.type !== "tool-call" || part.providerExecuted) return [];
-    return [{ type: "tool-call", toolCallId: part.toolCallId, toolName: part.toolName, input: parseInput(part.input) }];
+    const { toolCallId } = part;
+    const { toolName = part.toolName, input } = findExecution(toolCallId, calls) ?? {};
+    return [
+      { type: "tool-call", toolCallId, toolName, input: parseInput(isObject(input) ? toJson(input) : part.input) },
+    ];
   });
   if (toolCalls.length === 0) return undefined;
   const texts = text.trim() === "" ? [] : [{ type: "text" as const, text }];
   return toThreadMessages([{ role: "assistant", content: [...texts, ...toolCalls] }])[0];
 }
 
-/** Returns undefined unless the tool has finished. The model is then told that the call may or may not have had its effect. */
-function readOutput(
+/** Matches by ID alone, because `repairToolCall` may have chosen another tool than the model did. */
+function findExecution(
   toolCallId: string,
-  toolName: string,
   calls: readonly StoredCall[],
-): ToolResultPart["output"] | undefined {
-  const record = calls.find(({ name, id }) => name === `tool ${toolName}` && id === toolCallId);
+): (ToolRecord & { readonly toolName: string }) | undefined {
+  const call = calls.find(({ name, id }) => name.startsWith("tool ") && id === toolCallId);
+  return call && { ...(call.value as ToolRecord), toolName: call.name.slice("tool ".length) };
+}
+
+/** Returns undefined unless the tool has finished. The model is then told that the call may or may not have had its effect. */
+function readOutput(record: ToolRecord | undefined): ToolResultPart["output"] | undefined {
   if (!record) return undefined;
-  const { outcome, hasModelOutput } = record.value as ToolRecord;
+  const { outcome, hasModelOutput } = record;
   if ("error" in outcome) return { type: "error-text", value: getErrorMessage(outcome.error) };
   if (hasModelOutput)
     return { type: "text", value: "[The tool ran, but the turn was stopped before its result was read.]" };
   if (typeof outcome.value === "string") return { type: "text", value: outcome.value };
-  const json = JSON.stringify(outcome.value ?? null, (_key, item) => (typeof item === "bigint" ? String(item) : item));
-  return { type: "json", value: JSON.parse(json) };
+  return { type: "json", value: JSON.parse(toJson(outcome.value)) };
+}
+
+function toJson(value: unknown): string {
+  return JSON.stringify(value ?? null, (_key, item) => (typeof item === "bigint" ? String(item) : item));
 }
 
 /** Providers accept only an object as the input of an earlier call. */

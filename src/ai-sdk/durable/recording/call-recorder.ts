@@ -40,6 +40,8 @@ interface AttemptOptions<Value> {
   readonly select?: (value: Value) => unknown;
   /** Set if the SDK fails the whole call with an error. The error then fails the task too, so that continuing the run tries again. */
   readonly failsCall?: boolean;
+  /** Set if a committed step may lack the outcome, as after a deploy that adds a validator. The function then just runs. */
+  readonly mayBeNew?: boolean;
 }
 
 /** The step of what precedes the first model call, such as approved tools. */
@@ -61,6 +63,9 @@ export class CallRecorder {
   #attempt = 0;
   #generatedIds = 0;
   #isClosed = false;
+  #hasNewOutcome = false;
+  /** The callbacks that report a failed task are not stored: a later task would tell the engine that the failure was handled. */
+  #hasFailedTask = false;
   readonly #failures: ModelFailures = new ModelFailures((name, id, run) => this.#runTask(name, id, run));
   /** The keys of the committed tool results that the replay has not reached yet. */
   readonly #unusedResults: Set<string>;
@@ -165,12 +170,13 @@ export class CallRecorder {
     name: string,
     id: string,
     run: (context: NodeContext) => Value,
-    { select = (value) => value, failsCall = false }: AttemptOptions<Awaited<Value>> = {},
+    { select = (value) => value, failsCall = false, mayBeNew = false }: AttemptOptions<Awaited<Value>> = {},
   ): Promise<Outcome<Awaited<Value>> & { readonly isReplayed: boolean }> {
     const key = this.#takeKey(name, id);
     let live: Outcome<Awaited<Value>> | undefined;
     const execute = async (context: NodeContext) => {
       this.isReplaying = false;
+      this.#hasNewOutcome = true;
       live = await settle(run, context);
       if (failsCall) unwrap(live);
       // `recoverStep` finds an agent's outcomes among the pending writes by this field.
@@ -178,6 +184,7 @@ export class CallRecorder {
       return toStored("value" in live ? { value: select(live.value), ...label } : live);
     };
     if (Object.hasOwn(this.#outcomes, key)) this.#unusedResults.delete(key);
+    else if (this.isCommitted && mayBeNew) return { ...(await settle(run, this.#context)), isReplayed: false };
     else if (this.isCommitted) return await this.halt(this.divergenceError(`"${name}" is new`));
     else if (!failsCall) this.#outcomes[key] = await this.#runTask(name, key, execute);
     else {
@@ -186,6 +193,7 @@ export class CallRecorder {
       );
       // The SDK gets the engine's own error object, by which the engine recognizes that this task has failed the node.
       if ("error" in end) live = end;
+      this.#hasFailedTask ||= "error" in end;
       this.#outcomes[key] = "error" in end ? toStored(end) : end.value;
     }
     this.isReplaying = live === undefined;
@@ -196,6 +204,7 @@ export class CallRecorder {
   /** Runs a callback unless an earlier execution has. Only the fact that it ran is stored, and only until the step is committed. */
   async notify(name: string, id: string, callback: () => unknown): Promise<void> {
     if (this.isCommitted) return;
+    if (name === "onStepError" && this.#hasFailedTask) return void (await this.notifyError(id, callback));
     this.isReplaying = true;
     const stored = await this.#runTask(name, this.#takeKey(name, id), async (context) => {
       this.isReplaying = false;
@@ -203,6 +212,22 @@ export class CallRecorder {
       return "error" in outcome ? toStored(outcome) : { value: null };
     });
     unwrap(fromStored(stored, this.options.sdk) as Outcome<unknown>);
+  }
+
+  /**
+   * Like `notify`, for `onError`, whose result may ask the SDK for a retry. An error that follows new work is a new error, even if an
+   * earlier execution has reported one at the same place.
+   */
+  async notifyError(id: string, callback: () => unknown): Promise<unknown> {
+    const isNew = this.#hasNewOutcome;
+    if (this.#hasFailedTask) return isNew ? await callback() : undefined;
+    let live: Outcome<unknown> | undefined;
+    const stored = await this.#runTask("onError", this.#takeKey("onError", id), async (context) => {
+      live = await settle(callback, context);
+      return { retry: "value" in live && (live.value as Fields | undefined)?.retry === true };
+    });
+    if (live) return unwrap(live);
+    return isNew ? await callback() : stored;
   }
 
   /**

@@ -7,7 +7,7 @@ import type { CallRecorder } from "./call-recorder.ts";
 
 type Callback = (event: Fields) => unknown;
 
-/** These fire per token or are not awaited, so they are muted during a replay instead of being stored. */
+/** These fire per token or are not awaited, so they are muted during a replay instead of being stored. `onError` has its own rule. */
 const unstoredCallbacks: ReadonlySet<string> = new Set(["onChunk", "onInputDelta", "onWarning", "onError"]);
 
 const wrappers: WeakSet<object> = new WeakSet();
@@ -40,6 +40,31 @@ export function wrapTelemetry(telemetry: TelemetryOptions | undefined, recorder:
   return { ...telemetry, integrations: integrations.map(wrapIntegration) };
 }
 
+/**
+ * Returns a callback that sends its events to a caller in another process. An event can be lost with its worker, so every execution
+ * sends it again, with a key by which the caller recognizes it. Events that a replay does not reproduce have no key.
+ */
+export function forwardCallback(
+  name: string,
+  recorder: CallRecorder,
+  send: (event: Fields, key?: string) => void,
+): Callback {
+  if (unstoredCallbacks.has(name) || name === "onAbort") return wrapCallback(name, send, "caller", recorder);
+  const counts = new Map<string, number>();
+  const forward: Callback = (event) => {
+    const place = `${name}/${event.stepNumber ?? recorder.step}/${toolCallIdOf(event)}`;
+    const count = counts.get(place) ?? 0;
+    counts.set(place, count + 1);
+    send(event, `${place}/${count}`);
+  };
+  wrappers.add(forward);
+  return forward;
+}
+
+function toolCallIdOf(event: Fields): unknown {
+  return event.toolCallId ?? (event.toolCall as Fields | undefined)?.toolCallId ?? "";
+}
+
 function wrapCallback(name: string, callback: Callback, owner: string, recorder: CallRecorder): Callback {
   const wrapper: Callback = (event) => {
     const { signal } = recorder.context;
@@ -49,10 +74,10 @@ function wrapCallback(name: string, callback: Callback, owner: string, recorder:
         ? callback(event)
         : undefined;
     if (recorder.isClosed) return undefined;
-    if (name === "onAbort" || (name === "onError" && !recorder.isCommitted)) return callback(event);
+    if (name === "onAbort") return callback(event);
+    if (name === "onError" && !recorder.isCommitted) return recorder.notifyError(owner, () => callback(event));
     if (unstoredCallbacks.has(name)) return recorder.isReplaying ? undefined : callback(event);
-    const callId = event.toolCallId ?? (event.toolCall as Fields | undefined)?.toolCallId ?? "";
-    return recorder.notify(name, `${owner}/${callId}`, () => callback(event));
+    return recorder.notify(name, `${owner}/${toolCallIdOf(event)}`, () => callback(event));
   };
   wrappers.add(wrapper);
   return wrapper;

@@ -8,6 +8,7 @@ import type { CallRecorder } from "./call-recorder.ts";
 import { omitChunkTimeouts } from "./chunk-timeout.ts";
 import { ModelRecorder } from "./model-recorder.ts";
 import { type Prepare, recordPrepareStep } from "./record-overrides.ts";
+import { recordConversion } from "./record-tool-input.ts";
 import { wrapCallbacks, wrapTelemetry } from "./wrap-callbacks.ts";
 import { wrapTool } from "./wrap-tool.ts";
 
@@ -30,6 +31,11 @@ export function wrapSettings(
   const repair = (settings.repairToolCall ?? settings.experimental_repairToolCall) as Hook | undefined;
   const models = new ModelRecorder(recorder, settings);
   const idOfCall = ({ toolCall }: Fields) => String((toolCall as Fields).toolCallId);
+  // A repair often has a model fill in the tool's schema. A replay skips that validation, so it must not be recorded.
+  const withOwnTools = (options: Fields) => ({
+    ...options,
+    tools: mapValues(options.tools as Fields, (tool, name) => (tools as Fields)[name] ?? tool),
+  });
   const wrapApproval = (rule: unknown) =>
     typeof rule === "function"
       ? (input: unknown, options: Fields) =>
@@ -43,13 +49,15 @@ export function wrapSettings(
         ? (options: Fields) => recorder.decide("toolApproval", idOfCall(options), () => toolApproval(options))
         : toolApproval && mapValues(toolApproval as Fields, wrapApproval),
     repairToolCall:
-      repair && ((options: Fields) => recorder.record("repairToolCall", idOfCall(options), () => repair(options))),
+      repair &&
+      ((options: Fields) => recorder.record("repairToolCall", idOfCall(options), () => repair(withOwnTools(options)))),
     experimental_refineToolInput:
       refiners &&
       mapValues(
         refiners as Record<string, Hook>,
         (refine, name) =>
-          refine && ((...args: Fields[]) => recorder.record("refineToolInput", name, () => refine(...args))),
+          refine &&
+          recordConversion("experimental_refineToolInput", name, recorder, (input) => refine(input as Fields)),
       ),
     stopWhen: stopWhen && wrapStopConditions([stopWhen].flat() as Hook[], recorder, beforeStep !== undefined),
     timeout: omitChunkTimeouts(settings.timeout),

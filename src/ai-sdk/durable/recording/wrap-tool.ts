@@ -1,4 +1,5 @@
 /** Makes a tool's execution, and what its other functions decide, durable calls. */
+import type { FlexibleSchema } from "ai";
 import { executeWithPolicies } from "../../../agent/tools/execute-with-policies.ts";
 import { readPolicies, type Tool, type ToolPolicies } from "../../../agent/tools/tool.ts";
 import { ToolCallContext } from "../../../agent/tools/tool-call-context.ts";
@@ -10,12 +11,15 @@ import { PushStream } from "../push-stream.ts";
 import { toStored } from "../stored-values.ts";
 import { toolContextKey } from "../tool-context.ts";
 import { type CallRecorder, type Outcome, settle, unwrap } from "./call-recorder.ts";
+import { wrapInputSchema } from "./record-tool-input.ts";
 import { wrapCallbacks } from "./wrap-callbacks.ts";
 
 type CallOptions = Fields & { readonly toolCallId: string; readonly abortSignal?: AbortSignal };
 type ToolFunction = (input: unknown, options: CallOptions) => unknown;
 
 interface SdkTool extends ToolPolicies {
+  readonly inputSchema?: FlexibleSchema;
+  readonly isProviderExecuted?: boolean;
   readonly execute?: ToolFunction;
   readonly needsApproval?: unknown;
   readonly toModelOutput?: (options: CallOptions) => unknown;
@@ -24,6 +28,8 @@ interface SdkTool extends ToolPolicies {
 
 /** What is stored of a tool's execution. */
 export interface ToolRecord {
+  /** What the tool got, which differs from the model's input after a repair, a default or a refiner. */
+  readonly input?: unknown;
   readonly outcome: Outcome<unknown>;
   readonly usage: Usage | undefined;
   /** Whether the model may see the result only through the tool's `toModelOutput`. */
@@ -35,9 +41,10 @@ const searchFunction = Symbol.for("vercel.ai.toolSearch.search");
 
 export function wrapTool(name: string, source: object, recorder: CallRecorder): object {
   const tool = source as SdkTool;
-  const { execute, needsApproval, toModelOutput, [searchFunction]: search } = tool;
+  const { inputSchema, isProviderExecuted, execute, needsApproval, toModelOutput, [searchFunction]: search } = tool;
   return {
     ...wrapCallbacks(tool, name, recorder),
+    ...(inputSchema && !isProviderExecuted && { inputSchema: wrapInputSchema(name, inputSchema, recorder) }),
     ...(execute && { execute: wrapExecute(name, tool, recorder) }),
     ...(typeof needsApproval === "function" && {
       needsApproval: (input: unknown, options: CallOptions) =>
@@ -71,7 +78,7 @@ function wrapExecute(name: string, tool: SdkTool, recorder: CallRecorder): ToolF
       readFinalOutput(tool.execute!(input, extendOptions(options, attempt)), onOutput);
     const policyTool = { ...policies, name, execute } as unknown as Tool;
     const outcome = await settle(() => executeWithPolicies(policyTool, input, toolContext, context), context);
-    return { outcome, usage: tracker.close(), hasModelOutput: tool.toModelOutput !== undefined };
+    return { input, outcome, usage: tracker.close(), hasModelOutput: tool.toModelOutput !== undefined };
   };
 
   const record = async (input: unknown, options: CallOptions, onOutput?: (output: unknown) => void) => {

@@ -51,7 +51,7 @@ describe.each<Mode>(["generate", "stream"])("%s", (mode) => {
     expect(actual.turns.map(({ result, message }) => [result, message])).toEqual(
       expected.turns.map(({ result, message }) => [result, message]),
     );
-    expect(withoutCaller(new Set(actual.log))).toEqual(withoutCaller(new Set(expected.log)));
+    expect(new Set(actual.log)).toEqual(new Set(expected.log));
   });
 
   test.each(seeds(1))("killed before and after every write, seed %i", async (seed) => {
@@ -215,7 +215,7 @@ function normalize(value: object): Wire {
   );
 }
 
-/** The events for a caller's callbacks can be lost with their worker. */
+/** A run that is started through the graph has no caller. */
 function withoutCaller(lines: Iterable<string>): string[] {
   return [...lines].filter((line) => !line.startsWith('["caller"')).sort();
 }

@@ -26,4 +26,5 @@ it("runs on ai 7.1.1", async () => {
 await import("./differential.test.ts");
 await import("./durable-agent.test.ts");
 await import("./lost-responses.test.ts");
+await import("./replay.test.ts");
 await import("./settings.test.ts");

@@ -66,9 +66,8 @@ describe("prepareCall", () => {
 });
 
 test("a replay fails if it would tell the model that a finished tool has not run", async () => {
-  let isDeployed = false;
-  const tools = {
-    refund: tool({ inputSchema: inputSchema.refine(() => !isDeployed), execute: () => (isDeployed = true) }),
+  const tools: Wire = {
+    refund: tool({ inputSchema, execute: () => delete tools.refund }),
     sleep: tool({ inputSchema, execute: sleep }),
   };
   const model = mockModel([[call("a", "refund")], [call("b", "sleep")], [say("It is done.")]]);
