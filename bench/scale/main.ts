@@ -18,5 +18,9 @@ const build = await buildIfNeeded();
 if (!build.ok) throw new Error(build.output);
 await using cluster = await BenchCluster.start();
 const rows: Row[] = [];
-for await (const row of workload(cluster, size === undefined ? undefined : Number(size))) rows.push(row);
+for await (const row of workload(cluster, size === undefined ? undefined : Number(size))) {
+  // Large sizes take many minutes, so each row is also shown at once.
+  console.error(JSON.stringify(row));
+  rows.push(row);
+}
 console.log(markdownTable(rows));
