@@ -71,7 +71,10 @@ export interface InvokeConfig extends ThreadConfig, Partial<Omit<RunContext, "re
   durability?: Durability;
   /** The maximum number of concurrent tasks in a superstep. Defaults to the graph's compiled limit, if any. */
   maxConcurrency?: number;
-  /** Limits the tokens and cost of model calls. It spans waits, and starts again when a caller resumes. */
+  /**
+   * Limits the tokens and cost of an agent, including the agents that its tools call. It applies separately to each agent that
+   * a graph's own nodes call. It spans waits, and starts again when a caller resumes.
+   */
   budget?: { readonly tokens?: number; readonly cost?: number };
   /** Limits the time, supersteps and model usage of the whole work, across its waits, answers and retries. */
   chainLimits?: ChainLimits;
