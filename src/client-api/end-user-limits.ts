@@ -54,8 +54,27 @@ export function checkEndUserAgentInput({ args }: CallBody): void {
 /** Agents keep their own records in message fields such as `backgroundResult`. */
 function checkAgentMessages(field: string, messages: unknown): void {
   checkNewUserMessages(field, messages);
-  for (const [index, message] of [messages].flat().entries())
+  for (const [index, message] of [messages].flat().entries()) {
     checkFields(`${field}[${index}].`, message, ["role", "content", "metadata"]);
+    for (const part of [readProperty(message, "content")].flat()) checkPart(`${field}[${index}].content`, part);
+  }
+}
+
+function checkPart(field: string, part: unknown): void {
+  checkFields(`${field}.`, part, ["type", "text", "data", "image", "mediaType", "filename"]);
+  const files = [readProperty(part, "data"), readProperty(part, "image")].filter((file) => file !== undefined);
+  if (!files.every(isPublicFile)) throw needsBackend(field, "send a file other than as data or by an HTTP URL");
+}
+
+/** A provider would read its own file IDs, and schemes such as gs: and s3:, with the application's credentials. */
+function isPublicFile(file: unknown): boolean {
+  if (file instanceof Uint8Array || file instanceof ArrayBuffer) return true;
+  if (typeof file === "string" || file instanceof URL) {
+    const url = URL.parse(file);
+    return url ? ["data:", "https:", "http:"].includes(url.protocol) : /^[A-Za-z\d+/=\s]*$/.test(String(file));
+  }
+  const type = readProperty(file, "type");
+  return type === "text" || ((type === "url" || type === "data") && isPublicFile(readProperty(file, type)));
 }
 
 function checkNewUserMessages(field: string, messages: unknown): void {

@@ -395,6 +395,25 @@ describe("credentials", () => {
     expect(await runs()).toEqual([]);
   });
 
+  it("let an end user send no file that a provider would read with the application's credentials", async () => {
+    const { options } = await startServer(byName);
+    const { graph } = await connect("support", { ...options, token: "ilse" });
+    const send = (data: unknown) => {
+      const content = [{ type: "file", mediaType: "text/plain", data }];
+      return graph.invoke({ messages: [{ role: "user", content }] } as never, { threadId: "user:ilse/t1" });
+    };
+    const url = "s3://private/salaries.txt";
+    for (const data of [
+      url,
+      new URL(url),
+      { type: "url", url },
+      "file-1",
+      { type: "reference", reference: { a: "1" } },
+    ])
+      await expect(send(data)).rejects.toMatchObject({ code: "PermissionDenied" });
+    await expect(send({ type: "data", data: new Uint8Array([65]) })).resolves.toHaveProperty("messages");
+  });
+
   it("let only a backend set a durable agent's options and history", async () => {
     const { options, runs } = await startServer(byName);
     const ilse = await connectDurable("bookings", { ...options, token: "ilse" });
