@@ -25,6 +25,7 @@ import { type Call, ReplayProblems } from "./replay-problems.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
 
 const question = { kind: "wait", name: "interrupt" } as const;
+const signalWait = { kind: "wait", name: "waitForSignal" } as const;
 const wait = { kind: "wait", name: "sleep() or waitForSignal" } as const;
 
 /** A call, with the promise that the function holds for it. */
@@ -59,6 +60,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly #problems: ReplayProblems;
   readonly #identifier: CallIdentifier;
   readonly #questions: QuestionCheck;
+  /** The signal waits that received a signal after they had lost a race. */
+  readonly #signalledLosers: { readonly hasLostRace: boolean }[] = [];
   #waitCount = 0;
 
   constructor(attempt: TaskAttempt) {
@@ -162,6 +165,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   settle(given: Outcome): Outcome | Promise<Outcome> {
     if (this.sequencer.isOver) return given;
     const outcome = "thrown" in given ? { thrown: originalError(given.thrown) } : given;
+    if (this.#signalledLosers.some((result) => result.hasLostRace))
+      this.#problems.warn("replay-signal-unused", signalWait);
     const interrupt = this.#problems.error ? undefined : this.ending.findInterrupt(outcome);
     if (interrupt) {
       if (this.ending.mayAwaitRaceLoser && this.ending.pauses.isCaught) this.#problems.warn("replay-wait-kept", wait);
@@ -231,7 +236,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     pending.work.then(
       (value) => {
         if (isNewTask || call.kind === "subgraph") this.ending.pauses.onWorkFinished();
-        deliver(false, () => result.resolve(value));
+        deliver(false, () => {
+          if (call.name === signalWait.name && value !== undefined && result.hasLostRace)
+            this.#signalledLosers.push(result);
+          result.resolve(value);
+        });
       },
       (thrown: unknown) => {
         if (isControlFlowException(thrown)) {
@@ -270,6 +279,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       call,
       interrupt: thrown,
       isAwaited: () => pending.awaitedAt !== undefined,
+      rejectionHandler: () => result.rejectionHandler,
       hasLostRace: () => result.hasLostRace,
       isOvertaken: () => this.sequencer.deliveredCount > (pending.awaitedAt ?? 0),
       isReported: () => index < (attempt.reportedChildren ?? Number.POSITIVE_INFINITY),

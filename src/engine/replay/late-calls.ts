@@ -286,8 +286,8 @@ export class LateCalls {
   #decideChanged(group: readonly UndecidedCall[]): void {
     if (group.length === 0) return;
     const { call } = group[0]!;
-    const mayRepeat = (late: LateCall, each: Call) =>
-      late.isUnwinding ? this.#origins.compare(each, late.origin).site === "same" : this.#mayBeChangedTo(each, late);
+    // A `finally` block may pass the answer to its task, so its call with other arguments is a new one.
+    const mayRepeat = (late: LateCall, each: Call) => !late.isUnwinding && this.#mayBeChangedTo(each, late);
     const left = this.#leftInTurn(call).filter(
       (late) => !this.#hasReplacedSleep && group.some((each) => mayRepeat(late, each.call)),
     );

@@ -30,6 +30,8 @@ export class ObservedPromise<T> extends Promise<T> {
   /** Counts the reads of `constructor` that no `then` has followed, each of which is an `await`. */
   #awaitCount = 0;
   #wasJustRead = false;
+  /** The derived promises whose callbacks have returned this one. The runtime subscribes once for each of them. */
+  readonly #adopters: ObservedPromise<unknown>[] = [];
   /** Set while the built-in `then` reads `constructor` to choose the class of its result. */
   #derivedClass: unknown;
 
@@ -70,7 +72,16 @@ export class ObservedPromise<T> extends Promise<T> {
   /** Whether only races wait for this promise, and other durable calls have decided all of them. */
   get hasLostRace(): boolean {
     if (this.#awaitCount > 0 || this.#subscriptions.length === 0) return false;
-    return this.#subscriptions.every((each) => isDecidedRace(each) || each.derived.hasLostRace);
+    const open = this.#subscriptions.filter((each) => !isDecidedRace(each) && !each.derived.hasLostRace);
+    return open.length <= this.#adopters.filter((adopter) => adopter.hasLostRace).length;
+  }
+
+  /** The combinator's callback that a rejection would reach, if no other code would see it first. */
+  get rejectionHandler(): unknown {
+    const [only, other] = this.#subscriptions;
+    if (!only || other || this.#awaitCount > 0) return undefined;
+    if (!only.onRejected) return only.derived.rejectionHandler;
+    return isBuiltInResolver(only.onRejected) ? only.onRejected : undefined;
   }
 
   /** Lets the engine follow the promise without counting as a waiter. */
@@ -90,7 +101,17 @@ export class ObservedPromise<T> extends Promise<T> {
       const onFailed = (reason: unknown) => isGraphInterrupt(reason) || failedRaces.set(onFulfilled!, onRejected);
       void this.#derive(Promise, () => wonRaces.add(onFulfilled!), onFailed);
     }
-    const derived = this.#derive(ObservedPromise, onFulfilled, onRejected) as ObservedPromise<unknown>;
+    const noteAdoption = (value: T) => {
+      const next = onFulfilled!(value);
+      if (next instanceof ObservedPromise) next.#adopters.push(derived);
+      return next;
+    };
+    const onValue = typeof onFulfilled === "function" ? noteAdoption : undefined;
+    const derived: ObservedPromise<unknown> = this.#derive(
+      ObservedPromise,
+      onValue,
+      onRejected,
+    ) as ObservedPromise<unknown>;
     derived.#original = this.#original;
     this.#subscriptions.push({ onFulfilled, onRejected, derived });
     return derived as Promise<Fulfilled | Rejected>;

@@ -21,6 +21,8 @@ export interface PausedCall {
   isAwaited(): boolean;
   /** See `ObservedPromise.hasLostRace`. */
   hasLostRace(): boolean;
+  /** See `ObservedPromise.rejectionHandler`. */
+  rejectionHandler(): unknown;
   /** Whether another result has been delivered since code last began to wait for the call. */
   isOvertaken(): boolean;
   /** Whether the run's caller will be shown the call's questions in any case. */
@@ -135,8 +137,8 @@ export class Pauses {
   /** Rejects the calls of a function that has ended. */
   releaseAll(): void {
     for (const paused of this.#held) {
-      // If the run pauses, a loser must not consume a signal that a later wait needs.
-      if (paused.hasLostRace() && awaitsOnlySignal(paused)) Object.assign(paused.interrupt, { interrupts: [] });
+      // A loser stays open, because the function may still use its promise, unless a later wait needs the same signal.
+      if (paused.hasLostRace() && isSuperseded(paused, this.waits)) Object.assign(paused.interrupt, { interrupts: [] });
       else paused.release();
     }
     this.#held.clear();
@@ -145,7 +147,11 @@ export class Pauses {
   /** Notes that the function has ended with this interrupt in the turn in which it was thrown. */
   onPassedOn(interrupt: GraphInterrupt): void {
     const paused = this.#thrownWaits.find((each) => each.interrupt === interrupt);
-    if (paused && !this.isCaught) this.#markPassedOn(paused);
+    if (!paused || this.isCaught) return;
+    // The interrupts of the other members of the same `Promise.all` or `Promise.race` would have taken the same path.
+    const handler = paused.rejectionHandler();
+    for (const each of this.#thrownWaits)
+      if (each === paused || (handler && each.rejectionHandler() === handler)) this.#markPassedOn(each);
   }
 
   /** Notes that the function has made a call or ended without passing the barrier's interrupt on. */
@@ -208,8 +214,9 @@ function isNeeded(paused: PausedCall): boolean {
 }
 
 /** A wait with a time limit has to stay open, because its time would start again if the function awaited it later. */
-function awaitsOnlySignal({ call, interrupt }: PausedCall): boolean {
-  return call.kind === "wait" && interrupt.interrupts.every(({ wait }) => wait?.kind === "signal" && !wait.untilMs);
+function isSuperseded({ call, interrupt }: PausedCall, waits: readonly Interrupt[]): boolean {
+  if (call.kind !== "wait" || call.name !== "waitForSignal") return false;
+  return !interrupt.interrupts[0]?.wait?.untilMs && waits.some(({ wait }) => wait?.signal === call.args[0]);
 }
 
 /** Whether the thread would continue without an answer. */

@@ -22,6 +22,7 @@ export type ReplayProblem =
   | "replay-answer-swapped"
   | "replay-duplicate-id"
   | "replay-wait-ignored"
+  | "replay-signal-unused"
   | "replay-wait-kept"
   | "replay-wait-outlasted"
   | "replay-call-changed"
@@ -39,6 +40,8 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-duplicate-id": "has the same id as an earlier call, so a replay could not tell them apart. Use a new id.",
   "replay-wait-ignored":
     "had not ended, and was taken for the loser of a Promise.race. Use raceWaits for a race, and give other waits an id.",
+  "replay-signal-unused":
+    "consumed a signal after it had lost a Promise.race, so no later wait gets that signal. Use raceWaits.",
   "replay-wait-kept":
     "has not ended, and pauses the run. It was either caught, or lost a Promise.race from inside an async function. For a race, use raceWaits or pass the calls' own promises.",
   "replay-wait-outlasted":

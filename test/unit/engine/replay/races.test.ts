@@ -41,13 +41,25 @@ describe.each(setups)("in $title", (setup) => {
     expect(await runProgram(program, setup)).toMatchObject({ output: ["done", "done"], elapsedMs: 200 });
   });
 
-  it("leaves a signal to a later wait once the first has lost its race", async () => {
+  it("delivers a signal to a loser whose promise is still in use, and warns that it was consumed", async () => {
     const program: Program = async (ctx) => {
-      await Promise.race([ctx.waitForSignal("paid"), ctx.sleep(20)]);
+      const received: unknown[] = [];
+      await Promise.race([ctx.waitForSignal("cancel").then((reason) => received.push(reason)), ctx.sleep(20)]);
       await ctx.sleep(200);
-      return await ctx.waitForSignal("paid", { timeoutMs: 1_000 });
+      return received;
     };
-    expect(await runProgram(program, { ...setup, signals: [["paid", 20]] })).toMatchObject({ output: 20 });
+    expect(await runProgram(program, { ...setup, signals: [["cancel", "late"]] })).toMatchObject({
+      output: ["late"],
+      warnings: ["replay-signal-unused"],
+    });
+  });
+
+  it("knows a loser that a then callback has returned", async () => {
+    const program: Program = async (ctx, { io }) => {
+      await Promise.race([ctx.task("send", () => 1).then(() => ctx.waitForSignal("reply")), ctx.sleep(20)]);
+      await io(5);
+    };
+    expect(await runProgram(program, setup)).toMatchObject({ elapsedMs: 25, warnings: [] });
   });
 
   it("runs any number of tasks after a race of async functions", async () => {
@@ -72,4 +84,12 @@ describe.each(setups)("in $title", (setup) => {
       expect(await runProgram(program, setup)).toMatchObject({ output: "task", elapsedMs: taskMs, warnings });
     },
   );
+});
+
+it("continues with plain I/O after a Promise.all of waits has lost a race", async () => {
+  const program: Program = async (ctx, { io }) => {
+    await Promise.race([ctx.sleep(20), Promise.all([ctx.waitForSignal("a"), ctx.waitForSignal("b")])]);
+    await io(5);
+  };
+  expect(await runProgram(program)).toMatchObject({ elapsedMs: 25, warnings: ["replay-wait-ignored"] });
 });

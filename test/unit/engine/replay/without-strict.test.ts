@@ -50,13 +50,19 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("in $title", (setup) =
     });
   });
 
-  it("does not rerun a task with a new timestamp that another branch ran while a question was open", async () => {
-    const program: Program = async (ctx, { effect, execution }) => {
-      const ask = async () => ctx.interrupt("Pay Ada?");
-      const [asked] = await Promise.allSettled([ask(), ctx.task("pay", effect, `at ${execution}`)]);
-      if (asked.status === "rejected") throw asked.reason;
+  it("runs the task of a finally block again if the answer has changed its argument, and warns", async () => {
+    const program: Program = async (ctx, { effect }) => {
+      let status = "pending";
+      try {
+        status = ctx.interrupt("Pay Ada?");
+      } finally {
+        await ctx.task("save", effect, status);
+      }
     };
-    expect(await runProgram(program, setup)).toMatchObject({ effects: ["at 0"], warnings: ["replay-call-changed"] });
+    expect(await runProgram(program, setup)).toMatchObject({
+      effects: ["pending", "yes"],
+      warnings: ["replay-call-changed"],
+    });
   });
 
   it.each(["Ada", "Bo"])("runs a memoized task once if the task for %s finishes first", async (first) => {
