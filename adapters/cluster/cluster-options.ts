@@ -82,11 +82,13 @@ export interface ClusterOptions {
    * `ports.logger` if given, or else stderr at the level in `AGENTMATIC_LOG` (`warn` if unset).
    */
   readonly logger?: ApplicationLogger;
+  /** Replaces runtime services such as the clock, mainly in tests. */
   readonly ports?: Ports;
 }
 
 /** Options for `ClusterConfig.fromDns`. */
 export interface FromDnsOptions extends Partial<Omit<ClusterOptions, "discovery">> {
+  /** How the name is resolved. */
   readonly dns?: DnsOptions;
 }
 

@@ -15,6 +15,7 @@ import { checkHttpUrl } from "./check-http-url.ts";
 
 /** Options for clients that connect through `fetch`. */
 export interface FetchOptions {
+  /** The RPC protocol. Default: `connect`. */
   readonly protocol?: "connect" | "grpc-web";
   /** The bearer token to send, or a function that returns one for each call. */
   readonly token?: Token;

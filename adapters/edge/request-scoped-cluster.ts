@@ -59,6 +59,7 @@ export interface RequestScopeOptions {
   readonly trustRegion?: boolean;
   /** Maps zone names such as `eu` to regions. Default: the regions of the major cloud providers. */
   readonly zones?: ZoneTable;
+  /** Labels that describe this worker. */
   readonly labels?: Readonly<Record<string, string>>;
   /** A display name. The worker's ID is always random. */
   readonly name?: string;
@@ -73,6 +74,7 @@ export interface RequestScopeOptions {
   readonly pinVersions?: boolean;
   /** Signing and delivery settings, which runs with a `webhook` require. */
   readonly webhooks?: WebhookSettings;
+  /** Replaces runtime services such as the clock, mainly in tests. */
   readonly ports?: Ports;
 }
 

@@ -38,6 +38,7 @@ export interface PostgresSaverOptions {
   lanes?: number;
   /** The store's residency zone. Like `region`, it is recorded by `setup()` and verified at every start. */
   zone?: string;
+  /** The store's region, such as `eu-west-1`, for residency rules. */
   region?: string;
   /**
    * Set to true behind a transaction-mode pooler such as PgBouncer. It disables LISTEN and session settings, and
@@ -57,6 +58,7 @@ export interface PostgresSaverOptions {
   statementTimeoutMs?: number;
   /** For tests only: accepts writes without checking their fence or expected head. */
   unsafeWithoutFence?: boolean;
+  /** Replaces runtime services such as the clock, mainly in tests. */
   ports?: Ports;
 }
 

@@ -12,6 +12,7 @@ export interface CommonSaverOptions {
   prefix?: string;
   /** The store's residency zone. `setup()` records it along with `region`, and both are verified at every start. */
   zone?: string;
+  /** The store's region, such as `eu-west-1`, for residency rules. */
   region?: string;
   /**
    * The persistence that `setup()` requires of the server. If its machine crashes, `always` (the default) loses no
@@ -25,6 +26,7 @@ export interface CommonSaverOptions {
    * on none.
    */
   unsafeWithoutFence?: boolean;
+  /** Replaces runtime services such as the clock, mainly in tests. */
   ports?: Ports;
 }
 

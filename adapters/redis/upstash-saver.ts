@@ -10,6 +10,7 @@ import { type CommonSaverOptions, commonOptionNames } from "./options.ts";
 export interface UpstashSaverOptions extends CommonSaverOptions {
   /** The HTTPS endpoint of the REST service. */
   url: string;
+  /** The database's REST token. */
   token: string;
 }
 

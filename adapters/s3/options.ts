@@ -8,6 +8,7 @@ import { checkBucket, checkEndpoint, checkPrefix } from "./connection/config.ts"
 
 /** Options for `S3Saver`. */
 export interface S3SaverOptions {
+  /** The bucket's name. */
   bucket: string;
   /** The prefix of all keys. Each store needs its own prefix or bucket. Defaults to none. */
   prefix?: string;
@@ -34,9 +35,11 @@ export interface S3SaverOptions {
   timeoutMs?: number;
   /** The store's residency zone. `setup()` records it along with `region`, and both are verified at every start. */
   zone?: string;
+  /** The store's region, such as `eu-west-1`, for residency rules. */
   region?: string;
   /** For tests only: accepts writes without checking their fence or expected head. */
   unsafeWithoutFence?: boolean;
+  /** Replaces runtime services such as the clock, mainly in tests. */
   ports?: Ports;
 }
 

@@ -24,6 +24,7 @@ export interface SqliteSaverOptions {
   unsafeWithoutResidency?: boolean;
   /** Test hook: called inside every write transaction, after its statements and before its COMMIT. */
   inTransaction?: () => void;
+  /** Replaces runtime services such as the clock, mainly in tests. */
   ports?: Ports;
 }
 

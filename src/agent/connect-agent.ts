@@ -13,6 +13,7 @@ import { createRetrievalChannels } from "./retrieval/retrieval-agent.ts";
 
 /** Options for `Agent.connect`. */
 export interface ConnectAgentOptions extends Pick<StateGraphCompileOptions, "ports"> {
+  /** The cluster whose workers execute the runs. */
   cluster: ClusterBinding;
   /** The store that the workers share. Defaults to the one in the environment. */
   checkpointer?: Exclude<StateGraphCompileOptions["checkpointer"], boolean | undefined>;

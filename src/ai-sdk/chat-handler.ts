@@ -17,6 +17,7 @@ export interface ChatAccess {
   readonly request: Request;
   /** Chosen by the client: up to 128 letters, digits and `_.:@-`. */
   readonly chatId: string;
+  /** What the request does: `send`, `messages`, `stream` or `stop`. */
   readonly action: ChatAction;
   /** The approval requests that a `send` answers, by interrupt ID. Empty for every other request. */
   readonly approvals?: readonly { readonly id: string; readonly approved: boolean }[];

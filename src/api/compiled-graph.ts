@@ -110,6 +110,7 @@ export interface CompiledGraphOptions {
    * checkpoints.
    */
   checkpointer?: Saver | boolean;
+  /** The cluster whose workers execute the runs. */
   cluster?: ClusterBinding;
   /** Replaces the clock, timers, IDs, randomness and logger. Defaults to `systemPorts`. */
   ports?: Ports;

@@ -25,6 +25,7 @@ export interface ThreadConfig {
   threadId?: string;
   /** The checkpoint to read or fork from. Defaults to the latest. */
   checkpointId?: string;
+  /** LangGraph's form of the options, such as `{ thread_id }`. */
   configurable?: Configurable;
 }
 
@@ -80,6 +81,7 @@ export interface InvokeConfig extends ThreadConfig, Partial<Omit<RunContext, "re
   chainLimits?: ChainLimits;
   /** Breakpoints for this run, as node names or "*". They add to the compiled breakpoints. */
   interruptBefore?: readonly string[] | "*";
+  /** Pauses the run after these nodes. */
   interruptAfter?: readonly string[] | "*";
   /** Fails the run with `DeadlineExceeded` after this many milliseconds. By default there is no limit. */
   timeout?: number;

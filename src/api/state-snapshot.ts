@@ -11,6 +11,7 @@ import type { Configurable } from "./invoke-config.ts";
 
 /** Identifies a checkpoint. Pass it as the config of `getState`, `updateState` or `invoke`. */
 export interface CheckpointConfig {
+  /** Identifies the thread and the checkpoint. */
   readonly configurable: Configurable & { readonly thread_id: string; readonly checkpoint_ns: string };
 }
 

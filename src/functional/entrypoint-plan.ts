@@ -35,6 +35,7 @@ export interface FunctionalOptions
    * function's body, so change `version` or `versionSalt` when the order of its task calls changes.
    */
   version?: string;
+  /** Extra input for the version hash. Change it when behavior changes but the structure does not. */
   versionSalt?: string;
   /** See `CompileOptions.replay`. */
   replay?: "strict";

@@ -24,9 +24,11 @@ import { addThreadRoutes } from "./routes/thread-routes.ts";
 
 /** Options for `createRunsApp`. */
 export interface RunsAppOptions {
+  /** Derives each request's owner and residency rule from its headers. */
   readonly contextOf?: ContextOf;
   /** The maximum size of a request body. Defaults to 16 MiB. */
   readonly bodyMaxBytes?: number;
+  /** Replaces the system's timers, mainly in tests. */
   readonly timers?: Timers;
   /** Receives unexpected errors, which clients see only as "internal error". */
   readonly onError?: (error: unknown) => void;

@@ -39,6 +39,7 @@ export interface StoreTtl {
 
 /** Options for `LongTermStore`. */
 export interface LongTermStoreOptions extends Pick<ItemScope, "tenant" | "user" | "zone" | "refreshTtl"> {
+  /** Enables semantic search. */
   readonly index?: EmbeddingIndex | undefined;
   /** Throws if data may not be sent to the embedding model's region. */
   readonly checkRegion?: (region: string | undefined) => void;

@@ -12,6 +12,7 @@ export interface SaverStoreOptions extends LongTermStoreOptions {
   readonly region?: string | undefined;
   /** Custom residency zones. Default: `AGENTMATIC_ZONES`. */
   readonly zones?: ZoneTable | undefined;
+  /** Replaces runtime services such as the clock, mainly in tests. */
   readonly ports?: Pick<Ports, "clock" | "ids">;
 }
 

@@ -28,6 +28,7 @@ export interface Cache {
 
 /** Options for `InMemoryCache`. */
 export interface InMemoryCacheOptions {
+  /** Replaces the system's clock, mainly in tests. */
   clock?: Pick<Clock, "monotonicMs">;
   /** The maximum number of entries. The least recently used are evicted first. Default 10,000. */
   maxEntries?: number;

@@ -191,7 +191,9 @@ export interface LogStorage {
 
 /** The configuration of one Raft member. */
 export interface RaftOptions {
+  /** This member's ID. */
   readonly id: MemberId;
+  /** Reads this member's stored log. */
   readonly storage: LogStorage;
   /** Ticks without leader contact before an election. The actual timeout is random in [n, 2n) (paper §5.2). */
   readonly electionTicks: number;

@@ -48,6 +48,7 @@ import { expireUnscheduledMarkers, markThreadUnscheduled, markTickDeleted } from
 
 /** Options for `deleteThread`. */
 export interface DeleteThreadOptions {
+  /** Replaces runtime services such as the clock, mainly in tests. */
   readonly ports?: Pick<Ports, "clock" | "ids">;
 }
 

@@ -61,7 +61,9 @@ export interface WorkerInfo {
 
 export interface RunContext extends Owner {
   readonly residency?: ResidencyRule;
+  /** The W3C trace context that the run's spans continue. */
   readonly trace?: TraceContext;
+  /** Relates the run's logs and spans across processes. */
   readonly correlationId: string;
 }
 

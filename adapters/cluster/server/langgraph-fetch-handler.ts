@@ -86,6 +86,7 @@ export interface LangGraphFetchOptions extends HttpGuardOptions {
   readonly assistants?: AssistantDefaults | undefined;
   /** A Hono app whose middleware and routes run after authentication, and before the built-in routes. */
   readonly app?: CustomApp | undefined;
+  /** Derives each request's owner and residency rule from its headers. */
   readonly contextOf?: ContextOf | undefined;
   /** The workers' `AGENTMATIC_SELF_KEY`, with which graphs call this API as their run's user. Default: they cannot. */
   readonly selfCallKey?: string | undefined;

@@ -30,6 +30,7 @@ export interface ServeRunsOptions extends HttpGuardOptions, MountOptions, Pick<R
    * full access.
    */
   readonly access?: Access;
+  /** The coordinator whose runs API is served. */
   readonly coordinator: ServedRuns;
   /** Resource limits for the port. */
   readonly limits?: PortLimits;

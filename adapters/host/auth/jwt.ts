@@ -16,7 +16,9 @@ import { checkTenant } from "../../../src/run/owner.ts";
 export interface JwtIssuer {
   /** The provider's public keys: the URL of its JWK Set, or the set itself. */
   readonly keys: string | JSONWebKeySet;
+  /** The required `iss` claim. */
   readonly issuer: string;
+  /** The required `aud` claim. */
   readonly audience: string;
 }
 

@@ -19,6 +19,7 @@ export interface OidcOptions {
   readonly clientId: string;
   /** The scopes to request besides `openid`. Default: those of `profile`, `email` and `offline_access` that the provider has. */
   readonly scopes?: readonly string[] | undefined;
+  /** The names of the claims to read from an ID token. */
   readonly claims?: OidcClaims | undefined;
   /** Default: the roles `agentmatic:read` and `agentmatic:run` grant those permissions. */
   readonly roles?: OidcRoles | undefined;

@@ -46,6 +46,7 @@ export interface AgentmaticSaverOptions {
    * running, and claims the thread again at its next write. Default: 10,000.
    */
   readonly releaseAfterMs?: number;
+  /** Replaces runtime services such as the clock, mainly in tests. */
   readonly ports?: Ports;
   /**
    * The region of this process. Without one, threads with a residency rule cannot be accessed. Default: the

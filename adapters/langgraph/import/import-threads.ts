@@ -25,6 +25,7 @@ export interface ImportOptions {
   readonly dryRun?: boolean;
   /** Called after each thread. */
   readonly onThread?: (thread: ImportedThread) => void;
+  /** Replaces runtime services such as the clock, mainly in tests. */
   readonly ports?: Ports;
 }
 

@@ -22,6 +22,7 @@ import { type AlternativeModel, readFallbacks, toStepTimeout } from "./retry/fal
 import { checkRateLimit, type RateLimitPolicy } from "./retry/provider-rate-limit.ts";
 
 export interface ModelSettings extends CallSettings {
+  /** A language model from an AI SDK provider. */
   llm: LanguageModel;
   /** The region that hosts the model, such as `eu-west-1`. Required for runs with a residency rule. */
   llmRegion?: string;

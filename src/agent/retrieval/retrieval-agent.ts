@@ -39,6 +39,7 @@ import { readDocuments, readRanking } from "./validate-documents.ts";
 /** Options for `createRetrievalAgent`. */
 export interface RetrievalAgentOptions extends StateGraphCompileOptions, Omit<ModelSettings, "system" | "topK"> {
   name: string;
+  /** Finds the documents for a question. */
   retriever: Retriever;
   /** Selects the best `topK` documents from four times as many retrieved candidates. */
   reranker?: Reranker;

@@ -118,6 +118,7 @@ export interface AgentToolOptions extends ToolPolicies, DelegationOptions {
   readonly description?: string;
   /** Defaults to the agent's name. */
   readonly name?: string;
+  /** Whether a task needs approval before the sub-agent starts. */
   readonly approval?: Approval<{ readonly task: string }>;
 }
 

@@ -10,6 +10,7 @@ import { type Fetch, sendWithRetries, sendWithTimeout } from "./reconnecting-fet
 
 /** Options for `connectChat`. It passes any others, such as `onData` and `onToolCall`, to the chat's constructor. */
 export interface ConnectChatOptions {
+  /** The chat's ID, as passed to `useChat`. */
   readonly id: string;
   /** The URL of the `chatHandler`. Default: `/api/chat`. */
   readonly api?: string;

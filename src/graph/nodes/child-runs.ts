@@ -22,9 +22,11 @@ export interface ChildOptions {
   readonly residency?: string | readonly string[];
   /** Added to the parent's `context`. */
   readonly context?: Readonly<Record<string, unknown>>;
+  /** Labels to find the child by with `searchRuns`. */
   readonly metadata?: Readonly<Record<string, unknown>>;
   /** Applies in addition to what is left of the parent's budget. */
   readonly budget?: Budget;
+  /** The maximum number of supersteps in the run. */
   readonly maxSteps?: number;
   /** Input for a new run on the parent's thread, which starts whenever the child asks a question, and when it ends. */
   readonly followUp?: unknown;

@@ -6,12 +6,14 @@ import { readTimeout, type TimeoutPolicy } from "../../policy/timeout.ts";
 
 /** Options for a durable task. */
 export interface TaskOptions<Arguments extends unknown[] = unknown[]> {
+  /** The task's name in streams, spans and errors. */
   readonly name: string;
   /**
    * Identifies the call in every replay, whatever the order of calls. It must be unique among the calls of this name in the node
    * or enclosing task. A function receives the call's arguments. Default: the call's position.
    */
   readonly id?: string | ((...args: Arguments) => string) | undefined;
+  /** When and how often a failed task is retried. */
   readonly retryPolicy?: RetryPolicy | readonly RetryPolicy[];
   /** The LangGraph.js alias of `retryPolicy`. */
   readonly retry?: RetryPolicy | readonly RetryPolicy[];

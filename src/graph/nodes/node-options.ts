@@ -57,6 +57,7 @@ export interface NodeOptions<S extends ChannelSpec = ChannelSpec, Context = Sett
   defer?: boolean;
   /** Declares the subgraph (at most one) that the function invokes, for state inspection, diagrams and versioning. */
   subgraphs?: readonly Nestable[];
+  /** Rejects calls for a while after repeated failures. */
   circuitBreaker?: BreakerPolicy;
   /** A rate limit shared by all processes on the store. Each attempt waits for capacity. */
   sharedLimit?: LimitPolicy;

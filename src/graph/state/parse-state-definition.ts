@@ -82,6 +82,7 @@ export interface GraphOptions<
   input?: In;
   /** The channels included in the result. Defaults to the whole state. */
   output?: Out;
+  /** The schema of `ctx.context`. */
   context?: C;
 }
 

@@ -16,6 +16,7 @@ import { checkRate, type RateLimit } from "../../run/token-bucket.ts";
 export interface LimitPolicy {
   /** Identifies the limit. All processes on a store share limits by name and must use the same settings. */
   readonly name: string;
+  /** Limits the number of calls. */
   readonly requests?: RateLimit;
   /** Limits model input and output tokens. Usage is known only after a call, so any excess delays later calls. */
   readonly tokens?: RateLimit;

@@ -46,9 +46,13 @@ export interface NewRunOptions extends DeliveryOptions {
   readonly runId?: string;
   /** The graph version. Default: the thread's version, or else the one that most workers serve. */
   readonly version?: string;
+  /** The run's owner and residency rule. Values for `ctx.context` go in `settings.context`. */
   readonly context?: CallerContext;
+  /** What to do if the thread has an unfinished run. */
   readonly whenBusy?: WhenBusy;
+  /** The maximum number of supersteps in the run. */
   readonly maxSteps?: number;
+  /** The limit of attempts, after which the run is `dead`. */
   readonly maxAttempts?: number;
   /** The run's timeout in milliseconds from admission. Default: none. */
   readonly deadlineMs?: number;
@@ -56,7 +60,9 @@ export interface NewRunOptions extends DeliveryOptions {
   readonly timeout?: number;
   /** The queue key for limits and fair scheduling. Default: `context.caller`. */
   readonly key?: string;
+  /** The run's priority in the queue. Default: `normal`. */
   readonly priority?: Priority;
+  /** Options of the execution, such as `context` and `budget`. */
   readonly settings?: RunSettings;
   /** Labels to find the run by with `searchRuns`: at most 64 keys and 16 KiB of JSON. */
   readonly metadata?: JsonObject;
@@ -76,6 +82,7 @@ export interface SubmitRequest extends NewRunOptions {
   readonly graph: string;
   /** Default: a new thread with the same ID as the run. */
   readonly threadId?: string;
+  /** The graph's input. */
   readonly input?: Json;
   /** The checkpoint to start from instead of the thread's current one. */
   readonly checkpointId?: string;
@@ -111,6 +118,7 @@ export type Follow = boolean | "waits";
 export interface GetOptions {
   /** Reports the latest run of the chain instead of the named one. Default: false. */
   readonly follow?: Follow | undefined;
+  /** Aborts the request. */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -284,6 +292,7 @@ export interface ActivitySample {
 export type ContextOf = (headers: Headers) => CallerContext | Promise<CallerContext>;
 
 export interface ScheduleRequest {
+  /** Identifies the schedule. */
   readonly scheduleId: string;
   /** A cron expression such as `0 7 * * 1-5`: minute, hour, day, month and weekday, optionally preceded by seconds. */
   readonly cron?: string;

@@ -196,6 +196,7 @@ export interface SearchItemsRequest extends ItemScope {
   readonly embedder?: ItemEmbedder | undefined;
   /** From 1 to 1,000. Default: 10. */
   readonly limit?: number | undefined;
+  /** How many matches to skip. */
   readonly offset?: number | undefined;
 }
 

@@ -31,6 +31,7 @@ import { KeyRing } from "./key-ring.ts";
 
 /** Options for `encrypted`. */
 export interface EncryptedOptions {
+  /** The keys that encrypt and decrypt the data. */
   readonly keys: KeyRing;
   /** Logs run records and documents that are omitted from a listing because they cannot be decrypted. Default: no logging. */
   readonly logger?: Logger;

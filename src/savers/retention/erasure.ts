@@ -52,6 +52,7 @@ export interface EraseOptions {
   readonly dryRun?: boolean;
   /** Cancels unfinished runs and fences out their workers, instead of failing with `ThreadBusy`. Default: false. */
   readonly cancel?: boolean;
+  /** Replaces runtime services such as the clock, mainly in tests. */
   readonly ports?: Pick<Ports, "ids">;
 }
 

@@ -7,6 +7,7 @@ export interface SweepOptions {
   readonly ttlMs: number;
   /** Milliseconds between sweeps. Default: a tenth of `ttlMs`, at least a second and at most an hour. */
   readonly everyMs?: number;
+  /** Replaces runtime services such as the clock, mainly in tests. */
   readonly ports?: Ports;
 }
 

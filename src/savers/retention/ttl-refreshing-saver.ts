@@ -12,6 +12,7 @@ export interface RefreshedOptions {
    * Default: 60,000, or a tenth of the `ttlMs` of a `ThreadExpiry` on this saver if that is less.
    */
   readonly everyMs?: number;
+  /** Replaces runtime services such as the clock, mainly in tests. */
   readonly ports?: Ports;
 }
 

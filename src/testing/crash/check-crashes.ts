@@ -29,6 +29,7 @@ interface HasPlan {
 export interface CrashOptions {
   /** A compiled graph, an entrypoint, or a function that builds one for each simulated process. */
   readonly graph: HasPlan | (() => HasPlan);
+  /** The graph's input. */
   readonly input: unknown;
   /**
    * The resume values for successive interrupts, or a function that computes them. Resume parallel interrupts with `{
@@ -40,8 +41,11 @@ export interface CrashOptions {
    * answer times out at once.
    */
   readonly signals?: readonly { readonly name: string; readonly payload?: unknown }[];
+  /** The run's `ctx.context`. */
   readonly context?: Readonly<Record<string, unknown>>;
+  /** When checkpoints are written. */
   readonly durability?: Durability;
+  /** The maximum number of supersteps in the run. */
   readonly maxSteps?: number;
   /** Default: an in-memory store. */
   readonly store?: OpenStore;

@@ -64,7 +64,9 @@ export interface ScriptedModelOptions {
    * retried call gets the same response. With `call`, the n-th call gets response n. Default: `turn`.
    */
   readonly by?: "turn" | "call";
+  /** The provider name that the model reports. */
   readonly provider?: string;
+  /** The model ID that the model reports. */
   readonly modelId?: string;
   /** The token usage of responses that do not set their own. Default: one input token and one output token. */
   readonly usage?: TokenCount;

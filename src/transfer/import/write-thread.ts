@@ -28,6 +28,7 @@ export interface ImportOptions {
    * an interrupted import, and does nothing for a finished one. Without an ID, any failure is rolled back.
    */
   readonly runId?: string;
+  /** Replaces runtime services such as the clock, mainly in tests. */
   readonly ports?: Ports;
 }
 

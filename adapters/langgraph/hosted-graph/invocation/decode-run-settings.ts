@@ -10,9 +10,13 @@ type Fields = Readonly<Record<string, unknown>>;
 
 /** LangGraph options of a run that is submitted to the service. Pass them as `settings.context.__langgraph__`. */
 export interface LangGraphRunOptions {
+  /** The graph's `config.configurable`. */
   readonly configurable?: Fields;
+  /** The graph's `config.metadata`. */
   readonly metadata?: Fields;
+  /** The graph's `config.tags`. */
   readonly tags?: readonly string[];
+  /** The run's name in LangChain's callbacks. */
   readonly runName?: string;
   /**
    * Streams these LangGraph modes as `custom` events of the form `{ langgraph: [path, mode, data] }`. `events` stands for

@@ -12,6 +12,7 @@ import { type ClientSettings, omitReservedKeys, type StreamSettings } from "./de
 export interface LangGraphConfig extends InvokeConfig, Pick<RunnableConfig, "metadata" | "tags" | "runName"> {
   /** The LangGraph stream modes. Default: `values` for `invoke`, and the graph's `streamMode` for `stream`. */
   streamMode?: string | readonly string[];
+  /** Whether a stream includes the events of subgraphs. */
   subgraphs?: boolean;
   /** Restricts the result and the streamed state to these channels. */
   outputKeys?: string | readonly string[];
