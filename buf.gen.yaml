@@ -1,5 +1,5 @@
 version: v2
 plugins:
   - local: protoc-gen-es
-    out: src/rpc/gen
+    out: src/server/rpc/gen
     opt: [target=ts, import_extension=ts, erasable_syntax=true]

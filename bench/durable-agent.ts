@@ -2,8 +2,8 @@
 import process from "node:process";
 import { ToolLoopAgent, tool } from "ai";
 import { z } from "zod";
-import { durable } from "../src/ai-sdk/mod.ts";
 import { MemorySaver } from "../src/mod.ts";
+import { durable } from "../src/sdk/ai-sdk/mod.ts";
 import { call, mockModel, say } from "../test/integration/ai-sdk/durable/mock-model.ts";
 import { markdownTable, percentile } from "./e2e/harness/report.ts";
 

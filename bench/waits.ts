@@ -12,7 +12,7 @@ import { ClusterConfig } from "../adapters/cluster/mod.ts";
 import { formatAddress } from "../adapters/host/network/address.ts";
 import { serveWorker } from "../adapters/node/mod.ts";
 import { PostgresSaver } from "../adapters/postgres/mod.ts";
-import { LocalRunner } from "../src/local/local-runner.ts";
+import { LocalRunner } from "../src/engine/local/local-runner.ts";
 import { Annotation, encodeValue, type Saver, START, StateGraph, systemPorts } from "../src/mod.ts";
 import { startPostgres } from "../test/support/postgres.ts";
 import { retainedMemory } from "../test/support/retained-memory.ts";

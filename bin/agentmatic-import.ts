@@ -8,9 +8,9 @@ import { loadSaverWrapper } from "../adapters/host/config/saver-wrappers-from-en
 /** Imports threads from a LangGraph.js database: `agentmatic-import --from postgres://… --to sqlite:./runs.db`. */
 import { escapeControls, escapeLine } from "../adapters/host/logging/escape-controls.ts";
 import { packageVersion } from "../adapters/host/package-info.ts";
-import { MemorySaver } from "../src/checkpoint/memory/memory-saver.ts";
-import type { Saver } from "../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../src/errors.ts";
+import { MemorySaver } from "../src/storage/checkpoint/memory/memory-saver.ts";
+import type { Saver } from "../src/storage/checkpoint/saver.ts";
 import { handleClosedPipes } from "./closed-pipes.ts";
 import { createImportCommand, type Flags } from "./import-cli/flags.ts";
 

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { installOutboundGuard, prepareChecksFor } from "../src/residency/outbound/outbound-guard.ts";
+import { installOutboundGuard, prepareChecksFor } from "../src/run/residency/outbound/outbound-guard.ts";
 import { loadEnvFiles } from "./loader/env-files.ts";
 
 loadEnvFiles();

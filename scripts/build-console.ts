@@ -11,11 +11,11 @@ const stampFile = join(root, ".agentmatic", "built-console");
 const sources = [
   "console/*.*",
   "console/src/**/*.*",
-  "src/rpc/gen/agentmatic/**/*.ts",
+  "src/server/rpc/gen/agentmatic/**/*.ts",
   "src/run/api/child-runs-api.ts",
   "src/run/child-ids.ts",
   "src/run/graph-version.ts",
-  "src/feed/message-tracker.ts",
+  "src/storage/feed/message-tracker.ts",
   "package-lock.json",
 ];
 

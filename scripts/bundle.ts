@@ -48,9 +48,11 @@ export async function bundle(folder: string): Promise<void> {
   ].map((file) => file.replace(/^\.\/dist\//, ""));
   const input = Object.fromEntries(files.map((file) => [file.replace(/\.js$/, ""), join(folder, file)]));
   const main = join(folder, "src/mod.js");
-  const light = ["adapters/edge/fetch-rpc-clients.js", "src/graph/execution-plan.js", "src/util/region-names.js"].map(
-    (file) => join(folder, file),
-  );
+  const light = [
+    "adapters/edge/fetch-rpc-clients.js",
+    "src/engine/graph/execution-plan.js",
+    "src/util/region-names.js",
+  ].map((file) => join(folder, file));
   // Development dependencies are not installed for users, so they are bundled.
   const packages = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies });
   const external = [/^node:/, ...packages.map((name) => new RegExp(`^${name}(/|$)`))];
@@ -144,7 +146,7 @@ function copyForUrlClient(folder: string, main: string, light: readonly string[]
   };
   const reachedFrom = (roots: readonly string[]) => new Set(roots.flatMap((id) => [...neededBy(id, files)]));
   const client = reachedFrom(
-    ["src/agent/remote/mod.js", "src/ai-sdk/chat-handler.js"].map((file) => join(folder, file)),
+    ["src/sdk/agent/remote/mod.js", "src/sdk/ai-sdk/chat-handler.js"].map((file) => join(folder, file)),
   );
   const [inMain, inBase] = [reachedFrom([main]), reachedFrom(light)];
   const isCopied = (file: string) => client.has(file) && inMain.has(file) && !inBase.has(file);

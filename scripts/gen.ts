@@ -1,10 +1,10 @@
-// Generates src/rpc/gen from proto/, and checks that the committed output is up to date.
+// Generates src/server/rpc/gen from proto/, and checks that the committed output is up to date.
 import { existsSync, globSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { command, type Outcome, root } from "./command.ts";
 
-const gen = join("src", "rpc", "gen");
+const gen = join("src", "server", "rpc", "gen");
 
 /** Generates into a temporary folder and compares: fails with the names of the files that differ. */
 export async function checkGenerated(): Promise<Outcome> {

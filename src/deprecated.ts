@@ -1,15 +1,71 @@
 /** Names that the main entry point keeps for released programs. Editors read the tag only on a single name. */
 
 export {
+  /** @deprecated This delay is not durable. Use `ctx.sleep` or `durableSleep`, or `setTimeout` for a plain delay. */
+  sleep,
+} from "./ports.ts";
+export type {
+  /** @deprecated Import it from `agentmatic/storage`. */
+  AttemptRecord,
+  /** @deprecated Internal. Only its type is exported. */
+  anyone,
+  /** @deprecated Import it from `agentmatic/storage`. */
+  ChainLink,
+  /** @deprecated Internal. Only its type is exported. */
+  currentGraph,
+  /** @deprecated Import it from `agentmatic/storage`. */
+  DeletionMarkers,
+  /** @deprecated Import it from `agentmatic/storage`. */
+  HandoffReason,
+  /** @deprecated Internal. Only its type is exported. */
+  historyMax,
+  /** @deprecated Internal. Only its type is exported. */
+  isTerminal,
+  /** @deprecated Internal. Only its type is exported. */
+  keyOf,
+  /** @deprecated Import it from `agentmatic/storage`. */
+  LinkKind,
+  /** @deprecated Internal. Only its type is exported. */
+  logNames,
+  /** @deprecated Internal. Only its type is exported. */
+  movedVersion,
+  /** @deprecated Import it from `agentmatic/storage`. */
+  ParentRef,
+  /** @deprecated Internal. Only its type is exported. */
+  priorities,
+  /** @deprecated Import it from `agentmatic/storage`. */
+  RunAnswer,
+  /** @deprecated Import it from `agentmatic/storage`. */
+  RunKind,
+  /** @deprecated Import it from `agentmatic/storage`. */
+  RunOutcome,
+  /** @deprecated Import it from `agentmatic/storage`. */
+  RunParent,
+  /** @deprecated Import it from `agentmatic/storage`. */
+  RunRecord,
+  /** @deprecated Import it from `agentmatic/storage`. */
+  RunSpec,
+  /** @deprecated Import it from `agentmatic/storage`. */
+  RunState,
+  /** @deprecated Internal. Only its type is exported. */
+  runStatuses,
+  /** @deprecated Import it from `agentmatic/storage`. */
+  TraceContext,
+  /** @deprecated Internal. Only its type is exported. */
+  terminalStatuses,
+  /** @deprecated Internal. Only its type is exported. */
+  withEndTime,
+} from "./run/run-record.ts";
+export {
   /** @deprecated Import it from `agentmatic/storage`. */
   decodeValue,
   /** @deprecated Import it from `agentmatic/storage`. */
   encodeValue,
-} from "./checkpoint/codec/state-codec.ts";
+} from "./storage/checkpoint/codec/state-codec.ts";
 export {
   /** @deprecated Import it from `agentmatic/storage`. For long-term memory, use `LongTermStore`. */
   MemoryStore,
-} from "./checkpoint/memory/shared-memory-store-state.ts";
+} from "./storage/checkpoint/memory/shared-memory-store-state.ts";
 export type {
   /** @deprecated Import it from `agentmatic/storage`. */
   Checkpoint,
@@ -71,60 +127,4 @@ export type {
   threadQueryMax,
   /** @deprecated Import it from `agentmatic/storage`. */
   WriteResult,
-} from "./checkpoint/saver.ts";
-export {
-  /** @deprecated This delay is not durable. Use `ctx.sleep` or `durableSleep`, or `setTimeout` for a plain delay. */
-  sleep,
-} from "./ports.ts";
-export type {
-  /** @deprecated Import it from `agentmatic/storage`. */
-  AttemptRecord,
-  /** @deprecated Internal. Only its type is exported. */
-  anyone,
-  /** @deprecated Import it from `agentmatic/storage`. */
-  ChainLink,
-  /** @deprecated Internal. Only its type is exported. */
-  currentGraph,
-  /** @deprecated Import it from `agentmatic/storage`. */
-  DeletionMarkers,
-  /** @deprecated Import it from `agentmatic/storage`. */
-  HandoffReason,
-  /** @deprecated Internal. Only its type is exported. */
-  historyMax,
-  /** @deprecated Internal. Only its type is exported. */
-  isTerminal,
-  /** @deprecated Internal. Only its type is exported. */
-  keyOf,
-  /** @deprecated Import it from `agentmatic/storage`. */
-  LinkKind,
-  /** @deprecated Internal. Only its type is exported. */
-  logNames,
-  /** @deprecated Internal. Only its type is exported. */
-  movedVersion,
-  /** @deprecated Import it from `agentmatic/storage`. */
-  ParentRef,
-  /** @deprecated Internal. Only its type is exported. */
-  priorities,
-  /** @deprecated Import it from `agentmatic/storage`. */
-  RunAnswer,
-  /** @deprecated Import it from `agentmatic/storage`. */
-  RunKind,
-  /** @deprecated Import it from `agentmatic/storage`. */
-  RunOutcome,
-  /** @deprecated Import it from `agentmatic/storage`. */
-  RunParent,
-  /** @deprecated Import it from `agentmatic/storage`. */
-  RunRecord,
-  /** @deprecated Import it from `agentmatic/storage`. */
-  RunSpec,
-  /** @deprecated Import it from `agentmatic/storage`. */
-  RunState,
-  /** @deprecated Internal. Only its type is exported. */
-  runStatuses,
-  /** @deprecated Import it from `agentmatic/storage`. */
-  TraceContext,
-  /** @deprecated Internal. Only its type is exported. */
-  terminalStatuses,
-  /** @deprecated Internal. Only its type is exported. */
-  withEndTime,
-} from "./run/run-record.ts";
+} from "./storage/checkpoint/saver.ts";

@@ -5,84 +5,7 @@
  * Add a saver, such as the one in `agentmatic/postgres`, and `ClusterConfig` from `agentmatic/cluster` to use workers.
  */
 
-export { Agent, AgentBuilder, type AgentInput, type AgentResult } from "./agent/agent.ts";
-export type { ConnectAgentOptions } from "./agent/connect-agent.ts";
-export type { ContextWindowOptions, SummarizeOptions } from "./agent/context/context-window-options.ts";
-export type { Download } from "./agent/context/resolve-files.ts";
-export { mcpTools } from "./agent/mcp/lazy-mcp-tools.ts";
-export type { McpClient, McpTool, McpToolsOptions } from "./agent/mcp/mcp-tools.ts";
-export type {
-  AgentMessage,
-  BackgroundTask,
-  FinishReason,
-  MessageInput,
-  MessagesUpdate,
-  PromptEdits,
-} from "./agent/messages.ts";
-export type { LanguageModel } from "./agent/model/ai-sdk-version-adapter.ts";
-export type { CallSettings, ToolChoice } from "./agent/model/call-settings.ts";
-export type { Conversation, PrepareStep, StepInfo, StepOverrides, SystemPrompt } from "./agent/model/prepare-step.ts";
-export type { AlternativeModel } from "./agent/model/retry/fallback-models.ts";
-export type { RateLimitPolicy } from "./agent/model/retry/provider-rate-limit.ts";
-export { type AgentChannels, type AgentState, createReactAgent, type ReactAgentOptions } from "./agent/react-agent.ts";
-export type { RemoteAgentOf } from "./agent/remote/remote-agent.ts";
-export type { Citation } from "./agent/retrieval/citations.ts";
-export { type KeywordOptions, keywordRetriever } from "./agent/retrieval/keyword-retriever.ts";
-export {
-  createRetrievalAgent,
-  type RetrievalAgentOptions,
-  type RetrievalChannels,
-  type RetrievalPolicies,
-} from "./agent/retrieval/retrieval-agent.ts";
-export type { Reranker, RetrievedDocument, RetrieveOptions, Retriever } from "./agent/retrieval/retriever-interface.ts";
-export type { TextUpdate } from "./agent/stream-text.ts";
-export type { DelegationOptions } from "./agent/supervisor/delegation.ts";
-export type { OutputMode } from "./agent/supervisor/sub-agent-report.ts";
-export type { AgentToolOptions, SupervisedAgent, SupervisedGraph } from "./agent/supervisor/sub-agents.ts";
-export { createSupervisor, type SupervisorChannels, type SupervisorOptions } from "./agent/supervisor/supervisor.ts";
-export type { AiSdkTool } from "./agent/tools/ai-sdk-tool.ts";
-export type { ApprovalAnswer, ApprovalRequest, PendingApproval } from "./agent/tools/approval.ts";
-export { ToolOutput } from "./agent/tools/output/multimodal-tool-output.ts";
-export type { ToolSet } from "./agent/tools/read-tool-set.ts";
-export {
-  type AgentToolContext,
-  type Approval,
-  type Tool,
-  type ToolContext,
-  type ToolOptions,
-  type ToolPolicies,
-  type ToolRunContext,
-  tool,
-} from "./agent/tools/tool.ts";
-export type { Price, Usage } from "./agent/usage/token-usage.ts";
-export {
-  type ClusterBinding,
-  CompiledGraph,
-  type GraphInput,
-} from "./api/compiled-graph.ts";
-export type { Configurable, HistoryOptions, InvokeConfig, ThreadConfig } from "./api/invoke-config.ts";
-export { isInterrupted, type Result } from "./api/invoke-result.ts";
-export { lastMessages } from "./api/last-messages.ts";
-export { StateGraph, type StateGraphCompileOptions } from "./api/state-graph.ts";
-export type { CheckpointConfig, StateSnapshot, TaskSnapshot } from "./api/state-snapshot.ts";
-export type { MessageMetadata, StreamChunk, StreamData, TaskChunk } from "./api/stream-chunk-types.ts";
-export type { StreamConfig, StreamMode } from "./api/stream-chunks.ts";
-export type { OpenInterrupt } from "./checkpoint/decode-stored-interrupts.ts";
-export { MemorySaver, type MemorySaverOptions } from "./checkpoint/memory/memory-saver.ts";
-export type { Saver } from "./checkpoint/saver.ts";
-export type { RemoteGraphOf } from "./client/connect-graph.ts";
-export { connectGraph } from "./client/lazy-connect-graph.ts";
-export type { ServerOptions } from "./client/server-connection.ts";
 export * from "./deprecated.ts";
-export { AgentmaticError, type ErrorCause, type ErrorCode, errorCodes } from "./errors.ts";
-export {
-  type Entrypoint,
-  type EntrypointGraph,
-  type EntrypointOptions,
-  type EntrypointSnapshot,
-  entrypoint,
-} from "./functional/entrypoint.ts";
-export { getConfig, getPreviousState, task } from "./functional/task.ts";
 export {
   Command,
   type CommandFields,
@@ -91,8 +14,8 @@ export {
   type OverwriteValue,
   Send,
   type SendOptions,
-} from "./graph/command.ts";
-export type { CompileOptions } from "./graph/compiler/graph-draft.ts";
+} from "./engine/graph/command.ts";
+export type { CompileOptions } from "./engine/graph/compiler/graph-draft.ts";
 export {
   type CleanupHandler,
   type CleanupInfo,
@@ -102,11 +25,16 @@ export {
   type Plan,
   START,
   type StoredState,
-} from "./graph/execution-plan.ts";
-export { type ChildHandle, type ChildOptions, type ChildRunContext, childRuns } from "./graph/nodes/child-runs.ts";
-export type { TaskOptions } from "./graph/nodes/durable-task-options.ts";
-export type { EntrypointFinal } from "./graph/nodes/entrypoint-result.ts";
-export type { NodeRunContext } from "./graph/nodes/function-types.ts";
+} from "./engine/graph/execution-plan.ts";
+export {
+  type ChildHandle,
+  type ChildOptions,
+  type ChildRunContext,
+  childRuns,
+} from "./engine/graph/nodes/child-runs.ts";
+export type { TaskOptions } from "./engine/graph/nodes/durable-task-options.ts";
+export type { EntrypointFinal } from "./engine/graph/nodes/entrypoint-result.ts";
+export type { NodeRunContext } from "./engine/graph/nodes/function-types.ts";
 export {
   type Budget,
   type CallIdOptions,
@@ -123,12 +51,18 @@ export {
   type NodeContext,
   type WaitForSignalOptions,
   waitForSignal,
-} from "./graph/nodes/node-context.ts";
-export type { AddNodes, CheckedEdges, NodeNames, WithNodes } from "./graph/nodes/node-name-types.ts";
-export type { Node, NodeOptions, NodeReturn, Path } from "./graph/nodes/node-options.ts";
-export { type RacedWait, type RaceWinner, raceWaits } from "./graph/nodes/race-waits.ts";
-export type { JsonSchema, StandardIssue, StandardResult, StandardSchema } from "./graph/standard-schema.ts";
-export { Annotation, type Channel, type ChannelSpec, type StateOf, type UpdateFor } from "./graph/state/channels.ts";
+} from "./engine/graph/nodes/node-context.ts";
+export type { AddNodes, CheckedEdges, NodeNames, WithNodes } from "./engine/graph/nodes/node-name-types.ts";
+export type { Node, NodeOptions, NodeReturn, Path } from "./engine/graph/nodes/node-options.ts";
+export { type RacedWait, type RaceWinner, raceWaits } from "./engine/graph/nodes/race-waits.ts";
+export type { JsonSchema, StandardIssue, StandardResult, StandardSchema } from "./engine/graph/standard-schema.ts";
+export {
+  Annotation,
+  type Channel,
+  type ChannelSpec,
+  type StateOf,
+  type UpdateFor,
+} from "./engine/graph/state/channels.ts";
 export {
   addMessages,
   type Message,
@@ -141,8 +75,8 @@ export {
   RemoveMessage,
   removeMessage,
   type WithId,
-} from "./graph/state/messages-channel.ts";
-export type { GraphOptions, PartInit, SpecOf, StateInit } from "./graph/state/parse-state-definition.ts";
+} from "./engine/graph/state/messages-channel.ts";
+export type { GraphOptions, PartInit, SpecOf, StateInit } from "./engine/graph/state/parse-state-definition.ts";
 export {
   anyValue,
   barrier,
@@ -150,28 +84,22 @@ export {
   type TopicOptions,
   topic,
   untracked,
-} from "./graph/state/specialized-channels.ts";
-export { MessagesValue, ReducedValue, StateSchema, UntrackedValue } from "./graph/state/state-schema.ts";
-export {
-  type EmbeddingIndex,
-  LongTermStore,
-  type LongTermStoreOptions,
-  type StorePutOptions,
-  type StoreSearchOptions,
-} from "./long-term-store/long-term-store.ts";
-export { type Cache, type CachePolicy, InMemoryCache, type InMemoryCacheOptions } from "./policy/cache.ts";
+} from "./engine/graph/state/specialized-channels.ts";
+export { MessagesValue, ReducedValue, StateSchema, UntrackedValue } from "./engine/graph/state/state-schema.ts";
+export { type Cache, type CachePolicy, InMemoryCache, type InMemoryCacheOptions } from "./engine/policy/cache.ts";
 export {
   type BreakerPolicy,
   type BreakerState,
   type BreakerStatus,
   Breakers,
   defaultBreakers,
-} from "./policy/circuit-breaker.ts";
-export type { NodeErrorInfo } from "./policy/node-error-info.ts";
-export type { LimitPolicy } from "./policy/rate-limit/limit-policy.ts";
-export type { LimitPass } from "./policy/rate-limit/limit-registry.ts";
-export type { RetryPolicy } from "./policy/retry.ts";
-export type { TimeoutPolicy } from "./policy/timeout.ts";
+} from "./engine/policy/circuit-breaker.ts";
+export type { NodeErrorInfo } from "./engine/policy/node-error-info.ts";
+export type { LimitPolicy } from "./engine/policy/rate-limit/limit-policy.ts";
+export type { LimitPass } from "./engine/policy/rate-limit/limit-registry.ts";
+export type { RetryPolicy } from "./engine/policy/retry.ts";
+export type { TimeoutPolicy } from "./engine/policy/timeout.ts";
+export { AgentmaticError, type ErrorCause, type ErrorCode, errorCodes } from "./errors.ts";
 export {
   type AsyncContext,
   type Clock,
@@ -184,13 +112,116 @@ export {
   type TimerOptions,
   type Timers,
 } from "./ports.ts";
-export { outsideRun } from "./residency/ambient-run.ts";
-export { configureOutbound } from "./residency/outbound/outbound-guard.ts";
-export type { OutboundOptions } from "./residency/outbound/outbound-settings.ts";
 export type { StoreItem } from "./run/api/thread-search-and-store-api.ts";
 export type { MessageChunk } from "./run/events/message-chunk-type.ts";
 export { RunControl } from "./run/lifecycle/graceful-stop-control.ts";
 export type { ChainLimits } from "./run/request/chain-limits.ts";
 export type { Durability } from "./run/request/run-settings.ts";
 export type { SignalOptions, SignalReceipt } from "./run/request/signal-request.ts";
+export { outsideRun } from "./run/residency/ambient-run.ts";
+export { configureOutbound } from "./run/residency/outbound/outbound-guard.ts";
+export type { OutboundOptions } from "./run/residency/outbound/outbound-settings.ts";
 export type { Priority, ResidencyRule, RunStatus } from "./run/run-record.ts";
+export { Agent, AgentBuilder, type AgentInput, type AgentResult } from "./sdk/agent/agent.ts";
+export type { ConnectAgentOptions } from "./sdk/agent/connect-agent.ts";
+export type { ContextWindowOptions, SummarizeOptions } from "./sdk/agent/context/context-window-options.ts";
+export type { Download } from "./sdk/agent/context/resolve-files.ts";
+export { mcpTools } from "./sdk/agent/mcp/lazy-mcp-tools.ts";
+export type { McpClient, McpTool, McpToolsOptions } from "./sdk/agent/mcp/mcp-tools.ts";
+export type {
+  AgentMessage,
+  BackgroundTask,
+  FinishReason,
+  MessageInput,
+  MessagesUpdate,
+  PromptEdits,
+} from "./sdk/agent/messages.ts";
+export type { LanguageModel } from "./sdk/agent/model/ai-sdk-version-adapter.ts";
+export type { CallSettings, ToolChoice } from "./sdk/agent/model/call-settings.ts";
+export type {
+  Conversation,
+  PrepareStep,
+  StepInfo,
+  StepOverrides,
+  SystemPrompt,
+} from "./sdk/agent/model/prepare-step.ts";
+export type { AlternativeModel } from "./sdk/agent/model/retry/fallback-models.ts";
+export type { RateLimitPolicy } from "./sdk/agent/model/retry/provider-rate-limit.ts";
+export {
+  type AgentChannels,
+  type AgentState,
+  createReactAgent,
+  type ReactAgentOptions,
+} from "./sdk/agent/react-agent.ts";
+export type { RemoteAgentOf } from "./sdk/agent/remote/remote-agent.ts";
+export type { Citation } from "./sdk/agent/retrieval/citations.ts";
+export { type KeywordOptions, keywordRetriever } from "./sdk/agent/retrieval/keyword-retriever.ts";
+export {
+  createRetrievalAgent,
+  type RetrievalAgentOptions,
+  type RetrievalChannels,
+  type RetrievalPolicies,
+} from "./sdk/agent/retrieval/retrieval-agent.ts";
+export type {
+  Reranker,
+  RetrievedDocument,
+  RetrieveOptions,
+  Retriever,
+} from "./sdk/agent/retrieval/retriever-interface.ts";
+export type { TextUpdate } from "./sdk/agent/stream-text.ts";
+export type { DelegationOptions } from "./sdk/agent/supervisor/delegation.ts";
+export type { OutputMode } from "./sdk/agent/supervisor/sub-agent-report.ts";
+export type { AgentToolOptions, SupervisedAgent, SupervisedGraph } from "./sdk/agent/supervisor/sub-agents.ts";
+export {
+  createSupervisor,
+  type SupervisorChannels,
+  type SupervisorOptions,
+} from "./sdk/agent/supervisor/supervisor.ts";
+export type { AiSdkTool } from "./sdk/agent/tools/ai-sdk-tool.ts";
+export type { ApprovalAnswer, ApprovalRequest, PendingApproval } from "./sdk/agent/tools/approval.ts";
+export { ToolOutput } from "./sdk/agent/tools/output/multimodal-tool-output.ts";
+export type { ToolSet } from "./sdk/agent/tools/read-tool-set.ts";
+export {
+  type AgentToolContext,
+  type Approval,
+  type Tool,
+  type ToolContext,
+  type ToolOptions,
+  type ToolPolicies,
+  type ToolRunContext,
+  tool,
+} from "./sdk/agent/tools/tool.ts";
+export type { Price, Usage } from "./sdk/agent/usage/token-usage.ts";
+export {
+  type Entrypoint,
+  type EntrypointGraph,
+  type EntrypointOptions,
+  type EntrypointSnapshot,
+  entrypoint,
+} from "./sdk/functional/entrypoint.ts";
+export { getConfig, getPreviousState, task } from "./sdk/functional/task.ts";
+export {
+  type ClusterBinding,
+  CompiledGraph,
+  type GraphInput,
+} from "./sdk/state-graph/compiled-graph.ts";
+export type { Configurable, HistoryOptions, InvokeConfig, ThreadConfig } from "./sdk/state-graph/invoke-config.ts";
+export { isInterrupted, type Result } from "./sdk/state-graph/invoke-result.ts";
+export { lastMessages } from "./sdk/state-graph/last-messages.ts";
+export { StateGraph, type StateGraphCompileOptions } from "./sdk/state-graph/state-graph.ts";
+export type { CheckpointConfig, StateSnapshot, TaskSnapshot } from "./sdk/state-graph/state-snapshot.ts";
+export type { MessageMetadata, StreamChunk, StreamData, TaskChunk } from "./sdk/state-graph/stream-chunk-types.ts";
+export type { StreamConfig, StreamMode } from "./sdk/state-graph/stream-chunks.ts";
+export type { RemoteGraphOf } from "./sdk/url-client/connect-graph.ts";
+export { connectGraph } from "./sdk/url-client/lazy-connect-graph.ts";
+export type { ServerOptions } from "./sdk/url-client/server-connection.ts";
+export type { OpenInterrupt } from "./storage/checkpoint/decode-stored-interrupts.ts";
+export { MemorySaver, type MemorySaverOptions } from "./storage/checkpoint/memory/memory-saver.ts";
+export type { Saver } from "./storage/checkpoint/saver.ts";
+export {
+  type EmbeddingIndex,
+  LongTermStore,
+  type LongTermStoreOptions,
+  type StorePutOptions,
+  type StoreSearchOptions,
+} from "./storage/long-term-store/long-term-store.ts";

@@ -1,18 +1,18 @@
 /** Binds graphs to a cluster of workers or peers. */
 
-import type { ClusterBinding } from "../../src/api/compiled-graph.ts";
-import type { Saver } from "../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../src/errors.ts";
-import { GatewayRouter } from "../../src/residency/cross-zone/gateway-router.ts";
-import { correctDeclaredRegion, readDefaultRule } from "../../src/residency/environment-settings.ts";
-import { installOutboundGuard } from "../../src/residency/outbound/outbound-guard.ts";
-import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
 import type { RunsApi } from "../../src/run/api/runs-api.ts";
 import { deployedVersion } from "../../src/run/graph-version.ts";
 import { checkCount } from "../../src/run/request/field-validators.ts";
+import { GatewayRouter } from "../../src/run/residency/cross-zone/gateway-router.ts";
+import { correctDeclaredRegion, readDefaultRule } from "../../src/run/residency/environment-settings.ts";
+import { installOutboundGuard } from "../../src/run/residency/outbound/outbound-guard.ts";
+import { Zones, type ZoneTable } from "../../src/run/residency/zones.ts";
 import type { Runner } from "../../src/run/runner-interface.ts";
 import type { GraphRef } from "../../src/run/worker-protocol-types.ts";
-import { withServiceErrors } from "../../src/service/bind-caller-residency-rule.ts";
+import type { ClusterBinding } from "../../src/sdk/state-graph/compiled-graph.ts";
+import { withServiceErrors } from "../../src/server/runs-service/bind-caller-residency-rule.ts";
+import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { auditKeyFrom } from "../host/config/audit-key.ts";
 import { environment } from "../host/config/environment.ts";
 import { zonesFrom } from "../host/config/residency-zones.ts";

@@ -1,16 +1,16 @@
 /** The options of `ClusterConfig` and their validation. */
-import { checkQueue, type QueueOptions } from "../../src/coordinator/queue/limits.ts";
+import { checkQueue, type QueueOptions } from "../../src/cluster/coordinator/queue/limits.ts";
+import { type LoadBalancing, resolveStrategy, type Strategy } from "../../src/cluster/placement/strategies.ts";
+import type { Discovery } from "../../src/cluster/placement/worker-discovery-interface.ts";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
-import { type LoadBalancing, resolveStrategy, type Strategy } from "../../src/placement/strategies.ts";
-import type { Discovery } from "../../src/placement/worker-discovery-interface.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
-import type { ZoneTable } from "../../src/residency/zones.ts";
+import type { ZoneTable } from "../../src/run/residency/zones.ts";
 import type { Dialer } from "../../src/run/worker-protocol-types.ts";
 import {
   checkRegions,
   decodeWebhookSecret,
   type WebhookSettings,
-} from "../../src/service/webhooks/webhook-settings.ts";
+} from "../../src/server/runs-service/webhooks/webhook-settings.ts";
 import type { Token } from "../host/auth/client-bearer-interceptor.ts";
 import type { JwtIssuer } from "../host/auth/jwt.ts";
 import { type ClientTls, checkTls } from "../host/auth/tls.ts";

@@ -1,11 +1,12 @@
 /** Changes the graph catalog from outside a worker, such as in a deployment pipeline. */
-import type { Saver } from "../../src/checkpoint/saver.ts";
+
+import { registerBeforeDeployment } from "../../src/cluster/worker/register-graphs-in-catalog.ts";
 import { AgentmaticError, checkNames, invalid } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
 import { graphRefOf } from "../../src/run/graph-version.ts";
 import { retireVersions } from "../../src/run/store/graph-version-catalog.ts";
 import type { GraphRef } from "../../src/run/worker-protocol-types.ts";
-import { registerBeforeDeployment } from "../../src/worker/register-graphs-in-catalog.ts";
+import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { collectPlans, type Graphs } from "../host/config/exported-graphs.ts";
 
 /**

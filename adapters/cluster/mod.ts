@@ -1,12 +1,10 @@
 /** `agentmatic/cluster`: runs graphs on a cluster and serves the runs API. */
 
-export { parseTokens, type Token as AccessToken, tokenAccess } from "../../src/auth/bearer-tokens.ts";
-export type { Access, Action, Grant } from "../../src/auth/grant.ts";
-export type { CoordinatorEvent } from "../../src/coordinator/cluster-event-types.ts";
-export type { KeyLimits, QueueOptions } from "../../src/coordinator/queue/limits.ts";
-export type { WorkerView } from "../../src/placement/placement-input-types.ts";
-export type { LoadBalancing, Strategy } from "../../src/placement/strategies.ts";
-export type { Discovery } from "../../src/placement/worker-discovery-interface.ts";
+export type { CoordinatorEvent } from "../../src/cluster/coordinator/cluster-event-types.ts";
+export type { KeyLimits, QueueOptions } from "../../src/cluster/coordinator/queue/limits.ts";
+export type { WorkerView } from "../../src/cluster/placement/placement-input-types.ts";
+export type { LoadBalancing, Strategy } from "../../src/cluster/placement/strategies.ts";
+export type { Discovery } from "../../src/cluster/placement/worker-discovery-interface.ts";
 export type { ChildrenPage, ChildView, ListChildrenRequest } from "../../src/run/api/child-runs-api.ts";
 export { dataApiOf } from "../../src/run/api/data-api-of.ts";
 export type { ModelCall, ModelCallRequest } from "../../src/run/api/model-call.ts";
@@ -34,6 +32,8 @@ export type {
   TimelineSpan,
   TimelineStep,
 } from "../../src/run/api/timeline-and-graph-api.ts";
+export { parseTokens, type Token as AccessToken, tokenAccess } from "../../src/run/auth/bearer-tokens.ts";
+export type { Access, Action, Grant } from "../../src/run/auth/grant.ts";
 export type { Token } from "../host/auth/client-bearer-interceptor.ts";
 export { type JwtOptions, jwtAccess } from "../host/auth/jwt.ts";
 export type { OidcClaims, OidcRoles } from "../host/auth/oidc-claims.ts";

@@ -1,12 +1,12 @@
 /** A client for a cluster's runs API, with failover between coordinators. */
 
-import { retryOnTokenExpiry } from "../../src/auth/retry-on-token-expiry.ts";
 import { invalid } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
-import { inheritInRunsApi } from "../../src/residency/inherit-in-runs-api.ts";
-import { runClient } from "../../src/rpc/runs/client.ts";
-import { createFailoverRuns } from "../../src/rpc/runs/failover-runs-client.ts";
 import type { RunsApi } from "../../src/run/api/runs-api.ts";
+import { retryOnTokenExpiry } from "../../src/run/auth/retry-on-token-expiry.ts";
+import { inheritInRunsApi } from "../../src/run/residency/inherit-in-runs-api.ts";
+import { runClient } from "../../src/server/rpc/runs/client.ts";
+import { createFailoverRuns } from "../../src/server/rpc/runs/failover-runs-client.ts";
 import { yieldToIo } from "../host/server/yield-to-io.ts";
 import { createMountedServiceTransport, isMountedService } from "./transport/mounted-service-transport.ts";
 import { createConnectionFactory, type DialOptions } from "./transport/rpc-connection.ts";

@@ -2,10 +2,11 @@
  * Wakes due runs and adopts stranded ones from the start of an application until its own coordinator connects. It uses a
  * separate coordinator whose timers and sockets do not keep the process alive. Exiting is then as safe as a crash.
  */
-import type { Saver } from "../../src/checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../src/errors.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
 import { isInfrastructureError } from "../../src/run/errors/transient-store-errors.ts";
+import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../src/util/backoff.ts";
 import { isBuilding } from "../host/config/build-phase.ts";
 import { startupRecoveryDisabled } from "../host/config/startup-recovery-switch.ts";

@@ -1,4 +1,4 @@
-import { detectServerlessPlatform } from "../../src/residency/platform-location.ts";
+import { detectServerlessPlatform } from "../../src/run/residency/platform-location.ts";
 import { emitWarning } from "../../src/util/optional-runtime-apis.ts";
 import { isBuilding } from "../host/config/build-phase.ts";
 

@@ -2,7 +2,7 @@
  * Installs the async context if the runtime has AsyncLocalStorage. It is looked up dynamically, since an import would
  * fail elsewhere.
  */
-import { asyncContext, installAsyncContext } from "../../src/graph/nodes/node-context.ts";
+import { asyncContext, installAsyncContext } from "../../src/engine/graph/nodes/node-context.ts";
 
 interface WithBuiltins {
   readonly process?: { getBuiltinModule?(name: string): typeof import("node:async_hooks") | undefined };

@@ -1,6 +1,6 @@
 /** Packages a worker and a coordinator as a fetch handler for edge platforms. */
 
-import { PrometheusTextMetrics } from "../../src/telemetry/metrics/prometheus-text.ts";
+import { PrometheusTextMetrics } from "../../src/run/telemetry/metrics/prometheus-text.ts";
 
 import { installAsyncContextIfSupported } from "./async-context.ts";
 import { createHttpRoutes, isMaintenanceRequest } from "./http-routes.ts";

@@ -1,15 +1,15 @@
 /** RPC clients that use `fetch` instead of sockets, for browsers and edge runtimes. */
 import type { Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcWebTransport } from "@connectrpc/connect-web";
-import { retryOnTokenExpiry } from "../../src/auth/retry-on-token-expiry.ts";
 import { invalid } from "../../src/errors.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
-import { runClient } from "../../src/rpc/runs/client.ts";
-import { createFailoverRuns } from "../../src/rpc/runs/failover-runs-client.ts";
-import { CallPerRunLink } from "../../src/rpc/worker/call-per-run-link.ts";
-import { workerClient } from "../../src/rpc/worker/client.ts";
 import type { RunsApi } from "../../src/run/api/runs-api.ts";
+import { retryOnTokenExpiry } from "../../src/run/auth/retry-on-token-expiry.ts";
 import type { Dialer } from "../../src/run/worker-protocol-types.ts";
+import { runClient } from "../../src/server/rpc/runs/client.ts";
+import { createFailoverRuns } from "../../src/server/rpc/runs/failover-runs-client.ts";
+import { CallPerRunLink } from "../../src/server/rpc/worker/call-per-run-link.ts";
+import { workerClient } from "../../src/server/rpc/worker/client.ts";
 import { bearerTokenInterceptor, type Token } from "../host/auth/client-bearer-interceptor.ts";
 import { checkHttpUrl } from "./check-http-url.ts";
 

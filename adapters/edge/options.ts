@@ -1,11 +1,11 @@
 /** The options of `edgeWorker`. */
 
-import type { ChatHandlerOptions } from "../../src/ai-sdk/chat-handler.ts";
-import type { Access } from "../../src/auth/grant.ts";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
-import type { HttpGuardOptions } from "../../src/http/http-guard.ts";
 import type { ContextOf } from "../../src/run/api/runs-api.ts";
+import type { Access } from "../../src/run/auth/grant.ts";
 import { checkCount } from "../../src/run/request/field-validators.ts";
+import type { ChatHandlerOptions } from "../../src/sdk/ai-sdk/chat-handler.ts";
+import type { HttpGuardOptions } from "../../src/server/http/http-guard.ts";
 import type { RequestScopeOptions } from "./request-scoped-cluster.ts";
 
 /** The chat routes of an `edgeWorker`. They are protected by `authorize`, not by `access`. */

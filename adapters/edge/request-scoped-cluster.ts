@@ -3,22 +3,23 @@
  * connections between requests, and they cancel unawaited work. Each request therefore acts as its own cluster and
  * leaves unfinished runs in the store for a later one.
  */
-import type { Saver, StoreIdentity } from "../../src/checkpoint/saver.ts";
-import { defaultTakeoverMs } from "../../src/coordinator/options.ts";
+
+import { defaultTakeoverMs } from "../../src/cluster/coordinator/options.ts";
+import { type LoadBalancing, resolveStrategy, type Strategy } from "../../src/cluster/placement/strategies.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
-import { type LoadBalancing, resolveStrategy, type Strategy } from "../../src/placement/strategies.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
-import { verifyRegion } from "../../src/residency/platform-location.ts";
-import { Zones, type ZoneTable } from "../../src/residency/zones.ts";
 import { rethrowAsServiceError } from "../../src/run/errors/transient-store-errors.ts";
+import { verifyRegion } from "../../src/run/residency/platform-location.ts";
+import { Zones, type ZoneTable } from "../../src/run/residency/zones.ts";
 import { anyone } from "../../src/run/run-record.ts";
 import type { Runner } from "../../src/run/runner-interface.ts";
+import { metricNames } from "../../src/run/telemetry/metrics/metric-definitions.ts";
+import type { Metrics } from "../../src/run/telemetry/metrics/metrics-interface.ts";
+import { otelSpans } from "../../src/run/telemetry/tracing/otel-spans.ts";
 import type { Dialer, WorkerEndpoint } from "../../src/run/worker-protocol-types.ts";
-import { RunsService } from "../../src/service/runs-service.ts";
-import type { WebhookSettings } from "../../src/service/webhooks/webhook-settings.ts";
-import { metricNames } from "../../src/telemetry/metrics/metric-definitions.ts";
-import type { Metrics } from "../../src/telemetry/metrics/metrics-interface.ts";
-import { otelSpans } from "../../src/telemetry/tracing/otel-spans.ts";
+import { RunsService } from "../../src/server/runs-service/runs-service.ts";
+import type { WebhookSettings } from "../../src/server/runs-service/webhooks/webhook-settings.ts";
+import type { Saver, StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../src/util/override-methods.ts";
 import { RegionBoundary } from "../host/auth/caller-authorization.ts";
 import { collectPlans, type Graphs } from "../host/config/exported-graphs.ts";

@@ -1,9 +1,10 @@
 /** Serves `useChat` from an edge worker. This module is loaded by the first chat request. */
-import { chatHandler } from "../../src/ai-sdk/chat-handler.ts";
-import { CompiledGraph } from "../../src/api/compiled-graph.ts";
+
+import type { Plan } from "../../src/engine/graph/execution-plan.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
-import type { Plan } from "../../src/graph/execution-plan.ts";
-import { toErrorResponse } from "../../src/http/error-response.ts";
+import { chatHandler } from "../../src/sdk/ai-sdk/chat-handler.ts";
+import { CompiledGraph } from "../../src/sdk/state-graph/compiled-graph.ts";
+import { toErrorResponse } from "../../src/server/http/error-response.ts";
 import { collectPlans } from "../host/config/exported-graphs.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
 import { edgePorts } from "./console-logger-ports.ts";

@@ -1,14 +1,15 @@
 /** A worker that the platform will stop at a known time. It counts the attempts that this limit cuts off. */
-import { isDone } from "../../src/checkpoint/commit-types.ts";
-import type { Saver } from "../../src/checkpoint/saver.ts";
-import { needsCleanup } from "../../src/coordinator/dispatch/needs-cleanup.ts";
+
+import { needsCleanup } from "../../src/cluster/coordinator/dispatch/needs-cleanup.ts";
+import type { ActiveRun } from "../../src/cluster/worker/run-execution-slots.ts";
+import { Worker, type WorkerOptions } from "../../src/cluster/worker/worker.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { deadState, handOff, isPoison } from "../../src/run/lifecycle/state-transitions.ts";
 import { anyone, logNames, type RunRecord } from "../../src/run/run-record.ts";
 import { storeTimerTask } from "../../src/run/store/timer-documents.ts";
+import { isDone } from "../../src/storage/checkpoint/commit-types.ts";
+import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../src/util/override-methods.ts";
-import type { ActiveRun } from "../../src/worker/run-execution-slots.ts";
-import { Worker, type WorkerOptions } from "../../src/worker/worker.ts";
 
 /** The time for recording the cut-offs. Any run that is left after it gets an ordinary hand-off. */
 const recordingMs = 2_000;

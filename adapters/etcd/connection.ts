@@ -1,8 +1,8 @@
 /** A gRPC connection to one etcd server. It connects on the first call and reconnects after a failure. */
 
 import { createGrpcTransport } from "@connectrpc/connect-node";
-import { allowOwnHost } from "../../src/residency/outbound/own-hosts.ts";
-import { type EtcdClient, etcdClient } from "../../src/rpc/etcd-client.ts";
+import { allowOwnHost } from "../../src/run/residency/outbound/own-hosts.ts";
+import { type EtcdClient, etcdClient } from "../../src/server/rpc/etcd-client.ts";
 import { SessionPool } from "../host/network/http2-session-pool.ts";
 import type { EtcdTls } from "./options.ts";
 

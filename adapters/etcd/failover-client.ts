@@ -1,7 +1,7 @@
 /** An etcd client that retries requests and fails over between the servers of a cluster. */
 import { AgentmaticError, type ErrorCode } from "../../src/errors.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
-import type { EtcdClient, Range, WatchEvent } from "../../src/rpc/etcd-client.ts";
+import type { EtcdClient, Range, WatchEvent } from "../../src/server/rpc/etcd-client.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../src/util/backoff.ts";
 import { yieldToIo } from "../host/server/yield-to-io.ts";
 import { connectToEtcd, type EtcdConnection } from "./connection.ts";

@@ -1,6 +1,6 @@
 /** The names of the keys for peers and runs. Inspect them with `etcdctl get --prefix agentmatic/`. */
 
-import type { Range } from "../../src/rpc/etcd-client.ts";
+import type { Range } from "../../src/server/rpc/etcd-client.ts";
 
 export class KeyLayout {
   readonly peers: Range;

@@ -1,8 +1,8 @@
 /** Tracks live peers in etcd. Each peer holds a key that expires with its lease, and watches the keys of the others. */
 import { AgentmaticError } from "../../src/errors.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
-import type { Guard } from "../../src/rpc/etcd-client.ts";
 import type { PeerProcess } from "../../src/run/peer-ownership-interface.ts";
+import type { Guard } from "../../src/server/rpc/etcd-client.ts";
 import type { FailoverClient } from "./failover-client.ts";
 import type { KeyLayout } from "./key-layout.ts";
 import { processFromText, processToText } from "./value-codec.ts";

@@ -1,11 +1,12 @@
 /**
  * Adopts the runs of dead peers. All peers partition those runs with the same hash, and claim each by compare-and-swap.
  */
+
+import { hashKey } from "../../src/cluster/placement/hash-ring.ts";
 import { AgentmaticError } from "../../src/errors.ts";
-import { hashKey } from "../../src/placement/hash-ring.ts";
 import type { Ports } from "../../src/ports.ts";
-import type { EtcdEntry } from "../../src/rpc/etcd-client.ts";
 import type { PeerProcess } from "../../src/run/peer-ownership-interface.ts";
+import type { EtcdEntry } from "../../src/server/rpc/etcd-client.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../src/util/backoff.ts";
 import type { FailoverClient } from "./failover-client.ts";
 import type { KeyLayout } from "./key-layout.ts";

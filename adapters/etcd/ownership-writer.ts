@@ -4,7 +4,7 @@
  */
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
-import type { EtcdChange, EtcdChangeResult } from "../../src/rpc/etcd-client.ts";
+import type { EtcdChange, EtcdChangeResult } from "../../src/server/rpc/etcd-client.ts";
 import type { FailoverClient } from "./failover-client.ts";
 import type { KeyLayout } from "./key-layout.ts";
 import type { LeaseMembership } from "./lease-membership.ts";

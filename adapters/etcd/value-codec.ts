@@ -1,7 +1,7 @@
 /** Encodes and decodes the JSON values of the peer and run keys. They hold only IDs, owners and epochs. */
 import { AgentmaticError } from "../../src/errors.ts";
-import type { EtcdEntry } from "../../src/rpc/etcd-client.ts";
 import type { PeerProcess } from "../../src/run/peer-ownership-interface.ts";
+import type { EtcdEntry } from "../../src/server/rpc/etcd-client.ts";
 
 /** The worker assigned to a run attempt. */
 export interface AttemptAssignment {

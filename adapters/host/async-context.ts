@@ -1,6 +1,6 @@
 /** Implements the core's async context with AsyncLocalStorage, which Node, Deno and Bun all provide. */
 import { AsyncLocalStorage } from "node:async_hooks";
-import { asyncContext, installAsyncContext } from "../../src/graph/nodes/node-context.ts";
+import { asyncContext, installAsyncContext } from "../../src/engine/graph/nodes/node-context.ts";
 import type { AsyncContext } from "../../src/ports.ts";
 
 /**

@@ -6,12 +6,12 @@ import {
   type OperationResults,
   type SearchItem,
 } from "@langchain/langgraph-checkpoint";
-import type { Saver } from "../../src/checkpoint/saver.ts";
 import { invalid } from "../../src/errors.ts";
-import { type LangChainIndex, toEmbeddingIndex } from "../../src/long-term-store/langchain-embeddings.ts";
-import type { LongTermStore, StoreTtl } from "../../src/long-term-store/long-term-store.ts";
-import { longTermStore } from "../../src/long-term-store/store-for-saver.ts";
 import type { StoreItem } from "../../src/run/api/thread-search-and-store-api.ts";
+import type { Saver } from "../../src/storage/checkpoint/saver.ts";
+import { type LangChainIndex, toEmbeddingIndex } from "../../src/storage/long-term-store/langchain-embeddings.ts";
+import type { LongTermStore, StoreTtl } from "../../src/storage/long-term-store/long-term-store.ts";
+import { longTermStore } from "../../src/storage/long-term-store/store-for-saver.ts";
 
 /** Options for `AgentmaticStore`. */
 export interface AgentmaticStoreOptions extends StoreTtl {

@@ -1,10 +1,10 @@
 /** Options of `PostgresSaver` and their validation. */
 
 import type { Sql } from "postgres";
-import { parseRegion } from "../../src/checkpoint/store-identity-region.ts";
 import { invalid, type OptionNames } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
 import { checkZoneName } from "../../src/run/ids.ts";
+import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 
 /** Options for `PostgresSaver`. */
 export interface PostgresSaverOptions {

@@ -1,5 +1,15 @@
 /** Every atomic operation of the Postgres saver is a single SQL statement, and concurrent writes are batched. */
 
+import { AgentmaticError, checkNames } from "../../src/errors.ts";
+import { systemPorts } from "../../src/ports.ts";
+import type { RunRecord, RunState } from "../../src/run/run-record.ts";
+import {
+  type DocumentPut,
+  type DocumentsQuery,
+  maxDocumentsPerQuery,
+  type StoredDocument,
+} from "../../src/run/store/document-store-interface.ts";
+import type { Admission, Admitted, Member, OwnedRunsQuery, RunQuery } from "../../src/run/store/run-store-interface.ts";
 import type {
   CheckpointQuery,
   Claim,
@@ -21,20 +31,10 @@ import type {
   ThreadHead,
   ThreadsQuery,
   WriteResult,
-} from "../../src/checkpoint/saver.ts";
-import type { SearchIndex } from "../../src/checkpoint/search-index-interface.ts";
-import { checkLimit } from "../../src/checkpoint/store-errors.ts";
-import { parseRegion } from "../../src/checkpoint/store-identity-region.ts";
-import { AgentmaticError, checkNames } from "../../src/errors.ts";
-import { systemPorts } from "../../src/ports.ts";
-import type { RunRecord, RunState } from "../../src/run/run-record.ts";
-import {
-  type DocumentPut,
-  type DocumentsQuery,
-  maxDocumentsPerQuery,
-  type StoredDocument,
-} from "../../src/run/store/document-store-interface.ts";
-import type { Admission, Admitted, Member, OwnedRunsQuery, RunQuery } from "../../src/run/store/run-store-interface.ts";
+} from "../../src/storage/checkpoint/saver.ts";
+import type { SearchIndex } from "../../src/storage/checkpoint/search-index-interface.ts";
+import { checkLimit } from "../../src/storage/checkpoint/store-errors.ts";
+import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";

@@ -1,5 +1,21 @@
 /** The transport-independent base of `RedisSaver` and `UpstashSaver`. Each atomic operation is one Lua script. */
 
+import { type Ports, systemPorts } from "../../src/ports.ts";
+import type { RunRecord, RunState } from "../../src/run/run-record.ts";
+import {
+  type DocumentPut,
+  type DocumentsQuery,
+  maxDocumentsPerQuery,
+  type StoredDocument,
+} from "../../src/run/store/document-store-interface.ts";
+import type {
+  Admission,
+  Admitted,
+  LiveRunsQuery,
+  Member,
+  RunAndThreadIds,
+  RunQuery,
+} from "../../src/run/store/run-store-interface.ts";
 import type {
   CheckpointQuery,
   Claim,
@@ -20,25 +36,9 @@ import type {
   ThreadHead,
   ThreadsQuery,
   WriteResult,
-} from "../../src/checkpoint/saver.ts";
-import { checkLimit } from "../../src/checkpoint/store-errors.ts";
-import { parseRegion } from "../../src/checkpoint/store-identity-region.ts";
-import { type Ports, systemPorts } from "../../src/ports.ts";
-import type { RunRecord, RunState } from "../../src/run/run-record.ts";
-import {
-  type DocumentPut,
-  type DocumentsQuery,
-  maxDocumentsPerQuery,
-  type StoredDocument,
-} from "../../src/run/store/document-store-interface.ts";
-import type {
-  Admission,
-  Admitted,
-  LiveRunsQuery,
-  Member,
-  RunAndThreadIds,
-  RunQuery,
-} from "../../src/run/store/run-store-interface.ts";
+} from "../../src/storage/checkpoint/saver.ts";
+import { checkLimit } from "../../src/storage/checkpoint/store-errors.ts";
+import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { KeyedMutex } from "../../src/util/keyed-mutex.ts";
 import { ScriptClient } from "./connection/script-client.ts";
 import type { Transport } from "./connection/transport-interface.ts";

@@ -1,9 +1,9 @@
 /** The options that `RedisSaver` and `UpstashSaver` share, and their validation. */
 
-import { parseRegion } from "../../src/checkpoint/store-identity-region.ts";
 import { invalid, type OptionNames } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
 import { checkZoneName } from "../../src/run/ids.ts";
+import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { checkPrefix } from "./connection/config.ts";
 import { type Durability, durabilities } from "./durability-check.ts";
 

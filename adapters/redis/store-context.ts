@@ -1,10 +1,10 @@
 /** Holds the state shared by all operations, and creates and verifies the store's identity. */
 
-import type { StoreIdentity } from "../../src/checkpoint/saver.ts";
-import { checkStoredRegion } from "../../src/checkpoint/store-identity-region.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
+import type { StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
+import { checkStoredRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { KeyedMutex } from "../../src/util/keyed-mutex.ts";
 import { ScriptBatcher } from "./connection/script-batcher.ts";
 import type { ScriptCallOptions, ScriptClient } from "./connection/script-client.ts";

@@ -1,9 +1,9 @@
 /** Options of `S3Saver` and their validation. */
 import type { S3Client } from "@aws-sdk/client-s3";
-import { parseRegion } from "../../src/checkpoint/store-identity-region.ts";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
 import { checkZoneName } from "../../src/run/ids.ts";
+import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { checkBucket, checkEndpoint, checkPrefix } from "./connection/config.ts";
 
 /** Options for `S3Saver`. */

@@ -1,7 +1,8 @@
 /** Stores one object per run, holding its immutable spec and eventually its final state. */
-import { runSpecFromJson, runSpecToJson } from "../../src/checkpoint/codec/run-spec-json.ts";
+
 import { AgentmaticError } from "../../src/errors.ts";
 import type { RunSpec, RunState } from "../../src/run/run-record.ts";
+import { runSpecFromJson, runSpecToJson } from "../../src/storage/checkpoint/codec/run-spec-json.ts";
 import type { BucketClient } from "./connection/bucket-client.ts";
 import type { EndEntry } from "./history/log-entries.ts";
 import type { S3Keys } from "./keys.ts";

@@ -1,5 +1,22 @@
 /** Each thread's head object is the source of truth and references the rest of its data (see head/). */
-import { checkPrune } from "../../src/checkpoint/prune-plan.ts";
+
+import { AgentmaticError, invalid } from "../../src/errors.ts";
+import { systemPorts } from "../../src/ports.ts";
+import type { RunRecord, RunState } from "../../src/run/run-record.ts";
+import {
+  type DocumentPut,
+  type DocumentsQuery,
+  maxDocumentsPerQuery,
+  type StoredDocument,
+} from "../../src/run/store/document-store-interface.ts";
+import {
+  type Admission,
+  type Admitted,
+  type Member,
+  maxRunsPerQuery,
+  type RunQuery,
+} from "../../src/run/store/run-store-interface.ts";
+import { checkPrune } from "../../src/storage/checkpoint/prune-plan.ts";
 import {
   type CheckpointQuery,
   type Claim,
@@ -21,25 +38,9 @@ import {
   type ThreadsQuery,
   threadQueryMax,
   type WriteResult,
-} from "../../src/checkpoint/saver.ts";
-import { checkLimit } from "../../src/checkpoint/store-errors.ts";
-import { parseRegion } from "../../src/checkpoint/store-identity-region.ts";
-import { AgentmaticError, invalid } from "../../src/errors.ts";
-import { systemPorts } from "../../src/ports.ts";
-import type { RunRecord, RunState } from "../../src/run/run-record.ts";
-import {
-  type DocumentPut,
-  type DocumentsQuery,
-  maxDocumentsPerQuery,
-  type StoredDocument,
-} from "../../src/run/store/document-store-interface.ts";
-import {
-  type Admission,
-  type Admitted,
-  type Member,
-  maxRunsPerQuery,
-  type RunQuery,
-} from "../../src/run/store/run-store-interface.ts";
+} from "../../src/storage/checkpoint/saver.ts";
+import { checkLimit } from "../../src/storage/checkpoint/store-errors.ts";
+import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
 import { BucketClient } from "./connection/bucket-client.ts";

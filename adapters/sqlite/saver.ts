@@ -4,7 +4,25 @@
  */
 
 import { resolve } from "node:path";
-import { checkPrune } from "../../src/checkpoint/prune-plan.ts";
+import { AgentmaticError } from "../../src/errors.ts";
+import { type Ports, systemPorts } from "../../src/ports.ts";
+import { checkStoreRegion } from "../../src/run/residency/enforcement-points.ts";
+import type { RunRecord, RunState } from "../../src/run/run-record.ts";
+import {
+  type DocumentPut,
+  type DocumentsQuery,
+  maxDocumentsPerQuery,
+  type StoredDocument,
+} from "../../src/run/store/document-store-interface.ts";
+import {
+  type Admission,
+  type Admitted,
+  type Member,
+  maxRunsPerQuery,
+  type OwnedRunsQuery,
+  type RunQuery,
+} from "../../src/run/store/run-store-interface.ts";
+import { checkPrune } from "../../src/storage/checkpoint/prune-plan.ts";
 import {
   type CheckpointQuery,
   type Claim,
@@ -26,28 +44,10 @@ import {
   type ThreadsQuery,
   threadQueryMax,
   type WriteResult,
-} from "../../src/checkpoint/saver.ts";
-import type { SearchIndex } from "../../src/checkpoint/search-index-interface.ts";
-import { checkLimit } from "../../src/checkpoint/store-errors.ts";
-import { parseRegion } from "../../src/checkpoint/store-identity-region.ts";
-import { AgentmaticError } from "../../src/errors.ts";
-import { type Ports, systemPorts } from "../../src/ports.ts";
-import { checkStoreRegion } from "../../src/residency/enforcement-points.ts";
-import type { RunRecord, RunState } from "../../src/run/run-record.ts";
-import {
-  type DocumentPut,
-  type DocumentsQuery,
-  maxDocumentsPerQuery,
-  type StoredDocument,
-} from "../../src/run/store/document-store-interface.ts";
-import {
-  type Admission,
-  type Admitted,
-  type Member,
-  maxRunsPerQuery,
-  type OwnedRunsQuery,
-  type RunQuery,
-} from "../../src/run/store/run-store-interface.ts";
+} from "../../src/storage/checkpoint/saver.ts";
+import type { SearchIndex } from "../../src/storage/checkpoint/search-index-interface.ts";
+import { checkLimit } from "../../src/storage/checkpoint/store-errors.ts";
+import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
 import { SqlSearchIndex } from "../host/search/sql-search-index.ts";

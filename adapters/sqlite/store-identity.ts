@@ -1,8 +1,8 @@
 /** Reads and verifies the store's identity: its ID, zone, region and format. */
 
-import type { StoreIdentity } from "../../src/checkpoint/saver.ts";
-import { checkStoredRegion } from "../../src/checkpoint/store-identity-region.ts";
 import { AgentmaticError } from "../../src/errors.ts";
+import type { StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
+import { checkStoredRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import type { SqliteSession } from "./connection/connection.ts";
 import { format } from "./sql/migrations.ts";
 

@@ -10,7 +10,7 @@
  */
 import { writeFileSync } from "node:fs";
 import process from "node:process";
-import { metricNames } from "../../src/telemetry/metrics/metric-definitions.ts";
+import { metricNames } from "../../src/run/telemetry/metrics/metric-definitions.ts";
 import {
   type Sample,
   type ScalingResult,

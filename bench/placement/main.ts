@@ -9,7 +9,7 @@
  * process overhead and decision time are not modeled.
  */
 import process from "node:process";
-import { resolveStrategy } from "../../src/placement/strategies.ts";
+import { resolveStrategy } from "../../src/cluster/placement/strategies.ts";
 import { percentile, type Scenario, simulate } from "../../test/simulation/cluster/placement/load-scenario.ts";
 
 const seed = Number(process.argv[2] ?? 1);

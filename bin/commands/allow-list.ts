@@ -5,12 +5,12 @@ import { environment, splitList } from "../../adapters/host/config/environment.t
 import { storeUrlFromEnv } from "../../adapters/host/config/store-url-from-env.ts";
 import { formatAddress, isLoopback, parseAddress } from "../../adapters/host/network/address.ts";
 import { invalid } from "../../src/errors.ts";
-import { readDefaultRule } from "../../src/residency/environment-settings.ts";
-import { HostRegions } from "../../src/residency/outbound/host-regions.ts";
-import { outboundSettings } from "../../src/residency/outbound/outbound-settings.ts";
-import { resolvePinnedRule, unknownLocationAdvice } from "../../src/residency/outbound/pinned-rule.ts";
-import { globalEndpoints } from "../../src/residency/outbound/provider-routing.ts";
-import { allowsRegion } from "../../src/residency/rule.ts";
+import { readDefaultRule } from "../../src/run/residency/environment-settings.ts";
+import { HostRegions } from "../../src/run/residency/outbound/host-regions.ts";
+import { outboundSettings } from "../../src/run/residency/outbound/outbound-settings.ts";
+import { resolvePinnedRule, unknownLocationAdvice } from "../../src/run/residency/outbound/pinned-rule.ts";
+import { globalEndpoints } from "../../src/run/residency/outbound/provider-routing.ts";
+import { allowsRegion } from "../../src/run/residency/rule.ts";
 import type { ResidencyRule } from "../../src/run/run-record.ts";
 import { addressOption } from "../settings/option-parsers.ts";
 import { findStoreHosts } from "../settings/store-hosts.ts";

@@ -10,7 +10,7 @@ import { invalid } from "../../src/errors.ts";
 import type { GraphDescription } from "../../src/run/api/timeline-and-graph-api.ts";
 import { graphRefOf } from "../../src/run/graph-version.ts";
 import type { GraphRef } from "../../src/run/worker-protocol-types.ts";
-import { listGraphs } from "../../src/service/operations/list-graphs.ts";
+import { listGraphs } from "../../src/server/runs-service/operations/list-graphs.ts";
 import { loadGraphs } from "../loader/load-graphs.ts";
 import { withConfiguredStore } from "../settings/configured-store.ts";
 import { formatTable, outputFor } from "./output.ts";
@@ -52,7 +52,7 @@ export function addGraphs(program: Command): void {
           "graph",
           name === undefined ? `is required; choose one of ${names}` : `"${name}" is not one of ${names}`,
         );
-      const { drawMermaid, drawSvg } = await import("../../src/picture/mod.ts");
+      const { drawMermaid, drawSvg } = await import("../../src/engine/picture/mod.ts");
       const picture = format === "svg" ? drawSvg(plan) : drawMermaid(plan);
       if (out === undefined) process.stdout.write(`${escapeControls(picture.trimEnd())}\n`);
       else await writeFile(out, picture);

@@ -6,10 +6,10 @@ import { type Command, Option } from "commander";
 import { environment } from "../../adapters/host/config/environment.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { AgentmaticError } from "../../src/errors.ts";
-import { omitUndefined } from "../../src/http/request-body.ts";
 import type { DataSubject } from "../../src/run/data-subject.ts";
-import { type Erased, erase } from "../../src/savers/retention/erasure.ts";
-import { exportPersonalData, onlyInTenantsError } from "../../src/savers/retention/personal-export.ts";
+import { omitUndefined } from "../../src/server/http/request-body.ts";
+import { type Erased, erase } from "../../src/storage/retention/erasure.ts";
+import { exportPersonalData, onlyInTenantsError } from "../../src/storage/retention/personal-export.ts";
 import { withConfiguredStore } from "../settings/configured-store.ts";
 import { outputFor } from "./output.ts";
 

@@ -1,6 +1,6 @@
 /** Changes the template's settings so that a new project keeps its data in one zone. */
 import { invalid } from "../../src/errors.ts";
-import { Zones } from "../../src/residency/zones.ts";
+import { Zones } from "../../src/run/residency/zones.ts";
 import { isRegionName } from "../../src/util/region-names.ts";
 
 /** The region that the template uses in its examples. */

@@ -2,7 +2,7 @@
 
 import { type ExportedGraph, graphOf } from "../../adapters/host/config/exported-graphs.ts";
 import type { AgentmaticStoreOptions } from "../../adapters/langgraph/agentmatic-store.ts";
-import type { Embeddings, LangChainIndex } from "../../src/long-term-store/langchain-embeddings.ts";
+import type { Embeddings, LangChainIndex } from "../../src/storage/long-term-store/langchain-embeddings.ts";
 import { describeLoadError } from "../loader/describe-load-error.ts";
 import type { ModuleExports } from "../loader/import-module.ts";
 import { configError, type ExportRef, type IndexConfig, type ProjectConfig } from "./project-config.ts";

@@ -3,10 +3,10 @@
 import { dirname, resolve } from "node:path";
 import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { AgentmaticError } from "../../src/errors.ts";
-import type { ConfigurableHeaders } from "../../src/langgraph-api/request/configurable-headers.ts";
-import type { StoreTtl } from "../../src/long-term-store/long-term-store.ts";
 import { isObject } from "../../src/run/request/field-validators.ts";
 import { maxTtlMs, type ThreadTtl } from "../../src/run/store/thread-record.ts";
+import type { ConfigurableHeaders } from "../../src/server/langgraph-api/request/configurable-headers.ts";
+import type { StoreTtl } from "../../src/storage/long-term-store/long-term-store.ts";
 import { findUnsupportedKeys, routeGroups, type UnsupportedKey } from "./unsupported-keys.ts";
 
 type Section = Readonly<Record<string, unknown>>;

@@ -4,7 +4,7 @@ import { extname, isAbsolute } from "node:path";
 import { pathToFileURL } from "node:url";
 import { checkLangGraphVersion } from "../../adapters/host/config/langgraph-version.ts";
 import { codeUrl } from "../../adapters/host/package-info.ts";
-import { installOutboundGuard } from "../../src/residency/outbound/outbound-guard.ts";
+import { installOutboundGuard } from "../../src/run/residency/outbound/outbound-guard.ts";
 import { applyProjectEnv } from "../loader/env-files.ts";
 import { importModule } from "../loader/import-module.ts";
 import { adapterModule, type ModuleLoader } from "./host-graphs.ts";

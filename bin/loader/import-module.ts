@@ -3,7 +3,7 @@
 import { readFileSync, realpathSync } from "node:fs";
 import nodeModule from "node:module";
 import { pathToFileURL } from "node:url";
-import { installOutboundGuard, prepareChecksFor } from "../../src/residency/outbound/outbound-guard.ts";
+import { installOutboundGuard, prepareChecksFor } from "../../src/run/residency/outbound/outbound-guard.ts";
 import { hideTypelessPackageWarning } from "./hide-typeless-package-warning.ts";
 import { isProjectFile, readSource, resolveExactly, scanImports } from "./scan-imports.ts";
 

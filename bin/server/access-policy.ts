@@ -3,8 +3,8 @@
 import type { ServeRunsOptions } from "../../adapters/cluster/mod.ts";
 import type { LangGraphFetchOptions } from "../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { isLoopback, parseAddress } from "../../adapters/host/network/address.ts";
-import { type Access, actions, type Grant } from "../../src/auth/grant.ts";
 import { AgentmaticError } from "../../src/errors.ts";
+import { type Access, actions, type Grant } from "../../src/run/auth/grant.ts";
 import type { ProjectConfig } from "../langgraph-json/project-config.ts";
 
 export interface AccessSettings {

@@ -4,9 +4,9 @@ import { ClusterConfig, type ClusterOptions, Coordinator } from "../../adapters/
 import { environment } from "../../adapters/host/config/environment.ts";
 import { openStore } from "../../adapters/host/config/open-store-from-url.ts";
 import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers-from-env.ts";
-import type { Saver } from "../../src/checkpoint/saver.ts";
 import { invalid } from "../../src/errors.ts";
 import type { Logger } from "../../src/ports.ts";
+import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { jwtFrom } from "../settings/auth-options.ts";
 import { findStore, storeSetting, storeSettingName } from "../settings/configured-store.ts";
 import { outgoingTokenFrom } from "../settings/outgoing-token.ts";

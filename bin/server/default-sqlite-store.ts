@@ -1,5 +1,5 @@
 import { mkdir, writeFile } from "node:fs/promises";
-import { readDefaultRule, regionFromEnvironment } from "../../src/residency/environment-settings.ts";
+import { readDefaultRule, regionFromEnvironment } from "../../src/run/residency/environment-settings.ts";
 
 /** Creates ./.agentmatic, hidden from Git and from other users, and returns the URL of a SQLite database in it. */
 export async function createDefaultSqliteStore(

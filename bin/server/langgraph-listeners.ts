@@ -7,10 +7,10 @@ import { announceApiUrl, selfKeyVariable, selfUrlVariable } from "../../adapters
 import { createSecret } from "../../adapters/host/processes/parent-authentication.ts";
 import type { Fetch } from "../../adapters/host/server/request-listener.ts";
 import { type Listener, type ListenOptions, listen } from "../../adapters/host/server/rpc-server.ts";
-import { checkSelfCallKey, verifyCallingRun } from "../../src/auth/calling-run.ts";
-import { unauthenticatedError } from "../../src/auth/principal.ts";
-import { copyRequest } from "../../src/http/copy-request.ts";
-import { toErrorResponse } from "../../src/http/error-response.ts";
+import { checkSelfCallKey, verifyCallingRun } from "../../src/run/auth/calling-run.ts";
+import { unauthenticatedError } from "../../src/run/auth/principal.ts";
+import { copyRequest } from "../../src/server/http/copy-request.ts";
+import { toErrorResponse } from "../../src/server/http/error-response.ts";
 import { langGraphPath } from "./served-project.ts";
 
 export interface LangGraphListenersOptions

@@ -2,7 +2,7 @@ import type { Coordinator } from "../../adapters/cluster/mod.ts";
 import { langGraphFetch } from "../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { AgentmaticError } from "../../src/errors.ts";
-import type { FetchHandler } from "../../src/http/cors.ts";
+import type { FetchHandler } from "../../src/server/http/cors.ts";
 import { type AccessSettings, accessPolicy } from "./access-policy.ts";
 import { langGraphPath, loadApiOptions, type ServedProject } from "./served-project.ts";
 

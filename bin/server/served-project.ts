@@ -8,11 +8,11 @@ import { collectGraphs } from "../../adapters/host/config/exported-graphs.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import type { Fetch } from "../../adapters/host/server/request-listener.ts";
 import { invalid } from "../../src/errors.ts";
-import { copyRequest } from "../../src/http/copy-request.ts";
-import { RequestFields } from "../../src/langgraph-api/request/request-fields.ts";
-import { toEmbeddingIndex } from "../../src/long-term-store/langchain-embeddings.ts";
 import { operations } from "../../src/run/api/operations.ts";
 import { checkOneOf } from "../../src/run/request/field-validators.ts";
+import { copyRequest } from "../../src/server/http/copy-request.ts";
+import { RequestFields } from "../../src/server/langgraph-api/request/request-fields.ts";
+import { toEmbeddingIndex } from "../../src/storage/long-term-store/langchain-embeddings.ts";
 import { hostGraphs, loadExport, loadIndex, type ModuleLoader } from "../langgraph-json/host-graphs.ts";
 import {
   configError,

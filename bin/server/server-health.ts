@@ -5,7 +5,7 @@ import { startOperationsServer } from "../../adapters/host/server/operations-ser
 import type { Fetch } from "../../adapters/host/server/request-listener.ts";
 import type { Listener } from "../../adapters/host/server/rpc-server.ts";
 import type { Telemetry } from "../../adapters/host/telemetry/telemetry.ts";
-import { createOperationsApp, type Health } from "../../src/http/routes/health-and-metrics-routes.ts";
+import { createOperationsApp, type Health } from "../../src/server/http/routes/health-and-metrics-routes.ts";
 
 /** Answers the server's health probes. Readiness ignores workers: without them, reads work and runs are queued. */
 export class ServerHealth {

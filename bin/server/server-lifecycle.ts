@@ -11,7 +11,7 @@ import { formatAddress } from "../../adapters/host/network/address.ts";
 import { startTelemetry } from "../../adapters/host/telemetry/telemetry.ts";
 import { invalid } from "../../src/errors.ts";
 import type { Logger } from "../../src/ports.ts";
-import { locateProcess } from "../../src/residency/outbound/pinned-rule.ts";
+import { locateProcess } from "../../src/run/residency/outbound/pinned-rule.ts";
 import { isSetByProject } from "../loader/env-files.ts";
 import { defaultModule, findDefaultModule } from "../loader/load-graphs.ts";
 import { accessFrom } from "../settings/auth-options.ts";

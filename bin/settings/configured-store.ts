@@ -4,7 +4,7 @@ import { type Env, environment } from "../../adapters/host/config/environment.ts
 import { openStore } from "../../adapters/host/config/open-store-from-url.ts";
 import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers-from-env.ts";
 import { findStoreVariable, storeUrlFromEnv } from "../../adapters/host/config/store-url-from-env.ts";
-import type { Saver } from "../../src/checkpoint/saver.ts";
+import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { findConfigFile, flagError, loadGraphs } from "../loader/load-graphs.ts";
 import type { Flags } from "../worker-cli/flags.ts";
 

@@ -1,6 +1,6 @@
 /** Defines the queue flags that servers and peers share. */
 import { type Command, Option } from "commander";
-import { maxClusterConcurrency, type QueueOptions, queueScopes } from "../../src/coordinator/queue/limits.ts";
+import { maxClusterConcurrency, type QueueOptions, queueScopes } from "../../src/cluster/coordinator/queue/limits.ts";
 import { invalid } from "../../src/errors.ts";
 import { integerOption } from "./option-parsers.ts";
 

@@ -5,9 +5,9 @@ import { Command, CommanderError, InvalidArgumentError, Option } from "commander
 import { splitList } from "../../adapters/host/config/environment.ts";
 import { type Consensus, consensusBackends } from "../../adapters/host/config/peer-options.ts";
 import { redactArgs, redactIfSecret } from "../../adapters/host/config/redact-error-values.ts";
+import { type LoadBalancing, loadBalancings } from "../../src/cluster/placement/strategies.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
-import { type LoadBalancing, loadBalancings } from "../../src/placement/strategies.ts";
-import { type ContentLevel, contentLevels } from "../../src/telemetry/tracing/content-recorder.ts";
+import { type ContentLevel, contentLevels } from "../../src/run/telemetry/tracing/content-recorder.ts";
 import { envFileOption } from "../loader/env-files.ts";
 import {
   addressOption,

@@ -1,6 +1,6 @@
 import { openWorkerStore } from "../../adapters/host/config/open-worker-store.ts";
 import type { Runtime } from "../../adapters/host/create-runtime.ts";
-import type { Saver, StoreIdentity } from "../../src/checkpoint/saver.ts";
+import type { Saver, StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
 
 /** A store's identity and format after migration. */
 export interface MigrationResult extends StoreIdentity {

@@ -1,6 +1,6 @@
 import process from "node:process";
-import { tokenAccess } from "../../src/auth/bearer-tokens.ts";
-import { type Access, actions } from "../../src/auth/grant.ts";
+import { tokenAccess } from "../../src/run/auth/bearer-tokens.ts";
+import { type Access, actions } from "../../src/run/auth/grant.ts";
 
 /** `agentmatic serve` and `agentmatic dev` set this variable for the workers that they start. */
 export const parentTokenVariable = "AGENTMATIC_PARENT_TOKEN";

@@ -2,7 +2,7 @@
 
 import type { Env } from "../../adapters/host/config/environment.ts";
 import { collectPlans, type Graphs } from "../../adapters/host/config/exported-graphs.ts";
-import type { Saver } from "../../src/checkpoint/saver.ts";
+import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { findDefaultModule, loadGraphs, missingModuleError } from "../loader/load-graphs.ts";
 import { storeSetting } from "../settings/configured-store.ts";
 import type { Flags } from "./flags.ts";

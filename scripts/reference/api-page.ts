@@ -8,8 +8,8 @@ import type { SourceTypes } from "./source-types.ts";
 const expandedTypes = ["ChildRunContext", "Entrypoint", "InvokeConfig", "NodeContext", "ToolOptions", "RunsApi"];
 /** Exports whose members are declared by a type that is not exported, with that type's name and file. */
 const memberSources: Readonly<Record<string, readonly [name: string, file: string]>> = {
-  Annotation: ["AnnotationFunction", "src/graph/state/channels.ts"],
-  StateGraph: ["GraphBuilder", "src/graph/graph-builder.ts"],
+  Annotation: ["AnnotationFunction", "src/engine/graph/state/channels.ts"],
+  StateGraph: ["GraphBuilder", "src/engine/graph/graph-builder.ts"],
 };
 
 /** The entry points that export nothing. */

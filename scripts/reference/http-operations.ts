@@ -1,5 +1,5 @@
 /** Describes the routes of `createRunsApp`. A test compares the routes and body fields with the real router. */
-import { routeParameters } from "../../src/http/query-parameters.ts";
+import { routeParameters } from "../../src/server/http/query-parameters.ts";
 import type { Schema } from "./json-schemas.ts";
 
 export interface HttpOperation {

@@ -1,4 +1,4 @@
-import { requiredActions } from "../../src/auth/permissions.ts";
+import { requiredActions } from "../../src/run/auth/permissions.ts";
 import { httpOperations, queryOf, queryParameters, splitRoute } from "./http-operations.ts";
 import { code, page, table } from "./markdown.ts";
 

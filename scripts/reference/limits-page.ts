@@ -1,15 +1,18 @@
 import { defaultBusyMs, defaultDrainMs } from "../../adapters/host/config/worker-options.ts";
-import { maxTokens } from "../../src/auth/bearer-tokens.ts";
-import { reauthorizeIntervalMs } from "../../src/auth/watch-credential-revocation.ts";
-import { maxValueDepth } from "../../src/checkpoint/codec/encoder-traversal-state.ts";
-import { maxEncodedValueBytes } from "../../src/checkpoint/codec/state-codec.ts";
-import { defaultMaxCommitBytes } from "../../src/checkpoint/size-limits.ts";
-import { defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "../../src/coordinator/options.ts";
-import { defaultMaxQueued, maxClusterConcurrency } from "../../src/coordinator/queue/limits.ts";
+import { defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "../../src/cluster/coordinator/options.ts";
+import { defaultMaxQueued, maxClusterConcurrency } from "../../src/cluster/coordinator/queue/limits.ts";
+import {
+  maxRunReplayBytes,
+  maxWorkerReplayBytes,
+  replayRetentionMs,
+} from "../../src/cluster/worker/execution/event-log-registry.ts";
+import { defaultHeartbeatMs, defaultWorkerLeaseMs } from "../../src/cluster/worker/options.ts";
+import { maxTunedSlots } from "../../src/cluster/worker/slot-tuner.ts";
+import { maxWaitingParents } from "../../src/cluster/worker/waiting-parents.ts";
+import { defaultMaxFanOut, defaultMaxSteps } from "../../src/engine/graph/execution-plan.ts";
 import { writeRetryMs } from "../../src/engine/persistence/store-retry.ts";
-import { defaultMaxFanOut, defaultMaxSteps } from "../../src/graph/execution-plan.ts";
-import { maxNamespaceDepth } from "../../src/long-term-store/item-record.ts";
-import { maxMessageBytes } from "../../src/rpc/limits/request-field-limits.ts";
+import { maxTokens } from "../../src/run/auth/bearer-tokens.ts";
+import { reauthorizeIntervalMs } from "../../src/run/auth/watch-credential-revocation.ts";
 import { maxCauses } from "../../src/run/errors/serialize-error-cause.ts";
 import { maxUnreadBytes } from "../../src/run/events/run-event.ts";
 import { maxIdBytes } from "../../src/run/ids.ts";
@@ -17,20 +20,17 @@ import { defaultMaxAttempts, maxSettingsBytes } from "../../src/run/request/buil
 import { maxChildDepth, maxChildren } from "../../src/run/request/child-options.ts";
 import { maxInputValues } from "../../src/run/request/input-limits.ts";
 import { historyMax } from "../../src/run/run-record.ts";
-import { maxKeys } from "../../src/savers/encryption/key-ring.ts";
-import { defaultPageSize, maxPageSize } from "../../src/service/operations/list-runs.ts";
-import { maxContentChars } from "../../src/telemetry/tracing/content-recorder.ts";
+import { maxContentChars } from "../../src/run/telemetry/tracing/content-recorder.ts";
+import { maxMessageBytes } from "../../src/server/rpc/limits/request-field-limits.ts";
+import { defaultPageSize, maxPageSize } from "../../src/server/runs-service/operations/list-runs.ts";
+import { maxValueDepth } from "../../src/storage/checkpoint/codec/encoder-traversal-state.ts";
+import { maxEncodedValueBytes } from "../../src/storage/checkpoint/codec/state-codec.ts";
+import { defaultMaxCommitBytes } from "../../src/storage/checkpoint/size-limits.ts";
+import { maxNamespaceDepth } from "../../src/storage/long-term-store/item-record.ts";
+import { maxKeys } from "../../src/storage/saver-wrappers/encryption/key-ring.ts";
+import { maxHeldRuns } from "../../src/storage/waits/held/held-run-queue.ts";
+import { maxPendingBytes, maxPendingSignals } from "../../src/storage/waits/signal-inbox.ts";
 import { heartbeatIntervalMs } from "../../src/util/stream-keepalive.ts";
-import { maxHeldRuns } from "../../src/waits/held/held-run-queue.ts";
-import { maxPendingBytes, maxPendingSignals } from "../../src/waits/signal-inbox.ts";
-import {
-  maxRunReplayBytes,
-  maxWorkerReplayBytes,
-  replayRetentionMs,
-} from "../../src/worker/execution/event-log-registry.ts";
-import { defaultHeartbeatMs, defaultWorkerLeaseMs } from "../../src/worker/options.ts";
-import { maxTunedSlots } from "../../src/worker/slot-tuner.ts";
-import { maxWaitingParents } from "../../src/worker/waiting-parents.ts";
 import { page, table } from "./markdown.ts";
 
 type Limit = readonly [name: string, value: string, setting?: string];

@@ -1,4 +1,4 @@
-import { metricDefinitions } from "../../src/telemetry/metrics/metric-definitions.ts";
+import { metricDefinitions } from "../../src/run/telemetry/metrics/metric-definitions.ts";
 import { code, page, table } from "./markdown.ts";
 
 export function metricsPage(): string {

@@ -99,7 +99,7 @@ export interface RunSpec extends Owner {
   readonly threadId: string;
   readonly kind: RunKind;
   readonly graph: { readonly name: string; readonly version: string };
-  /** The input, encoded by the state codec (`src/checkpoint/codec`). */
+  /** The input, encoded by the state codec (`src/storage/checkpoint/codec`). */
   readonly input: Uint8Array;
   /** Hex SHA-256 of the graph name, thread, kind, start checkpoint, residency rule and input: decides whether a repeated `runId` is the same run. */
   readonly inputHash: string;

@@ -1,7 +1,26 @@
 /** `agentmatic/storage`: the `Saver` interface and the records that it stores, for authors of stores and tools. */
 
-export { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
-export { MemoryStore } from "../checkpoint/memory/shared-memory-store-state.ts";
+export type {
+  AttemptRecord,
+  ChainLink,
+  DeletionMarkers,
+  HandoffReason,
+  LinkKind,
+  ParentRef,
+  Priority,
+  ResidencyRule,
+  RunAnswer,
+  RunKind,
+  RunOutcome,
+  RunParent,
+  RunRecord,
+  RunSpec,
+  RunState,
+  RunStatus,
+  TraceContext,
+} from "../run/run-record.ts";
+export { decodeValue, encodeValue } from "./checkpoint/codec/state-codec.ts";
+export { MemoryStore } from "./checkpoint/memory/shared-memory-store-state.ts";
 export type {
   Checkpoint,
   CheckpointQuery,
@@ -31,23 +50,4 @@ export type {
   ThreadHead,
   ThreadsQuery,
   WriteResult,
-} from "../checkpoint/saver.ts";
-export type {
-  AttemptRecord,
-  ChainLink,
-  DeletionMarkers,
-  HandoffReason,
-  LinkKind,
-  ParentRef,
-  Priority,
-  ResidencyRule,
-  RunAnswer,
-  RunKind,
-  RunOutcome,
-  RunParent,
-  RunRecord,
-  RunSpec,
-  RunState,
-  RunStatus,
-  TraceContext,
-} from "../run/run-record.ts";
+} from "./checkpoint/saver.ts";

@@ -1,6 +1,7 @@
 /** Minimal assertions that keep the conformance cases independent of any test runner. */
-import type { WriteResult } from "../checkpoint/saver.ts";
+
 import { AgentmaticError, type ErrorCode } from "../errors.ts";
+import type { WriteResult } from "../storage/checkpoint/saver.ts";
 
 const maxShownChars = 600;
 

@@ -1,13 +1,13 @@
 /** Deterministic time, timers, randomness and IDs for tests. */
 
-import { loadMessageTracker } from "../agent/stream-text.ts";
-import { loadStoredThreads } from "../api/compiled-graph.ts";
+import { Breakers } from "../engine/policy/circuit-breaker.ts";
 import { loadCacheSupport } from "../engine/tasks/apply-policies.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
-import { Breakers } from "../policy/circuit-breaker.ts";
 import type { Clock, Logger, Ports, Timers } from "../ports.ts";
-import { prepareOutboundChecks } from "../residency/outbound/outbound-guard.ts";
-import { loadCroner } from "../service/next-tick.ts";
+import { prepareOutboundChecks } from "../run/residency/outbound/outbound-guard.ts";
+import { loadMessageTracker } from "../sdk/agent/stream-text.ts";
+import { loadStoredThreads } from "../sdk/state-graph/compiled-graph.ts";
+import { loadCroner } from "../server/runs-service/next-tick.ts";
 
 interface Timer {
   readonly atMs: number;
@@ -184,15 +184,15 @@ function seededRandom(seed: number): () => number {
 /** Loads the modules that a graph imports on its first run, so that virtual time does not advance during the import. */
 async function preloadLazyModules(): Promise<void> {
   await Promise.all([
-    import("../local/local-runner.ts"),
-    import("../api/waiting-run-resumer.ts"),
-    import("../api/local-child-host.ts"),
-    import("../api/ephemeral-children.ts"),
+    import("../engine/local/local-runner.ts"),
+    import("../sdk/state-graph/waiting-run-resumer.ts"),
+    import("../sdk/state-graph/local-child-host.ts"),
+    import("../sdk/state-graph/ephemeral-children.ts"),
     import("../engine/replay/attempt-replay.ts"),
-    import("../api/create-private-saver.ts"),
-    import("../policy/rate-limit/limit-registry.ts"),
-    import("../residency/langchain/check-langchain-model.ts"),
-    import("../agent/context/resolve-files.ts"),
+    import("../sdk/state-graph/create-private-saver.ts"),
+    import("../engine/policy/rate-limit/limit-registry.ts"),
+    import("../run/residency/langchain/check-langchain-model.ts"),
+    import("../sdk/agent/context/resolve-files.ts"),
     prepareOutboundChecks(),
     loadCacheSupport(),
     loadCroner(),

@@ -2,8 +2,8 @@
 import { join } from "node:path";
 import { type ModelMessage, ToolLoopAgent, tool } from "ai";
 import { afterAll, expect, test, vi } from "vitest";
-import { durable, toolContext } from "../../src/ai-sdk/mod.ts";
 import { MemorySaver } from "../../src/mod.ts";
+import { durable, toolContext } from "../../src/sdk/ai-sdk/mod.ts";
 import { collect } from "../support/collect.ts";
 import { startLlamaServer } from "./llama-server.ts";
 import { City, localModel, weatherQuestion } from "./weather-agent.ts";

@@ -2,7 +2,7 @@
 import { createOpenAICompatible } from "@ai-sdk/openai-compatible";
 import { cosineSimilarity, embedMany } from "ai";
 import { afterAll, expect, test } from "vitest";
-import { longTermStore } from "../../src/savers/mod.ts";
+import { longTermStore } from "../../src/storage/savers.ts";
 import { Cluster } from "../e2e/cluster/support/cluster.ts";
 import { startLlamaServer } from "./llama-server.ts";
 

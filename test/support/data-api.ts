@@ -1,16 +1,16 @@
-import type { Saver } from "../../src/checkpoint/saver.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
-import { createRegionChecker } from "../../src/residency/enforcement-points.ts";
-import { ResidencyEnforcer } from "../../src/residency/residency-enforcer.ts";
-import { Zones } from "../../src/residency/zones.ts";
 import type { DataApi } from "../../src/run/api/thread-search-and-store-api.ts";
 import { buildRunSpec } from "../../src/run/request/build-run-spec.ts";
 import type { JsonObject } from "../../src/run/request/json-types.ts";
+import { createRegionChecker } from "../../src/run/residency/enforcement-points.ts";
+import { ResidencyEnforcer } from "../../src/run/residency/residency-enforcer.ts";
+import { Zones } from "../../src/run/residency/zones.ts";
 import type { RunRecord, RunStatus } from "../../src/run/run-record.ts";
-import { createDataApi } from "../../src/service/data/data-api.ts";
-import { runView } from "../../src/service/response-views.ts";
-import { noMetrics as metrics } from "../../src/telemetry/metrics/metrics-interface.ts";
-import { RunChain } from "../../src/waits/chain/run-chain.ts";
+import { noMetrics as metrics } from "../../src/run/telemetry/metrics/metrics-interface.ts";
+import { createDataApi } from "../../src/server/runs-service/data/data-api.ts";
+import { runView } from "../../src/server/runs-service/response-views.ts";
+import type { Saver } from "../../src/storage/checkpoint/saver.ts";
+import { RunChain } from "../../src/storage/waits/chain/run-chain.ts";
 
 /** Serves a saver's data without a coordinator, which would start executing the seeded runs. */
 export function openDataApi(

@@ -1,5 +1,5 @@
 /** Draws a trace as an SVG waterfall, with one row per span and one colour per process. */
-import { escapeXml } from "../../src/picture/label-text.ts";
+import { escapeXml } from "../../src/engine/picture/label-text.ts";
 import type { CollectedSpan } from "./otlp-collector.ts";
 
 const lineHeight = 24;

@@ -1,5 +1,5 @@
-import type { Saver } from "../../src/checkpoint/saver.ts";
 import { maxRunsPerQuery } from "../../src/run/store/run-store-interface.ts";
+import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { admitRun } from "../../src/testing/conformance/fixtures.ts";
 
 /** Queues more runs on a thread than fit in one `listRuns` page. Their IDs sort before all generated IDs. */

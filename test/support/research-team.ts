@@ -1,8 +1,8 @@
 import { onTestFinished } from "vitest";
 import { z } from "zod";
-import { textOf } from "../../src/agent/messages.ts";
-import type { ReactAgentOptions } from "../../src/agent/react-agent.ts";
 import { Agent, type AgentMessage, type AgentToolOptions, createReactAgent, tool } from "../../src/mod.ts";
+import { textOf } from "../../src/sdk/agent/messages.ts";
+import type { ReactAgentOptions } from "../../src/sdk/agent/react-agent.ts";
 import { scriptedModel, toolCall } from "../../src/testing/mod.ts";
 
 const usage = { inputTokens: 100, outputTokens: 10 };

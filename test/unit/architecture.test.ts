@@ -163,7 +163,7 @@ function folderOf(path: string): string {
 }
 
 function isGenerated(path: string): boolean {
-  return `${path}/`.startsWith("src/rpc/gen/");
+  return `${path}/`.startsWith("src/server/rpc/gen/");
 }
 
 function resolve(path: string, specifier: string): string {

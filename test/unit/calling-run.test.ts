@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { callingRunHeader, signCallingRun, verifyCallingRun } from "../../src/auth/calling-run.ts";
+import { callingRunHeader, signCallingRun, verifyCallingRun } from "../../src/run/auth/calling-run.ts";
 
 const key = "k".repeat(32);
 const run = { owner: { user: "Zoë Ada" }, zone: "eu", regions: ["eu"], isCredential: true };

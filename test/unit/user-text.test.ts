@@ -9,9 +9,9 @@ import { node } from "../../adapters/node/mod.ts";
 import { credentials } from "../../bin/commands/cluster/server-connection.ts";
 import { jwtFrom, regionTokenFrom } from "../../bin/settings/auth-options.ts";
 import { labelsFrom, parseFlags } from "../../bin/worker-cli/flags.ts";
-import { parseTokens } from "../../src/auth/bearer-tokens.ts";
 import { silentLogger } from "../../src/ports.ts";
-import { parseRecord } from "../../src/transfer/export/json-lines.ts";
+import { parseTokens } from "../../src/run/auth/bearer-tokens.ts";
+import { parseRecord } from "../../src/storage/transfer/export/json-lines.ts";
 import { certificate } from "../support/tls.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "agentmatic-text-"));

@@ -1,11 +1,11 @@
 /** Opens the backend through which peers agree on run ownership: Raft, etcd, or the store's leases. */
 import type { ConnectRouter } from "@connectrpc/connect";
-import type { StoreIdentity } from "../../../src/checkpoint/saver.ts";
+import type { PeerLoad } from "../../../src/cluster/peer/admin-api-types.ts";
+import type { Discovery } from "../../../src/cluster/placement/worker-discovery-interface.ts";
 import type { AgentmaticError } from "../../../src/errors.ts";
-import type { PeerLoad } from "../../../src/peer/admin-api-types.ts";
-import type { Discovery } from "../../../src/placement/worker-discovery-interface.ts";
 import type { Ports } from "../../../src/ports.ts";
 import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";
+import type { StoreIdentity } from "../../../src/storage/checkpoint/saver.ts";
 import type { ResolvedPeerOptions } from "../../host/config/peer-options.ts";
 import type { RaftMetrics } from "../../host/telemetry/metrics-sampler.ts";
 import type { RaftPeerOptions } from "./raft-peer.ts";

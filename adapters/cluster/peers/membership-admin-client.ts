@@ -1,6 +1,6 @@
+import type { PeersApi } from "../../../src/cluster/peer/admin-api-types.ts";
 import { invalid } from "../../../src/errors.ts";
-import type { PeersApi } from "../../../src/peer/admin-api-types.ts";
-import { createFailoverMembershipClient } from "../../../src/rpc/peer/failover-membership-client.ts";
+import { createFailoverMembershipClient } from "../../../src/server/rpc/peer/failover-membership-client.ts";
 import { createRaftDialer, type RaftDialOptions } from "./raft-dialer.ts";
 
 /** Creates the membership client for `agentmatic peers`, which uses the first peer that responds. */

@@ -1,18 +1,18 @@
 /** An application's client for a `p2p` cluster. Submits runs to any peer and fails over to the others. */
 
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
-import { storeAccessSuffix, unknownRegion } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
-import { createRegionChecker, type RegionChecker } from "../../../src/residency/enforcement-points.ts";
-import { allowOwnHost } from "../../../src/residency/outbound/own-hosts.ts";
-import { expandRule, intersectAllRules } from "../../../src/residency/rule.ts";
-import { ThreadRuleStore } from "../../../src/residency/thread-rule-store.ts";
-import type { Zones } from "../../../src/residency/zones.ts";
+import { storeAccessSuffix, unknownRegion } from "../../../src/run/residency/cross-zone/redacted-runs-api.ts";
+import { createRegionChecker, type RegionChecker } from "../../../src/run/residency/enforcement-points.ts";
+import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
+import { expandRule, intersectAllRules } from "../../../src/run/residency/rule.ts";
+import { ThreadRuleStore } from "../../../src/run/residency/thread-rule-store.ts";
+import type { Zones } from "../../../src/run/residency/zones.ts";
 import type { ResidencyRule } from "../../../src/run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner } from "../../../src/run/runner-interface.ts";
-import { RemoteRunner } from "../../../src/service/remote-runner.ts";
-import { installedMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
+import { installedMetrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
+import { RemoteRunner } from "../../../src/server/runs-service/remote-runner.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import type { Token } from "../../host/auth/client-bearer-interceptor.ts";
 import type { ClientTls } from "../../host/auth/tls.ts";
 import { connectRuns, type RunsClient } from "../runs-client.ts";

@@ -3,23 +3,23 @@
  * peer, and the others take over the runs of one that fails.
  */
 import type { ConnectRouter } from "@connectrpc/connect";
-import type { Principal } from "../../../src/auth/principal.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
-import { ClusterLimits } from "../../../src/coordinator/queue/cluster-scope/cluster-limits.ts";
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
+import { ClusterLimits } from "../../../src/cluster/coordinator/queue/cluster-scope/cluster-limits.ts";
+import { leastLoaded, preferLocalWorker, resolveStrategy } from "../../../src/cluster/placement/strategies.ts";
+import type { Worker } from "../../../src/cluster/worker/worker.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { createRunsApp } from "../../../src/http/create-runs-app.ts";
-import { leastLoaded, preferLocalWorker, resolveStrategy } from "../../../src/placement/strategies.ts";
 import { type Logger, type Ports, sleep } from "../../../src/ports.ts";
-import type { Zones } from "../../../src/residency/zones.ts";
-import { runRoutes } from "../../../src/rpc/runs/routes.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import type { Principal } from "../../../src/run/auth/principal.ts";
+import type { Zones } from "../../../src/run/residency/zones.ts";
 import type { ResidencyRule } from "../../../src/run/run-record.ts";
+import type { Metrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
+import type { Spans } from "../../../src/run/telemetry/tracing/tracing-interface.ts";
 import type { Dialer, RemoteWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
-import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
-import type { Spans } from "../../../src/telemetry/tracing/tracing-interface.ts";
-import type { Worker } from "../../../src/worker/worker.ts";
+import { createRunsApp } from "../../../src/server/http/create-runs-app.ts";
+import { runRoutes } from "../../../src/server/rpc/runs/routes.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { RegionBoundary, type RegionResolver } from "../../host/auth/caller-authorization.ts";
 import { localCertificateRegions } from "../../host/auth/certificate-region.ts";
 import type { PeerServer, ResolvedPeerOptions } from "../../host/config/peer-options.ts";

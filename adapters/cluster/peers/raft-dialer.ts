@@ -1,8 +1,8 @@
 /** Creates RPC clients for the members of a Raft cluster. */
 
-import type { PeerDialer } from "../../../src/peer/transport/peer-protocol-types.ts";
-import { allowOwnHost } from "../../../src/residency/outbound/own-hosts.ts";
-import { peerClient } from "../../../src/rpc/peer/client.ts";
+import type { PeerDialer } from "../../../src/cluster/peer/transport/peer-protocol-types.ts";
+import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
+import { peerClient } from "../../../src/server/rpc/peer/client.ts";
 import type { Token } from "../../host/auth/client-bearer-interceptor.ts";
 import type { ClientTls } from "../../host/auth/tls.ts";
 import { createConnectionFactory, type DialProtocol } from "../transport/rpc-connection.ts";

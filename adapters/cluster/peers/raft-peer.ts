@@ -1,16 +1,16 @@
 /** Runs a Raft member in this process, with its log on disk and RPC connections to the other members. */
 import type { ConnectRouter } from "@connectrpc/connect";
+import type { PeerLoad, PeerStatus, PeersApi } from "../../../src/cluster/peer/admin-api-types.ts";
+import { resolveTiming } from "../../../src/cluster/peer/failure-detection-timeouts.ts";
+import { defaultLogSizes } from "../../../src/cluster/peer/log/disk-log.ts";
+import { parseInitialCluster } from "../../../src/cluster/peer/membership/bootstrap.ts";
+import { Peer } from "../../../src/cluster/peer/peer.ts";
+import type { Introduction, PeerFrame } from "../../../src/cluster/peer/transport/peer-protocol-types.ts";
 import { type AgentmaticError, invalid } from "../../../src/errors.ts";
-import type { PeerLoad, PeerStatus, PeersApi } from "../../../src/peer/admin-api-types.ts";
-import { resolveTiming } from "../../../src/peer/failure-detection-timeouts.ts";
-import { defaultLogSizes } from "../../../src/peer/log/disk-log.ts";
-import { parseInitialCluster } from "../../../src/peer/membership/bootstrap.ts";
-import { Peer } from "../../../src/peer/peer.ts";
-import type { Introduction, PeerFrame } from "../../../src/peer/transport/peer-protocol-types.ts";
 import type { Ports } from "../../../src/ports.ts";
-import { peerRoutes } from "../../../src/rpc/peer/routes.ts";
 import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";
 import type { DocumentStore } from "../../../src/run/store/document-store-interface.ts";
+import { peerRoutes } from "../../../src/server/rpc/peer/routes.ts";
 import { logCallError } from "../../host/logging/log-call-error.ts";
 import { parseAddress } from "../../host/network/address.ts";
 import { openDataDirectory } from "../../host/raft-storage/data-directory.ts";

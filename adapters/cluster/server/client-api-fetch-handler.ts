@@ -1,19 +1,20 @@
 /** Authenticates the calls of URL clients, and passes them to a coordinator. */
-import type { Access } from "../../../src/auth/grant.ts";
-import { watchRevocation } from "../../../src/auth/watch-credential-revocation.ts";
-import type { CallName } from "../../../src/client/protocol.ts";
-import type { Caller } from "../../../src/client-api/caller-scope.ts";
-import { ClientApi, callPermissions } from "../../../src/client-api/client-api.ts";
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
+
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { CorsOptions, FetchHandler } from "../../../src/http/cors.ts";
-import { toErrorResponse } from "../../../src/http/error-response.ts";
-import { withHttpGuard } from "../../../src/http/http-guard.ts";
-import { regionHeader, unknownRegion } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
-import { allowsReader } from "../../../src/residency/rule.ts";
 import type { ContextOf } from "../../../src/run/api/runs-api.ts";
+import type { Access } from "../../../src/run/auth/grant.ts";
+import { watchRevocation } from "../../../src/run/auth/watch-credential-revocation.ts";
 import { overridingOwner } from "../../../src/run/owner.ts";
 import { pickContextFields } from "../../../src/run/request/normalize-run-context.ts";
+import { regionHeader, unknownRegion } from "../../../src/run/residency/cross-zone/redacted-runs-api.ts";
+import { allowsReader } from "../../../src/run/residency/rule.ts";
+import type { CallName } from "../../../src/sdk/url-client/protocol.ts";
+import type { Caller } from "../../../src/sdk/url-routes/caller-scope.ts";
+import { ClientApi, callPermissions } from "../../../src/sdk/url-routes/client-api.ts";
+import type { CorsOptions, FetchHandler } from "../../../src/server/http/cors.ts";
+import { toErrorResponse } from "../../../src/server/http/error-response.ts";
+import { withHttpGuard } from "../../../src/server/http/http-guard.ts";
 import { identifyPrincipal, RegionBoundary } from "../../host/auth/caller-authorization.ts";
 import { logCallError } from "../../host/logging/log-call-error.ts";
 import type { ServedRuns } from "./runs-server-dependencies.ts";

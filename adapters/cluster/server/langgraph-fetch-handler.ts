@@ -1,49 +1,48 @@
 /** Serves a coordinator's runs through the API of LangGraph's Agent Server. */
 
-import { type CallingRun, checkSelfCallKey, verifyCallingRun } from "../../../src/auth/calling-run.ts";
-import type { Access, Action } from "../../../src/auth/grant.ts";
-import { hasRun } from "../../../src/auth/hide-unused-graphs.ts";
-import type { Principal } from "../../../src/auth/principal.ts";
-import { TenantNamespace } from "../../../src/auth/tenant-isolation.ts";
-import { findCheckpointBeforeUpdate } from "../../../src/checkpoint/find-checkpoint-before-update.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
-import { type HttpGuardOptions, withHttpGuard } from "../../../src/http/http-guard.ts";
-import { withBasePath } from "../../../src/http/strip-base-path.ts";
-import { bodylessPosts, createLangGraphApp, type RouteGroup } from "../../../src/langgraph-api/app.ts";
-import type { CustomApp } from "../../../src/langgraph-api/custom-routes.ts";
-import { indexGraphs, type ServedGraph } from "../../../src/langgraph-api/graphs/served-graph-inspector.ts";
-
-import { RecordStore } from "../../../src/langgraph-api/record-store.ts";
-import type { AssistantDefaults, CallerScope } from "../../../src/langgraph-api/request/api-call-context.ts";
-import { unsupported } from "../../../src/langgraph-api/request/api-errors.ts";
+import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
+import type { ContextOf } from "../../../src/run/api/runs-api.ts";
+import { type CallingRun, checkSelfCallKey, verifyCallingRun } from "../../../src/run/auth/calling-run.ts";
+import type { Access, Action } from "../../../src/run/auth/grant.ts";
+import { hasRun } from "../../../src/run/auth/hide-unused-graphs.ts";
+import type { Principal } from "../../../src/run/auth/principal.ts";
+import { TenantNamespace } from "../../../src/run/auth/tenant-isolation.ts";
+import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
+import { memoryScopeFromEnvironment } from "../../../src/run/memory-scope.ts";
+import type { Owner } from "../../../src/run/owner.ts";
+import { checkCount, checkOneOf } from "../../../src/run/request/field-validators.ts";
+import { normalizeRunContext, pickContextFields } from "../../../src/run/request/normalize-run-context.ts";
+import { checkOutboundCall } from "../../../src/run/residency/check-outbound-call.ts";
+import { regionHeader } from "../../../src/run/residency/cross-zone/redacted-runs-api.ts";
+import { expandRule, intersectAllRules } from "../../../src/run/residency/rule.ts";
+import { Zones } from "../../../src/run/residency/zones.ts";
+import { maxTtlMs, type ThreadTtl } from "../../../src/run/store/thread-record.ts";
+import { noMetrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
+import { type HttpGuardOptions, withHttpGuard } from "../../../src/server/http/http-guard.ts";
+import { withBasePath } from "../../../src/server/http/strip-base-path.ts";
+import { bodylessPosts, createLangGraphApp, type RouteGroup } from "../../../src/server/langgraph-api/app.ts";
+import type { CustomApp } from "../../../src/server/langgraph-api/custom-routes.ts";
+import { indexGraphs, type ServedGraph } from "../../../src/server/langgraph-api/graphs/served-graph-inspector.ts";
+import { RecordStore } from "../../../src/server/langgraph-api/record-store.ts";
+import type { AssistantDefaults, CallerScope } from "../../../src/server/langgraph-api/request/api-call-context.ts";
+import { unsupported } from "../../../src/server/langgraph-api/request/api-errors.ts";
 import {
   type AuthHandlers,
   allowAll,
   authenticateUser,
   type LangGraphAuth,
   readAuthHandlers,
-} from "../../../src/langgraph-api/request/authorizer.ts";
-import type { ConfigurableHeaders } from "../../../src/langgraph-api/request/configurable-headers.ts";
-import { type LangGraphCors, toCorsRules } from "../../../src/langgraph-api/request/cors.ts";
-import { errorResponse } from "../../../src/langgraph-api/request/error-responses.ts";
-import { threadChangeFeedOf } from "../../../src/langgraph-api/streams/thread-change-feed.ts";
-import { ttlStrategies } from "../../../src/langgraph-api/threads/thread-ttl.ts";
-import type { EmbeddingIndex, StoreTtl } from "../../../src/long-term-store/long-term-store.ts";
-import { ThreadHistory } from "../../../src/records/thread-history.ts";
-import { checkOutboundCall } from "../../../src/residency/check-outbound-call.ts";
-import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
-import { expandRule, intersectAllRules } from "../../../src/residency/rule.ts";
-import { Zones } from "../../../src/residency/zones.ts";
-import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
-import type { ContextOf } from "../../../src/run/api/runs-api.ts";
-import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
-import { memoryScopeFromEnvironment } from "../../../src/run/memory-scope.ts";
-import type { Owner } from "../../../src/run/owner.ts";
-import { checkCount, checkOneOf } from "../../../src/run/request/field-validators.ts";
-import { normalizeRunContext, pickContextFields } from "../../../src/run/request/normalize-run-context.ts";
-import { maxTtlMs, type ThreadTtl } from "../../../src/run/store/thread-record.ts";
-import { noMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
+} from "../../../src/server/langgraph-api/request/authorizer.ts";
+import type { ConfigurableHeaders } from "../../../src/server/langgraph-api/request/configurable-headers.ts";
+import { type LangGraphCors, toCorsRules } from "../../../src/server/langgraph-api/request/cors.ts";
+import { errorResponse } from "../../../src/server/langgraph-api/request/error-responses.ts";
+import { threadChangeFeedOf } from "../../../src/server/langgraph-api/streams/thread-change-feed.ts";
+import { ttlStrategies } from "../../../src/server/langgraph-api/threads/thread-ttl.ts";
+import { findCheckpointBeforeUpdate } from "../../../src/storage/checkpoint/find-checkpoint-before-update.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import type { EmbeddingIndex, StoreTtl } from "../../../src/storage/long-term-store/long-term-store.ts";
+import { ThreadHistory } from "../../../src/storage/retention/thread-history.ts";
 import { readProperty } from "../../../src/util/read-property.ts";
 import { identifyPrincipal, RegionBoundary } from "../../host/auth/caller-authorization.ts";
 import { endCallsOnRevocation } from "../../host/auth/end-calls-on-revocation.ts";

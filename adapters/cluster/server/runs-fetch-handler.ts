@@ -1,16 +1,17 @@
 /** Serves a coordinator's runs API as a fetch handler, inside an existing web server. */
-import type { Access } from "../../../src/auth/grant.ts";
-import { requiredActions } from "../../../src/auth/permissions.ts";
-import { unauthenticatedError } from "../../../src/auth/principal.ts";
-import { clientApiPath } from "../../../src/client/protocol.ts";
+
 import { checkNames, type OptionNames } from "../../../src/errors.ts";
-import { createRunsApp, type RunsAppOptions } from "../../../src/http/create-runs-app.ts";
-import { toErrorResponse } from "../../../src/http/error-response.ts";
-import { type HttpGuardOptions, withHttpGuard } from "../../../src/http/http-guard.ts";
-import { withBasePath } from "../../../src/http/strip-base-path.ts";
-import { rpcFetch } from "../../../src/rpc/fetch-handler.ts";
-import { runRoutes } from "../../../src/rpc/runs/routes.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import type { Access } from "../../../src/run/auth/grant.ts";
+import { requiredActions } from "../../../src/run/auth/permissions.ts";
+import { unauthenticatedError } from "../../../src/run/auth/principal.ts";
+import { clientApiPath } from "../../../src/sdk/url-client/protocol.ts";
+import { createRunsApp, type RunsAppOptions } from "../../../src/server/http/create-runs-app.ts";
+import { toErrorResponse } from "../../../src/server/http/error-response.ts";
+import { type HttpGuardOptions, withHttpGuard } from "../../../src/server/http/http-guard.ts";
+import { withBasePath } from "../../../src/server/http/strip-base-path.ts";
+import { rpcFetch } from "../../../src/server/rpc/fetch-handler.ts";
+import { runRoutes } from "../../../src/server/rpc/runs/routes.ts";
 import { identifyPrincipal, RegionBoundary } from "../../host/auth/caller-authorization.ts";
 import { endCallsOnRevocation } from "../../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../../host/logging/log-call-error.ts";

@@ -1,7 +1,7 @@
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { Ports } from "../../../src/ports.ts";
-import type { RuleLookup } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
 import type { RuledRuns, RunsApi } from "../../../src/run/api/runs-api.ts";
+import type { RuleLookup } from "../../../src/run/residency/cross-zone/filter-runs-by-region.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 
 /** The parts of a `Coordinator` that the runs server needs. */
 export interface ServedRuns {

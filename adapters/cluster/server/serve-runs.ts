@@ -1,12 +1,12 @@
 /** Serves a coordinator's runs API on its own port. */
 
-import type { Access } from "../../../src/auth/grant.ts";
-import { clientApiPath } from "../../../src/client/protocol.ts";
 import { checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
-import { createRunsApp, type RunsAppOptions } from "../../../src/http/create-runs-app.ts";
-import type { HttpGuardOptions } from "../../../src/http/http-guard.ts";
-import { runRoutes } from "../../../src/rpc/runs/routes.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import type { Access } from "../../../src/run/auth/grant.ts";
+import { clientApiPath } from "../../../src/sdk/url-client/protocol.ts";
+import { createRunsApp, type RunsAppOptions } from "../../../src/server/http/create-runs-app.ts";
+import type { HttpGuardOptions } from "../../../src/server/http/http-guard.ts";
+import { runRoutes } from "../../../src/server/rpc/runs/routes.ts";
 import { RegionBoundary } from "../../host/auth/caller-authorization.ts";
 import { createOidcSignIn, type OidcOptions, requireSignIn } from "../../host/auth/oidc-sign-in.ts";
 import { checkTls, type TlsOptions } from "../../host/auth/tls.ts";

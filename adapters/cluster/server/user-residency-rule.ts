@@ -1,8 +1,8 @@
 /** Reads the `residency` that a LangGraph `Auth` returns for a user. */
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
-import { expandRule, intersectAllRules, parseRuleNames } from "../../../src/residency/rule.ts";
-import { Zones } from "../../../src/residency/zones.ts";
+import { expandRule, intersectAllRules, parseRuleNames } from "../../../src/run/residency/rule.ts";
+import { Zones } from "../../../src/run/residency/zones.ts";
 import { readProperty } from "../../../src/util/read-property.ts";
 import { normalizeRegion } from "../../../src/util/region-names.ts";
 

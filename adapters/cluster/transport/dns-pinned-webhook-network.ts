@@ -2,7 +2,7 @@
 import { lookup } from "node:dns/promises";
 import { request } from "node:http";
 import { isIP, type LookupFunction } from "node:net";
-import type { WebhookNetwork, WebhookRequest } from "../../../src/service/webhooks/webhooks.ts";
+import type { WebhookNetwork, WebhookRequest } from "../../../src/server/runs-service/webhooks/webhooks.ts";
 
 export const webhookNetwork: WebhookNetwork = { resolve, post };
 

@@ -1,7 +1,7 @@
 /** Subscribes to a worker's liveness thread, which reports while a graph node blocks the worker's event loop. */
 
 import type { Socket } from "node:net";
-import { allowOwnHost } from "../../../src/residency/outbound/own-hosts.ts";
+import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
 import type { WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
 import type { ClientTls } from "../../host/auth/tls.ts";
 import { connectSocket } from "./connect-socket.ts";

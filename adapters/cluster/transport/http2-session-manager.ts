@@ -3,7 +3,7 @@
 import type { ClientHttp2Session, ClientHttp2Stream, OutgoingHttpHeaders } from "node:http2";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { outsideRun } from "../../../src/residency/ambient-run.ts";
+import { outsideRun } from "../../../src/run/residency/ambient-run.ts";
 import { certificateRegions } from "../../host/auth/certificate-region.ts";
 import type { ClientTls } from "../../host/auth/tls.ts";
 import { SessionPool } from "../../host/network/http2-session-pool.ts";

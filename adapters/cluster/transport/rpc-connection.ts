@@ -3,7 +3,7 @@ import type { Interceptor, Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcTransport, createGrpcWebTransport } from "@connectrpc/connect-node";
 import { invalid } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
-import { regionHeader, unknownRegion } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
+import { regionHeader, unknownRegion } from "../../../src/run/residency/cross-zone/redacted-runs-api.ts";
 import { bearerTokenInterceptor, headerInterceptor, type Token } from "../../host/auth/client-bearer-interceptor.ts";
 import { type ClientTls, checkTls } from "../../host/auth/tls.ts";
 import { defaultMaxMessageBytes } from "../../host/server/rpc-server.ts";

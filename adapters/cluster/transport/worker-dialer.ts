@@ -1,8 +1,8 @@
 /** Creates the clients through which a coordinator calls its workers, each with region attestation. */
 
-import { allowOwnHost } from "../../../src/residency/outbound/own-hosts.ts";
-import { workerClient } from "../../../src/rpc/worker/client.ts";
+import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
 import type { Dialer, RemoteWorker } from "../../../src/run/worker-protocol-types.ts";
+import { workerClient } from "../../../src/server/rpc/worker/client.ts";
 import { yieldToIo } from "../../host/server/yield-to-io.ts";
 import { subscribeToLiveness } from "./event-loop-liveness-client.ts";
 import { createRegionVerifier, withRegionAttestation } from "./region-attestation.ts";

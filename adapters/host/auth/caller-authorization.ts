@@ -1,21 +1,21 @@
 /** Authenticates callers and restricts the runs they see by tenant, permissions and region. */
 
-import { readCallingRule } from "../../../src/auth/calling-run.ts";
-import type { Access, Action } from "../../../src/auth/grant.ts";
-import { authenticate, type Principal, restrictToPrincipal } from "../../../src/auth/principal.ts";
-import type { Saver, StoreIdentity } from "../../../src/checkpoint/saver.ts";
 import type { Ids } from "../../../src/ports.ts";
-import { filterRunsByRegion, type RuleLookup } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
+import type { RuledRuns, RunsApi } from "../../../src/run/api/runs-api.ts";
+import { readCallingRule } from "../../../src/run/auth/calling-run.ts";
+import type { Access, Action } from "../../../src/run/auth/grant.ts";
+import { authenticate, type Principal, restrictToPrincipal } from "../../../src/run/auth/principal.ts";
+import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
+import { filterRunsByRegion, type RuleLookup } from "../../../src/run/residency/cross-zone/filter-runs-by-region.ts";
 import {
   redactedRuns,
   regionHeader,
   storeAccessSuffix,
   unknownRegion,
-} from "../../../src/residency/cross-zone/redacted-runs-api.ts";
-import { allowsReader, allowsRegion, intersectAllRules } from "../../../src/residency/rule.ts";
-import type { RuledRuns, RunsApi } from "../../../src/run/api/runs-api.ts";
-import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
+} from "../../../src/run/residency/cross-zone/redacted-runs-api.ts";
+import { allowsReader, allowsRegion, intersectAllRules } from "../../../src/run/residency/rule.ts";
 import type { ResidencyRule } from "../../../src/run/run-record.ts";
+import type { Saver, StoreIdentity } from "../../../src/storage/checkpoint/saver.ts";
 import { isSameRegion } from "../../../src/util/region-names.ts";
 
 const maxRegionChars = 64;

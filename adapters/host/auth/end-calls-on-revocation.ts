@@ -1,10 +1,10 @@
+import type { Timers } from "../../../src/ports.ts";
+import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import {
   type Reauthorize,
   type RevocationWatch,
   watchRevocation,
-} from "../../../src/auth/watch-credential-revocation.ts";
-import type { Timers } from "../../../src/ports.ts";
-import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+} from "../../../src/run/auth/watch-credential-revocation.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 
 /** Ends `wait` and `join` when their credentials stop being valid. For fetch handlers, which do not own the connection. */

@@ -8,8 +8,8 @@ import {
   type JWTPayload,
   jwtVerify,
 } from "jose";
-import { type Access, type Action, actions, checkResidency, readBearerToken } from "../../../src/auth/grant.ts";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
+import { type Access, type Action, actions, checkResidency, readBearerToken } from "../../../src/run/auth/grant.ts";
 import { checkTenant } from "../../../src/run/owner.ts";
 
 /** The identity provider whose tokens are accepted. */

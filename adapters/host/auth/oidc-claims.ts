@@ -1,7 +1,7 @@
 /** Maps the claims of a verified ID token to a name, permissions, a tenant and a residency rule. */
 import type { JWTPayload } from "jose";
-import type { Grant } from "../../../src/auth/grant.ts";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
+import type { Grant } from "../../../src/run/auth/grant.ts";
 import { parseResidencyClaim, parseTenantClaim } from "./jwt.ts";
 
 /**

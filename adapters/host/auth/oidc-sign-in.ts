@@ -3,9 +3,9 @@
  * token, so the server keeps no session and any replica can serve any request.
  */
 import { decodeJwt, type JWTPayload } from "jose";
-import { type Access, readBearerToken } from "../../../src/auth/grant.ts";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
+import { type Access, readBearerToken } from "../../../src/run/auth/grant.ts";
 import { createJwtVerifier } from "./jwt.ts";
 import { createClaimMapper, type OidcClaims, type OidcRoles } from "./oidc-claims.ts";
 import type { OidcConsoleSettings, ProviderMetadata } from "./oidc-console-settings.ts";

@@ -1,10 +1,10 @@
 /** Builds a listening port's authentication from a token file, a JWT identity provider, or both. */
 
 import { statSync } from "node:fs";
-import { parseTokens, tokenAccess } from "../../../src/auth/bearer-tokens.ts";
-import { type Access, readBearerToken } from "../../../src/auth/grant.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
+import { parseTokens, tokenAccess } from "../../../src/run/auth/bearer-tokens.ts";
+import { type Access, readBearerToken } from "../../../src/run/auth/grant.ts";
 import { readTextFile } from "../config/read-text-file.ts";
 import { redactIfSecret } from "../config/redact-error-values.ts";
 import { isLoopback } from "../network/address.ts";

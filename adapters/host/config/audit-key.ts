@@ -1,7 +1,8 @@
 /** Loads the key that authenticates residency audit records from the environment. */
-import { fromBase64 } from "../../../src/checkpoint/codec/base64.ts";
+
 import { invalid } from "../../../src/errors.ts";
-import { installAuditKey, installedAuditKey } from "../../../src/residency/audit/signing-key.ts";
+import { installAuditKey, installedAuditKey } from "../../../src/run/residency/audit/signing-key.ts";
+import { fromBase64 } from "../../../src/storage/checkpoint/codec/base64.ts";
 
 const variableName = "AGENTMATIC_AUDIT_KEY";
 

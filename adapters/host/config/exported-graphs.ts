@@ -1,6 +1,7 @@
 /** Finds the graphs that a module exports: compiled graphs, agents, or lists and objects of them under `graphs`. */
+
+import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { Plan } from "../../../src/graph/execution-plan.ts";
 import { isPlainObject } from "../../../src/run/request/field-validators.ts";
 
 export interface ExportedGraph {

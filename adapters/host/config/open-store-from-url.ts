@@ -1,8 +1,9 @@
 /** Opens a store from its URL, loading only the saver module that it needs. */
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { type Logger, silentLogger, systemPorts } from "../../../src/ports.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { unquote } from "./unquote-setting.ts";
 
 export interface OpenStoreOptions {

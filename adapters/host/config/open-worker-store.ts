@@ -1,4 +1,4 @@
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import type { Runtime } from "../create-runtime.ts";
 import { openStore } from "./open-store-from-url.ts";
 import { loadSaverWrapper } from "./saver-wrappers-from-env.ts";

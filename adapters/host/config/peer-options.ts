@@ -1,11 +1,11 @@
 /** Options and validation for a worker that runs as a peer, in a cluster with no separate coordinator. */
 import type { ConnectRouter } from "@connectrpc/connect";
-import type { Principal } from "../../../src/auth/principal.ts";
-import type { QueueOptions } from "../../../src/coordinator/queue/limits.ts";
+import type { QueueOptions } from "../../../src/cluster/coordinator/queue/limits.ts";
+import type { LoadBalancing, Strategy } from "../../../src/cluster/placement/strategies.ts";
 import { type AgentmaticError, invalid } from "../../../src/errors.ts";
-import type { LoadBalancing, Strategy } from "../../../src/placement/strategies.ts";
 import type { ContextOf } from "../../../src/run/api/runs-api.ts";
-import type { WebhookSettings } from "../../../src/service/webhooks/webhook-settings.ts";
+import type { Principal } from "../../../src/run/auth/principal.ts";
+import type { WebhookSettings } from "../../../src/server/runs-service/webhooks/webhook-settings.ts";
 import type { RegionResolver } from "../auth/caller-authorization.ts";
 import type { JwtIssuer } from "../auth/jwt.ts";
 import type { TlsOptions } from "../auth/tls.ts";

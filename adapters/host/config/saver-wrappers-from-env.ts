@@ -1,7 +1,8 @@
 /** Wraps a saver with the encryption and compression configured in the environment. */
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+
 import { invalid } from "../../../src/errors.ts";
 import { type Logger, silentLogger } from "../../../src/ports.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 
 const keysName = "AGENTMATIC_ENCRYPTION_KEYS";
 const minBytesName = "AGENTMATIC_COMPRESS_MIN_BYTES";
@@ -19,8 +20,8 @@ export async function loadSaverWrapper(
 ): Promise<SaverWrapper> {
   const { [keysName]: keys, [minBytesName]: minBytes } = env;
   if (keys === undefined && minBytes === undefined) return (saver) => saver;
-  const { compressed, encrypted, KeyRing } = await import("../../../src/savers/mod.ts");
-  const { transformsOf } = await import("../../../src/savers/transform/content-transform-interface.ts");
+  const { compressed, encrypted, KeyRing } = await import("../../../src/storage/savers.ts");
+  const { transformsOf } = await import("../../../src/storage/saver-wrappers/transform/content-transform-interface.ts");
   if (keys?.trim() === "")
     throw invalid(keysName, "is empty; set it to ID:KEY, or unset it to store data unencrypted", "empty");
   const ring = keys === undefined ? undefined : KeyRing.parse(keys, keysName);

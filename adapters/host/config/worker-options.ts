@@ -1,10 +1,11 @@
 /** The options of `serveWorker` and their defaults. */
-import type { Access } from "../../../src/auth/grant.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+
 import { checkNames, type OptionNames } from "../../../src/errors.ts";
-import type { CorsOptions } from "../../../src/http/cors.ts";
-import type { ZoneTable } from "../../../src/residency/zones.ts";
-import type { ContentOptions } from "../../../src/telemetry/tracing/content-recorder.ts";
+import type { Access } from "../../../src/run/auth/grant.ts";
+import type { ZoneTable } from "../../../src/run/residency/zones.ts";
+import type { ContentOptions } from "../../../src/run/telemetry/tracing/content-recorder.ts";
+import type { CorsOptions } from "../../../src/server/http/cors.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import type { TlsOptions } from "../auth/tls.ts";
 import type { PortLimits } from "../server/rpc-server.ts";
 import type { Graphs } from "./exported-graphs.ts";

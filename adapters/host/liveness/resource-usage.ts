@@ -1,7 +1,7 @@
 /** Measures this process for resource-based admission. */
 import process from "node:process";
 import { getHeapStatistics } from "node:v8";
-import type { ResourceUsage } from "../../../src/worker/slot-tuner.ts";
+import type { ResourceUsage } from "../../../src/cluster/worker/slot-tuner.ts";
 import type { RuntimeName } from "../create-runtime.ts";
 
 export interface MemoryBudget {

@@ -1,7 +1,8 @@
 /** Checks the store in the background, so that readiness probes neither load the store nor hang when it does. */
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { IdlePollingThrottle } from "../../../src/util/idle-polling-throttle.ts";
 import { Poller } from "../../../src/util/poller.ts";
 

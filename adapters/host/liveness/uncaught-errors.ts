@@ -3,8 +3,8 @@
  * One that comes from this package ends the process, whose state can no longer be trusted.
  */
 import process from "node:process";
+import { asyncContext, type NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { asyncContext, type NodeContext } from "../../../src/graph/nodes/node-context.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { codeFolder } from "../package-info.ts";
 

@@ -1,6 +1,6 @@
 /** Formats log lines as JSON or as `level=warn msg="…" key=value` text. */
 
-import { ContentRecorder } from "../../../src/telemetry/tracing/content-recorder.ts";
+import { ContentRecorder } from "../../../src/run/telemetry/tracing/content-recorder.ts";
 import { escapeControls } from "./escape-controls.ts";
 
 /** Longer field values are truncated. */

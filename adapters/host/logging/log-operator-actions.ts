@@ -1,9 +1,10 @@
 /** Logs who changed what through the runs API. The table of operations decides which calls are changes. */
-import type { Principal } from "../../../src/auth/principal.ts";
+
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { type Call, forward, forwardStream, interceptCalls } from "../../../src/run/api/middleware.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import type { Principal } from "../../../src/run/auth/principal.ts";
 
 /** The IDs of a rejected request have not been validated. */
 const maxIdChars = 256;

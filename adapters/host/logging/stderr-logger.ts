@@ -1,10 +1,10 @@
 /** The logger of worker processes, which writes to stderr. */
 import process from "node:process";
 import { trace } from "@opentelemetry/api";
-import { currentContextOrNone } from "../../../src/graph/nodes/node-context.ts";
+import { currentContextOrNone } from "../../../src/engine/graph/nodes/node-context.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { logNames } from "../../../src/run/run-record.ts";
-import { registeredContext } from "../../../src/telemetry/tracing/registered-api.ts";
+import { registeredContext } from "../../../src/run/telemetry/tracing/registered-api.ts";
 import { formatLogLine, type LogFormat } from "./format-log-line.ts";
 import { type Level, levels } from "./log-settings.ts";
 

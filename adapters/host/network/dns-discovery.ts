@@ -1,8 +1,8 @@
 /** Discovers workers through DNS, for example from a headless Kubernetes Service. */
 import { lookup, Resolver, resolveSrv } from "node:dns/promises";
 import { isIP } from "node:net";
+import type { Discovery } from "../../../src/cluster/placement/worker-discovery-interface.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
-import type { Discovery } from "../../../src/placement/worker-discovery-interface.ts";
 import { formatAddress, parseAddress } from "./address.ts";
 
 /** A longer answer indicates a misconfigured DNS zone and is truncated. */

@@ -1,8 +1,8 @@
 /** Proxies a connection to a loopback port, replaying the bytes that were already read. */
 
 import { connect, type Socket } from "node:net";
-import { allowOwnHost } from "../../../src/residency/outbound/own-hosts.ts";
-import { socketUrl } from "../../../src/residency/outbound/socket-url.ts";
+import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
+import { socketUrl } from "../../../src/run/residency/outbound/socket-url.ts";
 import { watchForStall } from "./stalled-client-detection.ts";
 
 /** How long a client may leave pending data unread. */

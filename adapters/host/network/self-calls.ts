@@ -5,17 +5,17 @@
 
 import { Agent, type ClientRequest } from "node:http";
 import process from "node:process";
+import { invalid } from "../../../src/errors.ts";
 import {
   type CallingRun,
   callingRuleHeader,
   callingRunHeader,
   checkSelfCallKey,
   signCallingRun,
-} from "../../../src/auth/calling-run.ts";
-import { invalid } from "../../../src/errors.ts";
-import { type AmbientRun, ambientRun, outsideRun, withAmbientRun } from "../../../src/residency/ambient-run.ts";
-import { allowOwnHost } from "../../../src/residency/outbound/own-hosts.ts";
+} from "../../../src/run/auth/calling-run.ts";
 import { zoned, zoneOf } from "../../../src/run/ids.ts";
+import { type AmbientRun, ambientRun, outsideRun, withAmbientRun } from "../../../src/run/residency/ambient-run.ts";
+import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
 import { readEnvironmentVariable } from "../../../src/util/optional-runtime-apis.ts";
 import { splitList } from "../config/environment.ts";
 import { isLoopback } from "./address.ts";

@@ -3,9 +3,9 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import process from "node:process";
 import { createInterface } from "node:readline";
-import type { Health } from "../../../src/http/routes/health-and-metrics-routes.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
-import { allowOwnHost } from "../../../src/residency/outbound/own-hosts.ts";
+import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
+import type { Health } from "../../../src/server/http/routes/health-and-metrics-routes.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../../src/util/backoff.ts";
 import { isInDenoExecutable, isInExecutable } from "../package-info.ts";
 import type { Backend } from "./connection-router.ts";

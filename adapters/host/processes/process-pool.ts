@@ -1,7 +1,7 @@
 /** Runs several worker processes as one server, with a shared port and combined health checks and metrics. */
 import process from "node:process";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { createOperationsApp, type Health } from "../../../src/http/routes/health-and-metrics-routes.ts";
+import { createOperationsApp, type Health } from "../../../src/server/http/routes/health-and-metrics-routes.ts";
 import { checkTls, type TlsOptions } from "../auth/tls.ts";
 import { type Address, parseAddress } from "../network/address.ts";
 import { startOperationsServer } from "../server/operations-server.ts";

@@ -2,8 +2,8 @@
 import { constants } from "node:fs";
 import { type FileHandle, mkdir, open, readdir, readFile, rename, unlink } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
+import type { AppendFile, DataDirectory } from "../../../src/cluster/peer/log/file-system-interface.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { AppendFile, DataDirectory } from "../../../src/peer/log/file-system-interface.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { lockDirectory, lockName } from "./directory-lock.ts";
 

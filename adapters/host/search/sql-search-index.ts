@@ -5,18 +5,19 @@
  * filter has few matches, those are sorted. Otherwise matches are common, and an index is read newest first until the
  * page is full. Everything else is a scalar subquery, which leaves the database no join to reorder.
  */
+
+import type { ThreadStatus } from "../../../src/run/api/thread-search-and-store-api.ts";
+import { zoned } from "../../../src/run/ids.ts";
+import { importGraph, invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
+import type { RunStatus } from "../../../src/run/run-record.ts";
+import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
 import {
   newestFirst,
   type SearchHit,
   type SearchIndex,
   type SearchQuery,
   type ThreadHit,
-} from "../../../src/checkpoint/search-index-interface.ts";
-import type { ThreadStatus } from "../../../src/run/api/thread-search-and-store-api.ts";
-import { zoned } from "../../../src/run/ids.ts";
-import { importGraph, invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
-import type { RunStatus } from "../../../src/run/run-record.ts";
-import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
+} from "../../../src/storage/checkpoint/search-index-interface.ts";
 import {
   allOf,
   inTenantRange,

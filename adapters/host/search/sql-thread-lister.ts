@@ -3,13 +3,13 @@
  * selective filter. The second sorts its matches if they are few, and otherwise reads indexes in the requested order.
  */
 
-import type { ListedHit, ThreadFilter, ThreadLister } from "../../../src/checkpoint/search-index-interface.ts";
 import type { ThreadOrder, ThreadRange } from "../../../src/run/api/thread-listing.ts";
 import { type ThreadStatus, threadStatuses } from "../../../src/run/api/thread-search-and-store-api.ts";
 import { isChildThreadSql } from "../../../src/run/child-ids.ts";
 import { zoned } from "../../../src/run/ids.ts";
 import { importGraph, invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
 import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
+import type { ListedHit, ThreadFilter, ThreadLister } from "../../../src/storage/checkpoint/search-index-interface.ts";
 import {
   allOf,
   inTenantRange,

@@ -2,8 +2,8 @@
 import type { DescMethod } from "@bufbuild/protobuf";
 import type { UniversalServerRequest } from "@connectrpc/connect/protocol";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { copyRequest } from "../../../src/http/copy-request.ts";
-import { toConnectError } from "../../../src/rpc/conversion/errors.ts";
+import { copyRequest } from "../../../src/server/http/copy-request.ts";
+import { toConnectError } from "../../../src/server/rpc/conversion/errors.ts";
 import type { LimitedCall } from "./call-limiter.ts";
 
 /** Smaller chunks are merged, because the RPC library rescans all chunks of a message whenever one arrives. */

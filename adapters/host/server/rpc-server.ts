@@ -11,8 +11,8 @@
 import { createServer as createHttpServer, type Server as HttpServer } from "node:http";
 import { createServer as createHttp2Server, type Http2Server, type ServerHttp2Session } from "node:http2";
 import type { Server, Socket } from "node:net";
-import { maxMessageBytes } from "../../../src/rpc/limits/request-field-limits.ts";
 import { shutdownError } from "../../../src/run/errors/shutdown-error.ts";
+import { maxMessageBytes } from "../../../src/server/rpc/limits/request-field-limits.ts";
 import { createSocketServer, type TlsOptions } from "../auth/tls.ts";
 import { isPermitted } from "../deno-permissions.ts";
 import type { Address } from "../network/address.ts";

@@ -1,8 +1,9 @@
 /** Wraps a saver to record commit latency. */
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+
 import type { Clock } from "../../../src/ports.ts";
-import { metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
-import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
+import { metricNames } from "../../../src/run/telemetry/metrics/metric-definitions.ts";
+import type { Metrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 
 export function withCommitMetrics(saver: Saver, metrics: Metrics, clock: Clock): Saver {

@@ -1,7 +1,7 @@
 /** Wraps metrics for a coordinator so that it counts only dead runs. Workers count all other finished runs. */
 
-import { metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
-import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
+import { metricNames } from "../../../src/run/telemetry/metrics/metric-definitions.ts";
+import type { Metrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
 
 export function deduplicateRunMetrics(metrics: Metrics): Metrics {
   return {

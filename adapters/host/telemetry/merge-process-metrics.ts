@@ -1,5 +1,5 @@
 /** Merges the Prometheus output of several processes (https://prometheus.io/docs/instrumenting/exposition_formats/). */
-import { metricDefinitions } from "../../../src/telemetry/metrics/metric-definitions.ts";
+import { metricDefinitions } from "../../../src/run/telemetry/metrics/metric-definitions.ts";
 
 interface Family {
   readonly head: string[];

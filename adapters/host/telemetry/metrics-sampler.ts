@@ -1,12 +1,12 @@
 /** Periodically samples CPU, memory, event loop delay, circuit breaker, Raft and queue depth metrics. */
 import process from "node:process";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
-import type { PeerStatus } from "../../../src/peer/admin-api-types.ts";
-import { type BreakerState, defaultBreakers } from "../../../src/policy/circuit-breaker.ts";
+import type { PeerStatus } from "../../../src/cluster/peer/admin-api-types.ts";
+import { type BreakerState, defaultBreakers } from "../../../src/engine/policy/circuit-breaker.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { readQueueDepths } from "../../../src/run/store/queue-depth-reports.ts";
-import { metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
-import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
+import { metricNames } from "../../../src/run/telemetry/metrics/metric-definitions.ts";
+import type { Metrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { IdlePollingThrottle } from "../../../src/util/idle-polling-throttle.ts";
 import { Poller } from "../../../src/util/poller.ts";
 

@@ -1,8 +1,9 @@
 /** Decides whether a worker captures model calls. They are redacted by the same rules as traces. */
+
+import type { WorkerOptions } from "../../../src/cluster/worker/options.ts";
 import { invalid } from "../../../src/errors.ts";
-import { ModelCallWriter } from "../../../src/model-calls/model-call-writer.ts";
-import { createContentRecorder } from "../../../src/telemetry/tracing/content-recorder.ts";
-import type { WorkerOptions } from "../../../src/worker/options.ts";
+import { createContentRecorder } from "../../../src/run/telemetry/tracing/content-recorder.ts";
+import { ModelCallWriter } from "../../../src/storage/model-calls/model-call-writer.ts";
 import type { Env } from "../config/environment.ts";
 import type { ServeWorkerOptions } from "../config/worker-options.ts";
 import { contentFrom } from "./telemetry.ts";

@@ -9,7 +9,7 @@ import { OTLPTraceExporter as JsonTraceExporter } from "@opentelemetry/exporter-
 import { OTLPTraceExporter as ProtobufTraceExporter } from "@opentelemetry/exporter-trace-otlp-proto";
 import { type MetricReader, PeriodicExportingMetricReader } from "@opentelemetry/sdk-metrics";
 import * as sdk from "@opentelemetry/sdk-trace";
-import { outsideRun } from "../../../src/residency/ambient-run.ts";
+import { outsideRun } from "../../../src/run/residency/ambient-run.ts";
 import type { Env } from "../config/environment.ts";
 import { otlpProtocol } from "./otel-env.ts";
 

@@ -8,14 +8,14 @@ import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-ho
 import { defaultResource, detectResources, envDetector, resourceFromAttributes } from "@opentelemetry/resources";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
-import { installMetrics, type Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
+import { installMetrics, type Metrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
 import {
   type ContentLevel,
   type ContentOptions,
   createContentRecorder,
-} from "../../../src/telemetry/tracing/content-recorder.ts";
-import { otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
-import { installSpans, type Spans } from "../../../src/telemetry/tracing/tracing-interface.ts";
+} from "../../../src/run/telemetry/tracing/content-recorder.ts";
+import { otelSpans } from "../../../src/run/telemetry/tracing/otel-spans.ts";
+import { installSpans, type Spans } from "../../../src/run/telemetry/tracing/tracing-interface.ts";
 import { type Env, environment } from "../config/environment.ts";
 import { processWarningLogger } from "../logging/process-warning-logger.ts";
 import { isExportEnabled, warnOfUnsupportedProtocol } from "./otel-env.ts";

@@ -12,12 +12,12 @@ import {
   type PendingWrite,
   type SerializerProtocol,
 } from "@langchain/langgraph-checkpoint";
-import { defaultReleaseAfterMs } from "../../../src/checkpoint/langgraph/abandoned-thread-claims.ts";
-import { encodeNamespace } from "../../../src/checkpoint/langgraph/namespace-encoding.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { type Ports, sleep, systemPorts, type Timers } from "../../../src/ports.ts";
 import type { ResidencyRule } from "../../../src/run/run-record.ts";
+import { defaultReleaseAfterMs } from "../../../src/storage/checkpoint/langgraph/abandoned-thread-claims.ts";
+import { encodeNamespace } from "../../../src/storage/checkpoint/langgraph/namespace-encoding.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { environment } from "../../host/config/environment.ts";
 import { buildCheckpoint, type CheckpointChannels, readChannels, serializeCheckpoint } from "../codec/checkpoint.ts";
 import { migratePendingSends, storedIdOf, toCheckpointTuple } from "../codec/checkpoint-tuple.ts";

@@ -8,23 +8,24 @@
  *
  * A hosted run does have a lease, on its own thread. Its claim names the attempt, and lasts exactly as long as that does.
  */
-import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
-import {
-  type ClaimHolder,
-  isHolderRunning,
-  readClaimHolder,
-} from "../../../src/checkpoint/langgraph/abandoned-thread-claims.ts";
-import type { Claim, Commit, Saver, ThreadHead } from "../../../src/checkpoint/saver.ts";
+
 import { AgentmaticError, errorValue } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
-import { ThreadRuleStore } from "../../../src/residency/thread-rule-store.ts";
 import { invokeGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
 import { StallDetector } from "../../../src/run/lifecycle/heartbeat-stall-detector.ts";
 import { end } from "../../../src/run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
+import { ThreadRuleStore } from "../../../src/run/residency/thread-rule-store.ts";
 import { isTerminal, type ResidencyRule, type RunRecord, type RunSpec } from "../../../src/run/run-record.ts";
 import { activeRun, liveRuns } from "../../../src/run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../../src/run/store/update-run-record.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
+import {
+  type ClaimHolder,
+  isHolderRunning,
+  readClaimHolder,
+} from "../../../src/storage/checkpoint/langgraph/abandoned-thread-claims.ts";
+import type { Claim, Commit, Saver, ThreadHead } from "../../../src/storage/checkpoint/saver.ts";
 import { claimRunPrefix } from "./claim-run-ids.ts";
 import { lastFencingCommitId } from "./non-fencing-commit-ids.ts";
 

@@ -3,9 +3,9 @@
  * and is rebuilt from the writes since then. The store does not know this, and would prune those writes.
  */
 import type { SerializerProtocol } from "@langchain/langgraph-checkpoint";
-import { isLangGraphTaskNamespace } from "../../../src/checkpoint/prune-plan.ts";
-import type { Checkpoint, Saver } from "../../../src/checkpoint/saver.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
+import { isLangGraphTaskNamespace } from "../../../src/storage/checkpoint/prune-plan.ts";
+import type { Checkpoint, Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { readMetadata, readVersions } from "../codec/checkpoint.ts";
 import { listNamespaces } from "./list-checkpoints.ts";
 

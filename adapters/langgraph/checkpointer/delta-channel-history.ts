@@ -9,11 +9,11 @@ import {
   getCheckpointId,
   type SerializerProtocol,
 } from "@langchain/langgraph-checkpoint";
-import { unpackValue } from "../../../src/checkpoint/langgraph/channel-value-codec.ts";
-import { encodeNamespace } from "../../../src/checkpoint/langgraph/namespace-encoding.ts";
-import type { Saver, StoredCheckpoint } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { threadOf } from "../../../src/run/store/langgraph-thread-ids.ts";
+import { unpackValue } from "../../../src/storage/checkpoint/langgraph/channel-value-codec.ts";
+import { encodeNamespace } from "../../../src/storage/checkpoint/langgraph/namespace-encoding.ts";
+import type { Saver, StoredCheckpoint } from "../../../src/storage/checkpoint/saver.ts";
 import { BoundedMap } from "../bounded-map.ts";
 import { readChannels } from "../codec/checkpoint.ts";
 import { deserializeValue } from "../codec/deserialize-value.ts";

@@ -1,5 +1,5 @@
 import type { RunnableConfig } from "@langchain/core/runnables";
-import type { Checkpoint } from "../../../src/checkpoint/saver.ts";
+import type { Checkpoint } from "../../../src/storage/checkpoint/saver.ts";
 import { BoundedMap } from "../bounded-map.ts";
 import type { ExpectedHead } from "./claim-thread.ts";
 import type { InvocationWriter } from "./invocation-writer.ts";

@@ -3,7 +3,11 @@
  * The claim of a hosted run is never idle: it ends with the invocation.
  */
 
-import { mayRollBack } from "../../../src/checkpoint/may-roll-back.ts";
+import { PendingWriteChain } from "../../../src/engine/persistence/pending-write-chain.ts";
+import { commitDurably, putWritesDurably } from "../../../src/engine/persistence/store-retry.ts";
+import { AgentmaticError } from "../../../src/errors.ts";
+import type { Ports, Timers } from "../../../src/ports.ts";
+import { mayRollBack } from "../../../src/storage/checkpoint/may-roll-back.ts";
 import type {
   Claim,
   Commit,
@@ -11,11 +15,7 @@ import type {
   Saver,
   TaskWrites,
   TaskWritesRequest,
-} from "../../../src/checkpoint/saver.ts";
-import { PendingWriteChain } from "../../../src/engine/persistence/pending-write-chain.ts";
-import { commitDurably, putWritesDurably } from "../../../src/engine/persistence/store-retry.ts";
-import { AgentmaticError } from "../../../src/errors.ts";
-import type { Ports, Timers } from "../../../src/ports.ts";
+} from "../../../src/storage/checkpoint/saver.ts";
 import { BoundedMap } from "../bounded-map.ts";
 import type { CheckpointChannels } from "../codec/checkpoint.ts";
 import {

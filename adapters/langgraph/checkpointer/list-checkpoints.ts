@@ -6,17 +6,17 @@ import type {
   CheckpointMetadata,
   CheckpointTuple,
 } from "@langchain/langgraph-checkpoint";
-import { encodeNamespace } from "../../../src/checkpoint/langgraph/namespace-encoding.ts";
+import { AgentmaticError } from "../../../src/errors.ts";
+import { threadOf } from "../../../src/run/store/langgraph-thread-ids.ts";
+import { encodeNamespace } from "../../../src/storage/checkpoint/langgraph/namespace-encoding.ts";
 import {
   checkpointQueryMax,
   type NamespaceQuery,
   type Saver,
   type StoredCheckpoint,
   threadQueryMax,
-} from "../../../src/checkpoint/saver.ts";
-import { AgentmaticError } from "../../../src/errors.ts";
-import { threadOf } from "../../../src/run/store/langgraph-thread-ids.ts";
-import { valueOnlyNamespace } from "../../../src/transfer/import/commit-renumberer.ts";
+} from "../../../src/storage/checkpoint/saver.ts";
+import { valueOnlyNamespace } from "../../../src/storage/transfer/import/commit-renumberer.ts";
 import { readChannels, readMetadata } from "../codec/checkpoint.ts";
 import { migratePendingSends, toCheckpointTuple } from "../codec/checkpoint-tuple.ts";
 import { toStoredThreadId } from "../codec/stored-thread-id.ts";

@@ -1,12 +1,13 @@
 /**
  * Enforces residency rules for LangGraph.js invocations that run in the application, where no coordinator checks them.
  */
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+
 import type { Ports } from "../../../src/ports.ts";
-import { createRegionChecker } from "../../../src/residency/enforcement-points.ts";
-import { ResidencyEnforcer } from "../../../src/residency/residency-enforcer.ts";
-import { Zones } from "../../../src/residency/zones.ts";
-import { installedMetrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
+import { createRegionChecker } from "../../../src/run/residency/enforcement-points.ts";
+import { ResidencyEnforcer } from "../../../src/run/residency/residency-enforcer.ts";
+import { Zones } from "../../../src/run/residency/zones.ts";
+import { installedMetrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 
 /**

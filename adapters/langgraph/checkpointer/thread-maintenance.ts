@@ -1,8 +1,6 @@
 /** Deletes, prunes and copies LangGraph threads. */
 
 import type { SerializerProtocol } from "@langchain/langgraph-checkpoint";
-import { releaseIdleClaims } from "../../../src/checkpoint/langgraph/abandoned-thread-claims.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { zoned } from "../../../src/run/ids.ts";
@@ -10,7 +8,9 @@ import type { RunRecord } from "../../../src/run/run-record.ts";
 import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { maxRunsPerQuery } from "../../../src/run/store/run-store-interface.ts";
 import { noHead } from "../../../src/run/store/thread-claim-types.ts";
-import { copyThread } from "../../../src/transfer/mod.ts";
+import { releaseIdleClaims } from "../../../src/storage/checkpoint/langgraph/abandoned-thread-claims.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { copyThread } from "../../../src/storage/transfer/mod.ts";
 import { cancelClaims } from "./claim-thread.ts";
 import { hasDependentCheckpoints, oldestDependencyMs } from "./delta-channel-dependencies.ts";
 

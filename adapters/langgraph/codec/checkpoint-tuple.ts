@@ -6,10 +6,10 @@ import {
   type SerializerProtocol,
   TASKS,
 } from "@langchain/langgraph-checkpoint";
-import { decodeNamespace } from "../../../src/checkpoint/langgraph/namespace-encoding.ts";
-import type { Saver, StoredCheckpoint } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { threadOf } from "../../../src/run/store/langgraph-thread-ids.ts";
+import { decodeNamespace } from "../../../src/storage/checkpoint/langgraph/namespace-encoding.ts";
+import type { Saver, StoredCheckpoint } from "../../../src/storage/checkpoint/saver.ts";
 import { type CheckpointChannels, deserializeCheckpoint, readMetadata } from "./checkpoint.ts";
 import { readPendingWrites } from "./pending-writes.ts";
 

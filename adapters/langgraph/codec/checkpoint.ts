@@ -5,22 +5,22 @@ import type {
   CheckpointMetadata,
   SerializerProtocol,
 } from "@langchain/langgraph-checkpoint";
-import { setOwn } from "../../../src/checkpoint/codec/own-property-access.ts";
+import { isObject } from "../../../src/run/request/field-validators.ts";
+import { setOwn } from "../../../src/storage/checkpoint/codec/own-property-access.ts";
 import {
   computeDelta,
   packValue,
   rebuildChannel,
   type StoredChannel,
   unpackValue,
-} from "../../../src/checkpoint/langgraph/channel-value-codec.ts";
+} from "../../../src/storage/checkpoint/langgraph/channel-value-codec.ts";
 import {
   corruptDataError,
   type Envelope,
   packEnvelope,
   unpackEnvelope,
-} from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
-import type { NewCheckpoint, Checkpoint as Stored } from "../../../src/checkpoint/saver.ts";
-import { isObject } from "../../../src/run/request/field-validators.ts";
+} from "../../../src/storage/checkpoint/langgraph/multi-value-envelope.ts";
+import type { NewCheckpoint, Checkpoint as Stored } from "../../../src/storage/checkpoint/saver.ts";
 import { deserializeValue } from "./deserialize-value.ts";
 
 type Versions = Readonly<Record<string, number | string>>;

@@ -9,10 +9,10 @@ import {
   type SerializerProtocol,
   WRITES_IDX_MAP,
 } from "@langchain/langgraph-checkpoint";
-import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
-import { packEnvelope, type SerializedValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
-import { unpackWrites, type WritesHeader } from "../../../src/checkpoint/langgraph/writes-envelope.ts";
-import type { TaskWriteKind, TaskWrites } from "../../../src/checkpoint/saver.ts";
+import { compareCodePoints } from "../../../src/storage/checkpoint/code-point-order.ts";
+import { packEnvelope, type SerializedValue } from "../../../src/storage/checkpoint/langgraph/multi-value-envelope.ts";
+import { unpackWrites, type WritesHeader } from "../../../src/storage/checkpoint/langgraph/writes-envelope.ts";
+import type { TaskWriteKind, TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
 import { deserializeValue } from "./deserialize-value.ts";
 
 export interface WritesLocation {

@@ -4,17 +4,9 @@ import type { RunnableConfig } from "@langchain/core/runnables";
 import type { StreamEvent } from "@langchain/core/tracers/log_stream";
 import type { GraphRunStream, StateSnapshot } from "@langchain/langgraph";
 import type { CheckpointListOptions } from "@langchain/langgraph-checkpoint";
-import { CompiledGraph, type CompiledGraphOptions } from "../../../src/api/compiled-graph.ts";
-import {
-  type InvokeConfig,
-  parseCheckpointRef,
-  requireThreadId,
-  type ThreadConfig,
-} from "../../../src/api/invoke-config.ts";
-import { warnAboutRuleInContext } from "../../../src/api/resolve-run-residency.ts";
-import { wrapperOutput } from "../../../src/checkpoint/langgraph/legacy-wrapper-state.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { HostedPlan } from "../../../src/engine/execution/graph-runtime-interface.ts";
+import { parseMemoryScope } from "../../../src/engine/graph/compiler/parse-memory-scope.ts";
+import { END, INTERRUPT, type Plan } from "../../../src/engine/graph/execution-plan.ts";
 import {
   AgentmaticError,
   checkNames,
@@ -23,13 +15,21 @@ import {
   invalid,
   type OptionNames,
 } from "../../../src/errors.ts";
-import { parseMemoryScope } from "../../../src/graph/compiler/parse-memory-scope.ts";
-import { END, INTERRUPT, type Plan } from "../../../src/graph/execution-plan.ts";
-import type { GraphInspector } from "../../../src/langgraph-api/graphs/served-graph-inspector.ts";
-import { ThreadDeletion } from "../../../src/records/delete-thread.ts";
-import { parseRuleNames } from "../../../src/residency/rule.ts";
 import { checkOneOf, isObject } from "../../../src/run/request/field-validators.ts";
+import { parseRuleNames } from "../../../src/run/residency/rule.ts";
 import { hostedUpdateKey, langgraphFeed } from "../../../src/run/store/langgraph-thread-ids.ts";
+import { CompiledGraph, type CompiledGraphOptions } from "../../../src/sdk/state-graph/compiled-graph.ts";
+import {
+  type InvokeConfig,
+  parseCheckpointRef,
+  requireThreadId,
+  type ThreadConfig,
+} from "../../../src/sdk/state-graph/invoke-config.ts";
+import { warnAboutRuleInContext } from "../../../src/sdk/state-graph/resolve-run-residency.ts";
+import type { GraphInspector } from "../../../src/server/langgraph-api/graphs/served-graph-inspector.ts";
+import { wrapperOutput } from "../../../src/storage/checkpoint/langgraph/legacy-wrapper-state.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { ThreadDeletion } from "../../../src/storage/retention/delete-thread.ts";
 import { checkLangGraphVersion } from "../../host/config/langgraph-version.ts";
 import { AgentmaticSaver } from "../checkpointer/agentmatic-saver.ts";
 import { cancelClaims } from "../checkpointer/claim-thread.ts";

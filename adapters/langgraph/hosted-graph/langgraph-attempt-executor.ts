@@ -2,19 +2,19 @@
 
 import { mergeConfigs, type RunnableConfig } from "@langchain/core/runnables";
 import { AsyncLocalStorageProviderSingleton } from "@langchain/core/singletons";
-import type { PublishedDetails } from "../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
-import { HostedTextRecorder } from "../../../src/checkpoint/langgraph/hosted-text-recorder.ts";
 import type { LoopResult } from "../../../src/engine/execution/graph-loop.ts";
 import type { GraphRuntime, RuntimeContext } from "../../../src/engine/execution/graph-runtime-interface.ts";
+import { START } from "../../../src/engine/graph/execution-plan.ts";
+import { asyncContext, type NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import type { Values } from "../../../src/engine/state/apply-channel-writes.ts";
 import { blankSnapshot, buildRunFinish, type Snapshot } from "../../../src/engine/state/in-memory-snapshot.ts";
 import { wrapNodeError } from "../../../src/engine/tasks/wrap-node-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { START } from "../../../src/graph/execution-plan.ts";
-import { asyncContext, type NodeContext } from "../../../src/graph/nodes/node-context.ts";
 import { sleep } from "../../../src/ports.ts";
 import { isObject } from "../../../src/run/request/field-validators.ts";
 import { langgraphDetails } from "../../../src/run/store/langgraph-thread-ids.ts";
+import type { PublishedDetails } from "../../../src/storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+import { HostedTextRecorder } from "../../../src/storage/checkpoint/langgraph/hosted-text-recorder.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import { langGraphVersion } from "../../host/config/langgraph-version.ts";
 import { AgentmaticStore } from "../agentmatic-store.ts";

@@ -1,11 +1,11 @@
 /** Keeps the `cachePolicy` results of hosted graphs apart by tenant and residency rule, as the native engine does. */
 import { BaseCache, type CacheFullKey, type CacheNamespace } from "@langchain/langgraph-checkpoint";
-import type { ErasableCache } from "../../../src/checkpoint/erasable-caches.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { type AmbientRun, ambientRun } from "../../../src/residency/ambient-run.ts";
-import { allowsRegion } from "../../../src/residency/rule.ts";
 import { memoryUserOf } from "../../../src/run/owner.ts";
 import { hashJson } from "../../../src/run/request/metadata.ts";
+import { type AmbientRun, ambientRun } from "../../../src/run/residency/ambient-run.ts";
+import { allowsRegion } from "../../../src/run/residency/rule.ts";
+import type { ErasableCache } from "../../../src/storage/checkpoint/erasable-caches.ts";
 import { readProperty } from "../../../src/util/read-property.ts";
 import { wrapMethodOnce } from "../../../src/util/wrap-method-once.ts";
 import { type CompiledLangGraph, findPrototype } from "./definition/compiled-graph-helpers.ts";

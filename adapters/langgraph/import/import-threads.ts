@@ -1,16 +1,16 @@
 /** Imports threads and their history from a LangGraph.js checkpointer database. */
 
-import { packValue } from "../../../src/checkpoint/langgraph/channel-value-codec.ts";
-import { packEnvelope } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
-import { encodeNamespace } from "../../../src/checkpoint/langgraph/namespace-encoding.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import { zoned, zoneOf } from "../../../src/run/ids.ts";
 import { isTerminal } from "../../../src/run/run-record.ts";
 import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts";
-import type { ExportRecord } from "../../../src/transfer/export/export-record-types.ts";
-import { writeThread } from "../../../src/transfer/import/write-thread.ts";
+import { packValue } from "../../../src/storage/checkpoint/langgraph/channel-value-codec.ts";
+import { packEnvelope } from "../../../src/storage/checkpoint/langgraph/multi-value-envelope.ts";
+import { encodeNamespace } from "../../../src/storage/checkpoint/langgraph/namespace-encoding.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import type { ExportRecord } from "../../../src/storage/transfer/export/export-record-types.ts";
+import { writeThread } from "../../../src/storage/transfer/import/write-thread.ts";
 import { BoundedMap } from "../bounded-map.ts";
 import { buildCheckpoint, type CheckpointChannels } from "../codec/checkpoint.ts";
 import { toTaskWrites } from "../codec/pending-writes.ts";

@@ -1,7 +1,7 @@
 /** Reads the tables of `@langchain/langgraph-checkpoint-postgres`. */
 import type { PendingQuery, Row, Sql, TransactionSql } from "postgres";
-import type { SerializedValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
+import type { SerializedValue } from "../../../src/storage/checkpoint/langgraph/multi-value-envelope.ts";
 import { openExternalPostgres } from "../../host/config/open-external-postgres.ts";
 import { type CheckpointKey, keyPages, keysPerPage, rowsPerPage } from "./checkpoint-key-pages.ts";
 import type { Source, SourceCheckpoint, SourceWrite } from "./source-database-interface.ts";

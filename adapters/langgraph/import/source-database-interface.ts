@@ -1,6 +1,6 @@
 /** The interface for reading a LangGraph.js checkpointer database. */
 
-import type { SerializedValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
+import type { SerializedValue } from "../../../src/storage/checkpoint/langgraph/multi-value-envelope.ts";
 
 export interface SourceWrite {
   readonly taskId: string;

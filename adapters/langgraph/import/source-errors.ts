@@ -1,6 +1,7 @@
 /** Reports why a source database, or a value in it, cannot be imported. */
-import type { SerializedValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
+
 import { AgentmaticError } from "../../../src/errors.ts";
+import type { SerializedValue } from "../../../src/storage/checkpoint/langgraph/multi-value-envelope.ts";
 
 /** Reports that a listed checkpoint has disappeared. Continuing would import an incomplete history. */
 export function sourceChangedError(threadId: string): AgentmaticError {

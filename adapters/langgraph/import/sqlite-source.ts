@@ -3,8 +3,8 @@
  * JSON.
  */
 
-import type { SerializedValue } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
+import type { SerializedValue } from "../../../src/storage/checkpoint/langgraph/multi-value-envelope.ts";
 import { type CheckpointKey, keyPages, keysPerPage, rowsPerPage } from "./checkpoint-key-pages.ts";
 import type { Source, SourceCheckpoint, SourceWrite } from "./source-database-interface.ts";
 import { missingTablesError, sourceChangedError, toSerializedValue } from "./source-errors.ts";

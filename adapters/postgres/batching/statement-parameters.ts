@@ -1,13 +1,18 @@
 /** Validates saver requests and encodes them as parameters of batched statements. */
 
-import { packChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
-import { runSpecToJson } from "../../../src/checkpoint/codec/run-spec-json.ts";
+import { invalid } from "../../../src/errors.ts";
+import { initialState } from "../../../src/run/lifecycle/state-transitions.ts";
+import type { RunState } from "../../../src/run/run-record.ts";
+import type { Admission } from "../../../src/run/store/run-store-interface.ts";
+import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
+import { packChanged } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
+import { runSpecToJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
 import {
   referencedCommits,
   toSeqRanges,
   validateDeltas,
   versionsJson,
-} from "../../../src/checkpoint/deltas/channel-commit-references.ts";
+} from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
 import type {
   ClaimRequest,
   Commit,
@@ -16,13 +21,8 @@ import type {
   RenewRequest,
   TaskWrites,
   TaskWritesRequest,
-} from "../../../src/checkpoint/saver.ts";
-import { checkSizes } from "../../../src/checkpoint/size-limits.ts";
-import { invalid } from "../../../src/errors.ts";
-import { initialState } from "../../../src/run/lifecycle/state-transitions.ts";
-import type { RunState } from "../../../src/run/run-record.ts";
-import type { Admission } from "../../../src/run/store/run-store-interface.ts";
-import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
+} from "../../../src/storage/checkpoint/saver.ts";
+import { checkSizes } from "../../../src/storage/checkpoint/size-limits.ts";
 import type { Parameter } from "../connection/retrying-client.ts";
 import { byteArray, intArray, textArray } from "../sql/array-literals.ts";
 import { batchTableParameters, type Value } from "../sql/batch-as-array-parameters.ts";

@@ -1,17 +1,23 @@
 /** Creates the batchers for commits, pending writes, claims and admissions, and interprets their results. */
 
-import type { Claim, ClaimRequest, Commit, TaskWritesRequest, WriteResult } from "../../../src/checkpoint/saver.ts";
-import {
-  commitConflict,
-  fencedOutResult,
-  finishOfInactiveRun,
-  staleAttempt,
-} from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { claimedState } from "../../../src/run/lifecycle/state-transitions.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
 import type { Admission, Admitted } from "../../../src/run/store/run-store-interface.ts";
 import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
+import type {
+  Claim,
+  ClaimRequest,
+  Commit,
+  TaskWritesRequest,
+  WriteResult,
+} from "../../../src/storage/checkpoint/saver.ts";
+import {
+  commitConflict,
+  fencedOutResult,
+  finishOfInactiveRun,
+  staleAttempt,
+} from "../../../src/storage/checkpoint/store-errors.ts";
 import { acceptedSummaryFields, type CommitShape, claimFields, commitVerdictFields } from "../sql/fenced-writes.ts";
 import { type NamedRow, nameRow, nameRows, type Rows, toHead } from "../sql/rows.ts";
 import { nameRecordRow, type RecordField, toRecord } from "../sql/run-record-columns.ts";

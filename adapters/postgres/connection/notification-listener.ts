@@ -1,6 +1,7 @@
 /** Receives thread release notifications on a dedicated LISTEN connection. They are only hints (P19). */
-import type { Releases } from "../../../src/checkpoint/saver.ts";
+
 import type { Ports } from "../../../src/ports.ts";
+import type { Releases } from "../../../src/storage/checkpoint/saver.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../../src/util/backoff.ts";
 import type { Session } from "./single-connection-session.ts";
 

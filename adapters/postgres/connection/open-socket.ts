@@ -6,8 +6,8 @@
 import { connect, isIP, type Socket } from "node:net";
 import { connect as secure } from "node:tls";
 import type { Sql } from "postgres";
-import { allowOwnHost } from "../../../src/residency/outbound/own-hosts.ts";
-import { socketUrl } from "../../../src/residency/outbound/socket-url.ts";
+import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
+import { socketUrl } from "../../../src/run/residency/outbound/socket-url.ts";
 import { connectionError } from "./errors.ts";
 import { acceptsTls, sslRequest } from "./tls-negotiation.ts";
 import type { HostPort } from "./url.ts";

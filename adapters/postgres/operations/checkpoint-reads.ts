@@ -10,8 +10,8 @@ import {
   type ThreadHead,
   type ThreadsQuery,
   threadQueryMax,
-} from "../../../src/checkpoint/saver.ts";
-import { checkLimit } from "../../../src/checkpoint/store-errors.ts";
+} from "../../../src/storage/checkpoint/saver.ts";
+import { checkLimit } from "../../../src/storage/checkpoint/store-errors.ts";
 import { toCachedCommits, toCheckpoints } from "../sql/checkpoint-reads.ts";
 import { toCommits } from "../sql/list-commits.ts";
 import { nameRow, toHead } from "../sql/rows.ts";

@@ -1,8 +1,9 @@
 /** Deletes whole threads, by ID or by age (docs/decisions/0026). */
-import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
-import { type ExpireRequest, threadQueryMax } from "../../../src/checkpoint/saver.ts";
-import { checkIdle, checkLimit } from "../../../src/checkpoint/store-errors.ts";
+
 import { AgentmaticError } from "../../../src/errors.ts";
+import { compareCodePoints } from "../../../src/storage/checkpoint/code-point-order.ts";
+import { type ExpireRequest, threadQueryMax } from "../../../src/storage/checkpoint/saver.ts";
+import { checkIdle, checkLimit } from "../../../src/storage/checkpoint/store-errors.ts";
 import { responseMarginMs, type StatementOptions } from "../connection/retrying-client.ts";
 import {
   deleteThreadFields,

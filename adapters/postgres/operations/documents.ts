@@ -1,5 +1,5 @@
 /** Document operations. Each compare-and-set is a single statement and therefore atomic. */
-import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
+
 import { linkPrefix } from "../../../src/run/store/document-index.ts";
 import {
   checkDocument,
@@ -10,6 +10,7 @@ import {
   documentRange,
   type StoredDocument,
 } from "../../../src/run/store/document-store-interface.ts";
+import { compareCodePoints } from "../../../src/storage/checkpoint/code-point-order.ts";
 import type { Parameter } from "../connection/retrying-client.ts";
 import { byteLiteral, textArray } from "../sql/array-literals.ts";
 import { toDocument } from "../sql/documents.ts";

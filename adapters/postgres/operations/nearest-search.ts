@@ -2,13 +2,13 @@
  * Ranks the embeddings under a key prefix. A scan gives the exact ranking, in chunks that each fit the statement timeout.
  * A prefix that is too large to scan quickly is searched through an HNSW index instead, if the server has pgvector.
  */
-import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
+import { compareCodePoints } from "../../../src/storage/checkpoint/code-point-order.ts";
 import {
   maxScannedItems,
   type NearestQuery,
   type ScoredKey,
   tooManyItems,
-} from "../../../src/checkpoint/search-index-interface.ts";
+} from "../../../src/storage/checkpoint/search-index-interface.ts";
 import { isStatementTimeout } from "../connection/errors.ts";
 import {
   exceedsCountStatement,

@@ -4,8 +4,9 @@
  * checkpoints reference older commits and must stay readable between statements.
  */
 
-import { packChanged, unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
-import { readVersions, type Versions } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
+import { AgentmaticError } from "../../../src/errors.ts";
+import { packChanged, unpackChanged } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
+import { readVersions, type Versions } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
 import {
   checkPrune,
   type HistoryRow,
@@ -14,10 +15,9 @@ import {
   planPrune,
   planRunRemoval,
   type ReferencedChannels,
-} from "../../../src/checkpoint/prune-plan.ts";
-import type { PruneRequest } from "../../../src/checkpoint/saver.ts";
-import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
-import { AgentmaticError } from "../../../src/errors.ts";
+} from "../../../src/storage/checkpoint/prune-plan.ts";
+import type { PruneRequest } from "../../../src/storage/checkpoint/saver.ts";
+import { checkIdle } from "../../../src/storage/checkpoint/store-errors.ts";
 import type { Parameter } from "../connection/retrying-client.ts";
 import { byteArray, intArray } from "../sql/array-literals.ts";
 import { headSnapshotFields, indexFields, removeFields, writtenFields } from "../sql/prune.ts";

@@ -1,8 +1,8 @@
 /** Renews leases in batches, without letting one locked thread fail the others. */
 
-import type { RenewRequest, RenewResult } from "../../../src/checkpoint/saver.ts";
-import { fencedOutResult } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
+import type { RenewRequest, RenewResult } from "../../../src/storage/checkpoint/saver.ts";
+import { fencedOutResult } from "../../../src/storage/checkpoint/store-errors.ts";
 import { findLockedThreads } from "../batching/find-locked-threads.ts";
 import { renewParameters } from "../batching/statement-parameters.ts";
 import { maxBatchEntries } from "../batching/write-batchers.ts";

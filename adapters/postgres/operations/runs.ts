@@ -1,8 +1,7 @@
 /** Admits, reads and updates run records. */
 
-import { checkLimit, revisionConflict, runIdReused, runNotFound } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { checkStoreRegion } from "../../../src/residency/enforcement-points.ts";
+import { checkStoreRegion } from "../../../src/run/residency/enforcement-points.ts";
 import { type RunRecord, type RunState, runStatuses } from "../../../src/run/run-record.ts";
 import {
   type Admission,
@@ -11,6 +10,12 @@ import {
   type OwnedRunsQuery,
   type RunQuery,
 } from "../../../src/run/store/run-store-interface.ts";
+import {
+  checkLimit,
+  revisionConflict,
+  runIdReused,
+  runNotFound,
+} from "../../../src/storage/checkpoint/store-errors.ts";
 import { admitEntry } from "../batching/statement-parameters.ts";
 import { type AdmitBatcher, toTaken } from "../batching/write-batchers.ts";
 import { byteLiteral, textArray } from "../sql/array-literals.ts";

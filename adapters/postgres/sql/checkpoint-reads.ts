@@ -1,11 +1,11 @@
 /** SQL that reads checkpoints, and the mapping of its rows. */
-import { unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
+import { unpackChanged } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
 import {
   collectChannelData,
   readVersions,
   referencedCommits,
-} from "../../../src/checkpoint/deltas/channel-commit-references.ts";
-import type { StoredCheckpoint, TaskWriteKind, TaskWrites } from "../../../src/checkpoint/saver.ts";
+} from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
+import type { StoredCheckpoint, TaskWriteKind, TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
 import type { CachedCommits } from "../operations/commit-cache.ts";
 import { bytes, json, nameRow, nameRows, type Row, text, toCommitTime } from "./rows.ts";
 

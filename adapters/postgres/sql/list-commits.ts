@@ -1,8 +1,8 @@
 /** SQL that lists a thread's commits as they were stored, for export, and the mapping of its rows. */
 
-import { type ChangedValues, unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
-import { readVersions } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
-import type { StoredCommit, TaskWriteKind, TaskWrites } from "../../../src/checkpoint/saver.ts";
+import { type ChangedValues, unpackChanged } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
+import { readVersions } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
+import type { StoredCommit, TaskWriteKind, TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
 import { bytes, json, nameRows, type Row, text, toCommitTime } from "./rows.ts";
 
 /** Part 0 of the result is the commits, oldest first. Part 1 is their pending writes. */

@@ -1,6 +1,6 @@
 /** Maps result rows to named fields, and converts column values. */
 import { Buffer } from "node:buffer";
-import type { ThreadHead } from "../../../src/checkpoint/saver.ts";
+import type { ThreadHead } from "../../../src/storage/checkpoint/saver.ts";
 
 /** The driver returns `bigint` columns as strings and `bytea` columns as Buffers. */
 export type Row = readonly unknown[];

@@ -1,6 +1,7 @@
 /** The columns of a run record, shared by every statement that returns one. */
-import { runSpecFromJson } from "../../../src/checkpoint/codec/run-spec-json.ts";
+
 import type { RunRecord, RunStatus } from "../../../src/run/run-record.ts";
+import { runSpecFromJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
 import { bytes, json, type NamedRow, nameRow, type Row, text } from "./rows.ts";
 
 /** The select list for a run record. The run has the alias `r`, and `spec` is the alias of its spec. */

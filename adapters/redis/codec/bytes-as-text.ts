@@ -2,10 +2,11 @@
  * Encodes bytes as strings, because REST uses JSON and one store can be reached over both REST and TCP. Most values are
  * valid UTF-8 and are stored as is; the rest use base64.
  */
-import { fromBase64, toBase64 } from "../../../src/checkpoint/codec/base64.ts";
-import type { ChangedValues } from "../../../src/checkpoint/codec/channel-values-blob.ts";
-import type { EncodedValues } from "../../../src/checkpoint/saver.ts";
+
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
+import { fromBase64, toBase64 } from "../../../src/storage/checkpoint/codec/base64.ts";
+import type { ChangedValues } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
+import type { EncodedValues } from "../../../src/storage/checkpoint/saver.ts";
 
 const format = 1;
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });

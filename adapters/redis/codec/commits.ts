@@ -1,7 +1,8 @@
 /** Encodes commits as strings and decodes script replies into `Saver` types. */
 
-import { compareWrites } from "../../../src/checkpoint/code-point-order.ts";
-import type { ChangedValues } from "../../../src/checkpoint/codec/channel-values-blob.ts";
+import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
+import { compareWrites } from "../../../src/storage/checkpoint/code-point-order.ts";
+import type { ChangedValues } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
 import {
   collectChannelData,
   readVersions,
@@ -10,15 +11,14 @@ import {
   toSeqRanges,
   type Versions,
   versionsJson,
-} from "../../../src/checkpoint/deltas/channel-commit-references.ts";
+} from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
 import type {
   NewCheckpoint,
   StoredCheckpoint,
   TaskWriteKind,
   TaskWrites,
   ThreadHead,
-} from "../../../src/checkpoint/saver.ts";
-import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
+} from "../../../src/storage/checkpoint/saver.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import { decodeBytes, encodeBytes, unpackText } from "./bytes-as-text.ts";
 

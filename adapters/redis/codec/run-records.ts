@@ -1,6 +1,7 @@
 /** Encodes run records as strings. Fields that scripts use are separate list items; the rest is opaque JSON. */
-import { runSpecFromJson, runSpecToJson } from "../../../src/checkpoint/codec/run-spec-json.ts";
+
 import type { RunRecord, RunSpec, RunState, RunStatus } from "../../../src/run/run-record.ts";
+import { runSpecFromJson, runSpecToJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import { decodeBytes, encodeBytes } from "./bytes-as-text.ts";
 import { checkText } from "./validate-values.ts";

@@ -3,8 +3,8 @@
 import { isIP } from "node:net";
 import { invalid } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
-import { allowOwnHost } from "../../../src/residency/outbound/own-hosts.ts";
-import { socketUrl } from "../../../src/residency/outbound/socket-url.ts";
+import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
+import { socketUrl } from "../../../src/run/residency/outbound/socket-url.ts";
 import { connectionError, isFailover } from "./errors.ts";
 import { ReplyWatchdog } from "./reply-watchdog.ts";
 import { type Reply, ReplyError } from "./transport-interface.ts";

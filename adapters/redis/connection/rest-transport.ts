@@ -2,8 +2,8 @@
 
 import { invalid } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
-import { outsideRun } from "../../../src/residency/ambient-run.ts";
-import { allowOwnHost } from "../../../src/residency/outbound/own-hosts.ts";
+import { outsideRun } from "../../../src/run/residency/ambient-run.ts";
+import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
 import { closedError } from "./errors.ts";
 import { type Reply, ReplyError, type ScriptCall, type TrafficClass, type Transport } from "./transport-interface.ts";
 

@@ -12,7 +12,7 @@
  * Any other commit, a claim or the end of a run updates the head and adds the unlisted commits to the order set as one
  * span (a range of commits). An idle thread therefore has none.
  */
-import type { Commit, NewCheckpoint } from "../../../src/checkpoint/saver.ts";
+import type { Commit, NewCheckpoint } from "../../../src/storage/checkpoint/saver.ts";
 
 export type FastPathCommit = Commit & { readonly checkpoint: NewCheckpoint };
 

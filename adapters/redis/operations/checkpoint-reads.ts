@@ -1,6 +1,6 @@
 /** Reads checkpoints and raw commits, and lists the threads and namespaces that have them. */
 
-import { stripCheckpoint } from "../../../src/checkpoint/prune-plan.ts";
+import { stripCheckpoint } from "../../../src/storage/checkpoint/prune-plan.ts";
 import {
   type CheckpointQuery,
   type CommitsQuery,
@@ -13,8 +13,8 @@ import {
   type ThreadHead,
   type ThreadsQuery,
   threadQueryMax,
-} from "../../../src/checkpoint/saver.ts";
-import { checkLimit } from "../../../src/checkpoint/store-errors.ts";
+} from "../../../src/storage/checkpoint/saver.ts";
+import { checkLimit } from "../../../src/storage/checkpoint/store-errors.ts";
 import { unpackText } from "../codec/bytes-as-text.ts";
 import { checkpointKey, decodeMeta, toCheckpoints, toHead, toWrites } from "../codec/commits.ts";
 import { checkText } from "../codec/validate-values.ts";

@@ -1,8 +1,8 @@
 /** Deletes whole threads, by ID or by age. */
 
-import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
-import { type ExpireRequest, threadQueryMax } from "../../../src/checkpoint/saver.ts";
-import { checkIdle, checkLimit } from "../../../src/checkpoint/store-errors.ts";
+import { compareCodePoints } from "../../../src/storage/checkpoint/code-point-order.ts";
+import { type ExpireRequest, threadQueryMax } from "../../../src/storage/checkpoint/saver.ts";
+import { checkIdle, checkLimit } from "../../../src/storage/checkpoint/store-errors.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import * as index from "../lua/indexes.ts";
 import * as reads from "../lua/thread-reads.ts";

@@ -3,8 +3,9 @@
  * can look like a single server, but then the script is rejected or finds no tip, and writes nothing for those threads.
  * Batching therefore stays on until that happens.
  */
-import type { WriteResult } from "../../../src/checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../../src/errors.ts";
+import type { WriteResult } from "../../../src/storage/checkpoint/saver.ts";
 import { ScriptBatcher } from "../connection/script-batcher.ts";
 import type { ScriptClient } from "../connection/script-client.ts";
 import type { Reply } from "../connection/transport-interface.ts";

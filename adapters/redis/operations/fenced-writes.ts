@@ -1,10 +1,10 @@
 /** Writes checkpoints and pending writes under a fence. */
 
-import { validateDeltas } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
-import type { Commit, TaskWrites, TaskWritesRequest, WriteResult } from "../../../src/checkpoint/saver.ts";
-import { checkSizes } from "../../../src/checkpoint/size-limits.ts";
-import { commitConflict, fencedOutResult, finishOfInactiveRun } from "../../../src/checkpoint/store-errors.ts";
 import { invalid } from "../../../src/errors.ts";
+import { validateDeltas } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
+import type { Commit, TaskWrites, TaskWritesRequest, WriteResult } from "../../../src/storage/checkpoint/saver.ts";
+import { checkSizes } from "../../../src/storage/checkpoint/size-limits.ts";
+import { commitConflict, fencedOutResult, finishOfInactiveRun } from "../../../src/storage/checkpoint/store-errors.ts";
 import { packText } from "../codec/bytes-as-text.ts";
 import { checkpointKey, encodeMeta, encodeMetaWithValues, encodeWrite, writeName } from "../codec/commits.ts";
 import { checkText } from "../codec/validate-values.ts";

@@ -1,7 +1,7 @@
 /** Claims a thread for a run, and renews the lease on it. */
 
-import type { Claim, ClaimRequest, RenewRequest, RenewResult } from "../../../src/checkpoint/saver.ts";
-import { fencedOutResult, staleAttempt } from "../../../src/checkpoint/store-errors.ts";
+import type { Claim, ClaimRequest, RenewRequest, RenewResult } from "../../../src/storage/checkpoint/saver.ts";
+import { fencedOutResult, staleAttempt } from "../../../src/storage/checkpoint/store-errors.ts";
 import { decodeClaim } from "../codec/commits.ts";
 import { toRecord } from "../codec/run-records.ts";
 import { checkClaimer } from "../codec/validate-values.ts";

@@ -1,5 +1,6 @@
 /** Removes part of a thread's history: its old checkpoints, or one run. See lua/prune.ts for the stages. */
 
+import { AgentmaticError } from "../../../src/errors.ts";
 import {
   checkPrune,
   type HistoryRow,
@@ -7,10 +8,9 @@ import {
   planPrune,
   planRunRemoval,
   stripCheckpoint,
-} from "../../../src/checkpoint/prune-plan.ts";
-import type { PruneRequest } from "../../../src/checkpoint/saver.ts";
-import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
-import { AgentmaticError } from "../../../src/errors.ts";
+} from "../../../src/storage/checkpoint/prune-plan.ts";
+import type { PruneRequest } from "../../../src/storage/checkpoint/saver.ts";
+import { checkIdle } from "../../../src/storage/checkpoint/store-errors.ts";
 import { packText } from "../codec/bytes-as-text.ts";
 import { encodeMeta } from "../codec/commits.ts";
 import type { Reply } from "../connection/transport-interface.ts";

@@ -4,13 +4,13 @@
  * docs/internals/protocol.md).
  */
 
-import { runIdReused, threadBusy } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
-import { checkStoreRegion } from "../../../src/residency/enforcement-points.ts";
 import { claimedState, initialState } from "../../../src/run/lifecycle/state-transitions.ts";
+import { checkStoreRegion } from "../../../src/run/residency/enforcement-points.ts";
 import { isTerminal, type RunRecord, type RunSpec } from "../../../src/run/run-record.ts";
 import type { Admission, Admitted } from "../../../src/run/store/run-store-interface.ts";
 import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
+import { runIdReused, threadBusy } from "../../../src/storage/checkpoint/store-errors.ts";
 import { decodeClaim } from "../codec/commits.ts";
 import { encodeSpec, encodeState, tokenOf, toRecord } from "../codec/run-records.ts";
 import { checkClaimer, checkText } from "../codec/validate-values.ts";

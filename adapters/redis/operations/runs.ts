@@ -1,7 +1,5 @@
 /** Reads, lists and updates run records. */
 
-import { compareCodePoints, pageOf } from "../../../src/checkpoint/code-point-order.ts";
-import { checkLimit, revisionConflict, runNotFound } from "../../../src/checkpoint/store-errors.ts";
 import { isTerminal, type RunRecord, type RunState, type RunStatus } from "../../../src/run/run-record.ts";
 import {
   type LiveRunsQuery,
@@ -9,6 +7,8 @@ import {
   type RunAndThreadIds,
   type RunQuery,
 } from "../../../src/run/store/run-store-interface.ts";
+import { compareCodePoints, pageOf } from "../../../src/storage/checkpoint/code-point-order.ts";
+import { checkLimit, revisionConflict, runNotFound } from "../../../src/storage/checkpoint/store-errors.ts";
 import { encodeState, sameState, tokenOf, toRecord } from "../codec/run-records.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import * as index from "../lua/indexes.ts";

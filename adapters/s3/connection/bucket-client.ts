@@ -1,12 +1,12 @@
 /** Wraps the S3 requests that the saver uses with timeouts, retries and a concurrency limit. */
 
 import type { ListObjectsV2CommandInput, ListObjectsV2CommandOutput, S3Client } from "@aws-sdk/client-s3";
-import { defaultMaxCommitBytes } from "../../../src/checkpoint/size-limits.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
-import { outsideRun } from "../../../src/residency/ambient-run.ts";
-import { allowOwnHost } from "../../../src/residency/outbound/own-hosts.ts";
-import { socketUrl } from "../../../src/residency/outbound/socket-url.ts";
+import { outsideRun } from "../../../src/run/residency/ambient-run.ts";
+import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
+import { socketUrl } from "../../../src/run/residency/outbound/socket-url.ts";
+import { defaultMaxCommitBytes } from "../../../src/storage/checkpoint/size-limits.ts";
 import { type BackoffPolicy, backoffDelayMs, withJitter } from "../../../src/util/backoff.ts";
 import { Semaphore } from "../../../src/util/semaphore.ts";
 import {

@@ -1,6 +1,9 @@
 /** Pure updates of a thread's head. Each mirrors a method of the memory saver (see docs/internals/protocol.md). */
 
-import type { Claim, ClaimRequest, Commit, Fence, ThreadHead } from "../../../src/checkpoint/saver.ts";
+import { AgentmaticError } from "../../../src/errors.ts";
+import { initialState } from "../../../src/run/lifecycle/state-transitions.ts";
+import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../../src/run/run-record.ts";
+import type { Claim, ClaimRequest, Commit, Fence, ThreadHead } from "../../../src/storage/checkpoint/saver.ts";
 import {
   commitConflict,
   fencedOut,
@@ -8,10 +11,7 @@ import {
   revisionConflict,
   staleAttempt,
   threadBusy,
-} from "../../../src/checkpoint/store-errors.ts";
-import { AgentmaticError } from "../../../src/errors.ts";
-import { initialState } from "../../../src/run/lifecycle/state-transitions.ts";
-import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../../src/run/run-record.ts";
+} from "../../../src/storage/checkpoint/store-errors.ts";
 import { type CommitEntry, checkpointKey, type HeadRun, type WriteEntry } from "../history/log-entries.ts";
 import { append } from "../history/paged-log.ts";
 import type { HeadChange, HeadChangeResult } from "./head-store.ts";

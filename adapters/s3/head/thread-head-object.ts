@@ -3,8 +3,8 @@
  * stored format.
  */
 
-import type { ThreadHead } from "../../../src/checkpoint/saver.ts";
 import { noHead } from "../../../src/run/store/thread-claim-types.ts";
+import type { ThreadHead } from "../../../src/storage/checkpoint/saver.ts";
 import {
   decodeEntry,
   decodeRef,

@@ -2,7 +2,7 @@
  * A Bloom filter over a page's keys, so that a checkpoint lookup can skip most pages. It combines two FNV-1a hashes as
  * described by Kirsch and Mitzenmacher (2006).
  */
-import { fromBase64, toBase64 } from "../../../src/checkpoint/codec/base64.ts";
+import { fromBase64, toBase64 } from "../../../src/storage/checkpoint/codec/base64.ts";
 
 const bitsPerKey = 12;
 const hashes = 6;

@@ -1,9 +1,13 @@
 /** Reads a thread's history pages and assembles checkpoints from the commits that wrote their values. */
-import { compareWrites } from "../../../src/checkpoint/code-point-order.ts";
-import type { ChangedValues } from "../../../src/checkpoint/codec/channel-values-blob.ts";
-import { collectChannelData, referencedCommits } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
-import type { StoredCheckpoint, TaskWrites } from "../../../src/checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../../src/errors.ts";
+import { compareWrites } from "../../../src/storage/checkpoint/code-point-order.ts";
+import type { ChangedValues } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
+import {
+  collectChannelData,
+  referencedCommits,
+} from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
+import type { StoredCheckpoint, TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
 import type { BucketClient } from "../connection/bucket-client.ts";
 import type { ThreadHeadObject } from "../head/thread-head-object.ts";
 import { LruCache } from "../lru-cache.ts";

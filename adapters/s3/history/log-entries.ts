@@ -1,7 +1,8 @@
 /** Defines and encodes the entries of a thread's history log, which are stored in pages and in the head's tail. */
-import { readVersions, versionsJson } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
-import type { NewCheckpoint, TaskWriteKind } from "../../../src/checkpoint/saver.ts";
+
 import type { RunState } from "../../../src/run/run-record.ts";
+import { readVersions, versionsJson } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
+import type { NewCheckpoint, TaskWriteKind } from "../../../src/storage/checkpoint/saver.ts";
 import { pack, unpack } from "../object-format.ts";
 import { makeBloom } from "./bloom-filter.ts";
 

@@ -1,8 +1,13 @@
 /** Stores the payloads of commits and task writes: inline if small, and as separate objects otherwise. */
-import { type ChangedValues, packChanged, unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
-import type { Commit, Fence, TaskWrites } from "../../../src/checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ids } from "../../../src/ports.ts";
+import {
+  type ChangedValues,
+  packChanged,
+  unpackChanged,
+} from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
+import type { Commit, Fence, TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
 import type { BucketClient } from "../connection/bucket-client.ts";
 import type { NewCommitEntry, NewWrite } from "../head/head-changes.ts";
 import type { S3Keys } from "../keys.ts";

@@ -1,13 +1,13 @@
 /** Implements the saver's reads of checkpoints, namespaces and raw commits. */
 
-import { pageOf } from "../../../src/checkpoint/code-point-order.ts";
+import { pageOf } from "../../../src/storage/checkpoint/code-point-order.ts";
 import type {
   CheckpointQuery,
   CommitsQuery,
   NamespaceQuery,
   StoredCheckpoint,
   StoredCommit,
-} from "../../../src/checkpoint/saver.ts";
+} from "../../../src/storage/checkpoint/saver.ts";
 import type { ThreadHeadObject } from "../head/thread-head-object.ts";
 import { type HistoryReader, retryIfRewritten } from "../history/history-reader.ts";
 import { type CommitEntry, checkpointKey, namespaceKey } from "../history/log-entries.ts";

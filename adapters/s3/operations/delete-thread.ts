@@ -1,8 +1,8 @@
 /** Deletes whole threads, by ID or by age. The head becomes a tombstone before any object is deleted. */
 
-import type { ExpireRequest } from "../../../src/checkpoint/saver.ts";
-import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
 import { noHead } from "../../../src/run/store/thread-claim-types.ts";
+import type { ExpireRequest } from "../../../src/storage/checkpoint/saver.ts";
+import { checkIdle } from "../../../src/storage/checkpoint/store-errors.ts";
 import { replaceHead } from "../head/head-changes.ts";
 import type { ThreadHeadObject } from "../head/thread-head-object.ts";
 import { epochOf } from "../keys.ts";

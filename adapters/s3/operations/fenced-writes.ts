@@ -1,9 +1,9 @@
 /** Writes checkpoints and pending writes under a fence. */
 
-import { validateDeltas } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
-import type { Commit, TaskWritesRequest, WriteResult } from "../../../src/checkpoint/saver.ts";
-import { checkSizes } from "../../../src/checkpoint/size-limits.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
+import { validateDeltas } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
+import type { Commit, TaskWritesRequest, WriteResult } from "../../../src/storage/checkpoint/saver.ts";
+import { checkSizes } from "../../../src/storage/checkpoint/size-limits.ts";
 import { appendCommit, appendWrites } from "../head/head-changes.ts";
 import { prepareCommit, prepareWrites } from "../history/payloads.ts";
 import type { StoreContext } from "../store-context.ts";

@@ -1,8 +1,8 @@
 /** Lists runs. LIST results are only hints, so each one is verified by a read. */
 
-import { compareCodePoints } from "../../../src/checkpoint/code-point-order.ts";
 import { isTerminal, type RunRecord, terminalStatuses } from "../../../src/run/run-record.ts";
 import type { RunQuery } from "../../../src/run/store/run-store-interface.ts";
+import { compareCodePoints } from "../../../src/storage/checkpoint/code-point-order.ts";
 import type { ListedObject } from "../connection/bucket-client.ts";
 import { findRunView, toRunView } from "../head/head-changes.ts";
 import type { ThreadHeadObject } from "../head/thread-head-object.ts";

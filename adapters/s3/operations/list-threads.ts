@@ -1,6 +1,6 @@
 /** Lists threads by reading their head objects. */
 
-import type { ExpireRequest, ThreadsQuery } from "../../../src/checkpoint/saver.ts";
+import type { ExpireRequest, ThreadsQuery } from "../../../src/storage/checkpoint/saver.ts";
 import { type ThreadHeadObject, unpackThread } from "../head/thread-head-object.ts";
 import type { StoreContext } from "../store-context.ts";
 import { listAndLoad } from "./scan-prefix.ts";

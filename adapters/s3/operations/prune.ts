@@ -1,8 +1,13 @@
 /** Removes a thread's old checkpoints, or one run. It needs no claim, because the head is replaced by compare-and-set. */
 
-import { type HistoryRow, type PrunePlan, planPrune, planRunRemoval } from "../../../src/checkpoint/prune-plan.ts";
-import type { PruneRequest } from "../../../src/checkpoint/saver.ts";
-import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
+import {
+  type HistoryRow,
+  type PrunePlan,
+  planPrune,
+  planRunRemoval,
+} from "../../../src/storage/checkpoint/prune-plan.ts";
+import type { PruneRequest } from "../../../src/storage/checkpoint/saver.ts";
+import { checkIdle } from "../../../src/storage/checkpoint/store-errors.ts";
 import { isDeleted, StaleReadError } from "../head/head-changes.ts";
 import type { ThreadHeadObject } from "../head/thread-head-object.ts";
 import type { CommitEntry } from "../history/log-entries.ts";

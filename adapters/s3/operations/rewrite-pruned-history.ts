@@ -1,7 +1,7 @@
 /** Applies a prune plan. Pages are immutable, so the remaining history is rewritten under a new head. */
 
-import type { ChangedValues } from "../../../src/checkpoint/codec/channel-values-blob.ts";
-import { keepReferenced, type PrunePlan, type ReferencedChannels } from "../../../src/checkpoint/prune-plan.ts";
+import type { ChangedValues } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
+import { keepReferenced, type PrunePlan, type ReferencedChannels } from "../../../src/storage/checkpoint/prune-plan.ts";
 import { replaceHead, withDeleted } from "../head/head-changes.ts";
 import type { ThreadHeadObject } from "../head/thread-head-object.ts";
 import { type CommitEntry, checkpointKey, type LogEntry, type TreeRef } from "../history/log-entries.ts";

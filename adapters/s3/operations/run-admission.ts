@@ -4,11 +4,11 @@
  * input differs. Rollbacks also go through the head, because several processes may be completing the same admission.
  */
 
-import { runIdReused, threadBusy } from "../../../src/checkpoint/store-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { checkStoreRegion } from "../../../src/residency/enforcement-points.ts";
+import { checkStoreRegion } from "../../../src/run/residency/enforcement-points.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
 import type { Admission, Admitted } from "../../../src/run/store/run-store-interface.ts";
+import { runIdReused, threadBusy } from "../../../src/storage/checkpoint/store-errors.ts";
 import {
   type AdmitRunOptions,
   admitRun,

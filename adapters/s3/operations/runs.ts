@@ -1,8 +1,8 @@
 /** Reads and updates run records, which combine the state in the thread's head with the spec in the run object. */
 
-import type { Claim, ClaimRequest } from "../../../src/checkpoint/saver.ts";
-import { revisionConflict, runNotFound, staleAttempt } from "../../../src/checkpoint/store-errors.ts";
 import { isTerminal, type RunRecord, type RunSpec, type RunState } from "../../../src/run/run-record.ts";
+import type { Claim, ClaimRequest } from "../../../src/storage/checkpoint/saver.ts";
+import { revisionConflict, runNotFound, staleAttempt } from "../../../src/storage/checkpoint/store-errors.ts";
 import { claimRun, findRunView, type HeadRunView, isDeleted, updateRunState } from "../head/head-changes.ts";
 import { copySpec, type LoadedRunObject } from "../run-object-store.ts";
 import type { StoreContext } from "../store-context.ts";

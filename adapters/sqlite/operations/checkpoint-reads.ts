@@ -3,12 +3,12 @@
  * that its commit changed, so a read collects the others from the rows that `versions` references.
  */
 
-import { type ChangedValues, unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
+import { type ChangedValues, unpackChanged } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
 import {
   collectChannelData,
   readVersions,
   type Versions,
-} from "../../../src/checkpoint/deltas/channel-commit-references.ts";
+} from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
 import type {
   CheckpointQuery,
   CommitsQuery,
@@ -19,7 +19,7 @@ import type {
   TaskWriteKind,
   TaskWrites,
   ThreadsQuery,
-} from "../../../src/checkpoint/saver.ts";
+} from "../../../src/storage/checkpoint/saver.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import {
   selectAnyInNamespace,

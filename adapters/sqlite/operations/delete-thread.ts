@@ -1,7 +1,7 @@
 /** Deletes whole threads, by ID or by age. */
 
-import type { ExpireRequest } from "../../../src/checkpoint/saver.ts";
-import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
+import type { ExpireRequest } from "../../../src/storage/checkpoint/saver.ts";
+import { checkIdle } from "../../../src/storage/checkpoint/store-errors.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import {
   deleteAllRetainedValues,

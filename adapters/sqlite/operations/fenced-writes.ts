@@ -3,11 +3,11 @@
  * rollback or fork needs them.
  */
 
-import { packChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
-import { validateDeltas, versionsJson } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
-import type { Commit, TaskWrites, TaskWritesRequest, WriteResult } from "../../../src/checkpoint/saver.ts";
-import { checkSizes } from "../../../src/checkpoint/size-limits.ts";
-import { commitConflict, fencedOut, finishOfInactiveRun } from "../../../src/checkpoint/store-errors.ts";
+import { packChanged } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
+import { validateDeltas, versionsJson } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
+import type { Commit, TaskWrites, TaskWritesRequest, WriteResult } from "../../../src/storage/checkpoint/saver.ts";
+import { checkSizes } from "../../../src/storage/checkpoint/size-limits.ts";
+import { commitConflict, fencedOut, finishOfInactiveRun } from "../../../src/storage/checkpoint/store-errors.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import type { SqlValue } from "../connection/driver.ts";
 import {

@@ -3,8 +3,8 @@
  * `agentmatic_remains`, so that checkpoint reads need not skip them.
  */
 
-import { packChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
-import { readVersions } from "../../../src/checkpoint/deltas/channel-commit-references.ts";
+import { packChanged } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
+import { readVersions } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
 import {
   type HistoryRow,
   type PrunePlan,
@@ -12,9 +12,9 @@ import {
   planRunRemoval,
   type ReferencedChannels,
   stripCheckpoint,
-} from "../../../src/checkpoint/prune-plan.ts";
-import type { PruneRequest } from "../../../src/checkpoint/saver.ts";
-import { checkIdle } from "../../../src/checkpoint/store-errors.ts";
+} from "../../../src/storage/checkpoint/prune-plan.ts";
+import type { PruneRequest } from "../../../src/storage/checkpoint/saver.ts";
+import { checkIdle } from "../../../src/storage/checkpoint/store-errors.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import {
   deleteCheckpoint,

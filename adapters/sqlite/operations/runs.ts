@@ -1,15 +1,5 @@
 /** Run record operations. Each runs inside a transaction and validates before it writes. */
 
-import { runSpecFromJson, runSpecToJson } from "../../../src/checkpoint/codec/run-spec-json.ts";
-import type { Claim, ClaimRequest, RenewRequest, RenewResult, RunFinish } from "../../../src/checkpoint/saver.ts";
-import {
-  fencedOut,
-  revisionConflict,
-  runIdReused,
-  runNotFound,
-  staleAttempt,
-  threadBusy,
-} from "../../../src/checkpoint/store-errors.ts";
 import { claimedState, initialState } from "../../../src/run/lifecycle/state-transitions.ts";
 import {
   isTerminal,
@@ -20,6 +10,22 @@ import {
 } from "../../../src/run/run-record.ts";
 import type { Admission, Admitted, OwnedRunsQuery, RunQuery } from "../../../src/run/store/run-store-interface.ts";
 import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
+import { runSpecFromJson, runSpecToJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
+import type {
+  Claim,
+  ClaimRequest,
+  RenewRequest,
+  RenewResult,
+  RunFinish,
+} from "../../../src/storage/checkpoint/saver.ts";
+import {
+  fencedOut,
+  revisionConflict,
+  runIdReused,
+  runNotFound,
+  staleAttempt,
+  threadBusy,
+} from "../../../src/storage/checkpoint/store-errors.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import {
   incrementLease,

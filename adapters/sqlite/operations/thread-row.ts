@@ -6,7 +6,7 @@
  * the end of a run sync the row, so it is always current for an idle thread (docs/decisions/0031).
  */
 
-import type { Fence, ThreadHead } from "../../../src/checkpoint/saver.ts";
+import type { Fence, ThreadHead } from "../../../src/storage/checkpoint/saver.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import { selectThread } from "../sql/statements.ts";
 

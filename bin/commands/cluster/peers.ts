@@ -1,8 +1,8 @@
 /** `agentmatic peers …`: manages the membership of a Raft cluster. */
 import type { Command } from "commander";
 import { createMembershipAdminClient } from "../../../adapters/cluster/peers/membership-admin-client.ts";
+import type { PeerMember, PeersApi, RemoveOptions } from "../../../src/cluster/peer/admin-api-types.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { PeerMember, PeersApi, RemoveOptions } from "../../../src/peer/admin-api-types.ts";
 import { formatTable, type Output, outputFor } from "../output.ts";
 import { credentials, serversOf } from "./server-connection.ts";
 

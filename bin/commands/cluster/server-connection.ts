@@ -5,7 +5,7 @@ import { connectRuns, type RunsClient } from "../../../adapters/cluster/runs-cli
 import { originOf } from "../../../adapters/cluster/transport/mounted-service-transport.ts";
 import { environment, splitList } from "../../../adapters/host/config/environment.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { allowOwnHost } from "../../../src/residency/outbound/own-hosts.ts";
+import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
 import { defaultServer } from "../../settings/listen-address.ts";
 import { outgoingTokenFrom } from "../../settings/outgoing-token.ts";
 import { tlsFrom } from "../../settings/tls-options.ts";

@@ -1,14 +1,14 @@
 /** Warns about ways in which a run's data can leave its regions although workers and stores are inside them. */
 
 import type { Env } from "../../../adapters/host/config/environment.ts";
-import { listBlindSpots } from "../../../src/residency/outbound/blind-spots.ts";
+import { listBlindSpots } from "../../../src/run/residency/outbound/blind-spots.ts";
 import {
   type GuardMode,
   guardModes,
   type OutboundSettings,
-} from "../../../src/residency/outbound/outbound-settings.ts";
-import { globalEndpoints } from "../../../src/residency/outbound/provider-routing.ts";
-import type { Zones } from "../../../src/residency/zones.ts";
+} from "../../../src/run/residency/outbound/outbound-settings.ts";
+import { globalEndpoints } from "../../../src/run/residency/outbound/provider-routing.ts";
+import type { Zones } from "../../../src/run/residency/zones.ts";
 import { type Check, ok, type ReachedWorker, warning } from "./setup-checks.ts";
 
 export interface ObservedOutbound extends OutboundSettings {

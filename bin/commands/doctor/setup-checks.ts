@@ -1,9 +1,9 @@
 /** Judges a set-up from what `agentmatic doctor` has observed. */
-import { classifyConnectionError } from "../../../src/coordinator/workers/explain-connection-errors.ts";
+import { classifyConnectionError } from "../../../src/cluster/coordinator/workers/explain-connection-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { allowsRegion, expandRule, formatRegions } from "../../../src/residency/rule.ts";
-import type { Zones } from "../../../src/residency/zones.ts";
 import { servesVersion } from "../../../src/run/graph-version.ts";
+import { allowsRegion, expandRule, formatRegions } from "../../../src/run/residency/rule.ts";
+import type { Zones } from "../../../src/run/residency/zones.ts";
 import { isSameStore } from "../../../src/run/store/check-same-store.ts";
 import type { StoreRef, WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
 

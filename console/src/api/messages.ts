@@ -1,11 +1,11 @@
 /** The generated messages, and conversions between them and plain values. */
 import { fromJson, type JsonObject, type JsonValue, toJson } from "@bufbuild/protobuf";
 import { type Timestamp, timestampMs, type Value, ValueSchema } from "@bufbuild/protobuf/wkt";
-import { RunStatus, RunStatusSchema } from "../../../src/rpc/gen/agentmatic/v1/run_pb.ts";
-import type { Run, ThreadState } from "../../../src/rpc/gen/agentmatic/v1/service_pb.ts";
+import { RunStatus, RunStatusSchema } from "../../../src/server/rpc/gen/agentmatic/v1/run_pb.ts";
+import type { Run, ThreadState } from "../../../src/server/rpc/gen/agentmatic/v1/service_pb.ts";
 
-export * from "../../../src/rpc/gen/agentmatic/v1/run_pb.ts";
-export * from "../../../src/rpc/gen/agentmatic/v1/service_pb.ts";
+export * from "../../../src/server/rpc/gen/agentmatic/v1/run_pb.ts";
+export * from "../../../src/server/rpc/gen/agentmatic/v1/service_pb.ts";
 
 /** Large and deep values arrive as JSON text in a second field. */
 export function fromValue(value: Value | undefined, text: string): JsonValue {

@@ -1,20 +1,21 @@
 /** Validates the arguments of `ctx.runChild` and its relatives. */
-import { stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
+
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import type { ChildHandle, ChildOptions } from "../../graph/nodes/child-runs.ts";
-import type { Budget } from "../../graph/nodes/node-context.ts";
-import { expandRule, intersectAllRules } from "../../residency/rule.ts";
-import { Zones } from "../../residency/zones.ts";
 import { checkId, checkName } from "../../run/ids.ts";
 import { checkRunOptions } from "../../run/request/build-run-spec.ts";
 import { checkMetadata } from "../../run/request/check-metadata.ts";
 import { checkChildLimits, childRunOptionNames } from "../../run/request/child-options.ts";
 import { checkObject } from "../../run/request/field-validators.ts";
+import { expandRule, intersectAllRules } from "../../run/residency/rule.ts";
+import { Zones } from "../../run/residency/zones.ts";
+import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
+import { omitIdentity } from "../../storage/waits/chain/inherit-context.ts";
+import type { ChildUsage, StartEntry } from "../../storage/waits/children/child-log-entries.ts";
 import { readProperty } from "../../util/read-property.ts";
-import { omitIdentity } from "../../waits/chain/inherit-context.ts";
-import type { ChildUsage, StartEntry } from "../../waits/children/child-log-entries.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import type { ChildHandle, ChildOptions } from "../graph/nodes/child-runs.ts";
+import type { Budget } from "../graph/nodes/node-context.ts";
 
 /** The options through which agents account for their children. */
 export interface UsageOptions {

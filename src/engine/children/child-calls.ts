@@ -3,22 +3,22 @@
  * concurrent branches of a task may reach their calls in a different order in each replay.
  */
 
-import { stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
-import type { ChildHandle } from "../../graph/nodes/child-runs.ts";
-import { asyncContext } from "../../graph/nodes/node-context.ts";
-import { nearestUsageTracker } from "../../graph/nodes/usage-tracker-lookup.ts";
 import { maxChildren } from "../../run/request/child-options.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import { checkSignalName } from "../../run/request/signal-request.ts";
+import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { ChildLog } from "../../storage/waits/children/child-log.ts";
+import { type Child, currentTry } from "../../storage/waits/children/child-log-state.ts";
+import { maxPendingBytes } from "../../storage/waits/signal-inbox.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
-import type { ChildLog } from "../../waits/children/child-log.ts";
-import { type Child, currentTry } from "../../waits/children/child-log-state.ts";
-import { maxPendingBytes } from "../../waits/signal-inbox.ts";
 import { hashArguments } from "../durable-calls/call-signature.ts";
 import type { BackgroundChildContext } from "../execution/run-scope-types.ts";
+import type { ChildHandle } from "../graph/nodes/child-runs.ts";
+import { asyncContext } from "../graph/nodes/node-context.ts";
+import { nearestUsageTracker } from "../graph/nodes/usage-tracker-lookup.ts";
 import { rejected, replayOf } from "../replay/attempt-replay.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { tagSubgraphError } from "../tasks/wrap-node-errors.ts";

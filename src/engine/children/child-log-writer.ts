@@ -1,8 +1,6 @@
 /** The store side of child runs during one run attempt. Its tasks share it, so that their requests share writes. */
-import { encodeJson, stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
-import type { AwaitedChildren } from "../../checkpoint/decode-stored-interrupts.ts";
+
 import { AgentmaticError, invalid } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
 import { graphRefOf } from "../../run/graph-version.ts";
 import { scopedOwnerOf } from "../../run/memory-scope.ts";
 import { chainExpiryMs } from "../../run/request/chain-limits.ts";
@@ -10,18 +8,21 @@ import { maxChildDepth, maxChildren } from "../../run/request/child-options.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import { type ParentRef, priorities, type RunSpec } from "../../run/run-record.ts";
 import type { ZonedDocuments } from "../../run/store/document-index.ts";
-import { lowestBudget } from "../../waits/children/child-limits.ts";
-import { ChildLog, logChangedError } from "../../waits/children/child-log.ts";
+import { encodeJson, stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { AwaitedChildren } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import { lowestBudget } from "../../storage/waits/children/child-limits.ts";
+import { ChildLog, logChangedError } from "../../storage/waits/children/child-log.ts";
 import type {
   ContinuedEntry,
   InheritedLimits,
   LogEntry,
   Payload,
   StartEntry,
-} from "../../waits/children/child-log-entries.ts";
-import { addChildUsage, type Child, currentTry } from "../../waits/children/child-log-state.ts";
+} from "../../storage/waits/children/child-log-entries.ts";
+import { addChildUsage, type Child, currentTry } from "../../storage/waits/children/child-log-state.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope, UncountedChildUsage } from "../execution/run-scope-types.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import type { ChildCall, UsageOptions } from "./child-call-arguments.ts";
 import { UncommittedEntries } from "./uncommitted-entries.ts";

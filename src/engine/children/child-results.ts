@@ -1,17 +1,18 @@
 /** Converts what a log says about a task's children into outputs, errors and interrupts, and its answers into entries. */
-import { stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
-import type { Wait } from "../../checkpoint/decode-stored-interrupts.ts";
+
 import type { ErrorValue } from "../../errors.ts";
-import { END } from "../../graph/execution-plan.ts";
-import type { Interrupt } from "../../graph/nodes/node-context.ts";
-import { intersectAllRules } from "../../residency/rule.ts";
-import { ThreadRuleStore } from "../../residency/thread-rule-store.ts";
 import { fromRunErrorValue } from "../../run/errors/serialize-error-cause.ts";
+import { intersectAllRules } from "../../run/residency/rule.ts";
+import { ThreadRuleStore } from "../../run/residency/thread-rule-store.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
-import type { ChildLog } from "../../waits/children/child-log.ts";
-import type { ChildQuestion } from "../../waits/children/child-log-entries.ts";
-import { type Child, currentTry } from "../../waits/children/child-log-state.ts";
-import { findUnmetRules } from "../../waits/children/restricted-results.ts";
+import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { Wait } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { ChildLog } from "../../storage/waits/children/child-log.ts";
+import type { ChildQuestion } from "../../storage/waits/children/child-log-entries.ts";
+import { type Child, currentTry } from "../../storage/waits/children/child-log-state.ts";
+import { findUnmetRules } from "../../storage/waits/children/restricted-results.ts";
+import { END } from "../graph/execution-plan.ts";
+import type { Interrupt } from "../graph/nodes/node-context.ts";
 import { interruptId } from "../interrupts/resume-values.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { tagSubgraphError } from "../tasks/wrap-node-errors.ts";

@@ -3,12 +3,12 @@
  * unfinished child stays pending at a suspension, because `Promise.allSettled` or a `catch` would swallow a thrown interrupt.
  */
 import { AgentmaticError } from "../../errors.ts";
-import { GraphInterrupt, type Interrupt } from "../../graph/nodes/node-context.ts";
+import type { ChildLog } from "../../storage/waits/children/child-log.ts";
+import { currentTry } from "../../storage/waits/children/child-log-state.ts";
 import { readProperty } from "../../util/read-property.ts";
-import type { ChildLog } from "../../waits/children/child-log.ts";
-import { currentTry } from "../../waits/children/child-log-state.ts";
 import { markRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
+import { GraphInterrupt, type Interrupt } from "../graph/nodes/node-context.ts";
 import type { AwaitedChildRuns } from "../replay/attempt-ending.ts";
 import { type AttemptReplay, rejected, replayOf } from "../replay/attempt-replay.ts";
 import { ObservedPromise } from "../replay/observed-promise.ts";

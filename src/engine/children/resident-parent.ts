@@ -2,7 +2,7 @@
  * Keeps a run in memory, without its slot, while its tasks wait for quick children. It polls their logs, and suspends the tasks
  * for a long wait, a question or a drain. A suspension ends the run, and a later run replays the tasks.
  */
-import type { ChildLog } from "../../waits/children/child-log.ts";
+import type { ChildLog } from "../../storage/waits/children/child-log.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import type { ChildLogWriter } from "./child-log-writer.ts";
 import type { FoundChild } from "./child-results.ts";

@@ -1,8 +1,8 @@
 /** Connects the tasks of one run attempt to their children. */
 
-import type { AwaitedChildren } from "../../checkpoint/decode-stored-interrupts.ts";
-import type { Interrupt } from "../../graph/nodes/node-context.ts";
+import type { AwaitedChildren } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import type { ChildRunAccess, ChildRunMethod, UncountedChildUsage } from "../execution/run-scope-types.ts";
+import type { Interrupt } from "../graph/nodes/node-context.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { ChildCalls } from "./child-calls.ts";
 import type { ChildLogWriter } from "./child-log-writer.ts";

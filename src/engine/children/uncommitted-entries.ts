@@ -4,9 +4,9 @@
  */
 import type { Ports } from "../../ports.ts";
 import type { ZonedDocuments } from "../../run/store/document-index.ts";
-import { ChildLog } from "../../waits/children/child-log.ts";
-import type { LogEntry, Payload } from "../../waits/children/child-log-entries.ts";
-import { currentTry } from "../../waits/children/child-log-state.ts";
+import { ChildLog } from "../../storage/waits/children/child-log.ts";
+import type { LogEntry, Payload } from "../../storage/waits/children/child-log-entries.ts";
+import { currentTry } from "../../storage/waits/children/child-log-state.ts";
 
 interface Appended {
   readonly entries: LogEntry[];

@@ -3,10 +3,10 @@
  * and reveals that with its next call or its end. This is logged, which wakes the parent and pins the task: later executions stay
  * in memory for as long as they wait for children.
  */
-import type { AwaitedChildren, Wait } from "../../checkpoint/decode-stored-interrupts.ts";
-import type { Interrupt } from "../../graph/nodes/node-context.ts";
+import type { AwaitedChildren, Wait } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { ChildLog } from "../../storage/waits/children/child-log.ts";
 import { hash } from "../../util/string-hash.ts";
-import type { ChildLog } from "../../waits/children/child-log.ts";
+import type { Interrupt } from "../graph/nodes/node-context.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { ChildLogWriter } from "./child-log-writer.ts";
 

@@ -1,13 +1,14 @@
 /** Calls a graph's cleanup handler as a task of its own, which the run's cancellation and timeout do not stop. */
-import type { TaskWrites } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../errors.ts";
-import { type CleanupInfo, nodeIdentifiers, type Plan, START } from "../../graph/execution-plan.ts";
-import type { NodeContext } from "../../graph/nodes/node-context.ts";
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import { needsAgentContext, withAgentContext } from "../execution/agent-context.ts";
 import { CancellationScope, runEndedError } from "../execution/cancellation-scope.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import { Superstep } from "../execution/superstep.ts";
+import { type CleanupInfo, nodeIdentifiers, type Plan, START } from "../graph/execution-plan.ts";
+import type { NodeContext } from "../graph/nodes/node-context.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import { callUserCode } from "../tasks/run-task.ts";
 

@@ -2,13 +2,14 @@
  * Runs a graph's cleanup handler once for work that will not finish. Its progress is a pending write on the checkpoint
  * where the work stopped, so an attempt that takes over completes the cleanup instead of running the graph again.
  */
-import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { isDone } from "../../checkpoint/commit-types.ts";
-import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError, type ErrorValue, errorValue, fromErrorValue } from "../../errors.ts";
-import { nodePath, type Plan } from "../../graph/execution-plan.ts";
+import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import { isDone } from "../../storage/checkpoint/commit-types.ts";
+import type { StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
 import { GraphLoop } from "../execution/graph-loop.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
+import { nodePath, type Plan } from "../graph/execution-plan.ts";
 import { applySuperstep } from "../state/apply-superstep.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import { type CleanupCall, callCleanupHandler, cleanupNode } from "./call-cleanup-handler.ts";

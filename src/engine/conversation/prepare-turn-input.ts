@@ -2,31 +2,36 @@
  * Joins new input to the conversation that it continues. This happens under the thread's claim, so that no race between
  * senders, and no crash of one, can lose a message or a request for staff approval.
  */
-import { decodeBody } from "../../checkpoint/checkpoint-body.ts";
-import { stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
-import { pendingInterrupts, readInterrupts, readResumeValues } from "../../checkpoint/decode-stored-interrupts.ts";
-import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
-import { isRemoval, removeMessage } from "../../graph/state/messages-channel.ts";
+
 import { isApprovalRequest, isStaffApproval } from "../../run/approval-request.ts";
 import { listStaffRequests, repeatStaffRequests } from "../../run/repeat-staff-requests.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { RunRecord } from "../../run/run-record.ts";
 import { hasSameAuthority } from "../../run/same-authority.ts";
 import type { CallMessage } from "../../run/unfinished-calls.ts";
-import { closesQuestions } from "../../waits/chain/answer-binding.ts";
-import { decodeSettings } from "../../waits/chain/inherit-options.ts";
+import { decodeBody } from "../../storage/checkpoint/checkpoint-body.ts";
+import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
+import {
+  pendingInterrupts,
+  readInterrupts,
+  readResumeValues,
+} from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
+import { closesQuestions } from "../../storage/waits/chain/answer-binding.ts";
+import { decodeSettings } from "../../storage/waits/chain/inherit-options.ts";
 import {
   chatWritesOf,
   listAbortedRuns,
   readCurrentTurn,
   readKeptRuns,
   readSubmission,
-} from "../../waits/held/kept-messages.ts";
-import { isToolTaskInterrupt, readPreviousRun } from "../../waits/held/staff-requests.ts";
-import { wakeInputOf } from "../../waits/wake-run-request.ts";
+} from "../../storage/waits/held/kept-messages.ts";
+import { isToolTaskInterrupt, readPreviousRun } from "../../storage/waits/held/staff-requests.ts";
+import { wakeInputOf } from "../../storage/waits/wake-run-request.ts";
 import type { GraphLoop } from "../execution/graph-loop.ts";
 import type { RuntimeContext } from "../execution/graph-runtime-interface.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
+import { isRemoval, removeMessage } from "../graph/state/messages-channel.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import { previewOutcomes } from "../state/apply-superstep.ts";
 import { sendTaskPath } from "../tasks/plan-superstep-tasks.ts";

@@ -1,10 +1,10 @@
 /** Gives a tool call that staff approves in a later turn the `context` of the turn that made it. */
 import { AgentmaticError } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import { decodeSettings } from "../../waits/chain/inherit-options.ts";
+import { decodeSettings } from "../../storage/waits/chain/inherit-options.ts";
 import { needsAgentContext, withAgentContext } from "../execution/agent-context.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 
 /** Throws `FailedPrecondition` if the thread no longer has that run. */

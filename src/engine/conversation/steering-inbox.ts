@@ -1,16 +1,16 @@
 /** Finds the steering messages that one attempt should commit. Every decision is made under the thread's claim. */
 
-import type { Claim, Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import { nodeIdentifiers } from "../../graph/execution-plan.ts";
 import { submittedRunId } from "../../run/chain-links.ts";
 import type { RunRecord, RunSpec } from "../../run/run-record.ts";
 import { hasSameAuthority } from "../../run/same-authority.ts";
 import { liveRuns } from "../../run/store/run-store-interface.ts";
 import type { CallMessage } from "../../run/unfinished-calls.ts";
-import { listAbortedRuns, readSubmission, selectKeptRuns } from "../../waits/held/kept-messages.ts";
+import type { Claim, Saver, StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
+import { listAbortedRuns, readSubmission, selectKeptRuns } from "../../storage/waits/held/kept-messages.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import { nodeIdentifiers } from "../graph/execution-plan.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import { applyCommands, type StateTransition } from "../state/apply-superstep.ts";
 import { formatCheckpointId, type Snapshot } from "../state/in-memory-snapshot.ts";

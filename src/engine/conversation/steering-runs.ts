@@ -2,14 +2,15 @@
  * A steering message is the input of a queued run, so it is accepted, encrypted and erased like any other. The run ahead
  * of it may commit the message early. The queued run then ends without effect, and otherwise it is the next turn.
  */
-import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { Saver } from "../../checkpoint/saver.ts";
+
 import type { Ids } from "../../ports.ts";
 import { isHeldRun, wakeRunId } from "../../run/chain-links.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { RunRecord, RunSpec } from "../../run/run-record.ts";
-import { decodeSettings } from "../../waits/chain/inherit-options.ts";
-import { HeldRunQueue } from "../../waits/held/held-run-queue.ts";
+import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { decodeSettings } from "../../storage/waits/chain/inherit-options.ts";
+import { HeldRunQueue } from "../../storage/waits/held/held-run-queue.ts";
 
 export interface ConversationEntry {
   readonly id?: string;

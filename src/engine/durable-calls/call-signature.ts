@@ -1,5 +1,5 @@
 /** What is stored with a durable call, so that a replay can recognize it. */
-import { stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
+import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
 import { hash } from "../../util/string-hash.ts";
 
 /** A `delayed` call followed plain I/O, an `overlapping` one began while another was running, and a `concurrent` one did both. */

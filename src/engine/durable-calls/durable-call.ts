@@ -1,12 +1,13 @@
 /** Implements `ctx.task`. The result of each durable call is stored and replayed when the enclosing task runs again. */
-import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { TaskWrites } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError, errorValue } from "../../errors.ts";
-import { isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import type { TraceContext } from "../../run/run-record.ts";
+import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import { createEvent, isStreamed } from "../events/stream-events.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
+import { isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { applyPolicies } from "../tasks/apply-policies.ts";
 import type { Slot } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";

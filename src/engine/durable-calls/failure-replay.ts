@@ -4,8 +4,9 @@
  * failure is stored once the task continues past it, and retracted if it ends up failing the attempt
  * (docs/decisions/0006).
  */
-import type { TaskWrites } from "../../checkpoint/saver.ts";
+
 import { isObject } from "../../run/request/field-validators.ts";
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";

@@ -1,7 +1,8 @@
 /** Tracks the errors, failure counts and caught failures of a superstep's tasks, as pending writes. */
-import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { TaskWrites } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError, type ErrorValue, errorValue, fromErrorValue } from "../../errors.ts";
+import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import { restoreError, type StoredError, storeError } from "./stored-error.ts";
 
 /** A task's stored error. If `attempts` is 0, the error is only informational and the node runs again. */

@@ -1,10 +1,15 @@
 /** Builds the stream events that subscribers receive for tasks and commits. */
-import { type CheckpointEventData, type CheckpointSource, sendTargets } from "../../checkpoint/checkpoint-body.ts";
-import { encodeEventPayload } from "../../checkpoint/codec/event-payload.ts";
-import { type Plan, PREVIOUS, START } from "../../graph/execution-plan.ts";
+
 import { earlyUpdateId } from "../../run/events/early-task-updates.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
+import {
+  type CheckpointEventData,
+  type CheckpointSource,
+  sendTargets,
+} from "../../storage/checkpoint/checkpoint-body.ts";
+import { encodeEventPayload } from "../../storage/checkpoint/codec/event-payload.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
+import { type Plan, PREVIOUS, START } from "../graph/execution-plan.ts";
 import { hasRepeatedChannel } from "../persistence/to-stored-updates.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import { selectOutput } from "../state/select-graph-output.ts";

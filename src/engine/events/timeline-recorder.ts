@@ -1,20 +1,20 @@
 /** Collects the timing of a run attempt's nodes and calls until the next commit stores it. */
 
-import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { TaskWrites } from "../../checkpoint/saver.ts";
+import type { Clock } from "../../ports.ts";
+import type { ModelCallSink, ObservedModelCall } from "../../run/api/model-call.ts";
+import type { TimelineAttempt, TimelineSpan, TimelineSpanKind } from "../../run/api/timeline-and-graph-api.ts";
+import { genAi } from "../../run/telemetry/tracing/gen-ai-attributes.ts";
+import type { Attributes } from "../../run/telemetry/tracing/tracing-interface.ts";
+import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import {
   type StoredSpan,
   type StoredSpanDetails,
   type StoredTimeline,
   type TimelineTail,
   timelineTailTaskId,
-} from "../../checkpoint/stored-timing-spans.ts";
-import type { CallSpan } from "../../graph/nodes/node-context.ts";
-import type { Clock } from "../../ports.ts";
-import type { ModelCallSink, ObservedModelCall } from "../../run/api/model-call.ts";
-import type { TimelineAttempt, TimelineSpan, TimelineSpanKind } from "../../run/api/timeline-and-graph-api.ts";
-import { genAi } from "../../telemetry/tracing/gen-ai-attributes.ts";
-import type { Attributes } from "../../telemetry/tracing/tracing-interface.ts";
+} from "../../storage/checkpoint/stored-timing-spans.ts";
+import type { CallSpan } from "../graph/nodes/node-context.ts";
 
 export type EndSpan = (
   outcome: TimelineSpan["outcome"],

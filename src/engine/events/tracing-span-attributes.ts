@@ -1,6 +1,6 @@
 /** Builds the tracing span attributes that identify a run or node. */
-import { isRestricted, toIdAttributes } from "../../telemetry/tracing/run-id-attributes.ts";
-import type { Attributes } from "../../telemetry/tracing/tracing-interface.ts";
+import { isRestricted, toIdAttributes } from "../../run/telemetry/tracing/run-id-attributes.ts";
+import type { Attributes } from "../../run/telemetry/tracing/tracing-interface.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 
 type RunIdentity = Pick<RunScope, "runId" | "threadId" | "correlationId" | "residency" | "content">;

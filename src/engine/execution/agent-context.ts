@@ -4,10 +4,10 @@
  * graph that a URL client calls.
  */
 import { invalid } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import { parseWithSchema } from "../../graph/standard-schema.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { identityKeyPrefix } from "../../run/request/reject-identity-keys.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import { parseWithSchema } from "../graph/standard-schema.ts";
 import { noContext, type RunScope } from "./run-scope-types.ts";
 
 type Context = Readonly<Record<string, unknown>>;

@@ -1,7 +1,7 @@
-import { type AmbientRun, ambientRun, withAmbientRun } from "../../residency/ambient-run.ts";
-import { inheritOwner } from "../../residency/inherit-owner.ts";
 import { type MemoryScope, scopedOwnerOf } from "../../run/memory-scope.ts";
 import { type Owner, ownerFields, ownerOf, tenantOf } from "../../run/owner.ts";
+import { type AmbientRun, ambientRun, withAmbientRun } from "../../run/residency/ambient-run.ts";
+import { inheritOwner } from "../../run/residency/inherit-owner.ts";
 import { readProperty } from "../../util/read-property.ts";
 import type { RunScope } from "./run-scope-types.ts";
 

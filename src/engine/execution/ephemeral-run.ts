@@ -1,20 +1,20 @@
 /** Runs a graph that has no checkpointer, without a store, claim or run record. */
 
-import type { Plan } from "../../graph/execution-plan.ts";
-import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { Ports } from "../../ports.ts";
-import { prepareChecksFor } from "../../residency/outbound/outbound-guard.ts";
-import type { Zones } from "../../residency/zones.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
 import type { Owner } from "../../run/owner.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
+import { prepareChecksFor } from "../../run/residency/outbound/outbound-guard.ts";
+import type { Zones } from "../../run/residency/zones.ts";
 import type { ResidencyRule, TraceContext } from "../../run/run-record.ts";
-import { noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
-import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-id-attributes.ts";
-import { noSpan, noSpans, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
+import { noMetrics } from "../../run/telemetry/metrics/metrics-interface.ts";
+import { isRestricted, sanitizeTraceContext } from "../../run/telemetry/tracing/run-id-attributes.ts";
+import { noSpan, noSpans, type Spans } from "../../run/telemetry/tracing/tracing-interface.ts";
 import { callCleanupHandler } from "../cleanup/call-cleanup-handler.ts";
 import { runAttributes } from "../events/tracing-span-attributes.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import type { Interrupt } from "../graph/nodes/node-context.ts";
 import { NoopJournal } from "../persistence/checkpoint-journal.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
 import { selectOutput } from "../state/select-graph-output.ts";

@@ -1,13 +1,14 @@
 /** The superstep loop of one graph, either a run's root graph or a subgraph. */
-import { type CheckpointSource, decodeBody, restoreWrites } from "../../checkpoint/checkpoint-body.ts";
-import type { Checkpoint, RunFinish, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../errors.ts";
-import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
-import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { TraceContext } from "../../run/run-record.ts";
-import { noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
+import { noMetrics } from "../../run/telemetry/metrics/metrics-interface.ts";
+import { type CheckpointSource, decodeBody, restoreWrites } from "../../storage/checkpoint/checkpoint-body.ts";
+import type { Checkpoint, RunFinish, StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
 import type { SteeringInbox } from "../conversation/steering-inbox.ts";
 import { emitCommitEvents, formatTaskResult } from "../events/stream-events.ts";
+import type { Plan, PlanNode } from "../graph/execution-plan.ts";
+import type { Interrupt } from "../graph/nodes/node-context.ts";
 import { hitsBreakpoint } from "../interrupts/breakpoints.ts";
 import type { CheckpointBuilder, CheckpointFields } from "../persistence/checkpoint-builder.ts";
 import type { CommitParts, JournalEntry } from "../persistence/checkpoint-journal.ts";

@@ -2,9 +2,10 @@
  * The part of a run attempt that depends on the kind of graph. `NativeRuntime` executes this package's graphs, and
  * `adapters/langgraph` executes LangGraph.js graphs. The attempt owns the claim, deadline, span and hand-off.
  */
-import type { Claim, Saver } from "../../checkpoint/saver.ts";
+
 import type { AgentmaticError } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+import type { Claim, Saver } from "../../storage/checkpoint/saver.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { LoopResult } from "./graph-loop.ts";

@@ -1,23 +1,23 @@
 /** Applies a run's input, resume values or state update to its thread, and then starts the superstep loop. */
 
-import { withWrites } from "../../checkpoint/apply-commit-to-checkpoint.ts";
-import { decodeBody } from "../../checkpoint/checkpoint-body.ts";
-import { openInterrupts, pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
-import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
-import { buildStoppedWrite, isStoppedWrite } from "../../checkpoint/stopped-messages.ts";
-import { toStoppedMessage } from "../../checkpoint/streamed-text.ts";
 import { AgentmaticError, errorValue, fromErrorValue } from "../../errors.ts";
-import { isMessagesChannel } from "../../graph/state/messages-channel.ts";
 import { isHeldRun } from "../../run/chain-links.ts";
 import { isAnswerRejection } from "../../run/classify-run-end.ts";
 import { interruptsLiveRun } from "../../run/lifecycle/multitask-strategies.ts";
-import { hasDelivered } from "../../waits/chain/answer-binding.ts";
-import { findChainRollback } from "../../waits/chain/find-chain-rollback.ts";
-import type { HeldRun } from "../../waits/held/held-run-queue.ts";
-import { wakeInputOf } from "../../waits/wake-run-request.ts";
+import { withWrites } from "../../storage/checkpoint/apply-commit-to-checkpoint.ts";
+import { decodeBody } from "../../storage/checkpoint/checkpoint-body.ts";
+import { openInterrupts, pendingInterrupts } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
+import { buildStoppedWrite, isStoppedWrite } from "../../storage/checkpoint/stopped-messages.ts";
+import { toStoppedMessage } from "../../storage/checkpoint/streamed-text.ts";
+import { hasDelivered } from "../../storage/waits/chain/answer-binding.ts";
+import { findChainRollback } from "../../storage/waits/chain/find-chain-rollback.ts";
+import type { HeldRun } from "../../storage/waits/held/held-run-queue.ts";
+import { wakeInputOf } from "../../storage/waits/wake-run-request.ts";
 import { DurableCleanup } from "../cleanup/durable-cleanup.ts";
 import { loadConversation, mayHaveOpenCalls } from "../conversation/load-conversation.ts";
 import type { SteeringInbox } from "../conversation/steering-inbox.ts";
+import { isMessagesChannel } from "../graph/state/messages-channel.ts";
 import { remapInterruptsAfterUpdate } from "../interrupts/resume-after-update.ts";
 import type { ResumeValues } from "../interrupts/resume-values.ts";
 import {

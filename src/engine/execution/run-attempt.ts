@@ -1,17 +1,7 @@
 /** Executes one attempt of a run, from its claim to its end. A `GraphRuntime` runs the supersteps. */
 
-import { encodeInterrupts, encodeOutcome } from "../../checkpoint/codec/event-payload.ts";
-import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { toOpenInterrupt } from "../../checkpoint/decode-stored-interrupts.ts";
-import type { Claim, Saver } from "../../checkpoint/saver.ts";
-import { StreamedText } from "../../checkpoint/streamed-text.ts";
-import { undoneCheckpointOf } from "../../checkpoint/undo-updates.ts";
 import { AgentmaticError } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { Ports } from "../../ports.ts";
-import { exemptFromGuard, installOutboundGuard, prepareChecksFor } from "../../residency/outbound/outbound-guard.ts";
-import type { Zones } from "../../residency/zones.ts";
 import { submittedRunId } from "../../run/chain-links.ts";
 import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
@@ -19,21 +9,35 @@ import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
 import { ownerOf } from "../../run/owner.ts";
 import { chainExpiryMs } from "../../run/request/chain-limits.ts";
 import { type RunSettings, readSettings } from "../../run/request/run-settings.ts";
+import {
+  exemptFromGuard,
+  installOutboundGuard,
+  prepareChecksFor,
+} from "../../run/residency/outbound/outbound-guard.ts";
+import type { Zones } from "../../run/residency/zones.ts";
 import { isTerminal, type ResidencyRule, type TraceContext } from "../../run/run-record.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
+import { type Metrics, noMetrics } from "../../run/telemetry/metrics/metrics-interface.ts";
+import { isRestricted, sanitizeTraceContext } from "../../run/telemetry/tracing/run-id-attributes.ts";
+import { noSpan, noSpans, type Span, type Spans } from "../../run/telemetry/tracing/tracing-interface.ts";
 import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
-import { type Metrics, noMetrics } from "../../telemetry/metrics/metrics-interface.ts";
-import { isRestricted, sanitizeTraceContext } from "../../telemetry/tracing/run-id-attributes.ts";
-import { noSpan, noSpans, type Span, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
+import { encodeInterrupts, encodeOutcome } from "../../storage/checkpoint/codec/event-payload.ts";
+import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import { toOpenInterrupt } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { Claim, Saver } from "../../storage/checkpoint/saver.ts";
+import { StreamedText } from "../../storage/checkpoint/streamed-text.ts";
+import { undoneCheckpointOf } from "../../storage/checkpoint/undo-updates.ts";
+import { findStaleAnswer } from "../../storage/waits/chain/answer-binding.ts";
+import { submittedGraph, wakeInputOf } from "../../storage/waits/wake-run-request.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
 import { readEnvironmentVariable } from "../../util/optional-runtime-apis.ts";
-import { findStaleAnswer } from "../../waits/chain/answer-binding.ts";
-import { submittedGraph, wakeInputOf } from "../../waits/wake-run-request.ts";
 import { ChildLogWriter, type ChildRunListener } from "../children/child-log-writer.ts";
 import type { ParentSlot } from "../children/resident-parent.ts";
 import { RunChildren } from "../children/run-children.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { runAttributes, runIdAttributes } from "../events/tracing-span-attributes.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import type { Interrupt } from "../graph/nodes/node-context.ts";
 import type { StoredQuestion } from "../interrupts/stored-questions.ts";
 import type { StoredApproval } from "../interrupts/tool-approval-positions.ts";
 import { openJournal } from "../persistence/buffered-journals.ts";

@@ -1,7 +1,7 @@
 /** Builds the errors for runs that exceed their superstep limit or deadline. */
 import { AgentmaticError } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
 import type { RunSpec } from "../../run/run-record.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { describeLocation } from "../state/apply-channel-writes.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { Task } from "../tasks/plan-superstep-tasks.ts";

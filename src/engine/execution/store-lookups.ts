@@ -1,6 +1,6 @@
-import { clearIfErased } from "../../checkpoint/erasable-caches.ts";
-import type { Saver } from "../../checkpoint/saver.ts";
-import { findTenant } from "../../long-term-store/find-run-owner.ts";
+import { clearIfErased } from "../../storage/checkpoint/erasable-caches.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { findTenant } from "../../storage/long-term-store/find-run-owner.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import type { StoreLookups } from "./enter-ambient-run.ts";
 import type { RunScope } from "./run-scope-types.ts";

@@ -1,9 +1,10 @@
 /** Finds the tools and approval settings that a run was submitted with, once it has moved to another release. */
-import type { Plan, ToolManifest } from "../../graph/execution-plan.ts";
+
 import { toolFingerprint } from "../../run/graph-version.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { readCatalog } from "../../run/store/graph-version-catalog.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
+import type { Plan, ToolManifest } from "../graph/execution-plan.ts";
 
 /** Whether the plan has other tools than the run was submitted with. `carried` is the manifest stored with the run. */
 export function toolsDiffer({ tools }: Plan, submitted: GraphRef, carried: ToolManifest | undefined): boolean {

@@ -1,17 +1,17 @@
 /** Runs the tasks of one superstep concurrently and stores each task's writes when it completes. */
 
-import { compareCodePoints } from "../../checkpoint/code-point-order.ts";
-import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError, errorValue } from "../../errors.ts";
-import { PREVIOUS } from "../../graph/execution-plan.ts";
-import { type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
-import type { StateDiffTracker } from "../../telemetry/tracing/state-diff-tracker.ts";
-import { noSpan, noSpans, type Span } from "../../telemetry/tracing/tracing-interface.ts";
+import type { StateDiffTracker } from "../../run/telemetry/tracing/state-diff-tracker.ts";
+import { noSpan, noSpans, type Span } from "../../run/telemetry/tracing/tracing-interface.ts";
+import { compareCodePoints } from "../../storage/checkpoint/code-point-order.ts";
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import { CallResults, countFailure, createDurableCalls } from "../durable-calls/durable-call.ts";
 import { isRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { buildFailureWrite, FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { createEvent, emitEarlyUpdate, isStreamed, visibleInput, visibleResult } from "../events/stream-events.ts";
 import { nodeAttributes } from "../events/tracing-span-attributes.ts";
+import { PREVIOUS } from "../graph/execution-plan.ts";
+import { type Interrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { InvalidResumeValue, reopenInterrupts } from "../interrupts/resume-validation.ts";
 import {
   buildInterruptWrite,

@@ -1,7 +1,8 @@
 /** Exposes the executing worker to adapters that run another engine inside a node. Not meant for application nodes. */
-import type { Saver } from "../../checkpoint/saver.ts";
-import type { NodeContext } from "../../graph/nodes/node-context.ts";
+
 import type { ResidencyRule } from "../../run/run-record.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import type { NodeContext } from "../graph/nodes/node-context.ts";
 
 export interface WorkerAccess {
   readonly saver: Saver;

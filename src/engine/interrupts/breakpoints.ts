@@ -2,9 +2,9 @@
  * Evaluates breakpoints, which pause a graph before or after nodes, either by node name or by a predicate on the state.
  */
 import { AgentmaticError } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import { isThenable } from "../../graph/standard-schema.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import { isThenable } from "../graph/standard-schema.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { TaskOutcome } from "../tasks/task-result.ts";
 

@@ -1,9 +1,9 @@
 /** Implements `interrupt()`. */
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
-import { type Plan, START } from "../../graph/execution-plan.ts";
-import { GraphInterrupt, type Interrupt, type InterruptOptions } from "../../graph/nodes/node-context.ts";
-import { isStandardSchema } from "../../graph/standard-schema.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
+import { type Plan, START } from "../graph/execution-plan.ts";
+import { GraphInterrupt, type Interrupt, type InterruptOptions } from "../graph/nodes/node-context.ts";
+import { isStandardSchema } from "../graph/standard-schema.ts";
 import { wakeTimeAfter } from "../waits/wake-time.ts";
 import { validateResumeValue } from "./resume-validation.ts";
 import { interruptId } from "./resume-values.ts";

@@ -1,9 +1,13 @@
 /** Lets callers resume interrupts that were raised before `updateState`, which gives the interrupted tasks new IDs. */
-import { decodeBody } from "../../checkpoint/checkpoint-body.ts";
-import { encodeValue, stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
-import { pendingInterrupts, readInterrupts, readResumeValues } from "../../checkpoint/decode-stored-interrupts.ts";
-import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
-import { nodePath } from "../../graph/execution-plan.ts";
+import { decodeBody } from "../../storage/checkpoint/checkpoint-body.ts";
+import { encodeValue, stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
+import {
+  pendingInterrupts,
+  readInterrupts,
+  readResumeValues,
+} from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
+import { nodePath } from "../graph/execution-plan.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";
 import { sendTaskPath } from "../tasks/plan-superstep-tasks.ts";
 import type { ResumeValues } from "./resume-values.ts";

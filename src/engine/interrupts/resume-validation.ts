@@ -1,10 +1,11 @@
 /** Validates resume values, and reopens the interrupts whose values were invalid. */
-import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { readResumeValues } from "../../checkpoint/decode-stored-interrupts.ts";
-import type { TaskWrites } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../errors.ts";
-import type { InterruptOptions } from "../../graph/nodes/node-context.ts";
-import { isThenable } from "../../graph/standard-schema.ts";
+import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import { readResumeValues } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
+import type { InterruptOptions } from "../graph/nodes/node-context.ts";
+import { isThenable } from "../graph/standard-schema.ts";
 
 /** Thrown when a resume value fails its schema. The run fails and the interrupt becomes pending again. */
 export class InvalidResumeValue extends Error {

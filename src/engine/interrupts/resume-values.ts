@@ -1,6 +1,6 @@
 /** Describes a caller's resume values, and the IDs of the interrupts that they answer. */
 
-import type { WakeInput } from "../../waits/wake-run-request.ts";
+import type { WakeInput } from "../../storage/waits/wake-run-request.ts";
 
 /** A value for the only pending interrupt, values by interrupt ID, or no value (just continue). */
 export type ResumeValues =

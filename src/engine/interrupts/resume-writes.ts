@@ -1,5 +1,9 @@
 /** Reads the input of a resume run, and builds the pending writes that deliver its values to interrupted tasks. */
-import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
+
+import { AgentmaticError, invalid } from "../../errors.ts";
+import { isApprovalRequest, isStaffApproval } from "../../run/approval-request.ts";
+import { isObject } from "../../run/request/field-validators.ts";
+import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import {
   needsAnswer,
   type OpenInterrupt,
@@ -9,11 +13,8 @@ import {
   readResumeValues,
   type StoredInterrupt,
   type StoredResumeValue,
-} from "../../checkpoint/decode-stored-interrupts.ts";
-import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
-import { AgentmaticError, invalid } from "../../errors.ts";
-import { isApprovalRequest, isStaffApproval } from "../../run/approval-request.ts";
-import { isObject } from "../../run/request/field-validators.ts";
+} from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
 import type { ResumeInput, ResumeValues } from "./resume-values.ts";
 import { staffOnlyError } from "./tool-approval-positions.ts";
 

@@ -4,8 +4,8 @@ import {
   readInterrupts,
   readResumeValues,
   type StoredInterrupt,
-} from "../../checkpoint/decode-stored-interrupts.ts";
-import type { TaskWrites } from "../../checkpoint/saver.ts";
+} from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 
 export interface StoredQuestion {
   readonly signature?: QuestionSignature | undefined;

@@ -3,10 +3,10 @@
  * that changes an approval setting shifts those positions. The record keeps each answer with the request it was meant for.
  */
 
-import { readInterrupts, readResumeValues } from "../../checkpoint/decode-stored-interrupts.ts";
-import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { isApprovalRequest } from "../../run/approval-request.ts";
+import { readInterrupts, readResumeValues } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 
 /**
  * The position of an approval that a deploy added after the tool had raised interrupts of its own. Requests that are

@@ -1,6 +1,7 @@
 /** Journals for `async` and `exit` durability, which let a graph continue before its superstep is stored. */
-import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
+
 import type { Durability } from "../../run/request/run-settings.ts";
+import type { StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
 import type { CommitParts, JournalEntry } from "./checkpoint-journal.ts";
 import { StoreJournal, type StoreJournalOptions } from "./store-journal.ts";
 

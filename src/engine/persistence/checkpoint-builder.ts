@@ -9,9 +9,9 @@ import {
   encodeBody,
   type StoredCall,
   type StoredUpdate,
-} from "../../checkpoint/checkpoint-body.ts";
-import { decodeMemoized } from "../../checkpoint/codec/memoized-decode.ts";
-import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
+} from "../../storage/checkpoint/checkpoint-body.ts";
+import { decodeMemoized } from "../../storage/checkpoint/codec/memoized-decode.ts";
+import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import {
   applyListDeltas,
   applySplice,
@@ -20,12 +20,12 @@ import {
   mergeSplices,
   type Splice,
   spliceBetween,
-} from "../../checkpoint/deltas/list-deltas.ts";
-import type { ObjectDeltaGate } from "../../checkpoint/deltas/object-delta-setting.ts";
-import { type Checkpoint, type NewCheckpoint, piecesMax } from "../../checkpoint/saver.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+} from "../../storage/checkpoint/deltas/list-deltas.ts";
+import type { ObjectDeltaGate } from "../../storage/checkpoint/deltas/object-delta-setting.ts";
+import { type Checkpoint, type NewCheckpoint, piecesMax } from "../../storage/checkpoint/saver.ts";
 import { applyByteDeltas, areByteDeltas, createByteDelta } from "../../util/byte-deltas.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { applyHeldWrites } from "../state/hold-writes-to-unknown-channels.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import { forgetWritten } from "../state/repeated-migration.ts";

@@ -3,10 +3,10 @@
  * share one journal, because each commit must build on the previous one.
  */
 
-import type { ObjectDeltaGate } from "../../checkpoint/deltas/object-delta-setting.ts";
-import type { Commit, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+import type { ObjectDeltaGate } from "../../storage/checkpoint/deltas/object-delta-setting.ts";
+import type { Commit, StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import type { CheckpointBuilder } from "./checkpoint-builder.ts";
 
 export type CommitParts = Pick<Commit, "checkpoint" | "writes" | "finish">;

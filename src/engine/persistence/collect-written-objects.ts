@@ -1,4 +1,4 @@
-import { isOverwrite } from "../../graph/command.ts";
+import { isOverwrite } from "../graph/command.ts";
 import type { TaskResult } from "../tasks/task-result.ts";
 
 /** Adds the objects in a task's updates to the set `to`, creating it if needed. Lists contribute their items. */

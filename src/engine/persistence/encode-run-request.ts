@@ -1,5 +1,5 @@
 /** Encodes resume and update requests, so that errors name the caller's argument instead of the stored wrapper. */
-import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { ResumeInput, ResumeValues } from "../interrupts/resume-values.ts";
 import type { StateUpdateRequest } from "../state/state-update-request.ts";
 

@@ -5,9 +5,10 @@
  * A lease is trusted for two thirds of its duration after the last confirmed renewal was *sent*. Within that window a
  * task may start without a store call. After it, or after the process was paused, the fence is checked first.
  */
-import type { Claim, Fence, Saver } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
+import type { Claim, Fence, Saver } from "../../storage/checkpoint/saver.ts";
 import type { CancellationScope } from "../execution/cancellation-scope.ts";
 import { retryStoreCall } from "./store-retry.ts";
 

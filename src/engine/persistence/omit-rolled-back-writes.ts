@@ -1,8 +1,8 @@
 /** Returns a checkpoint without the resume values and Commands that rolled-back runs added to it. */
-import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { readResumeValues } from "../../checkpoint/decode-stored-interrupts.ts";
-import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
-import { stoppedCommandId } from "../../checkpoint/stopped-messages.ts";
+import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import { readResumeValues } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
+import { stoppedCommandId } from "../../storage/checkpoint/stopped-messages.ts";
 import { isCommandFromRun } from "./pending-commands.ts";
 
 export function omitRolledBackWrites(stored: StoredCheckpoint, runIds: ReadonlySet<string>): StoredCheckpoint {

@@ -1,9 +1,10 @@
 /**
  * Removes the values of untracked channels from `Send` arguments, task results and caller input before they are stored.
  */
-import type { SendTask } from "../../checkpoint/checkpoint-body.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+
 import { isPlainObject } from "../../run/request/field-validators.ts";
+import type { SendTask } from "../../storage/checkpoint/checkpoint-body.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import type { TaskResult } from "../tasks/task-result.ts";
 
 /** Omits the keys that name untracked channels. Returns the same object if it has none. */

@@ -1,11 +1,11 @@
 /** Stores the `update` and `goto` of a caller's Command as a pending write on the checkpoint being resumed. */
 
-import type { SendTask } from "../../checkpoint/checkpoint-body.ts";
-import { compareCodePoints } from "../../checkpoint/code-point-order.ts";
-import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { TaskWrites } from "../../checkpoint/saver.ts";
-import { type CommandFields, Send } from "../../graph/command.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+import type { SendTask } from "../../storage/checkpoint/checkpoint-body.ts";
+import { compareCodePoints } from "../../storage/checkpoint/code-point-order.ts";
+import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
+import { type CommandFields, Send } from "../graph/command.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { holdUnknownWrites } from "../state/hold-writes-to-unknown-channels.ts";
 import type { TaskResult } from "../tasks/task-result.ts";
 

@@ -7,8 +7,9 @@
  *
  * Each request therefore names earlier writes. If the store lacks one, the worker stores all of them again, oldest first.
  */
-import type { Commit, TaskWrites, TaskWritesRequest } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../errors.ts";
+import type { Commit, TaskWrites, TaskWritesRequest } from "../../storage/checkpoint/saver.ts";
 import { SavedWrites } from "./saved-writes.ts";
 
 type WriteKey = NonNullable<TaskWritesRequest["afterWrites"]>[number];

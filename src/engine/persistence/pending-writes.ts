@@ -1,10 +1,10 @@
 /** Encodes and decodes pending writes: the task results that are stored before their superstep commits. */
 
-import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { isDone } from "../../checkpoint/commit-types.ts";
-import type { StoredInterrupt } from "../../checkpoint/decode-stored-interrupts.ts";
-import type { TaskWrites } from "../../checkpoint/saver.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import { isDone } from "../../storage/checkpoint/commit-types.ts";
+import type { StoredInterrupt } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { holdUnknownWrites } from "../state/hold-writes-to-unknown-channels.ts";
 import type { Task } from "../tasks/plan-superstep-tasks.ts";
 import type { TaskOutcome, TaskResult } from "../tasks/task-result.ts";

@@ -2,7 +2,7 @@
  * Remembers the pending writes of an attempt for as long as a later run could resume from them, so that they can be stored again
  * after a failover (P32). A commit does not check them, so a run that pauses or fails always repeats them in its final commit.
  */
-import type { Commit, TaskWrites } from "../../checkpoint/saver.ts";
+import type { Commit, TaskWrites } from "../../storage/checkpoint/saver.ts";
 
 /** Keeps each request far below any size limit. */
 const maxBatchBytes = 65_536;

@@ -2,10 +2,11 @@
  * Adds the graph, the writing nodes and the state path to `StateNotSerializable` errors. Other errors pass through
  * unchanged.
  */
-import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
+
 import { AgentmaticError } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import type { Interrupt } from "../../graph/nodes/node-context.ts";
+import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import type { Interrupt } from "../graph/nodes/node-context.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
 import type { TaskOutcome, TaskResult } from "../tasks/task-result.ts";
 import { omitUntrackedFromResult } from "./omit-untracked-channels.ts";

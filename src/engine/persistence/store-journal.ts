@@ -1,7 +1,13 @@
 /** The journal of graphs with a checkpointer, and the base of the buffered journals. */
 
-import type { ObjectDeltaGate } from "../../checkpoint/deltas/object-delta-setting.ts";
-import { mayRollBack } from "../../checkpoint/may-roll-back.ts";
+import { AgentmaticError } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
+import type { TraceContext } from "../../run/run-record.ts";
+import { withEndTime } from "../../run/run-record.ts";
+import { type Attributes, noSpan, type Span, type Spans } from "../../run/telemetry/tracing/tracing-interface.ts";
+import type { ObjectDeltaGate } from "../../storage/checkpoint/deltas/object-delta-setting.ts";
+import { mayRollBack } from "../../storage/checkpoint/may-roll-back.ts";
 import type {
   Claim,
   Commit,
@@ -11,16 +17,10 @@ import type {
   StoredCheckpoint,
   TaskWrites,
   TaskWritesRequest,
-} from "../../checkpoint/saver.ts";
-import { AgentmaticError } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import type { Ports } from "../../ports.ts";
-import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
-import type { TraceContext } from "../../run/run-record.ts";
-import { withEndTime } from "../../run/run-record.ts";
-import { type Attributes, noSpan, type Span, type Spans } from "../../telemetry/tracing/tracing-interface.ts";
+} from "../../storage/checkpoint/saver.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { asInfrastructureCall, InfrastructureError } from "../execution/infrastructure-error.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { CheckpointBuilder } from "./checkpoint-builder.ts";
 import type { CommitParts, Journal, JournalEntry } from "./checkpoint-journal.ts";
 import { PendingWriteChain } from "./pending-write-chain.ts";

@@ -1,8 +1,9 @@
 /** Retries store calls unchanged until the store accepts or rejects them (docs/internals/protocol.md, P7). */
-import type { Commit, Saver, TaskWritesRequest, WriteResult } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
+import type { Commit, Saver, TaskWritesRequest, WriteResult } from "../../storage/checkpoint/saver.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
 
 /** How long one call is retried while the store is unreachable. */

@@ -1,7 +1,7 @@
 /** Records each task's updates compactly in the checkpoint body, so that `updates` events can be rebuilt from the store. */
-import type { StoredUpdate } from "../../checkpoint/checkpoint-body.ts";
-import { isOverwrite } from "../../graph/command.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+import type { StoredUpdate } from "../../storage/checkpoint/checkpoint-body.ts";
+import { isOverwrite } from "../graph/command.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { TaskOutcome, TaskResult } from "../tasks/task-result.ts";
 

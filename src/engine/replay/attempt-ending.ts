@@ -3,9 +3,9 @@
  * attempt's running calls finish first, since one that outlived the run could not store its result.
  */
 import { AgentmaticError } from "../../errors.ts";
-import { GraphInterrupt, type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { graphEndedError } from "../execution/cancellation-scope.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
+import { GraphInterrupt, type Interrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { interruptId } from "../interrupts/resume-values.ts";
 import type { Outcome } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";

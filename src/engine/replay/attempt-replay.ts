@@ -3,11 +3,12 @@
  * in a stored order (`result-sequencer.ts`). A pause ends the attempt once its other branches have finished their calls
  * (`attempt-ending.ts`). See docs/internals/replay.md.
  */
-import type { QuestionSignature } from "../../checkpoint/decode-stored-interrupts.ts";
+
 import type { AgentmaticError } from "../../errors.ts";
-import { type GraphInterrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
+import type { QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hashArguments } from "../durable-calls/call-signature.ts";
 import { originalError, replaceByStoredForm } from "../durable-calls/stored-error.ts";
+import { type GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { resolveInterruptId } from "../interrupts/interrupt.ts";
 import type { Outcome, Replay } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";

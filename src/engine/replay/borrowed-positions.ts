@@ -7,7 +7,7 @@
  *
  * The call then borrows the node's position. The loan is stored, so that the node skips it when it replays the finished task.
  */
-import { readInterrupts, type StoredInterrupt } from "../../checkpoint/decode-stored-interrupts.ts";
+import { readInterrupts, type StoredInterrupt } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { type CallSignature, callIdPattern, hashArguments } from "../durable-calls/call-signature.ts";
 import { interruptId } from "../interrupts/resume-values.ts";
 import type { CallKind } from "../tasks/call-types.ts";

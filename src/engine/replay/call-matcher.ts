@@ -7,7 +7,6 @@
  * the matcher, and it reorders nothing in a task without plain I/O between its calls.
  */
 import { AgentmaticError } from "../../errors.ts";
-import { isGraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { hash } from "../../util/string-hash.ts";
 import {
   type CallSignature,
@@ -16,6 +15,7 @@ import {
   type StoredSignatures,
   startedSuffix,
 } from "../durable-calls/call-signature.ts";
+import { isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import type { DurableCalls, TaskAttempt } from "../tasks/task-attempt.ts";
 import { CallSite } from "./call-site.ts";
 import type { Call as CallRequest, ReplayProblems } from "./replay-problems.ts";

@@ -8,10 +8,11 @@
  * A late call therefore takes no position. It is stored with its name, its arguments and its turn, and a replay recognizes it by
  * those. All other calls precede the first unanswered question, so every later execution repeats them in the same order.
  */
-import type { Interrupt } from "../../graph/nodes/node-context.ts";
+
 import { hash } from "../../util/string-hash.ts";
 import { hashArguments } from "../durable-calls/call-signature.ts";
 import { plainIoTurn } from "../durable-calls/call-timing.ts";
+import type { Interrupt } from "../graph/nodes/node-context.ts";
 import type { CallKind, Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { type CallOrigin, CallOrigins } from "./call-origins.ts";

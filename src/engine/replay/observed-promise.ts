@@ -3,7 +3,7 @@
  * specification: `await` and the combinators first read a promise's `constructor` (PromiseResolve), and only `Promise.race` and
  * `Promise.any` pass the same built-in callback to the `then` of every member.
  */
-import { isGraphInterrupt } from "../../graph/nodes/node-context.ts";
+import { isGraphInterrupt } from "../graph/nodes/node-context.ts";
 
 type Callback = ((value: never) => unknown) | null | undefined;
 

@@ -10,7 +10,7 @@
  * 2. In a later execution, another result arrives first.
  * 3. The wait throws again, and the function does not react.
  */
-import { GraphInterrupt, type Interrupt } from "../../graph/nodes/node-context.ts";
+import { GraphInterrupt, type Interrupt } from "../graph/nodes/node-context.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { Call } from "./replay-problems.ts";
 

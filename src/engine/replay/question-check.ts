@@ -2,7 +2,7 @@
  * Checks that a question which is identified by its position gets its own answer. After plain I/O, another branch's question
  * looks the same as one with a new timestamp, so a changed question is only a warning until the answered one turns up.
  */
-import type { QuestionSignature } from "../../checkpoint/decode-stored-interrupts.ts";
+import type { QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { plainIoTurn } from "../durable-calls/call-timing.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";

@@ -1,5 +1,5 @@
 /** An append-only list that the executions of one task share. Each segment is a pending write. */
-import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { saveOrStopRun } from "../durable-calls/failure-replay.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 

@@ -1,9 +1,9 @@
 /** Applies the writes of a superstep to the channels. */
 import { AgentmaticError } from "../../errors.ts";
-import { isOverwrite } from "../../graph/command.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import { absent, type Channel } from "../../graph/state/channels.ts";
 import { discardIfPromise } from "../../util/discard-if-promise.ts";
+import { isOverwrite } from "../graph/command.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import { absent, type Channel } from "../graph/state/channels.ts";
 
 export type Values = Readonly<Record<string, unknown>>;
 

@@ -1,14 +1,15 @@
 /** Executes `updateState` and `branch` requests. */
-import { decodeBody } from "../../checkpoint/checkpoint-body.ts";
-import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError, invalid } from "../../errors.ts";
-import { Command } from "../../graph/command.ts";
-import { END, type Plan, type PlanNode, START } from "../../graph/execution-plan.ts";
+import { decodeBody } from "../../storage/checkpoint/checkpoint-body.ts";
+import type { StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
 import { emptySignatures } from "../durable-calls/call-signature.ts";
 import { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import type { GraphLoop, LoopResult } from "../execution/graph-loop.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
+import { Command } from "../graph/command.ts";
+import { END, type Plan, type PlanNode, START } from "../graph/execution-plan.ts";
 import { toCommandFields } from "../persistence/pending-commands.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import { updateSubgraphState } from "../subgraphs/update-subgraph-state.ts";

@@ -1,7 +1,7 @@
 /** Assigns deterministic IDs to new messages before they reach a messages channel. */
-import { isOverwrite } from "../../graph/command.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import { fillMissingIds, hasMissingIds, isMessagesChannel } from "../../graph/state/messages-channel.ts";
+import { isOverwrite } from "../graph/command.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import { fillMissingIds, hasMissingIds, isMessagesChannel } from "../graph/state/messages-channel.ts";
 import type { TaskResult } from "../tasks/task-result.ts";
 
 /** Gives each message without an ID one derived from `writer`, so that a rerun produces the same IDs. */

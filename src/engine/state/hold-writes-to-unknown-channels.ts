@@ -3,7 +3,7 @@
  * the middle of a superstep. That release lacks the channel's reducer, so checkpoints hold the writes until a version that
  * has the channel loads the thread.
  */
-import type { Plan } from "../../graph/execution-plan.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import type { TaskResult } from "../tasks/task-result.ts";
 import { ChannelWriter } from "./apply-channel-writes.ts";
 import type { StateTransition } from "./apply-superstep.ts";

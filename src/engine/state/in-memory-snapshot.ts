@@ -1,10 +1,11 @@
 /** The in-memory state of a graph between supersteps. `checkpoint-builder.ts` converts it to and from checkpoints. */
-import type { CheckpointBody, SendTask } from "../../checkpoint/checkpoint-body.ts";
-import type { RunFinish } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
 import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
+import type { CheckpointBody, SendTask } from "../../storage/checkpoint/checkpoint-body.ts";
+import type { RunFinish } from "../../storage/checkpoint/saver.ts";
 import { discardIfPromise } from "../../util/discard-if-promise.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import type { Values } from "./apply-channel-writes.ts";
 
 /** Snapshots are immutable: each superstep creates a new one. */

@@ -1,6 +1,6 @@
 /** Loads the snapshot at a checkpoint and applies the Commands in its pending writes. */
-import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+import type { StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { CheckpointBuilder } from "../persistence/checkpoint-builder.ts";
 import { readPendingCommands } from "../persistence/pending-commands.ts";
 import { dropOutdatedWrites } from "../persistence/pending-writes.ts";

@@ -1,7 +1,7 @@
 /** Decides which nodes run in the next superstep, from edges, Commands, `Send`s, joins and deferred nodes. */
-import type { SendTask } from "../../checkpoint/checkpoint-body.ts";
-import { compareCodePoints } from "../../checkpoint/code-point-order.ts";
-import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
+import type { SendTask } from "../../storage/checkpoint/checkpoint-body.ts";
+import { compareCodePoints } from "../../storage/checkpoint/code-point-order.ts";
+import type { Plan, PlanNode } from "../graph/execution-plan.ts";
 import type { TaskResult } from "../tasks/task-result.ts";
 import type { Snapshot } from "./in-memory-snapshot.ts";
 

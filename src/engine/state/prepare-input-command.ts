@@ -1,7 +1,7 @@
 /** Validates a Command that a caller passes as input, and converts it to a pending write or a new thread's input. */
-import type { StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
-import { Command, type CommandFields } from "../../graph/command.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+import type { StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
+import { Command, type CommandFields } from "../graph/command.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { omitUntrackedFromResult } from "../persistence/omit-untracked-channels.ts";
 import { buildCommandWrite, isCommandFromRun, readPendingCommands } from "../persistence/pending-commands.ts";
 import { parseNodeReturn } from "../tasks/parse-node-return.ts";

@@ -2,9 +2,9 @@
  * Finds completed tasks whose writes the channels reject. If those writes stayed stored, every retry would fail on
  * them.
  */
-import type { TaskWrites } from "../../checkpoint/saver.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { buildRetractionWrite, mergePendingWrites } from "../persistence/pending-writes.ts";
 import type { Task } from "../tasks/plan-superstep-tasks.ts";
 import type { TaskOutcome } from "../tasks/task-result.ts";

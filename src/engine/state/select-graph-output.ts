@@ -1,6 +1,6 @@
 /** Selects the part of a graph's state that callers receive. */
-import { selectOutputValues } from "../../checkpoint/checkpoint-body.ts";
-import { END, type Plan } from "../../graph/execution-plan.ts";
+import { selectOutputValues } from "../../storage/checkpoint/checkpoint-body.ts";
+import { END, type Plan } from "../graph/execution-plan.ts";
 
 /** Selects the graph's output channels. */
 export function selectOutput(plan: Plan, values: Readonly<Record<string, unknown>>): Readonly<Record<string, unknown>> {

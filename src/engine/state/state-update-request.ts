@@ -1,11 +1,12 @@
 /**
  * Describes state update requests. Kept apart from `apply-state-update.ts`, which is loaded only for checkpointed runs.
  */
-import type { SendTask } from "../../checkpoint/checkpoint-body.ts";
-import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
+
 import { invalid } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import type { SendTask } from "../../storage/checkpoint/checkpoint-body.ts";
+import type { StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { omitUntracked } from "../persistence/omit-untracked-channels.ts";
 import { loadSnapshot } from "./load-snapshot.ts";
 

@@ -1,9 +1,9 @@
 /** Validates channel updates against their schemas before they reach the state. */
 import { AgentmaticError, invalid } from "../../errors.ts";
-import { isOverwrite, type OverwriteValue, plainUpdate } from "../../graph/command.ts";
-import { type Plan, START } from "../../graph/execution-plan.ts";
-import { parseWithSchema, type StandardSchema } from "../../graph/standard-schema.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import { isOverwrite, type OverwriteValue, plainUpdate } from "../graph/command.ts";
+import { type Plan, START } from "../graph/execution-plan.ts";
+import { parseWithSchema, type StandardSchema } from "../graph/standard-schema.ts";
 import type { TaskResult } from "../tasks/task-result.ts";
 
 type Updates = TaskResult["updates"];

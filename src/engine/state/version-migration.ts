@@ -1,10 +1,11 @@
 /** Adapts thread state written by another version of a graph to the running version. */
-import type { CheckpointBody } from "../../checkpoint/checkpoint-body.ts";
+
 import { AgentmaticError } from "../../errors.ts";
-import { compareVersions } from "../../graph/compiler/graph-version.ts";
-import type { Plan, StoredState } from "../../graph/execution-plan.ts";
 import { isPlainObject } from "../../run/request/field-validators.ts";
+import type { CheckpointBody } from "../../storage/checkpoint/checkpoint-body.ts";
 import { discardIfPromise } from "../../util/discard-if-promise.ts";
+import { compareVersions } from "../graph/compiler/graph-version.ts";
+import type { Plan, StoredState } from "../graph/execution-plan.ts";
 import { initialSnapshot, type Snapshot } from "./in-memory-snapshot.ts";
 import { migrateOnce, recordMigrated } from "./repeated-migration.ts";
 

@@ -2,8 +2,8 @@
  * Identifies one invocation of a subgraph, and decides whether it resumes from an earlier attempt's checkpoint or
  * restarts.
  */
-import { decodeBody, type FailureCount, type StoredCall } from "../../checkpoint/checkpoint-body.ts";
-import type { Checkpoint } from "../../checkpoint/saver.ts";
+import { decodeBody, type FailureCount, type StoredCall } from "../../storage/checkpoint/checkpoint-body.ts";
+import type { Checkpoint } from "../../storage/checkpoint/saver.ts";
 import type { OriginalLocation, SubgraphCall } from "../execution/run-scope-types.ts";
 import { checkpointIdPrefix, type Snapshot } from "../state/in-memory-snapshot.ts";
 

@@ -1,8 +1,8 @@
 /** Builds and parses the checkpoint namespaces and task IDs of subgraphs. */
 
-import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
-import type { SubgraphState } from "../../graph/nodes/node-context.ts";
 import type { SubgraphCall, TaskLocation } from "../execution/run-scope-types.ts";
+import type { Plan, PlanNode } from "../graph/execution-plan.ts";
+import type { SubgraphState } from "../graph/nodes/node-context.ts";
 import { checkpointIdPrefix, formatCheckpointId } from "../state/in-memory-snapshot.ts";
 import type { Task } from "../tasks/plan-superstep-tasks.ts";
 

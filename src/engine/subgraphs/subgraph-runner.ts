@@ -1,10 +1,9 @@
 /** Runs subgraphs. Each has its own loop and checkpoint namespace, and shares the parent's thread and claim. */
 
-import { decodeBody } from "../../checkpoint/checkpoint-body.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { GraphInterrupt, type SubgraphCallSettings } from "../../graph/nodes/node-context.ts";
-import { allowsRegion, expandRule } from "../../residency/rule.ts";
-import { Zones } from "../../residency/zones.ts";
+import { allowsRegion, expandRule } from "../../run/residency/rule.ts";
+import { Zones } from "../../run/residency/zones.ts";
+import { decodeBody } from "../../storage/checkpoint/checkpoint-body.ts";
 import { graphEndedError, stopOnAbort } from "../execution/cancellation-scope.ts";
 import { withGraphMemoryScope } from "../execution/enter-ambient-run.ts";
 import { GraphLoop, type LoopResult } from "../execution/graph-loop.ts";
@@ -12,6 +11,7 @@ import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import { deadlineError } from "../execution/run-limit-errors.ts";
 import type { RunScope, SubgraphCall } from "../execution/run-scope-types.ts";
 import { withStrictReplay } from "../execution/strict-scope.ts";
+import { GraphInterrupt, type SubgraphCallSettings } from "../graph/nodes/node-context.ts";
 import { type Journal, NoopJournal } from "../persistence/checkpoint-journal.ts";
 import { blankSnapshot } from "../state/in-memory-snapshot.ts";
 import { visibleOutput } from "../state/select-graph-output.ts";

@@ -2,7 +2,7 @@
  * Keeps the untracked channels of failed subgraphs in memory for the parent task's retry, until the parent graph
  * advances.
  */
-import type { Plan } from "../../graph/execution-plan.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import { parentCheckpointId } from "./namespaces.ts";
 

@@ -1,10 +1,11 @@
 /** Executes `updateState` on a paused subgraph. */
-import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../errors.ts";
-import type { CommandFields } from "../../graph/command.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+import type { StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
 import { GraphLoop, type LoopResult } from "../execution/graph-loop.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
+import type { CommandFields } from "../graph/command.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { prepareCommandWrites } from "../state/prepare-input-command.ts";
 import type { StateUpdateRequest } from "../state/state-update-request.ts";
 import { findPlanByNamespace, isCalledAtCheckpoint } from "./namespaces.ts";

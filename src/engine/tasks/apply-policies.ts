@@ -1,13 +1,13 @@
 /** Wraps a node or durable call in its policies. From the outside in: cache, retry, rate limit, breaker, timeout. */
 
-import type { CachePolicy } from "../../policy/cache.ts";
-import { type BreakerPolicy, breakersOf } from "../../policy/circuit-breaker.ts";
-import type { LimitPolicy } from "../../policy/rate-limit/limit-policy.ts";
-import { type RetryPolicy, withRetry } from "../../policy/retry.ts";
-import { type TimeoutPolicy, type TimeoutScope, withTimeout } from "../../policy/timeout.ts";
 import { type LazyModule, lazyImport } from "../../util/lazy-import.ts";
 import { isRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import type { EndSpan } from "../events/timeline-recorder.ts";
+import type { CachePolicy } from "../policy/cache.ts";
+import { type BreakerPolicy, breakersOf } from "../policy/circuit-breaker.ts";
+import type { LimitPolicy } from "../policy/rate-limit/limit-policy.ts";
+import { type RetryPolicy, withRetry } from "../policy/retry.ts";
+import { type TimeoutPolicy, type TimeoutScope, withTimeout } from "../policy/timeout.ts";
 import { isNonRetryable } from "./control-flow-exceptions.ts";
 import type { PolicyTarget } from "./node-cache.ts";
 import { acquireSharedLimit } from "./shared-rate-limit.ts";

@@ -1,10 +1,10 @@
 /** Handles the values that the engine throws through a node to redirect it, which are not failures of the node. */
 import { AgentmaticError } from "../../errors.ts";
-import type { Command, CommandFields } from "../../graph/command.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import { isGraphInterrupt } from "../../graph/nodes/node-context.ts";
-import { unwrapBlockedRequest } from "../../residency/outbound/check-request.ts";
+import { unwrapBlockedRequest } from "../../run/residency/outbound/check-request.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
+import type { Command, CommandFields } from "../graph/command.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import { isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { unresumableInterruptError } from "../interrupts/interrupt.ts";
 import { InvalidResumeValue } from "../interrupts/resume-validation.ts";
 

@@ -1,6 +1,7 @@
 /** Finds the attempt whose code is running, so that a task that uses the node's `ctx` still makes calls of its own. */
-import { asyncContext, type NodeContext } from "../../graph/nodes/node-context.ts";
+
 import { findBuiltinModule } from "../../util/optional-runtime-apis.ts";
+import { asyncContext, type NodeContext } from "../graph/nodes/node-context.ts";
 
 interface Storage {
   run<T>(context: NodeContext, body: () => T): T;

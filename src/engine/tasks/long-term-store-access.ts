@@ -1,6 +1,6 @@
-import type { LongTermStore } from "../../long-term-store/long-term-store.ts";
-import { storeForRun } from "../../long-term-store/store-for-run.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
+import type { LongTermStore } from "../../storage/long-term-store/long-term-store.ts";
+import { storeForRun } from "../../storage/long-term-store/store-for-run.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import type { TaskAttempt } from "./task-attempt.ts";

@@ -1,10 +1,10 @@
 /** Describes to `runWithCache` how the input and result of a node are cached. */
 
-import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { TaskWrites } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { resultSerializationError } from "../persistence/serialization-errors.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { Task } from "./plan-superstep-tasks.ts";

@@ -1,9 +1,10 @@
 /** Converts what a node returns (updates, Commands and `Send`s) to a task result. */
-import type { SendTask } from "../../checkpoint/checkpoint-body.ts";
+
 import { AgentmaticError } from "../../errors.ts";
-import { isCommand, isSend } from "../../graph/command.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
 import { isObject, isPlainObject } from "../../run/request/field-validators.ts";
+import type { SendTask } from "../../storage/checkpoint/checkpoint-body.ts";
+import { isCommand, isSend } from "../graph/command.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { unknownChannelError } from "../state/apply-channel-writes.ts";
 import { normalizeUpdate } from "../state/validate-updates.ts";
 import { ParentCommand } from "./control-flow-exceptions.ts";

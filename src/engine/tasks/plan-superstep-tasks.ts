@@ -1,9 +1,9 @@
 /** Lists the tasks of the next superstep, and gives each its ID and sort key. */
 
-import type { SendTask } from "../../checkpoint/checkpoint-body.ts";
 import { AgentmaticError } from "../../errors.ts";
-import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
 import type { StaffRequest } from "../../run/unfinished-calls.ts";
+import type { SendTask } from "../../storage/checkpoint/checkpoint-body.ts";
+import type { Plan, PlanNode } from "../graph/execution-plan.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 
 export interface Task {

@@ -2,9 +2,10 @@
  * Resolves the targets of Commands, `Send`s and conditional edges. Each function throws `InvalidGraph` for an unknown
  * target.
  */
-import type { SendTask } from "../../checkpoint/checkpoint-body.ts";
+
 import { AgentmaticError } from "../../errors.ts";
-import { type Branch, END, type Plan } from "../../graph/execution-plan.ts";
+import type { SendTask } from "../../storage/checkpoint/checkpoint-body.ts";
+import { type Branch, END, type Plan } from "../graph/execution-plan.ts";
 
 export function resolveBranchTarget(plan: Plan, from: string, branch: Branch, returned: unknown): string {
   const key = String(returned);

@@ -1,8 +1,7 @@
 /** Runs a node that has policies such as retries or a cache, and calls its error handler if the last attempt fails. */
-import type { TaskWrites } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError, errorValue, fromErrorValue } from "../../errors.ts";
-import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
-import { toNodeErrorInfo } from "../../policy/node-error-info.ts";
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import {
   buildFailureWrite,
   errorHandlerTaskId,
@@ -10,6 +9,8 @@ import {
   type StoredFailure,
 } from "../durable-calls/failure-tracker.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
+import type { Plan, PlanNode } from "../graph/execution-plan.ts";
+import { toNodeErrorInfo } from "../policy/node-error-info.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import { applyPolicies, type TaskPolicies } from "./apply-policies.ts";
 import { isControlFlowException } from "./control-flow-exceptions.ts";

@@ -1,14 +1,14 @@
 /** Runs one task: calls the node, validates its return value and evaluates its conditional edges. */
 
 import { AgentmaticError } from "../../errors.ts";
-import { Command, isOverwrite, isSend } from "../../graph/command.ts";
-import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
-import { asyncContext, GraphInterrupt, isGraphInterrupt, type NodeContext } from "../../graph/nodes/node-context.ts";
-import { parseWithSchema, type StandardSchema } from "../../graph/standard-schema.ts";
-import { toReadableError } from "../../policy/describe-thrown-value.ts";
-import { checkLangChainCalls } from "../../residency/langchain/check-langchain-calls.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import { checkLangChainCalls } from "../../run/residency/langchain/check-langchain-calls.ts";
+import { Command, isOverwrite, isSend } from "../graph/command.ts";
+import type { Plan, PlanNode } from "../graph/execution-plan.ts";
+import { asyncContext, GraphInterrupt, isGraphInterrupt, type NodeContext } from "../graph/nodes/node-context.ts";
+import { parseWithSchema, type StandardSchema } from "../graph/standard-schema.ts";
 import { InvalidResumeValue } from "../interrupts/resume-validation.ts";
+import { toReadableError } from "../policy/describe-thrown-value.ts";
 import { previewUpdates } from "../state/apply-superstep.ts";
 import { assignMessageIds } from "../state/assign-message-ids.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";

@@ -1,20 +1,21 @@
 /** Runs nodes and durable calls through their cache policy: selects the cache and builds keys. */
-import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { clearIfErased, type ErasableCache } from "../../checkpoint/erasable-caches.ts";
-import type { Saver } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import { findTenant } from "../../long-term-store/find-run-owner.ts";
-import { type Cache, type CachePolicy, InMemoryCache } from "../../policy/cache.ts";
-import { type CacheScope, cachePrefix, getOrCompute, tryCacheRequest } from "../../policy/get-or-compute.ts";
 import type { Ports } from "../../ports.ts";
-import { ambientRun } from "../../residency/ambient-run.ts";
-import { allowsRegion } from "../../residency/rule.ts";
 import { scopedOwnerOf } from "../../run/memory-scope.ts";
 import { memoryUserOf } from "../../run/owner.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { hashJson } from "../../run/request/metadata.ts";
+import { ambientRun } from "../../run/residency/ambient-run.ts";
+import { allowsRegion } from "../../run/residency/rule.ts";
+import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import { clearIfErased, type ErasableCache } from "../../storage/checkpoint/erasable-caches.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { findTenant } from "../../storage/long-term-store/find-run-owner.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import { type Cache, type CachePolicy, InMemoryCache } from "../policy/cache.ts";
+import { type CacheScope, cachePrefix, getOrCompute, tryCacheRequest } from "../policy/get-or-compute.ts";
 import type { PolicyTarget } from "./node-cache.ts";
 
 /** Thrown to pass a result out of the cache layer without storing it. */

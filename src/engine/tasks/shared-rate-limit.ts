@@ -1,9 +1,9 @@
 /** Connects a run to the rate limits that processes share through its store. */
 import { AgentmaticError } from "../../errors.ts";
-import type { LimitPolicy } from "../../policy/rate-limit/limit-policy.ts";
-import type { LimitPass } from "../../policy/rate-limit/limit-registry.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
+import type { LimitPolicy } from "../policy/rate-limit/limit-policy.ts";
+import type { LimitPass } from "../policy/rate-limit/limit-registry.ts";
 
 /** Waits for a permit from a shared limit, at most until the run's deadline. */
 export async function acquireSharedLimit(
@@ -13,7 +13,7 @@ export async function acquireSharedLimit(
   heartbeat?: () => void,
 ): Promise<LimitPass> {
   // Loaded on demand, because most graphs have no shared limit.
-  const { defaultLimits } = await import("../../policy/rate-limit/limit-registry.ts");
+  const { defaultLimits } = await import("../policy/rate-limit/limit-registry.ts");
   try {
     return await defaultLimits.take(policy, documents, ports, {
       signal,

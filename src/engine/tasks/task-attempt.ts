@@ -1,11 +1,6 @@
 /** One attempt of a task. It numbers and tracks the interrupts, durable calls and subgraphs that the node starts. */
 
 import { invalid } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import type { CallOptions } from "../../graph/nodes/durable-task-options.ts";
-import type { InterruptOptions, Nestable, NodeContext } from "../../graph/nodes/node-context.ts";
-import { isThenable } from "../../graph/standard-schema.ts";
-import type { TimeoutScope } from "../../policy/timeout.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import type { TraceContext } from "../../run/run-record.ts";
 import type { CallSignature, StartedCall, StoredSignatures } from "../durable-calls/call-signature.ts";
@@ -14,6 +9,10 @@ import { FailureLog, FailureReplay, isRepeatedFailure } from "../durable-calls/f
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";
 import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import type { CallOptions } from "../graph/nodes/durable-task-options.ts";
+import type { InterruptOptions, Nestable, NodeContext } from "../graph/nodes/node-context.ts";
+import { isThenable } from "../graph/standard-schema.ts";
 import {
   type InterruptLocation,
   type InterruptSite,
@@ -23,6 +22,7 @@ import {
 import { InvalidResumeValue } from "../interrupts/resume-validation.ts";
 import { interruptId } from "../interrupts/resume-values.ts";
 import { lateApprovalIndex, type StoredApproval } from "../interrupts/tool-approval-positions.ts";
+import type { TimeoutScope } from "../policy/timeout.ts";
 import { checkpointIdPrefix } from "../state/in-memory-snapshot.ts";
 import { originalTaskId, subgraphNamespaces } from "../subgraphs/namespaces.ts";
 import type { CallIdentity, CallKind, CallRequest, Outcome, Replay, Slot } from "./call-types.ts";

@@ -1,9 +1,23 @@
 /** The `ctx` argument of nodes, edges and tools: a stateless view of a `TaskAttempt`. */
 
 import { AgentmaticError, checkNames, invalid } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import type { ChildRunContext } from "../../graph/nodes/child-runs.ts";
-import { parseTaskOptions } from "../../graph/nodes/durable-task-options.ts";
+import { isMessageChunk, type MessageChunk } from "../../run/events/message-chunk-type.ts";
+import type { RunEvent } from "../../run/events/run-event.ts";
+import { toIdempotencyUuid } from "../../run/idempotency-uuid.ts";
+import type { ChainLimits } from "../../run/request/chain-limits.ts";
+import { checkOutboundCall } from "../../run/residency/check-outbound-call.ts";
+import { markRegionDeclared } from "../../run/residency/langchain/langchain-scope.ts";
+import type { TraceContext } from "../../run/run-record.ts";
+import { noSpan, noSpans } from "../../run/telemetry/tracing/tracing-interface.ts";
+import { createEvent } from "../events/stream-events.ts";
+import { TokenEventPacker } from "../events/token-event-packer.ts";
+import { runIdAttributes } from "../events/tracing-span-attributes.ts";
+import { contextOf } from "../execution/agent-context.ts";
+import type { BackgroundChildContext, ChildRunMethod, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
+import type { WorkerAccess } from "../execution/worker-access-for-adapters.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import type { ChildRunContext } from "../graph/nodes/child-runs.ts";
+import { parseTaskOptions } from "../graph/nodes/durable-task-options.ts";
 import {
   type Budget,
   type CallIdOptions,
@@ -11,23 +25,9 @@ import {
   type NodeContext,
   originalContext,
   type WaitForSignalOptions,
-} from "../../graph/nodes/node-context.ts";
-import type { RacingContext } from "../../graph/nodes/race-waits.ts";
-import type { TimeoutScope } from "../../policy/timeout.ts";
-import { checkOutboundCall } from "../../residency/check-outbound-call.ts";
-import { markRegionDeclared } from "../../residency/langchain/langchain-scope.ts";
-import { isMessageChunk, type MessageChunk } from "../../run/events/message-chunk-type.ts";
-import type { RunEvent } from "../../run/events/run-event.ts";
-import { toIdempotencyUuid } from "../../run/idempotency-uuid.ts";
-import type { ChainLimits } from "../../run/request/chain-limits.ts";
-import type { TraceContext } from "../../run/run-record.ts";
-import { noSpan, noSpans } from "../../telemetry/tracing/tracing-interface.ts";
-import { createEvent } from "../events/stream-events.ts";
-import { TokenEventPacker } from "../events/token-event-packer.ts";
-import { runIdAttributes } from "../events/tracing-span-attributes.ts";
-import { contextOf } from "../execution/agent-context.ts";
-import type { BackgroundChildContext, ChildRunMethod, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
-import type { WorkerAccess } from "../execution/worker-access-for-adapters.ts";
+} from "../graph/nodes/node-context.ts";
+import type { RacingContext } from "../graph/nodes/race-waits.ts";
+import type { TimeoutScope } from "../policy/timeout.ts";
 import { raceDurably } from "../waits/durable-race.ts";
 import { sleepDurably } from "../waits/durable-sleep.ts";
 import { waitForSignalDurably } from "../waits/wait-for-signal.ts";

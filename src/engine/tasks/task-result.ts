@@ -1,5 +1,5 @@
 /** What a completed task produces: its channel updates, and the nodes that it routes to. */
-import type { SendTask } from "../../checkpoint/checkpoint-body.ts";
+import type { SendTask } from "../../storage/checkpoint/checkpoint-body.ts";
 import type { ChannelWriter } from "../state/apply-channel-writes.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { Task } from "./plan-superstep-tasks.ts";

@@ -1,10 +1,10 @@
 /** Adds the graph, node and task names to the errors that nodes throw. */
 import { AgentmaticError } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import { unwrapBlockedRequest } from "../../residency/outbound/check-request.ts";
 import { pointStackAtCause } from "../../run/errors/serialize-error-cause.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import { unwrapBlockedRequest } from "../../run/residency/outbound/check-request.ts";
 import { removeLikelyKeys } from "../../util/client-keys.ts";
+import type { Plan } from "../graph/execution-plan.ts";
 import { isControlFlowException } from "./control-flow-exceptions.ts";
 
 /** Errors raised by subgraphs. The engine assigned their codes, so the codes are preserved. */

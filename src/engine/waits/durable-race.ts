@@ -3,9 +3,9 @@
  * all of them, so every replay finds the same winner.
  */
 import { checkNames, invalid } from "../../errors.ts";
-import { GraphInterrupt, type Interrupt, isGraphInterrupt } from "../../graph/nodes/node-context.ts";
-import type { RacedWait, RacedWaits, RaceWinner } from "../../graph/nodes/race-waits.ts";
 import { checkObject } from "../../run/request/field-validators.ts";
+import { GraphInterrupt, type Interrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
+import type { RacedWait, RacedWaits, RaceWinner } from "../graph/nodes/race-waits.ts";
 import { type InterruptSite, resumeOrInterrupt } from "../interrupts/interrupt.ts";
 import { resumeOrSleep } from "./durable-sleep.ts";
 import { waitForSignalDurably } from "./wait-for-signal.ts";

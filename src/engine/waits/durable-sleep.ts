@@ -1,7 +1,7 @@
 /** Implements `ctx.sleep` as an interrupt that a timer resumes. */
 import { invalid } from "../../errors.ts";
-import { GraphInterrupt } from "../../graph/nodes/node-context.ts";
 import { type Clock, sleep } from "../../ports.ts";
+import { GraphInterrupt } from "../graph/nodes/node-context.ts";
 import { type InterruptSite, resolveInterruptId } from "../interrupts/interrupt.ts";
 import { wakeTimeAfter } from "./wake-time.ts";
 

@@ -2,17 +2,7 @@
  * The store side of durable waits during one run attempt: it ends the waits that are over when the attempt begins, and
  * sets timers for those that remain when it stops. See docs/internals/waits.md.
  */
-import { withWrites } from "../../checkpoint/apply-commit-to-checkpoint.ts";
-import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import {
-  type OpenInterrupt,
-  readInterrupts,
-  readResumeValues,
-  type StoredInterrupt,
-  type StoredResumeValue,
-  type Wait,
-} from "../../checkpoint/decode-stored-interrupts.ts";
-import type { Saver, StoredCheckpoint, TaskWrites } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { isApprovalRequest } from "../../run/approval-request.ts";
@@ -20,7 +10,18 @@ import { linkKindOf, wakeRunId } from "../../run/chain-links.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import { writeDocument } from "../../run/store/collections.ts";
 import { encodeTimer } from "../../run/store/timer-documents.ts";
-import { deleteCancelledTimer, deleteUnusedTimer } from "../../waits/delete-unused-timer.ts";
+import { withWrites } from "../../storage/checkpoint/apply-commit-to-checkpoint.ts";
+import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import {
+  type OpenInterrupt,
+  readInterrupts,
+  readResumeValues,
+  type StoredInterrupt,
+  type StoredResumeValue,
+  type Wait,
+} from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { Saver, StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
+import { deleteCancelledTimer, deleteUnusedTimer } from "../../storage/waits/delete-unused-timer.ts";
 import {
   awaitsSignal,
   type EndedWait,
@@ -30,9 +31,9 @@ import {
   raisedWaits,
   selectEndedWaits,
   type WaitInterrupt,
-} from "../../waits/pending-waits.ts";
-import { SignalInbox } from "../../waits/signal-inbox.ts";
-import { type WakeInput, wakeInputOf } from "../../waits/wake-run-request.ts";
+} from "../../storage/waits/pending-waits.ts";
+import { SignalInbox } from "../../storage/waits/signal-inbox.ts";
+import { type WakeInput, wakeInputOf } from "../../storage/waits/wake-run-request.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import { earlierResumeValues } from "../interrupts/resume-writes.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";

@@ -1,17 +1,17 @@
 /** Decides, under the run's claim, what happens to input or a state update that finds its thread in a durable wait. */
 
-import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
-import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { isStaffApproval } from "../../run/approval-request.ts";
 import { baseRunId, isHeldRun, submittedRunId } from "../../run/chain-links.ts";
 import { isChildQuestion, isFollowUpRun } from "../../run/child-ids.ts";
 import { chainExpiryMs } from "../../run/request/chain-limits.ts";
 import type { RunSpec } from "../../run/run-record.ts";
-import { mustPostponeFollowUp, postponedReason } from "../../waits/children/follow-up-postponement.ts";
-import { type HeldRun, HeldRunQueue, isAbandoned } from "../../waits/held/held-run-queue.ts";
-import { blocksInput, pendingWaits, type WaitInterrupt } from "../../waits/pending-waits.ts";
-import { readBlockingWait } from "../../waits/read-wait-status.ts";
+import { pendingInterrupts } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { Saver, StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
+import { mustPostponeFollowUp, postponedReason } from "../../storage/waits/children/follow-up-postponement.ts";
+import { type HeldRun, HeldRunQueue, isAbandoned } from "../../storage/waits/held/held-run-queue.ts";
+import { blocksInput, pendingWaits, type WaitInterrupt } from "../../storage/waits/pending-waits.ts";
+import { readBlockingWait } from "../../storage/waits/read-wait-status.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";

@@ -1,9 +1,9 @@
 /** Implements `ctx.waitForSignal` as an interrupt that a signal or a timer resumes. */
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
-import { GraphInterrupt, type WaitForSignalOptions } from "../../graph/nodes/node-context.ts";
-import { isStandardSchema } from "../../graph/standard-schema.ts";
 import { checkObject } from "../../run/request/field-validators.ts";
 import { checkSignalName } from "../../run/request/signal-request.ts";
+import { GraphInterrupt, type WaitForSignalOptions } from "../graph/nodes/node-context.ts";
+import { isStandardSchema } from "../graph/standard-schema.ts";
 import { type InterruptSite, resolveInterruptId } from "../interrupts/interrupt.ts";
 import { wakeTimeAfter } from "./wake-time.ts";
 

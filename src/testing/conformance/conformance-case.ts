@@ -3,7 +3,7 @@
  *
  * For each case, create a context over empty stores and call `run`. A rejection means that the case failed.
  */
-import type { Saver } from "../../checkpoint/saver.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
 
 /**
  * A rule from docs/internals/protocol.md, such as `P6`, or `port` for a requirement of the `Saver` interface itself.

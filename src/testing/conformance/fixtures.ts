@@ -1,5 +1,10 @@
 /** Builders for the valid runs, claims and commits that conformance cases start from. */
-import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
+
+import { systemPorts } from "../../ports.ts";
+import { handOff } from "../../run/lifecycle/state-transitions.ts";
+import type { RunRecord, RunSpec, RunState } from "../../run/run-record.ts";
+import type { Admission } from "../../run/store/run-store-interface.ts";
+import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type {
   Claim,
   ClaimRequest,
@@ -11,11 +16,7 @@ import type {
   StoredCheckpoint,
   TaskWrites,
   ThreadHead,
-} from "../../checkpoint/saver.ts";
-import { systemPorts } from "../../ports.ts";
-import { handOff } from "../../run/lifecycle/state-transitions.ts";
-import type { RunRecord, RunSpec, RunState } from "../../run/run-record.ts";
-import type { Admission } from "../../run/store/run-store-interface.ts";
+} from "../../storage/checkpoint/saver.ts";
 import { assertOk, check } from "../assert.ts";
 
 export const maxPageSize = 1000;

@@ -1,16 +1,16 @@
 /** Checks that a graph gives the same result whichever store write its process crashes at. */
 
-import { parseRunSettings } from "../../api/parse-run-settings.ts";
-import { encodeInput } from "../../api/validate-input.ts";
-import { MemorySaver } from "../../checkpoint/memory/memory-saver.ts";
-import { MemoryStore } from "../../checkpoint/memory/shared-memory-store-state.ts";
-import type { Saver } from "../../checkpoint/saver.ts";
+import type { Plan } from "../../engine/graph/execution-plan.ts";
+import { Breakers } from "../../engine/policy/circuit-breaker.ts";
 import { AgentmaticError, type ErrorValue, invalid } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
-import { Breakers } from "../../policy/circuit-breaker.ts";
 import { type Ports, silentLogger, systemPorts } from "../../ports.ts";
 import { checkCount } from "../../run/request/field-validators.ts";
 import type { Durability } from "../../run/request/run-settings.ts";
+import { parseRunSettings } from "../../sdk/state-graph/parse-run-settings.ts";
+import { encodeInput } from "../../sdk/state-graph/validate-input.ts";
+import { MemorySaver } from "../../storage/checkpoint/memory/memory-saver.ts";
+import { MemoryStore } from "../../storage/checkpoint/memory/shared-memory-store-state.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { emitWarning } from "../../util/optional-runtime-apis.ts";
 import type { VirtualPorts } from "../virtual-clock.ts";
 import { describeDifference, type Outcome } from "./compare-outcomes.ts";

@@ -1,9 +1,9 @@
 /** Captures and compares the outcomes of crash scenarios. */
 
-import { readStateSnapshot } from "../../api/read-state-snapshot.ts";
-import type { Saver } from "../../checkpoint/saver.ts";
+import type { Plan } from "../../engine/graph/execution-plan.ts";
 import type { ErrorValue } from "../../errors.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+import { readStateSnapshot } from "../../sdk/state-graph/read-state-snapshot.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { deepEquals, formatValue } from "../assert.ts";
 
 export interface CheckpointOutcome {

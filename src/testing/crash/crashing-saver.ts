@@ -1,9 +1,10 @@
 /** Simulates a process crash at a chosen write to the store. */
-import type { Commit, Saver, TaskWrites, TaskWritesRequest } from "../../checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../errors.ts";
 import type { DocumentPut } from "../../run/store/document-store-interface.ts";
 import { timerPrefix } from "../../run/store/timer-documents.ts";
-import { inboxPrefix } from "../../waits/signal-inbox.ts";
+import type { Commit, Saver, TaskWrites, TaskWritesRequest } from "../../storage/checkpoint/saver.ts";
+import { inboxPrefix } from "../../storage/waits/signal-inbox.ts";
 
 export interface CrashPoint {
   readonly at: number;

@@ -1,9 +1,9 @@
-import type { Saver } from "../../checkpoint/saver.ts";
 import type { Ports } from "../../ports.ts";
 import type { RunRecord } from "../../run/run-record.ts";
 import { maxDocumentsPerQuery } from "../../run/store/document-store-interface.ts";
 import { decodeTimer, dueTimeOf, timerPrefix } from "../../run/store/timer-documents.ts";
-import { readWaitStatus } from "../../waits/read-wait-status.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { readWaitStatus } from "../../storage/waits/read-wait-status.ts";
 
 /**
  * Returns when a scheduler would wake the run, or undefined if it never would. It goes by the stored timers, so that a

@@ -1,5 +1,5 @@
 /** Tracks running nodes, so that a scenario can wait for those of a crashed process before starting the next. */
-import type { Plan, PlanNode } from "../../graph/execution-plan.ts";
+import type { Plan, PlanNode } from "../../engine/graph/execution-plan.ts";
 import type { Timers } from "../../ports.ts";
 
 /** How long to wait for the nodes of a crashed process to finish. */

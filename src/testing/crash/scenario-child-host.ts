@@ -1,7 +1,7 @@
-import { LocalChildHost } from "../../api/local-child-host.ts";
 import { sleep } from "../../ports.ts";
 import type { RunRecord } from "../../run/run-record.ts";
-import { readWaitStatus } from "../../waits/read-wait-status.ts";
+import { LocalChildHost } from "../../sdk/state-graph/local-child-host.ts";
+import { readWaitStatus } from "../../storage/waits/read-wait-status.ts";
 
 /** Runs a scenario's children, which do not crash. The scenario continues their parent itself. */
 export class ScenarioChildHost extends LocalChildHost {

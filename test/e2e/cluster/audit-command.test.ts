@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
-import { installAuditKey } from "../../../src/residency/audit/signing-key.ts";
+import { installAuditKey } from "../../../src/run/residency/audit/signing-key.ts";
 import { bundled } from "../../support/bundle.ts";
 import { run } from "../../support/process.ts";
 

@@ -1,7 +1,7 @@
 // @isolate It installs or reads process-wide telemetry.
 /** Applies the manifests' autoscaling rules to the metrics of real workers, with an accelerated controller clock. */
 import { expect, test } from "vitest";
-import { metricNames } from "../../../src/telemetry/metrics/metric-definitions.ts";
+import { metricNames } from "../../../src/run/telemetry/metrics/metric-definitions.ts";
 import { Autoscaler, syncMs } from "../../simulation/cluster/autoscaling/autoscaler.ts";
 import { evaluate, readRules } from "../../simulation/cluster/autoscaling/burst-scenario.ts";
 import { isLong } from "../../support/seed.ts";

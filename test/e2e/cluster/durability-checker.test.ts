@@ -1,8 +1,8 @@
 /** Feeds the durability checker fabricated violations to prove that it detects each kind. */
 import { expect, test } from "vitest";
-import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { checkDurability, cleanVerdict, type Evidence, type StoredTrail } from "./support/durability-checker.ts";
 import type { ExecutionLogEntry, NodeStart } from "./support/execution-log.ts";
 import { expectRetractions } from "./support/stream-assertions.ts";

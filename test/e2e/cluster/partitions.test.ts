@@ -4,7 +4,7 @@ import { describe, expect, test } from "vitest";
 import { inspectSetup } from "../../../bin/commands/doctor/inspect-setup.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
-import { encrypted, KeyRing } from "../../../src/savers/mod.ts";
+import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster, readMetric, type StoreKind } from "./support/cluster.ts";

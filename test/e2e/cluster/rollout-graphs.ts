@@ -3,8 +3,8 @@ import { existsSync } from "node:fs";
 import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { z } from "zod";
-import { createConversationChannel, textOf } from "../../../src/agent/messages.ts";
 import { Annotation, type CompiledGraph, createReactAgent, START, StateGraph, tool } from "../../../src/mod.ts";
+import { createConversationChannel, textOf } from "../../../src/sdk/agent/messages.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/model/scripted-model.ts";
 import { logEffect } from "./support/execution-log.ts";
 

@@ -1,7 +1,7 @@
 // @isolate It installs or reads process-wide telemetry.
 /** Collects a cluster's spans and metrics with a real Prometheus server and an OTLP collector. */
 import { expect, test } from "vitest";
-import { metricDefinitions } from "../../../src/telemetry/metrics/metric-definitions.ts";
+import { metricDefinitions } from "../../../src/run/telemetry/metrics/metric-definitions.ts";
 import { type CollectedSpan, OtlpCollector } from "../../support/otlp-collector.ts";
 import { lintMetrics, Prometheus } from "../../support/prometheus.ts";
 import { until } from "../../support/wait.ts";

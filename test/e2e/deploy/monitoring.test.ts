@@ -5,7 +5,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, it, test } from "vitest";
-import { type MetricDefinition, metricDefinitions } from "../../../src/telemetry/metrics/metric-definitions.ts";
+import { type MetricDefinition, metricDefinitions } from "../../../src/run/telemetry/metrics/metric-definitions.ts";
 import { root } from "../../support/imports.ts";
 import { requireProgram } from "../../support/tools.ts";
 import { kustomize, parseYaml } from "./manifests.ts";

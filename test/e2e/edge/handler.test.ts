@@ -8,12 +8,12 @@ import {
   parseTokens,
   tokenAccess,
 } from "../../../adapters/edge/mod.ts";
-import { scopeRunsToTenant } from "../../../src/auth/tenant-isolation.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { sleep, systemPorts } from "../../../src/ports.ts";
+import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
 import { zoneOf } from "../../../src/run/ids.ts";
-import { RegionalSaver } from "../../../src/savers/mod.ts";
+import { RegionalSaver } from "../../../src/storage/savers.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 
 const shouting = new StateGraph({ text: Annotation<string>() })

@@ -6,7 +6,7 @@ import { Agent, entrypoint, MemorySaver, tool } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { until } from "../../support/wait.ts";
-import { TestChat } from "../../unit/ai-sdk/test-chat.ts";
+import { TestChat } from "../../unit/sdk/ai-sdk/test-chat.ts";
 
 const [cronToken, appToken] = ["c".repeat(16), "a".repeat(16)];
 const access = tokenAccess(parseTokens(`cron ${cronToken} work\napp ${appToken} read,run`));

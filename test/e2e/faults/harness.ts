@@ -1,5 +1,5 @@
 /** What a server-backed saver implements to take part in `network-faults.test.ts`. */
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 
 export interface FaultHarness {
   /** The saver's `kind`, plus the server's name if it is not the default. */

@@ -3,8 +3,8 @@
  * An unacknowledged one must be atomic, and a retry must complete it.
  */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { isLong, sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { type Fault, FaultProxy } from "./fault-proxy.ts";

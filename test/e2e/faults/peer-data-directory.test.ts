@@ -3,7 +3,7 @@ import { hostname, tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, it } from "vitest";
 import { openDataDirectory } from "../../../adapters/host/raft-storage/data-directory.ts";
-import { DiskLog } from "../../../src/peer/log/disk-log.ts";
+import { DiskLog } from "../../../src/cluster/peer/log/disk-log.ts";
 import { silentLogger, systemPorts } from "../../../src/ports.ts";
 import { virtualPorts } from "../../../src/testing/virtual-clock.ts";
 import { hasSmallDisks, SmallDisk } from "../../support/small-disk.ts";

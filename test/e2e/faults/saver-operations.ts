@@ -1,8 +1,9 @@
 /** Every saver operation, with helpers to prepare its threads and to snapshot their state. */
-import type { Commit, NewCheckpoint, RunFinish, Saver, TaskWrites } from "../../../src/checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../../src/errors.ts";
 import { adopt, end, handOff, initialState } from "../../../src/run/lifecycle/state-transitions.ts";
 import type { RunRecord, RunSpec, RunState } from "../../../src/run/run-record.ts";
+import type { Commit, NewCheckpoint, RunFinish, Saver, TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
 import { bytes } from "../../../src/testing/conformance/fixtures.ts";
 import { canonical } from "../../simulation/model/canonical-result.ts";
 

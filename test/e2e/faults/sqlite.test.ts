@@ -8,7 +8,7 @@ import { DatabaseSync } from "node:sqlite";
 import { fileURLToPath } from "node:url";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { equal } from "../../../src/testing/assert.ts";
 import { dumpStore, seedFormat1 } from "../../fixtures/sqlite/sample-data.ts";
 import { bundled } from "../../support/bundle.ts";

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { makeProgram } from "../../../bin/commands/program.ts";
-import type { PeerMember } from "../../../src/peer/admin-api-types.ts";
+import type { PeerMember } from "../../../src/cluster/peer/admin-api-types.ts";
 import { bundled } from "../../support/bundle.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { type Child, start } from "../../support/process.ts";

@@ -3,7 +3,7 @@ import { appendFileSync } from "node:fs";
 import process from "node:process";
 import { ToolLoopAgent, tool } from "ai";
 import { z } from "zod";
-import { durable } from "../../../src/ai-sdk/mod.ts";
+import { durable } from "../../../src/sdk/ai-sdk/mod.ts";
 import { call, mockModel, say } from "../../integration/ai-sdk/durable/mock-model.ts";
 
 const log = (line: string) => appendFileSync(process.env.EFFECT_LOG!, `${line}\n`);

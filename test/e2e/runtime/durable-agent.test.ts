@@ -1,7 +1,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { durable } from "../../../src/ai-sdk/mod.ts";
+import { durable } from "../../../src/sdk/ai-sdk/mod.ts";
 import { collect } from "../../support/collect.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { Cluster } from "../cluster/support/cluster.ts";

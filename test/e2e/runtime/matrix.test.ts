@@ -2,8 +2,8 @@
 import { describe, expect, test } from "vitest";
 import type { DialProtocol } from "../../../adapters/cluster/transport/rpc-connection.ts";
 import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
-import { valueToJson } from "../../../src/checkpoint/codec/to-lossy-json.ts";
 import type { RunEnd } from "../../../src/run/worker-protocol-types.ts";
+import { valueToJson } from "../../../src/storage/checkpoint/codec/to-lossy-json.ts";
 import { collectFrames, newRun } from "../../integration/rpc/worker-protocol-cases.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { sampled } from "../../support/seed.ts";

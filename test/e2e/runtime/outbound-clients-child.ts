@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import process from "node:process";
 import { Annotation, configureOutbound, START, StateGraph } from "../../../src/mod.ts";
-import { findRefusal } from "../../../src/residency/outbound/check-request.ts";
+import { findRefusal } from "../../../src/run/residency/outbound/check-request.ts";
 
 export type Sender = "eu-run" | "other-run" | "background";
 export type Attempt = readonly [sender: Sender, server: string, url: string];

@@ -4,7 +4,7 @@ import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { listen } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";
-import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
+import { workerRoutes } from "../../../src/server/rpc/worker/routes.ts";
 import { EchoEndpoint, toJson } from "../../integration/rpc/echo-worker.ts";
 import { certificate } from "../../support/tls.ts";
 

@@ -8,8 +8,8 @@ import { setTimeout as pause } from "node:timers/promises";
 import { ClusterConfig, connectRuns, runsFetch, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { langGraphFetch } from "../../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { toNodeHandler } from "../../../adapters/host/server/node-handler.ts";
-import { chatHandler } from "../../../src/ai-sdk/mod.ts";
 import { CompiledGraph, MemorySaver, MessagesAnnotation, START, StateGraph } from "../../../src/mod.ts";
+import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
 
 const runtime = "Bun" in globalThis ? "bun" : "Deno" in globalThis ? "deno" : "node";
 const { serveWorker } = (await import(

@@ -3,10 +3,10 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, it } from "vitest";
-import { connect } from "../../../src/agent/remote/mod.ts";
+import { connect } from "../../../src/sdk/agent/remote/mod.ts";
 import { type Child, start } from "../../support/process.ts";
 import { until } from "../../support/wait.ts";
-import { TestChat } from "../../unit/ai-sdk/test-chat.ts";
+import { TestChat } from "../../unit/sdk/ai-sdk/test-chat.ts";
 import { type Server, startServer, startupTimeout } from "./support/processes.ts";
 
 const cwd = mkdtempSync(join(tmpdir(), "agentmatic-serverless-"));

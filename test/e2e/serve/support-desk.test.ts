@@ -10,8 +10,8 @@ import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker, toNodeHandler } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { chatHandler } from "../../../src/ai-sdk/mod.ts";
 import { Agent, tool } from "../../../src/mod.ts";
+import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { openBrowser, type Page } from "../../support/browser.ts";
 import { root } from "../../support/imports.ts";
@@ -106,7 +106,7 @@ async function serveDesk(agent: Agent, cleanup: AsyncDisposableStack): Promise<s
   const { output } = await build({
     input: join(root, "examples/chat/page.tsx"),
     platform: "browser",
-    resolve: { alias: { "agentmatic/ai-sdk/client": join(root, "src/ai-sdk/client/mod.ts") } },
+    resolve: { alias: { "agentmatic/ai-sdk/client": join(root, "src/sdk/ai-sdk/client/mod.ts") } },
     transform: { define: { "process.env.NODE_ENV": '"production"' } },
     output: { codeSplitting: false },
     logLevel: "silent",

@@ -5,7 +5,6 @@ import { generateText, jsonSchema, type ModelMessage, stepCountIs, streamText, t
 import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
 import { z as z3 } from "zod/v3";
-import { textOf } from "../../../src/agent/messages.ts";
 import {
   type CallSettings,
   createReactAgent,
@@ -14,6 +13,7 @@ import {
   type MessageInput,
   type ReactAgentOptions,
 } from "../../../src/mod.ts";
+import { textOf } from "../../../src/sdk/agent/messages.ts";
 import { anthropicMessages, mockProvider, providers, type Reply } from "./provider-mocks.ts";
 
 vi.stubGlobal("AI_SDK_LOG_WARNINGS", false);

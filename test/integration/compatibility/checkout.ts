@@ -23,16 +23,16 @@ const allEntries = [
 
 export type PublicApi = typeof import("../../../src/mod.ts") &
   typeof import("../../../adapters/cluster/mod.ts") &
-  typeof import("../../../src/http/mod.ts") &
+  typeof import("../../../src/server/http/mod.ts") &
   typeof import("../../../adapters/langgraph/mod.ts") &
   typeof import("../../../adapters/node/mod.ts") &
   typeof import("../../../adapters/postgres/mod.ts") &
   typeof import("../../../adapters/redis/mod.ts") &
   typeof import("../../../adapters/s3/mod.ts") &
-  typeof import("../../../src/savers/mod.ts") &
+  typeof import("../../../src/storage/savers.ts") &
   typeof import("../../../adapters/sqlite/mod.ts") &
   typeof import("../../../src/testing/mod.ts") &
-  typeof import("../../../src/transfer/mod.ts");
+  typeof import("../../../src/storage/transfer/mod.ts");
 
 /** Maps each entry point, such as `./sqlite`, to the absolute path of its source file. */
 export function readEntryPoints(checkout: string): Map<string, string> {

@@ -1,7 +1,7 @@
 /** A globally installed worker runs graphs that import the project's own copy of the package. */
 import { expect, test } from "vitest";
-import { messagesReducer } from "../../../src/graph/state/messages-channel.ts";
-import { ephemeral } from "../../../src/graph/state/specialized-channels.ts";
+import { messagesReducer } from "../../../src/engine/graph/state/messages-channel.ts";
+import { ephemeral } from "../../../src/engine/graph/state/specialized-channels.ts";
 import { root } from "../../support/imports.ts";
 import { loadPublicApi } from "./checkout.ts";
 

@@ -1,11 +1,11 @@
 /** Peers must restart from the Raft logs and snapshots that the release wrote. */
 import { describe, expect, test } from "vitest";
-import { DiskLog } from "../../../src/peer/log/disk-log.ts";
-import { decodeBatch } from "../../../src/peer/state/ownership-commands.ts";
-import { decodeState, encodeState } from "../../../src/peer/state/snapshot-codec.ts";
+import { DiskLog } from "../../../src/cluster/peer/log/disk-log.ts";
+import { decodeBatch } from "../../../src/cluster/peer/state/ownership-commands.ts";
+import { decodeState, encodeState } from "../../../src/cluster/peer/state/snapshot-codec.ts";
 import { releases } from "../../support/releases.ts";
-import { Cluster, type Process } from "../../unit/peer/simulated-cluster.ts";
-import { TestDisk } from "../../unit/peer/simulated-disk.ts";
+import { Cluster, type Process } from "../../unit/cluster/peer/simulated-cluster.ts";
+import { TestDisk } from "../../unit/cluster/peer/simulated-disk.ts";
 import { readFixture } from "./checkout.ts";
 import { assign, describeState, logSizes, type PeersFixture } from "./peer-directories.ts";
 

@@ -1,7 +1,7 @@
 /** Records the data directories of a peer cluster. The peers are real; their disks, network and clock are simulated. */
 import { globSync } from "node:fs";
-import type { LogSizes } from "../../../src/peer/log/disk-log.ts";
-import type { Cluster, Process } from "../../unit/peer/simulated-cluster.ts";
+import type { LogSizes } from "../../../src/cluster/peer/log/disk-log.ts";
+import type { Cluster, Process } from "../../unit/cluster/peer/simulated-cluster.ts";
 import { importFrom } from "./checkout.ts";
 
 export interface PeersFixture {
@@ -14,7 +14,7 @@ export interface PeersFixture {
 export const logSizes: LogSizes = { segmentBytes: 512, snapshotBytes: 4096 };
 
 export async function loadSimulatedCluster(checkout: string): Promise<typeof Cluster> {
-  const [file = ""] = globSync("test/unit/peer/{simulated-,}cluster.ts", { cwd: checkout });
+  const [file = ""] = globSync("test/unit/{cluster/,}peer/{simulated-,}cluster.ts", { cwd: checkout });
   return (await importFrom(checkout, file)).Cluster;
 }
 

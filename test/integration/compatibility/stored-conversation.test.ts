@@ -4,11 +4,11 @@ import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect, onTestFinished, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { chatHandler } from "../../../src/ai-sdk/mod.ts";
 import { Agent, Command } from "../../../src/mod.ts";
+import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel } from "../../../src/testing/model/scripted-model.ts";
 import { buildAgent } from "../../fixtures/conversation/agent.ts";
-import { TestChat } from "../../unit/ai-sdk/test-chat.ts";
+import { TestChat } from "../../unit/sdk/ai-sdk/test-chat.ts";
 
 /** Sends one more message to the stored chat, and then approves its request for staff. */
 async function continueChat(unit?: string) {

@@ -1,7 +1,7 @@
 /** Timers and signal inboxes on every store. */
 import { expect, test, vi } from "vitest";
 import { Annotation, MemorySaver, type Saver, START, StateGraph } from "../../../src/mod.ts";
-import { encrypted, KeyRing, RegionalSaver } from "../../../src/savers/mod.ts";
+import { encrypted, KeyRing, RegionalSaver } from "../../../src/storage/savers.ts";
 import { harness as postgres } from "./postgres.ts";
 import { harness as redis } from "./redis.ts";
 import { harness as s3 } from "./s3.ts";

@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
 import { RedisSaver } from "../../../adapters/redis/mod.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { MemorySaver, systemPorts } from "../../../src/mod.ts";
-import { compressed } from "../../../src/savers/mod.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { compressed } from "../../../src/storage/savers.ts";
 import { admitAndClaim, commitStep, taskWrites } from "../../../src/testing/conformance/fixtures.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { sharedRedis } from "../../support/redis.ts";

@@ -1,5 +1,5 @@
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Harness } from "./harness.ts";
 
 export const harness: Harness = {

@@ -1,5 +1,5 @@
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { Annotation, END, START, StateGraph } from "../../../src/mod.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { freshId } from "../../../src/testing/conformance/fixtures.ts";
 
 export const commitsOf = (store: Saver, threadId: string) => store.commits({ threadId, afterSeq: 0, limit: 100 });

@@ -1,7 +1,7 @@
 /** Some stores skip updating the thread's head for plain supersteps. These tests check that callers cannot observe it. */
 import { expect, test } from "vitest";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import type { Commit, NewCheckpoint, Saver } from "../../../src/checkpoint/saver.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import type { Commit, NewCheckpoint, Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { equal } from "../../../src/testing/assert.ts";
 import {
   admitRun,

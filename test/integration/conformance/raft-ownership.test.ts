@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { sleep } from "../../../src/ports.ts";
 import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";
-import { Cluster } from "../../unit/peer/simulated-cluster.ts";
+import { Cluster } from "../../unit/cluster/peer/simulated-cluster.ts";
 import { type OwnershipGroup, ownershipCases, type PeerName, peerNames } from "./ownership-cases.ts";
 
 class Group implements OwnershipGroup {

@@ -1,9 +1,9 @@
 // Copies pruned, delta-encoded threads into every store.
 import { describe, expect, test } from "vitest";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, END, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
-import { copyThread } from "../../../src/transfer/mod.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { copyThread } from "../../../src/storage/transfer/mod.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { harness as memory } from "./memory.ts";
 import { harness as postgres } from "./postgres.ts";

@@ -1,8 +1,8 @@
 // Saver wrappers must be transparent, so they pass the same suite. Each wrapper runs all of it on the memory saver.
 // Their combination runs a sample.
 import { describe, test } from "vitest";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
-import { compressed, encrypted, KeyRing } from "../../../src/savers/mod.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { compressed, encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import type { OpenOptions } from "../../../src/testing/conformance/conformance-case.ts";
 import { displayTitle, saverCases } from "../../../src/testing/mod.ts";
 import { isLong, sampled } from "../../support/seed.ts";

@@ -1,7 +1,7 @@
 /** Thread records, search and the long-term store behave alike on every saver. */
 
 import { afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { LocalRunner } from "../../../src/local/local-runner.ts";
+import { LocalRunner } from "../../../src/engine/local/local-runner.ts";
 import {
   Annotation,
   Command,
@@ -18,8 +18,15 @@ import type {
   SearchThreadsRequest,
 } from "../../../src/run/api/thread-search-and-store-api.ts";
 import { end } from "../../../src/run/lifecycle/state-transitions.ts";
-import { compressed, deleteExpiredItems, encrypted, erase, KeyRing, ThreadExpiry } from "../../../src/savers/mod.ts";
-import { buildWakeRequest } from "../../../src/waits/wake-run-request.ts";
+import {
+  compressed,
+  deleteExpiredItems,
+  encrypted,
+  erase,
+  KeyRing,
+  ThreadExpiry,
+} from "../../../src/storage/savers.ts";
+import { buildWakeRequest } from "../../../src/storage/waits/wake-run-request.ts";
 import { openDataApi, portsAt, seedRun } from "../../support/data-api.ts";
 import type { Harness, HarnessContext } from "../conformance/harness.ts";
 

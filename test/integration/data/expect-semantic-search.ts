@@ -1,9 +1,9 @@
 import { expect } from "vitest";
 import { AgentmaticStore } from "../../../adapters/langgraph/agentmatic-store.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
-import { DocumentBackedStore } from "../../../src/long-term-store/document-backed-store.ts";
-import { longTermStore } from "../../../src/long-term-store/store-for-saver.ts";
 import { systemPorts } from "../../../src/ports.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { DocumentBackedStore } from "../../../src/storage/long-term-store/document-backed-store.ts";
+import { longTermStore } from "../../../src/storage/long-term-store/store-for-saver.ts";
 
 const countWords = (text: string) => ["tea", "rain"].map((word) => text.split(word).length - 1);
 export const index = { embed: async (texts: string[]) => texts.map(countWords), fields: ["notes[*].text"] };

@@ -5,7 +5,6 @@ import { ClusterConfig, langGraphFetch, runsFetch, tokenAccess } from "../../../
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { chatHandler } from "../../../src/ai-sdk/mod.ts";
 import {
   Annotation,
   Command,
@@ -16,8 +15,9 @@ import {
   StateGraph,
   systemPorts,
 } from "../../../src/mod.ts";
+import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
+import { copyThread } from "../../../src/storage/transfer/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
-import { copyThread } from "../../../src/transfer/mod.ts";
 import { until } from "../../support/wait.ts";
 import { region } from "../compatibility/sample-app.ts";
 import { connect, post } from "../langgraph-api/test-cluster.ts";

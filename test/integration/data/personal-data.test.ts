@@ -1,8 +1,15 @@
 /** Checks encryption, export, erasure, expiry and deletion against the raw contents of each store. */
 import { expect, test } from "vitest";
 import type { Saver } from "../../../src/mod.ts";
-import { ownedCollections } from "../../../src/records/declared-documents.ts";
-import { deleteThread, encrypted, erase, exportPersonalData, KeyRing, ThreadExpiry } from "../../../src/savers/mod.ts";
+import { ownedCollections } from "../../../src/storage/retention/declared-documents.ts";
+import {
+  deleteThread,
+  encrypted,
+  erase,
+  exportPersonalData,
+  KeyRing,
+  ThreadExpiry,
+} from "../../../src/storage/savers.ts";
 import { collect } from "../../support/collect.ts";
 import { portsAt } from "../../support/data-api.ts";
 import { root } from "../../support/imports.ts";

@@ -5,9 +5,9 @@ import { RetryingClient } from "../../../adapters/postgres/connection/retrying-c
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
 import { NearestSearch } from "../../../adapters/postgres/operations/nearest-search.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { DocumentBackedStore } from "../../../src/long-term-store/document-backed-store.ts";
-import { bestSimilarity, encodeVector } from "../../../src/long-term-store/item-vectors.ts";
 import { type Logger, systemPorts } from "../../../src/ports.ts";
+import { DocumentBackedStore } from "../../../src/storage/long-term-store/document-backed-store.ts";
+import { bestSimilarity, encodeVector } from "../../../src/storage/long-term-store/item-vectors.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 import { startPostgres } from "../../support/postgres.ts";
 import { replayable } from "../../support/seed.ts";

@@ -1,8 +1,8 @@
 import { expect, onTestFinished, test, vi } from "vitest";
 import { BucketClient } from "../../../adapters/s3/connection/bucket-client.ts";
-import { compressed } from "../../../src/savers/mod.ts";
-import { listRuns } from "../../../src/service/operations/list-runs.ts";
-import { runView } from "../../../src/service/response-views.ts";
+import { listRuns } from "../../../src/server/runs-service/operations/list-runs.ts";
+import { runView } from "../../../src/server/runs-service/response-views.ts";
+import { compressed } from "../../../src/storage/savers.ts";
 import { openDataApi, seedRun } from "../../support/data-api.ts";
 import { harness as postgres } from "../conformance/postgres.ts";
 import { harness as redis } from "../conformance/redis.ts";

@@ -1,14 +1,14 @@
 // @tier quick
 import { expect, test } from "vitest";
 import { AgentmaticStore } from "../../../adapters/langgraph/agentmatic-store.ts";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import { DocumentBackedStore } from "../../../src/long-term-store/document-backed-store.ts";
-import { embeddingTexts, maxEmbeddingsPerItem } from "../../../src/long-term-store/embedding-text.ts";
-import { encodeVector } from "../../../src/long-term-store/item-vectors.ts";
-import { LongTermStore } from "../../../src/long-term-store/long-term-store.ts";
-import { longTermStore } from "../../../src/long-term-store/store-for-saver.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import { DocumentBackedStore } from "../../../src/storage/long-term-store/document-backed-store.ts";
+import { embeddingTexts, maxEmbeddingsPerItem } from "../../../src/storage/long-term-store/embedding-text.ts";
+import { encodeVector } from "../../../src/storage/long-term-store/item-vectors.ts";
+import { LongTermStore } from "../../../src/storage/long-term-store/long-term-store.ts";
+import { longTermStore } from "../../../src/storage/long-term-store/store-for-saver.ts";
 import { chatGraph } from "../langgraph/sample-graphs.ts";
 import { serveHosted } from "../langgraph/serve-hosted.ts";
 import { expectSemanticSearch, index } from "./expect-semantic-search.ts";

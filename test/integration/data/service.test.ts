@@ -6,12 +6,12 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { AgentmaticStore } from "../../../adapters/langgraph/agentmatic-store.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { makeProgram } from "../../../bin/commands/program.ts";
-import { storeForRun } from "../../../src/long-term-store/store-for-run.ts";
 import { AgentmaticError, Annotation, LongTermStore, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { filterRunsByRegion } from "../../../src/residency/cross-zone/filter-runs-by-region.ts";
 import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { RunsApi, SubmitRequest } from "../../../src/run/api/runs-api.ts";
+import { filterRunsByRegion } from "../../../src/run/residency/cross-zone/filter-runs-by-region.ts";
+import { storeForRun } from "../../../src/storage/long-term-store/store-for-run.ts";
 import { errorWith, nodeFailedWith } from "../../support/error-matchers.ts";
 
 const builder = new StateGraph({ key: Annotation<string>(), visits: Annotation<number>() })

@@ -2,12 +2,12 @@
 import { globSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
-import { StateGraph } from "../../../src/api/state-graph.ts";
-import { END, START } from "../../../src/graph/execution-plan.ts";
-import { Annotation } from "../../../src/graph/state/channels.ts";
-import { drawMermaid, drawSvg } from "../../../src/picture/mod.ts";
+import { END, START } from "../../../src/engine/graph/execution-plan.ts";
+import { Annotation } from "../../../src/engine/graph/state/channels.ts";
+import { drawMermaid, drawSvg } from "../../../src/engine/picture/mod.ts";
+import { StateGraph } from "../../../src/sdk/state-graph/state-graph.ts";
 import { root } from "../../support/imports.ts";
-import { nestedGraph } from "../../unit/picture/chart-fixtures.ts";
+import { nestedGraph } from "../../unit/engine/picture/chart-fixtures.ts";
 
 const nothing = (): object => ({});
 const state = { x: Annotation<unknown> };

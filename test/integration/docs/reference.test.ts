@@ -5,8 +5,8 @@ import { describe, expect, it } from "vitest";
 import { variableNames } from "../../../bin/settings/variable-names.ts";
 import { generateReference } from "../../../scripts/reference/generate-reference.ts";
 import { llmsIndex } from "../../../scripts/reference/llms-index.ts";
-import { createRunsApp } from "../../../src/http/mod.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import { createRunsApp } from "../../../src/server/http/mod.ts";
 import { root } from "../../support/imports.ts";
 
 interface OpenApi {

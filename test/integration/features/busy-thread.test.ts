@@ -7,8 +7,8 @@ import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { Annotation, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { until } from "../../support/wait.ts";
 
 const gates = new Map<string, PromiseWithResolvers<void>>();

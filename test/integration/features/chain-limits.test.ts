@@ -13,7 +13,7 @@ import {
   type Tool,
   tool,
 } from "../../../src/mod.ts";
-import { RunExpiry } from "../../../src/savers/mod.ts";
+import { RunExpiry } from "../../../src/storage/savers.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 
 const hour = 3_600_000;

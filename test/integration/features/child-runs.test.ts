@@ -1,7 +1,6 @@
 import { describe, expect, expectTypeOf, test, vi } from "vitest";
 import { z } from "zod";
-import { scopeRunsToTenant } from "../../../src/auth/tenant-isolation.ts";
-import type { Plan } from "../../../src/graph/execution-plan.ts";
+import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import {
   AgentmaticError,
   Annotation,
@@ -21,15 +20,16 @@ import {
   tool,
 } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
-import { deleteThread } from "../../../src/records/delete-thread.ts";
-import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
-import { encrypted, RegionalSaver } from "../../../src/savers/mod.ts";
-import { RunExpiry } from "../../../src/savers/retention/run-expiry.ts";
-import { ThreadExpiry } from "../../../src/savers/retention/thread-expiry.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
+import { auditRun } from "../../../src/run/residency/audit/audit-runs.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { deleteThread } from "../../../src/storage/retention/delete-thread.ts";
+import { RunExpiry } from "../../../src/storage/retention/run-expiry.ts";
+import { ThreadExpiry } from "../../../src/storage/retention/thread-expiry.ts";
+import { encrypted, RegionalSaver } from "../../../src/storage/savers.ts";
+import { copyThread, exportThread } from "../../../src/storage/transfer/mod.ts";
+import { listChildren } from "../../../src/storage/waits/children/list-children.ts";
 import { checkCrashes, scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
-import { copyThread, exportThread } from "../../../src/transfer/mod.ts";
-import { listChildren } from "../../../src/waits/children/list-children.ts";
 import { oldKey, ring } from "../../fixtures/savers/keys.ts";
 import { until } from "../../support/wait.ts";
 import { InProcessCluster, type InProcessClusterOptions } from "./in-process-cluster.ts";

@@ -2,7 +2,7 @@
 import { describe, expect, it } from "vitest";
 import { Annotation, MemorySaver, RunControl, START, StateGraph } from "../../../src/mod.ts";
 import { invalidField } from "../../support/error-matchers.ts";
-import { settle } from "../../unit/policy/async-helpers.ts";
+import { settle } from "../../unit/engine/policy/async-helpers.ts";
 import { listChannel, thread } from "./helpers.ts";
 
 describe("draining with a checkpointer", () => {

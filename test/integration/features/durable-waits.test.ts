@@ -15,9 +15,9 @@ import {
   tool,
 } from "../../../src/mod.ts";
 import { wakeRunId } from "../../../src/run/chain-links.ts";
+import { copyThread } from "../../../src/storage/transfer/mod.ts";
+import { maxPendingSignals } from "../../../src/storage/waits/signal-inbox.ts";
 import { checkCrashes, scriptedModel, virtualPorts } from "../../../src/testing/mod.ts";
-import { copyThread } from "../../../src/transfer/mod.ts";
-import { maxPendingSignals } from "../../../src/waits/signal-inbox.ts";
 import { collect } from "../../support/collect.ts";
 
 const hour = 3_600_000;

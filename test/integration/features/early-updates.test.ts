@@ -1,7 +1,7 @@
 import { describe, expect, it, onTestFinished } from "vitest";
 import { Annotation, Command, CompiledGraph, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
 import type { JoinedEvent } from "../../../src/run/api/runs-api.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
 
 /** Three tasks of one node that finish in reverse order, each when the previous one's update has been `seen`. */

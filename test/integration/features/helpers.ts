@@ -1,6 +1,7 @@
 /** Helpers shared by the feature tests. */
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+
 import { Annotation, type Channel, MemorySaver } from "../../../src/mod.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 
 /** A list that all nodes append to. */
 export function listChannel(): Channel<string[]> {

@@ -1,9 +1,10 @@
 /** A coordinator and workers in one process. Every frame between them is encoded to protobuf bytes and decoded again. */
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
-import type { QueueOptions } from "../../../src/coordinator/queue/limits.ts";
-import type { Plan } from "../../../src/graph/execution-plan.ts";
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
+import type { QueueOptions } from "../../../src/cluster/coordinator/queue/limits.ts";
+import { Worker, type WorkerOptions } from "../../../src/cluster/worker/worker.ts";
+import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import {
   type ChannelSpec,
   CompiledGraph,
@@ -13,19 +14,18 @@ import {
   type Saver,
   systemPorts,
 } from "../../../src/mod.ts";
-import { LinkRequestSchema, LinkResponseSchema } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
-import { runClient } from "../../../src/rpc/runs/client.ts";
-import { runRoutes } from "../../../src/rpc/runs/routes.ts";
+import type { Dialer, ToCoordinator, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
+import { LinkRequestSchema, LinkResponseSchema } from "../../../src/server/rpc/gen/agentmatic/v1/worker_pb.ts";
+import { runClient } from "../../../src/server/rpc/runs/client.ts";
+import { runRoutes } from "../../../src/server/rpc/runs/routes.ts";
 import {
   decodeLinkRequest,
   decodeLinkResponse,
   encodeLinkRequest,
   encodeLinkResponse,
-} from "../../../src/rpc/worker/proto-conversion.ts";
-import type { Dialer, ToCoordinator, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
-import { RemoteRunner } from "../../../src/service/remote-runner.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
-import { Worker, type WorkerOptions } from "../../../src/worker/worker.ts";
+} from "../../../src/server/rpc/worker/proto-conversion.ts";
+import { RemoteRunner } from "../../../src/server/runs-service/remote-runner.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 
 export interface InProcessClusterOptions {
   readonly workers?: number;

@@ -1,12 +1,12 @@
 /** A process dies as soon as it has stored a child's run, and the parent was cancelled or deleted just before. */
 import { expect, test } from "vitest";
 import { CompiledGraph, entrypoint, MemorySaver, MemoryStore, systemPorts } from "../../../src/mod.ts";
-import { deleteThread } from "../../../src/records/delete-thread.ts";
 import { anyone } from "../../../src/run/run-record.ts";
 import type { Admission } from "../../../src/run/store/run-store-interface.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
-import { ChildLog } from "../../../src/waits/children/child-log.ts";
-import { buildFailureEntry } from "../../../src/waits/children/child-outcomes.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { deleteThread } from "../../../src/storage/retention/delete-thread.ts";
+import { ChildLog } from "../../../src/storage/waits/children/child-log.ts";
+import { buildFailureEntry } from "../../../src/storage/waits/children/child-outcomes.ts";
 import { until } from "../../support/wait.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
 

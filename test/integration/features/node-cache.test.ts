@@ -17,7 +17,7 @@ import {
   untracked,
 } from "../../../src/mod.ts";
 import { mentioning } from "../../support/error-matchers.ts";
-import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
+import { settle, virtualPorts, watched } from "../../unit/engine/policy/async-helpers.ts";
 import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 
 const cachePolicy = true;

@@ -18,7 +18,7 @@ import {
 } from "../../../src/mod.ts";
 import { mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
-import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
+import { settle, virtualPorts, watched } from "../../unit/engine/policy/async-helpers.ts";
 import { checkpointerModes, listChannel, thread } from "./helpers.ts";
 
 /** Returns ports whose clock moves only in `advance`. */

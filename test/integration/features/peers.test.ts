@@ -7,9 +7,9 @@ import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { createMembershipAdminClient } from "../../../adapters/cluster/peers/membership-admin-client.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
+import { minTunedSlots } from "../../../src/cluster/worker/slot-tuner.ts";
 import { Agent, Annotation, Command, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
-import { minTunedSlots } from "../../../src/worker/slot-tuner.ts";
 import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 

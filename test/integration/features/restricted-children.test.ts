@@ -1,7 +1,6 @@
 /** What a child with a stricter residency rule hands to its parent stays under that rule. */
 // @tier both
 import { expect, test } from "vitest";
-import { CompiledGraph } from "../../../src/api/compiled-graph.ts";
 import {
   type AgentmaticError,
   Command,
@@ -11,8 +10,9 @@ import {
   type NodeRunContext,
   systemPorts,
 } from "../../../src/mod.ts";
-import { ThreadRuleStore } from "../../../src/residency/thread-rule-store.ts";
-import { exportPersonalData } from "../../../src/savers/mod.ts";
+import { ThreadRuleStore } from "../../../src/run/residency/thread-rule-store.ts";
+import { CompiledGraph } from "../../../src/sdk/state-graph/compiled-graph.ts";
+import { exportPersonalData } from "../../../src/storage/savers.ts";
 import { collect } from "../../support/collect.ts";
 import { integrationOnly } from "../../support/tier.ts";
 import { until } from "../../support/wait.ts";

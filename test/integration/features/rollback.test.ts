@@ -1,7 +1,7 @@
 /** A thread that alternates between a new release and an old one keeps what the new one wrote. */
 import { expect, test } from "vitest";
-import type { CompileOptions } from "../../../src/graph/compiler/graph-draft.ts";
-import { compareVersions } from "../../../src/graph/compiler/graph-version.ts";
+import type { CompileOptions } from "../../../src/engine/graph/compiler/graph-draft.ts";
+import { compareVersions } from "../../../src/engine/graph/compiler/graph-version.ts";
 import { Annotation, Command, MemorySaver, type Migrate, START, StateGraph } from "../../../src/mod.ts";
 
 const thread = { threadId: "t" };

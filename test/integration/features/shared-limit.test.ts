@@ -9,7 +9,7 @@ import { mentioning } from "../../support/error-matchers.ts";
 import { start } from "../../support/process.ts";
 import { rateLimitExcess } from "../../support/rate-limit-excess.ts";
 import { until } from "../../support/wait.ts";
-import { scripted, toolCallPart } from "../../unit/agent/model-helpers.ts";
+import { scripted, toolCallPart } from "../../unit/sdk/agent/model-helpers.ts";
 import { checkpointerModes } from "./helpers.ts";
 
 const folders: string[] = [];

@@ -15,7 +15,7 @@ import {
   systemPorts,
 } from "../../../src/mod.ts";
 import { invalidField, mentioning, nodeFailedWith } from "../../support/error-matchers.ts";
-import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
+import { settle, virtualPorts, watched } from "../../unit/engine/policy/async-helpers.ts";
 import { checkpointerModes, collect, listChannel, thread } from "./helpers.ts";
 
 beforeAll(install);

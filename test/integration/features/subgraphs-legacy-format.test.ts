@@ -1,7 +1,7 @@
 /** Resumes subgraphs on threads from before the stored format recorded subgraph calls and failure counts. */
 import { expect, it } from "vitest";
-import type { Commit, Saver, TaskWrites } from "../../../src/checkpoint/saver.ts";
 import { Annotation, Command, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
+import type { Commit, Saver, TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
 import { thread } from "./helpers.ts";
 
 const newBuilder = () => new StateGraph({ answer: Annotation<string>() });

@@ -1,6 +1,5 @@
 /** Which subgraphs restart or resume when their node is retried, and with which idempotency keys. */
 import { describe, expect, it } from "vitest";
-import type { Commit } from "../../../src/checkpoint/saver.ts";
 import {
   Annotation,
   Command,
@@ -13,6 +12,7 @@ import {
   StateGraph,
   untracked,
 } from "../../../src/mod.ts";
+import type { Commit } from "../../../src/storage/checkpoint/saver.ts";
 import { crashAfterWrite, fastClockPorts } from "../../support/crash-after-write.ts";
 import { until } from "../../support/wait.ts";
 import { checkpointerModes, listChannel, thread } from "./helpers.ts";

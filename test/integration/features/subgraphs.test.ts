@@ -17,7 +17,7 @@ import {
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { invalidField, mentioning, nodeFailedWith } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
-import { settle, virtualPorts, watched } from "../../unit/policy/async-helpers.ts";
+import { settle, virtualPorts, watched } from "../../unit/engine/policy/async-helpers.ts";
 import { checkpointerModes, collect, listChannel, thread } from "./helpers.ts";
 
 /** Builds a sequence of nodes that each log their name. */

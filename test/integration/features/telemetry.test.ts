@@ -26,11 +26,11 @@ import {
   type ContentOptions,
   createContentRecorder,
   maxContentChars,
-} from "../../../src/telemetry/tracing/content-recorder.ts";
-import { genAiProviderName } from "../../../src/telemetry/tracing/gen-ai-attributes.ts";
-import { toGenAiMessages } from "../../../src/telemetry/tracing/gen-ai-messages.ts";
-import { otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
-import { installSpans, noSpans } from "../../../src/telemetry/tracing/tracing-interface.ts";
+} from "../../../src/run/telemetry/tracing/content-recorder.ts";
+import { genAiProviderName } from "../../../src/run/telemetry/tracing/gen-ai-attributes.ts";
+import { toGenAiMessages } from "../../../src/run/telemetry/tracing/gen-ai-messages.ts";
+import { otelSpans } from "../../../src/run/telemetry/tracing/otel-spans.ts";
+import { installSpans, noSpans } from "../../../src/run/telemetry/tracing/tracing-interface.ts";
 import { scriptedModel } from "../../../src/testing/model/scripted-model.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 

@@ -6,9 +6,6 @@ import { z } from "zod";
 import { ClusterConfig, jwtAccess, parseTokens, runsFetch, tokenAccess } from "../../../adapters/cluster/mod.ts";
 import type { RunsFetchOptions } from "../../../adapters/cluster/server/runs-fetch-handler.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { connect, connectGraph, type ServerOptions } from "../../../src/agent/remote/mod.ts";
-import { type ChatHandlerOptions, chatHandler, connectDurable, durable } from "../../../src/ai-sdk/mod.ts";
-import { type Access, readBearerToken } from "../../../src/auth/grant.ts";
 import {
   Agent,
   Annotation,
@@ -21,11 +18,14 @@ import {
   StateGraph,
   tool,
 } from "../../../src/mod.ts";
+import { type Access, readBearerToken } from "../../../src/run/auth/grant.ts";
+import { connect, connectGraph, type ServerOptions } from "../../../src/sdk/agent/remote/mod.ts";
+import { type ChatHandlerOptions, chatHandler, connectDurable, durable } from "../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/model/scripted-model.ts";
 import { collect } from "../../support/collect.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
-import { api, TestChat } from "../../unit/ai-sdk/test-chat.ts";
+import { api, TestChat } from "../../unit/sdk/ai-sdk/test-chat.ts";
 
 const region = "eu-west-1";
 const url = "http://agents.invalid";

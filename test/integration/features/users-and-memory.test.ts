@@ -11,7 +11,7 @@ import {
   START,
   StateGraph,
 } from "../../../src/mod.ts";
-import { encrypted, erase, KeyRing, longTermStore } from "../../../src/savers/mod.ts";
+import { encrypted, erase, KeyRing, longTermStore } from "../../../src/storage/savers.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 
 const notes = ["notes"];

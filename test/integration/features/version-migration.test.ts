@@ -6,7 +6,6 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { decodeBody } from "../../../src/checkpoint/checkpoint-body.ts";
 import {
   type AgentmaticError,
   Annotation,
@@ -18,6 +17,7 @@ import {
   StateGraph,
   systemPorts,
 } from "../../../src/mod.ts";
+import { decodeBody } from "../../../src/storage/checkpoint/checkpoint-body.ts";
 import { buildUnversioned, buildVersion1, buildVersion3, migrate } from "../../fixtures/threads/graphs.ts";
 import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { run } from "../../support/process.ts";

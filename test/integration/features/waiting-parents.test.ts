@@ -3,7 +3,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { CompiledGraph, entrypoint, MemorySaver, type NodeRunContext } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { maxChildren } from "../../../src/run/request/child-options.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { until } from "../../support/wait.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";

@@ -2,8 +2,8 @@
 import { Auth, HTTPException } from "@langchain/langgraph-sdk/auth";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { tokenAccess } from "../../../adapters/cluster/mod.ts";
-import { matchesFilter } from "../../../src/langgraph-api/request/metadata-filters.ts";
-import { erase } from "../../../src/savers/mod.ts";
+import { matchesFilter } from "../../../src/server/langgraph-api/request/metadata-filters.ts";
+import { erase } from "../../../src/storage/savers.ts";
 import { type Api, collect, post, startCluster, subscribe, type TestCluster, userInput } from "./test-cluster.ts";
 
 const expired = new Set(["expired"]);

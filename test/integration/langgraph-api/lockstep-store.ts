@@ -1,6 +1,6 @@
 import { setTimeout as nextTurn } from "node:timers/promises";
 import { MemorySaver, type Saver } from "../../../src/mod.ts";
-import { searchIndexOf } from "../../../src/search/execute-search.ts";
+import { searchIndexOf } from "../../../src/storage/search/execute-search.ts";
 
 /** The code under test yields to a zero-delay timer at most a few times between two store calls. */
 const turnsToSettle = 10;

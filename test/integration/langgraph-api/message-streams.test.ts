@@ -2,9 +2,9 @@
 
 import { createRequire } from "node:module";
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from "vitest";
-import { ReplayBuffer } from "../../../src/feed/replay-buffer.ts";
-import { MessageEventBuilder } from "../../../src/langgraph-api/streams/protocol-v2/message-event-builder.ts";
 import { END, interrupt, MessagesAnnotation, Overwrite, START, StateGraph } from "../../../src/mod.ts";
+import { MessageEventBuilder } from "../../../src/server/langgraph-api/streams/protocol-v2/message-event-builder.ts";
+import { ReplayBuffer } from "../../../src/storage/feed/replay-buffer.ts";
 import { requirePackages } from "../../support/tools.ts";
 import { graphName, openStreamController, threadId as pageThreadId } from "../scenarios/stock-clients.ts";
 import {

@@ -1,10 +1,10 @@
 // @tier quick
 import { expect, it, onTestFinished, vi } from "vitest";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
-import { ThreadChangeFeed } from "../../../src/langgraph-api/streams/thread-change-feed.ts";
 import { MemorySaver, MessagesAnnotation, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { scanningIndex } from "../../../src/search/scanning-index.ts";
+import { ThreadChangeFeed } from "../../../src/server/langgraph-api/streams/thread-change-feed.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { scanningIndex } from "../../../src/storage/search/scanning-index.ts";
 import { seedRun } from "../../support/data-api.ts";
 
 it.each([

@@ -6,7 +6,7 @@ import { Annotation, MemorySaver, type Saver, START, StateGraph } from "../../..
 import type { JsonObject } from "../../../src/run/request/json-types.ts";
 import { metadataTerms } from "../../../src/run/request/metadata.ts";
 import { encodeThreadRecord, temporaryKey } from "../../../src/run/store/thread-record.ts";
-import { encrypted, KeyRing } from "../../../src/savers/mod.ts";
+import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { seedRun } from "../../support/data-api.ts";
 import { refusingAddress } from "../../support/unreachable.ts";
 import { harness as postgres } from "../conformance/postgres.ts";

@@ -7,7 +7,7 @@ import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import { z } from "zod";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { MemorySaver } from "../../../src/mod.ts";
-import { erase } from "../../../src/savers/mod.ts";
+import { erase } from "../../../src/storage/savers.ts";
 import { type Api, collect, isRunEnd, post, startCluster, subscribe, type TestCluster } from "./test-cluster.ts";
 
 const signIn = () =>

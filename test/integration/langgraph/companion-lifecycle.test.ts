@@ -3,9 +3,9 @@ import { Annotation, START, StateGraph } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { MemorySaver, type Saver } from "../../../src/mod.ts";
-import { deleteThread } from "../../../src/records/delete-thread.ts";
-import { erase, exportPersonalData, ThreadExpiry } from "../../../src/savers/mod.ts";
-import { copyThread } from "../../../src/transfer/mod.ts";
+import { deleteThread } from "../../../src/storage/retention/delete-thread.ts";
+import { erase, exportPersonalData, ThreadExpiry } from "../../../src/storage/savers.ts";
+import { copyThread } from "../../../src/storage/transfer/mod.ts";
 import { portsAt } from "../../support/data-api.ts";
 import { State } from "./sample-graphs.ts";
 

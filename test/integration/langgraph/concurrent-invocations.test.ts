@@ -2,9 +2,9 @@
 import { type BaseCheckpointSaver, Command, START, StateGraph } from "@langchain/langgraph";
 import { afterEach, describe, expect, it } from "vitest";
 import { AgentmaticSaver } from "../../../adapters/langgraph/mod.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
 import { systemPorts } from "../../../src/ports.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import type { HarnessContext } from "../conformance/harness.ts";

@@ -3,9 +3,9 @@ import { Annotation, DeltaChannel, END, START, StateGraph } from "@langchain/lan
 import { InMemoryCache } from "@langchain/langgraph-checkpoint";
 import { expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import { MemorySaver, systemPorts } from "../../../src/mod.ts";
-import { erase, RunExpiry, ThreadExpiry, type Whose } from "../../../src/savers/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
+import { erase, RunExpiry, ThreadExpiry, type Whose } from "../../../src/storage/savers.ts";
 import { portsAt, seedRun } from "../../support/data-api.ts";
 
 const builder = new StateGraph(Annotation.Root({ text: Annotation<string> }))

@@ -1,10 +1,10 @@
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { CancellationScope } from "../../../src/engine/execution/cancellation-scope.ts";
 import { executeRun, type RunAttemptOptions } from "../../../src/engine/execution/run-attempt.ts";
 import { LeaseKeeper } from "../../../src/engine/persistence/lease-keeper.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import { handOff } from "../../../src/run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunRecord } from "../../../src/run/run-record.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 
 /** Skips the backoff between store retries. */
 const ports: Ports = { ...systemPorts, timers: { after: (_delayMs, run) => systemPorts.timers.after(0, run) } };

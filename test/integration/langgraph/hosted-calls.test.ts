@@ -17,8 +17,8 @@ import {
 import { describe, expect, it, vi } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { install } from "../../../adapters/node/mod.ts";
-import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-saver.ts";
-import { DrawableGraph } from "../../../src/picture/drawable-graph.ts";
+import { DrawableGraph } from "../../../src/engine/picture/drawable-graph.ts";
+import { MemorySaver as Store } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { chatGraph, orderGraph, State } from "./sample-graphs.ts";
 import { contentsOf } from "./serve-hosted.ts";
 

@@ -2,14 +2,17 @@
 import { START, StateGraph } from "@langchain/langgraph";
 import { expect, it, vi } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
-import { releaseAbandonedClaim, releaseIdleClaims } from "../../../src/checkpoint/langgraph/abandoned-thread-claims.ts";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { sleep, systemPorts } from "../../../src/ports.ts";
 import { handOff } from "../../../src/run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { activeRun } from "../../../src/run/store/run-store-interface.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
+import {
+  releaseAbandonedClaim,
+  releaseIdleClaims,
+} from "../../../src/storage/checkpoint/langgraph/abandoned-thread-claims.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { executeAttempt } from "./execute-attempt.ts";
 import { orderGraph, State } from "./sample-graphs.ts";

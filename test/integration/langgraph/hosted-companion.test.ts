@@ -2,10 +2,10 @@
 import { interrupt, START, StateGraph } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { loadAuditRecord } from "../../../src/residency/audit/audit-record-store.ts";
-import { sendSignal } from "../../../src/waits/send-signal.ts";
+import { loadAuditRecord } from "../../../src/run/residency/audit/audit-record-store.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import { sendSignal } from "../../../src/storage/waits/send-signal.ts";
 import { State } from "./sample-graphs.ts";
 import { serveHosted } from "./serve-hosted.ts";
 

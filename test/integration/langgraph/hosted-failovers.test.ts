@@ -2,12 +2,12 @@
 import { entrypoint, interrupt, START, StateGraph, task } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { fromLangGraph, type LangGraphGraph } from "../../../adapters/langgraph/mod.ts";
-import { decodeValue, encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
-import type { OpenInterrupt } from "../../../src/checkpoint/decode-stored-interrupts.ts";
-import { loadRunResult } from "../../../src/checkpoint/load-run-result.ts";
 import { MemorySaver, MemoryStore, type Saver, systemPorts } from "../../../src/mod.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { isTerminal, type RunSpec } from "../../../src/run/run-record.ts";
+import { decodeValue, encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
+import type { OpenInterrupt } from "../../../src/storage/checkpoint/decode-stored-interrupts.ts";
+import { loadRunResult } from "../../../src/storage/checkpoint/load-run-result.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { snapshotStore } from "../../simulation/cluster/store-failovers.ts";
 import { isLong } from "../../support/seed.ts";

@@ -2,7 +2,7 @@
 import { Command, entrypoint, interrupt, MemorySaver, START, StateGraph } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-saver.ts";
+import { MemorySaver as Store } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { chainGraph, featureGraph, interruptGraph, State } from "./sample-graphs.ts";
 
 const thread = { configurable: { thread_id: "t" } };

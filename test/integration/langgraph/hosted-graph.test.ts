@@ -12,10 +12,10 @@ import {
 } from "@langchain/langgraph";
 import { describe, expect, it, vi } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { Annotation as OurAnnotation, StateGraph as OurGraph } from "../../../src/mod.ts";
-import { refreshed } from "../../../src/savers/mod.ts";
-import { copyThread } from "../../../src/transfer/mod.ts";
+import { MemorySaver as Store } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import { refreshed } from "../../../src/storage/savers.ts";
+import { copyThread } from "../../../src/storage/transfer/mod.ts";
 import { invalidField, mentioning } from "../../support/error-matchers.ts";
 import { chainGraph, featureGraph, interruptGraph, State } from "./sample-graphs.ts";
 

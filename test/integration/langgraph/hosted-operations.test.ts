@@ -2,12 +2,12 @@
 import { END, interrupt, type LangGraphRunnableConfig, START, StateGraph } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import { createRunsApp } from "../../../src/http/create-runs-app.ts";
 import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { RunResult, RunsApi, RunView, ThreadState } from "../../../src/run/api/runs-api.ts";
-import { compressed, encrypted, KeyRing, RunExpiry, ThreadExpiry } from "../../../src/savers/mod.ts";
+import { createRunsApp } from "../../../src/server/http/create-runs-app.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import { compressed, encrypted, KeyRing, RunExpiry, ThreadExpiry } from "../../../src/storage/savers.ts";
 import { portsAt } from "../../support/data-api.ts";
 import { orderGraph, State } from "./sample-graphs.ts";
 import { serveHosted } from "./serve-hosted.ts";

@@ -7,7 +7,7 @@ import { InMemoryCache } from "@langchain/langgraph-checkpoint";
 import { beforeEach, expect, test, vi } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { configureOutbound, MemorySaver } from "../../../src/mod.ts";
-import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
+import { auditRun } from "../../../src/run/residency/audit/audit-runs.ts";
 import { collect } from "../../support/collect.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 

@@ -2,12 +2,12 @@
 import { Command, interrupt, START, StateGraph, type StateSnapshot } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { type ResumeValues, toResumeValues } from "../../../src/engine/interrupts/resume-values.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { isTerminal } from "../../../src/run/run-record.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { executeAttempt } from "./execute-attempt.ts";
 import { failingSaver } from "./failing-saver.ts";
 import { State } from "./sample-graphs.ts";

@@ -12,7 +12,7 @@ import {
   START,
   StateGraph,
 } from "@langchain/langgraph";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 
 export const State = Annotation.Root({

@@ -2,9 +2,9 @@
 import { Annotation, Command, DeltaChannel, interrupt, MemorySaver, START, StateGraph } from "@langchain/langgraph";
 import { afterEach, describe, expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-saver.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { systemPorts } from "../../../src/ports.ts";
+import { MemorySaver as Store } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import type { HarnessContext } from "../conformance/harness.ts";
 import { chainGraph, featureGraph, type Graph, twoInterruptsGraph } from "./sample-graphs.ts";

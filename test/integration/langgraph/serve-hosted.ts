@@ -1,14 +1,14 @@
 import { createRouterTransport } from "@connectrpc/connect";
 import { onTestFinished } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { runClient } from "../../../src/rpc/runs/client.ts";
-import { runRoutes } from "../../../src/rpc/runs/routes.ts";
 import type { RunResult, RunsApi, SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import type { Json } from "../../../src/run/request/json-types.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { runClient } from "../../../src/server/rpc/runs/client.ts";
+import { runRoutes } from "../../../src/server/rpc/runs/routes.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { InProcessCluster } from "../features/in-process-cluster.ts";
 
 export interface HostedService {

@@ -3,8 +3,8 @@ import { randomBytes } from "node:crypto";
 import { Annotation, END, START, StateGraph } from "@langchain/langgraph";
 import { describe, expect, it } from "vitest";
 import { AgentmaticSaver } from "../../../adapters/langgraph/mod.ts";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import type { StoredCommit } from "../../../src/checkpoint/saver.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import type { StoredCommit } from "../../../src/storage/checkpoint/saver.ts";
 
 const steps = 500;
 const payload = steps * 1024;

@@ -3,12 +3,12 @@ import { Annotation, Command, DeltaChannel, END, interrupt, Send, START, StateGr
 import { emptyCheckpoint } from "@langchain/langgraph-checkpoint";
 import { afterEach, describe, expect, it } from "vitest";
 import { AgentmaticSaver } from "../../../adapters/langgraph/mod.ts";
-import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
-import { checkpointQueryMax, type PruneRequest, type Saver } from "../../../src/checkpoint/saver.ts";
 import { MemorySaver } from "../../../src/mod.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
-import { RegionalSaver, ThreadExpiry } from "../../../src/savers/mod.ts";
-import { copyThread } from "../../../src/transfer/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
+import { checkpointQueryMax, type PruneRequest, type Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { RegionalSaver, ThreadExpiry } from "../../../src/storage/savers.ts";
+import { copyThread } from "../../../src/storage/transfer/mod.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import type { HarnessContext } from "../conformance/harness.ts";
 import { chainGraph, Gate, type Graph, State } from "./sample-graphs.ts";

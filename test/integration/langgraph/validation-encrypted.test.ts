@@ -1,5 +1,5 @@
 import { randomBytes } from "node:crypto";
-import { compressed, encrypted, KeyRing } from "../../../src/savers/mod.ts";
+import { compressed, encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import type { Harness } from "../conformance/harness.ts";
 import { harness as memory } from "../conformance/memory.ts";
 import { validateStore } from "./validation-suite.ts";

@@ -2,9 +2,9 @@
 import { interrupt, RunControl, START, StateGraph } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { MemorySaver as Store } from "../../../src/checkpoint/memory/memory-saver.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { langgraphThread } from "../../../src/run/store/langgraph-thread-ids.ts";
+import { MemorySaver as Store } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { mentioning } from "../../support/error-matchers.ts";

@@ -19,8 +19,8 @@ import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.
 import { tokenFileAccess } from "../../../adapters/host/auth/port-authentication.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 
 const protocols: readonly DialProtocol[] = ["grpc", "connect", "grpc-web"];

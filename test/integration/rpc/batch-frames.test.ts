@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { yieldToIo } from "../../../adapters/host/server/yield-to-io.ts";
-import { batchFrames } from "../../../src/rpc/streams/batch-frames.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
+import { batchFrames } from "../../../src/server/rpc/streams/batch-frames.ts";
 
 const readBatches = (source: AsyncIterable<string>) =>
   batchFrames(source, (text) => text.length, yieldToIo)[Symbol.asyncIterator]();

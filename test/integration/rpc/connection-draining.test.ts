@@ -3,8 +3,8 @@ import { expect, test } from "vitest";
 import { connectRuns } from "../../../adapters/cluster/runs-client.ts";
 import { listen } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";
-import { runRoutes } from "../../../src/rpc/runs/routes.ts";
 import type { RunResult, RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
+import { runRoutes } from "../../../src/server/rpc/runs/routes.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { until } from "../../support/wait.ts";
 

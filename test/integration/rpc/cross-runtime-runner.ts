@@ -8,7 +8,7 @@ import type { DialProtocol } from "../../../adapters/cluster/transport/rpc-conne
 import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { listen } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";
-import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
+import { workerRoutes } from "../../../src/server/rpc/worker/routes.ts";
 import { certificate } from "../../support/tls.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { cases } from "./worker-protocol-cases.ts";

@@ -12,8 +12,6 @@ import {
 } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import {
   AgentmaticError,
   Annotation,
@@ -23,8 +21,10 @@ import {
   START,
   StateGraph,
 } from "../../../src/mod.ts";
-import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import { regionHeader } from "../../../src/run/residency/cross-zone/redacted-runs-api.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { collect } from "../../support/collect.ts";
 import { refusingAddress } from "../../support/unreachable.ts";

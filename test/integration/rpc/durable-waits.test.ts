@@ -7,11 +7,11 @@ import { ClusterConfig, connectRuns, serveRuns } from "../../../adapters/cluster
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { scopeRunsToTenant } from "../../../src/auth/tenant-isolation.ts";
 import { Annotation, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
-import { erase, ThreadExpiry } from "../../../src/savers/mod.ts";
+import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
+import { erase, ThreadExpiry } from "../../../src/storage/savers.ts";
 import { collect } from "../../support/collect.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 

@@ -1,7 +1,7 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, it } from "vitest";
 import { AgentmaticError, type ErrorCode, errorCodes } from "../../../src/errors.ts";
-import { abortError, fromConnectError, toConnectError } from "../../../src/rpc/conversion/errors.ts";
+import { abortError, fromConnectError, toConnectError } from "../../../src/server/rpc/conversion/errors.ts";
 
 describe("toConnectError", () => {
   it.each(Object.entries(errorCodes))("maps %s to its Connect code and drops the cause", (code, { connect }) => {

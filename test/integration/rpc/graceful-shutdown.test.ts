@@ -3,9 +3,9 @@ import { expect, test } from "vitest";
 import { ClusterConfig, type Coordinator, connectRuns, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import type { OnDisconnect, RunsApi } from "../../../src/run/api/runs-api.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { until } from "../../support/wait.ts";
 
 /** Records the run ID of each `wait` and `join` call in `calls`. */

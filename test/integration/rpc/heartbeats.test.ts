@@ -4,9 +4,9 @@ import { expect, onTestFinished, test } from "vitest";
 import { serveRuns } from "../../../adapters/cluster/mod.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { systemPorts, type Timers } from "../../../src/ports.ts";
-import { runClient } from "../../../src/rpc/runs/client.ts";
-import { runRoutes } from "../../../src/rpc/runs/routes.ts";
 import type { RunResult, RunsApi } from "../../../src/run/api/runs-api.ts";
+import { runClient } from "../../../src/server/rpc/runs/client.ts";
+import { runRoutes } from "../../../src/server/rpc/runs/routes.ts";
 import { until } from "../../support/wait.ts";
 
 /** A second passes in a millisecond. */

@@ -2,11 +2,11 @@
 import { expect, test } from "vitest";
 import { runsFetch, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { langGraphFetch } from "../../../adapters/cluster/server/langgraph-fetch-handler.ts";
-import { chatHandler } from "../../../src/ai-sdk/mod.ts";
-import type { HttpGuardOptions } from "../../../src/http/http-guard.ts";
 import { Agent, MemorySaver, systemPorts } from "../../../src/mod.ts";
+import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
+import type { HttpGuardOptions } from "../../../src/server/http/http-guard.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
-import { startCluster } from "../../unit/service/eu-cluster.ts";
+import { startCluster } from "../../unit/server/runs-service/eu-cluster.ts";
 
 const origin = "https://app.example";
 

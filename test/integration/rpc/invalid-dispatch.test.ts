@@ -6,17 +6,17 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { encodeValue, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { LinkRequestSchema } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
-import { checkRequest, maxMessageBytes } from "../../../src/rpc/limits/request-field-limits.ts";
-import { batchFrames } from "../../../src/rpc/streams/batch-frames.ts";
+import { buildRunSpec, maxSettingsBytes, type SpecFields } from "../../../src/run/request/build-run-spec.ts";
+import { anyone, type RunSpec } from "../../../src/run/run-record.ts";
+import type { Dispatch, RunContext } from "../../../src/run/worker-protocol-types.ts";
+import { LinkRequestSchema } from "../../../src/server/rpc/gen/agentmatic/v1/worker_pb.ts";
+import { checkRequest, maxMessageBytes } from "../../../src/server/rpc/limits/request-field-limits.ts";
+import { batchFrames } from "../../../src/server/rpc/streams/batch-frames.ts";
 import {
   decodeLinkRequests,
   encodeLinkRequests,
   estimateFrameBytes,
-} from "../../../src/rpc/worker/proto-conversion.ts";
-import { buildRunSpec, maxSettingsBytes, type SpecFields } from "../../../src/run/request/build-run-spec.ts";
-import { anyone, type RunSpec } from "../../../src/run/run-record.ts";
-import type { Dispatch, RunContext } from "../../../src/run/worker-protocol-types.ts";
+} from "../../../src/server/rpc/worker/proto-conversion.ts";
 import { until } from "../../support/wait.ts";
 
 const cleanups: (() => unknown)[] = [];

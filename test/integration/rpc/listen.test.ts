@@ -6,9 +6,9 @@ import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.
 import { formatAddress, isLoopback, parseAddress } from "../../../adapters/host/network/address.ts";
 import { type Listener, type ListenOptions, listen } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";
-import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
 import type { ToWorker } from "../../../src/run/worker-protocol-types.ts";
+import { workerRoutes } from "../../../src/server/rpc/worker/routes.ts";
 import { until } from "../../support/wait.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { collectFrames, decodeFinalValues, newRun } from "./worker-protocol-cases.ts";

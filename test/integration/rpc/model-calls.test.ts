@@ -13,11 +13,11 @@ import { resolveModelCallCapture } from "../../../adapters/host/telemetry/model-
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { durable } from "../../../src/ai-sdk/mod.ts";
-import { scopeRunsToTenant } from "../../../src/auth/tenant-isolation.ts";
 import { TimelineRecorder } from "../../../src/engine/events/timeline-recorder.ts";
 import { Agent, createReactAgent, systemPorts } from "../../../src/mod.ts";
 import type { RunsApi, SubmitRequest } from "../../../src/run/api/runs-api.ts";
+import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
+import { durable } from "../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 
 const region = "eu-west-1";

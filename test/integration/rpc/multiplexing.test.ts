@@ -3,9 +3,9 @@ import { createRouterTransport, type Transport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { runClient } from "../../../src/rpc/runs/client.ts";
-import { runRoutes } from "../../../src/rpc/runs/routes.ts";
 import type { RunResult, RunsApi, RunView, SubmitRequest } from "../../../src/run/api/runs-api.ts";
+import { runClient } from "../../../src/server/rpc/runs/client.ts";
+import { runRoutes } from "../../../src/server/rpc/runs/routes.ts";
 import { until } from "../../support/wait.ts";
 
 const encoded = { kind: "input", input: new Uint8Array([1, 2, 3]) } as const;

@@ -11,7 +11,7 @@ import { oidcFrom } from "../../../bin/settings/oidc-options.ts";
 import { type Logger, systemPorts } from "../../../src/ports.ts";
 import { forward, interceptCalls } from "../../../src/run/api/middleware.ts";
 import { type OperationName, operations } from "../../../src/run/api/operations.ts";
-import { startCluster } from "../../unit/service/eu-cluster.ts";
+import { startCluster } from "../../unit/server/runs-service/eu-cluster.ts";
 
 const { publicKey, privateKey } = await generateKeyPair("ES256");
 const keys = [await exportJWK(publicKey)];

@@ -5,12 +5,12 @@ import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-no
 import { createConnectTransport } from "@connectrpc/connect-web";
 import { expect, test } from "vitest";
 import { runsFetch, serveRuns } from "../../../adapters/cluster/mod.ts";
-import type { Grant } from "../../../src/auth/grant.ts";
 import { AgentmaticError, systemPorts } from "../../../src/mod.ts";
-import { runClient } from "../../../src/rpc/runs/client.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import type { Grant } from "../../../src/run/auth/grant.ts";
+import { runClient } from "../../../src/server/rpc/runs/client.ts";
 import { collect } from "../../support/collect.ts";
-import { residency, startCluster } from "../../unit/service/eu-cluster.ts";
+import { residency, startCluster } from "../../unit/server/runs-service/eu-cluster.ts";
 
 type Runs = Required<RunsApi>;
 type Sample = readonly [call: (runs: Runs) => Promise<unknown>, route?: string, body?: object];

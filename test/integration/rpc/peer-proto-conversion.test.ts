@@ -1,9 +1,9 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { describe, expect, it } from "vitest";
-import type { PeerFrame } from "../../../src/peer/transport/peer-protocol-types.ts";
-import type { Entry, Message } from "../../../src/raft/types.ts";
-import { ExchangeRequestSchema, RaftMessageSchema } from "../../../src/rpc/gen/agentmatic/v1/raft_pb.ts";
-import { frameFromWire, frameToWire } from "../../../src/rpc/peer/proto-conversion.ts";
+import type { PeerFrame } from "../../../src/cluster/peer/transport/peer-protocol-types.ts";
+import type { Entry, Message } from "../../../src/cluster/raft/types.ts";
+import { ExchangeRequestSchema, RaftMessageSchema } from "../../../src/server/rpc/gen/agentmatic/v1/raft_pb.ts";
+import { frameFromWire, frameToWire } from "../../../src/server/rpc/peer/proto-conversion.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 
 const sent = { from: 1, to: 2, term: 2 ** 40 };

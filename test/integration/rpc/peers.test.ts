@@ -5,8 +5,8 @@ import { afterEach, describe, expect, it } from "vitest";
 import { createMembershipAdminClient } from "../../../adapters/cluster/peers/membership-admin-client.ts";
 import { openRaftPeer, type RaftPeer } from "../../../adapters/cluster/peers/raft-peer.ts";
 import { listen, type RpcListener } from "../../../adapters/host/server/rpc-server.ts";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { silentLogger, systemPorts } from "../../../src/ports.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { until } from "../../support/wait.ts";
 

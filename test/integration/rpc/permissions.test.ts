@@ -9,13 +9,13 @@ import { ClusterConfig, connectRuns, runsFetch, serveRuns, tokenAccess } from ".
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { listen } from "../../../adapters/host/server/rpc-server.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { type Action, actions } from "../../../src/auth/grant.ts";
-import { createRunsApp } from "../../../src/http/create-runs-app.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger } from "../../../src/ports.ts";
-import { PeerService } from "../../../src/rpc/gen/agentmatic/v1/raft_pb.ts";
-import { RunService } from "../../../src/rpc/gen/agentmatic/v1/service_pb.ts";
-import { WorkerService } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
+import { type Action, actions } from "../../../src/run/auth/grant.ts";
+import { createRunsApp } from "../../../src/server/http/create-runs-app.ts";
+import { PeerService } from "../../../src/server/rpc/gen/agentmatic/v1/raft_pb.ts";
+import { RunService } from "../../../src/server/rpc/gen/agentmatic/v1/service_pb.ts";
+import { WorkerService } from "../../../src/server/rpc/gen/agentmatic/v1/worker_pb.ts";
 import { collect } from "../../support/collect.ts";
 
 const routes: Record<string, Action> = {

@@ -10,9 +10,9 @@ import type { LimitedCall } from "../../../adapters/host/server/call-limiter.ts"
 import { ClientQuota, clientKey } from "../../../adapters/host/server/client-quota.ts";
 import { listen, type PortLimits } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";
-import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
 import type { ToWorker } from "../../../src/run/worker-protocol-types.ts";
+import { workerRoutes } from "../../../src/server/rpc/worker/routes.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { collectFrames, decodeFinalValues, hello, newRun } from "./worker-protocol-cases.ts";
 

@@ -3,10 +3,10 @@ import type { DialProtocol } from "../../../adapters/cluster/transport/rpc-conne
 import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { type Listener, listen } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";
-import type { WorkerClient } from "../../../src/rpc/worker/client.ts";
-import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
 import { AsyncQueue } from "../../../src/run/events/async-queue.ts";
 import type { ToWorker } from "../../../src/run/worker-protocol-types.ts";
+import type { WorkerClient } from "../../../src/server/rpc/worker/client.ts";
+import { workerRoutes } from "../../../src/server/rpc/worker/routes.ts";
 import { EchoEndpoint, toJson } from "./echo-worker.ts";
 import { cases } from "./worker-protocol-cases.ts";
 

@@ -21,10 +21,15 @@ import { createValidator } from "@bufbuild/protovalidate";
 import * as rules from "@bufbuild/protovalidate/gen/buf/validate/validate_pb.js";
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { PeerService } from "../../../src/rpc/gen/agentmatic/v1/raft_pb.ts";
-import { RunService } from "../../../src/rpc/gen/agentmatic/v1/service_pb.ts";
-import { WorkerService } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
-import { checkRequest, fieldLimits, maxItemLength, openEnums } from "../../../src/rpc/limits/request-field-limits.ts";
+import { PeerService } from "../../../src/server/rpc/gen/agentmatic/v1/raft_pb.ts";
+import { RunService } from "../../../src/server/rpc/gen/agentmatic/v1/service_pb.ts";
+import { WorkerService } from "../../../src/server/rpc/gen/agentmatic/v1/worker_pb.ts";
+import {
+  checkRequest,
+  fieldLimits,
+  maxItemLength,
+  openEnums,
+} from "../../../src/server/rpc/limits/request-field-limits.ts";
 
 const services = [RunService, WorkerService, PeerService];
 /** Longer samples take seconds to build and exercise no further code. */

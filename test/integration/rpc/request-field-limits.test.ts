@@ -9,20 +9,20 @@ import {
 } from "@bufbuild/protobuf";
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
-import type { PeerEndpoint } from "../../../src/peer/transport/peer-protocol-types.ts";
-import { PeerService } from "../../../src/rpc/gen/agentmatic/v1/raft_pb.ts";
+import type { PeerEndpoint } from "../../../src/cluster/peer/transport/peer-protocol-types.ts";
+import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import type { WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
+import { PeerService } from "../../../src/server/rpc/gen/agentmatic/v1/raft_pb.ts";
 import {
   type ConverseResponse,
   RunService,
   SubmitRequestSchema,
-} from "../../../src/rpc/gen/agentmatic/v1/service_pb.ts";
-import { WorkerService } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
-import { checkRequest, fieldLimits, isSized } from "../../../src/rpc/limits/request-field-limits.ts";
-import { peerRoutes } from "../../../src/rpc/peer/routes.ts";
-import { runRoutes } from "../../../src/rpc/runs/routes.ts";
-import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
-import type { RunsApi } from "../../../src/run/api/runs-api.ts";
-import type { WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
+} from "../../../src/server/rpc/gen/agentmatic/v1/service_pb.ts";
+import { WorkerService } from "../../../src/server/rpc/gen/agentmatic/v1/worker_pb.ts";
+import { checkRequest, fieldLimits, isSized } from "../../../src/server/rpc/limits/request-field-limits.ts";
+import { peerRoutes } from "../../../src/server/rpc/peer/routes.ts";
+import { runRoutes } from "../../../src/server/rpc/runs/routes.ts";
+import { workerRoutes } from "../../../src/server/rpc/worker/routes.ts";
 
 const methods = [RunService, WorkerService, PeerService].flatMap((service) => service.methods);
 
@@ -40,7 +40,9 @@ test("every string, list and map in a request has a limit", () => {
   const growing = fields.filter((field) => isSized(field) || field.fieldKind === "list" || field.fieldKind === "map");
   expect(growing.length).toBeGreaterThan(50);
   const without = growing.filter(({ name }) => fieldLimits[name] === undefined);
-  expect(without.map(String), "add limits for these fields to src/rpc/limits/request-field-limits.ts").toEqual([]);
+  expect(without.map(String), "add limits for these fields to src/server/rpc/limits/request-field-limits.ts").toEqual(
+    [],
+  );
 });
 
 /** Builds a message whose first string field, at any depth, is too long. Also returns that field's path. */

@@ -15,13 +15,13 @@ import {
 import { connectRuns as connectOverFetch } from "../../../adapters/edge/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { authenticate } from "../../../src/auth/principal.ts";
+import { AgentmaticError, Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { authenticate } from "../../../src/run/auth/principal.ts";
 import {
   maxFailedChecks,
   reauthorizeIntervalMs,
   watchRevocation,
-} from "../../../src/auth/watch-credential-revocation.ts";
-import { AgentmaticError, Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+} from "../../../src/run/auth/watch-credential-revocation.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { collect } from "../../support/collect.ts";
 import { until } from "../../support/wait.ts";

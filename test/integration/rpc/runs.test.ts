@@ -12,10 +12,10 @@ import {
 } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
 import { Annotation, entrypoint, interrupt, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
 import type { JoinFrame, RunsApi } from "../../../src/run/api/runs-api.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { collect } from "../../support/collect.ts";
 import { until } from "../../support/wait.ts";
 

@@ -2,9 +2,9 @@
 import { expect, onTestFinished, test } from "vitest";
 import { ClusterConfig, connectRuns, runsFetch, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { createRunsApp } from "../../../src/http/create-runs-app.ts";
 import { Annotation, MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
-import { DocumentCollection } from "../../../src/service/document-collection.ts";
+import { createRunsApp } from "../../../src/server/http/create-runs-app.ts";
+import { DocumentCollection } from "../../../src/server/runs-service/document-collection.ts";
 import { until } from "../../support/wait.ts";
 
 const eu = "eu-west-1";

@@ -8,7 +8,7 @@ import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { type Listener, listen } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";
-import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
+import { workerRoutes } from "../../../src/server/rpc/worker/routes.ts";
 import { EchoEndpoint, type EchoInput, echoWorker, toJson } from "./echo-worker.ts";
 
 const proto = join(import.meta.dirname, "../../../proto");

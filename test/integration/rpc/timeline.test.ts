@@ -10,11 +10,11 @@ import { z } from "zod";
 import { connectRuns, dataApiOf } from "../../../adapters/cluster/mod.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { scopeRunsToTenant } from "../../../src/auth/tenant-isolation.ts";
 import { Agent, Annotation, END, START, StateGraph, systemPorts, tool } from "../../../src/mod.ts";
-import { regionHeader } from "../../../src/residency/cross-zone/redacted-runs-api.ts";
 import type { RunsApi, SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import type { Timeline } from "../../../src/run/api/timeline-and-graph-api.ts";
+import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
+import { regionHeader } from "../../../src/run/residency/cross-zone/redacted-runs-api.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 

@@ -12,7 +12,7 @@ import { type ClientTls, checkTls, readPem } from "../../../adapters/host/auth/t
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { type ListenOptions, listen } from "../../../adapters/host/server/rpc-server.ts";
 import { type Logger, silentLogger } from "../../../src/ports.ts";
-import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
+import { workerRoutes } from "../../../src/server/rpc/worker/routes.ts";
 import { invalidBecause, invalidField } from "../../support/error-matchers.ts";
 import { sampled } from "../../support/seed.ts";
 import { certificate } from "../../support/tls.ts";

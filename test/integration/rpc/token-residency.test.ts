@@ -4,9 +4,9 @@ import { ClusterConfig, connectRuns, parseTokens, serveRuns, tokenAccess } from 
 import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { callingRuleHeader } from "../../../src/auth/calling-run.ts";
-import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { callingRuleHeader } from "../../../src/run/auth/calling-run.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { mentioning } from "../../support/error-matchers.ts";
 
 const token = (name: string) => `${name}-0123456789abcdef`;

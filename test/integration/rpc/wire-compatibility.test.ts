@@ -21,8 +21,8 @@ import { afterEach, describe, expect, it } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
 import { Agent, CompiledGraph, MemorySaver } from "../../../src/mod.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import * as graphs from "../../fixtures/graphs.ts";
 

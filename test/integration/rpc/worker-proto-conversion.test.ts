@@ -3,23 +3,6 @@ import { ValueSchema } from "@bufbuild/protobuf/wkt";
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { errorCodes } from "../../../src/errors.ts";
-import { jsonFromWire, jsonToWire } from "../../../src/rpc/conversion/json.ts";
-import {
-  ExecuteRequestSchema,
-  ExecuteStreamResponseSchema,
-  LinkRequestSchema,
-  LinkResponseSchema,
-} from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
-import {
-  decodeLinkRequest,
-  decodeLinkResponse,
-  encodeLinkRequest,
-  encodeLinkResponse,
-  executeFrameFromWire,
-  executeFrameToWire,
-  runFromWire,
-  runToWire,
-} from "../../../src/rpc/worker/proto-conversion.ts";
 import { eventKinds } from "../../../src/run/events/run-event.ts";
 import { maxJsonDepth } from "../../../src/run/request/measure-json.ts";
 import { terminalStatuses } from "../../../src/run/run-record.ts";
@@ -31,6 +14,23 @@ import type {
   ToCoordinator,
   ToWorker,
 } from "../../../src/run/worker-protocol-types.ts";
+import { jsonFromWire, jsonToWire } from "../../../src/server/rpc/conversion/json.ts";
+import {
+  ExecuteRequestSchema,
+  ExecuteStreamResponseSchema,
+  LinkRequestSchema,
+  LinkResponseSchema,
+} from "../../../src/server/rpc/gen/agentmatic/v1/worker_pb.ts";
+import {
+  decodeLinkRequest,
+  decodeLinkResponse,
+  encodeLinkRequest,
+  encodeLinkResponse,
+  executeFrameFromWire,
+  executeFrameToWire,
+  runFromWire,
+  runToWire,
+} from "../../../src/server/rpc/worker/proto-conversion.ts";
 
 const store = { id: "store-1", kind: "postgres", zone: "eu", region: "eu-west-1", shared: true };
 const graphs = [

@@ -9,8 +9,6 @@ import { Client } from "@langchain/langgraph-sdk";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { ClusterConfig, langGraphFetch } from "../../../adapters/cluster/mod.ts";
 import { type FromLangGraphOptions, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { chatHandler } from "../../../src/ai-sdk/mod.ts";
-import { RecordStore } from "../../../src/langgraph-api/record-store.ts";
 import {
   Agent,
   AgentmaticError,
@@ -23,8 +21,10 @@ import {
 import { stoppedNote } from "../../../src/run/events/message-chunk-type.ts";
 import { requestCancel } from "../../../src/run/lifecycle/state-transitions.ts";
 import { updateRunRecord } from "../../../src/run/store/update-run-record.ts";
+import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
+import { RecordStore } from "../../../src/server/langgraph-api/record-store.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
-import { TestChat } from "../../unit/ai-sdk/test-chat.ts";
+import { TestChat } from "../../unit/sdk/ai-sdk/test-chat.ts";
 import { collect, userInput, type Wire } from "../langgraph-api/test-cluster.ts";
 import { startWorker } from "./loopback.ts";
 import { answersIn, clientOptions, graphName, type OpenChat, stockClients, threadId } from "./stock-clients.ts";

@@ -4,9 +4,9 @@ import { createRequire } from "node:module";
 import { Client, type Message } from "@langchain/langgraph-sdk";
 import { MessageTupleManager, StreamManager } from "@langchain/langgraph-sdk/ui";
 import { onTestFinished } from "vitest";
-import { textOfContent } from "../../../src/checkpoint/langgraph/plain-message-conversion.ts";
+import { textOfContent } from "../../../src/storage/checkpoint/langgraph/plain-message-conversion.ts";
 import { requirePackages } from "../../support/tools.ts";
-import { TestChat } from "../../unit/ai-sdk/test-chat.ts";
+import { TestChat } from "../../unit/sdk/ai-sdk/test-chat.ts";
 import { userInput, type Wire } from "../langgraph-api/test-cluster.ts";
 
 export interface OpenChat {

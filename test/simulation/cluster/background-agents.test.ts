@@ -1,10 +1,10 @@
 /** The delivery of background results in virtual time: under crashes, beside unfinished turns, and after a stop. */
 import { expect, test } from "vitest";
 import { z } from "zod";
-import { textOf } from "../../../src/agent/messages.ts";
 import { Agent, type AgentMessage, Command, createReactAgent, MemorySaver, tool } from "../../../src/mod.ts";
 import { isFollowUpRun } from "../../../src/run/child-ids.ts";
-import { threadState } from "../../../src/service/response-views.ts";
+import { textOf } from "../../../src/sdk/agent/messages.ts";
+import { threadState } from "../../../src/server/runs-service/response-views.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { generator, givenSeed, isLong } from "../../support/seed.ts";
 import { ChaoticCluster } from "./chaotic-cluster.ts";

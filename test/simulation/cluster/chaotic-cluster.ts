@@ -1,7 +1,7 @@
 /** Two workers and two coordinators with the runs service, whose processes crash and freeze and whose store fails. */
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
-import { Worker, type WorkerOptions } from "../../../src/worker/worker.ts";
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
+import { Worker, type WorkerOptions } from "../../../src/cluster/worker/worker.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { leaseMs, SimCluster, SimProcess, type Simulator } from "./simulated-cluster.ts";
 
 const addresses = ["w0", "w1"];

@@ -2,8 +2,8 @@
 import { expect, test } from "vitest";
 import { Annotation, entrypoint, Send, START, StateGraph } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
-import { threadState } from "../../../src/service/response-views.ts";
-import { readLatestRun } from "../../../src/waits/chain/read-chain.ts";
+import { threadState } from "../../../src/server/runs-service/response-views.ts";
+import { readLatestRun } from "../../../src/storage/waits/chain/read-chain.ts";
 import { generator, givenSeed, isLong } from "../../support/seed.ts";
 import { ChaoticCluster } from "./chaotic-cluster.ts";
 import { Simulator } from "./simulated-cluster.ts";

@@ -1,8 +1,8 @@
 /** Sleeps, deadlines and signals on a simulated cluster whose processes crash and freeze and whose store fails. */
 import { expect, test } from "vitest";
 import { Annotation, START, StateGraph, systemPorts } from "../../../src/mod.ts";
-import { threadState } from "../../../src/service/response-views.ts";
-import { SignalInbox } from "../../../src/waits/signal-inbox.ts";
+import { threadState } from "../../../src/server/runs-service/response-views.ts";
+import { SignalInbox } from "../../../src/storage/waits/signal-inbox.ts";
 import { generator, givenSeed, isLong } from "../../support/seed.ts";
 import { ChaoticCluster } from "./chaotic-cluster.ts";
 import { Simulator } from "./simulated-cluster.ts";

@@ -2,15 +2,16 @@
  * Two coordinators and two workers with default timeouts, on a network that drops packets silently. Nothing is refused or
  * reset: frames stall, and store calls hang until a driver's timeout. Every wall clock but the store's is wrong.
  */
-import type { Saver } from "../../../src/checkpoint/saver.ts";
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
+
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
+import { Worker } from "../../../src/cluster/worker/worker.ts";
+import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { Plan } from "../../../src/graph/execution-plan.ts";
 import type { Ports } from "../../../src/ports.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
 import type { Dialer } from "../../../src/run/worker-protocol-types.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
-import { Worker } from "../../../src/worker/worker.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { SimCluster, SimProcess, type Simulator } from "./simulated-cluster.ts";
 
 export const coordinatorNames = ["c0", "c1"] as const;

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { Annotation, END, entrypoint, START, StateGraph } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
-import { threadState } from "../../../src/service/response-views.ts";
+import { threadState } from "../../../src/server/runs-service/response-views.ts";
 import { generator, givenSeed, isLong } from "../../support/seed.ts";
 import {
   coordinatorNames,

@@ -1,9 +1,9 @@
 /** Tests how coordinators use consensus, in virtual time (P12 and P25 in docs/internals/protocol.md). */
 import { expect, test } from "vitest";
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
+import { Worker } from "../../../src/cluster/worker/worker.ts";
 import { Annotation, encodeValue, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import type { RunRequest } from "../../../src/run/runner-interface.ts";
-import { Worker } from "../../../src/worker/worker.ts";
 import { generator } from "../../support/seed.ts";
 import { SimCluster, SimProcess, Simulator } from "./simulated-cluster.ts";
 import { SimConsensus } from "./simulated-consensus.ts";

@@ -16,8 +16,8 @@ export interface Rule {
   readonly changes: readonly Change[];
 }
 
-const memory = "src/checkpoint/memory/memory-saver.ts";
-const memoryStore = "src/checkpoint/memory/shared-memory-store-state.ts";
+const memory = "src/storage/checkpoint/memory/memory-saver.ts";
+const memoryStore = "src/storage/checkpoint/memory/shared-memory-store-state.ts";
 
 export const rules: readonly Rule[] = [
   {
@@ -30,7 +30,7 @@ export const rules: readonly Rule[] = [
     invariant: "a fence must match the epoch and nonce of the current claim",
     changes: [
       {
-        file: "src/checkpoint/memory/memory-thread.ts",
+        file: "src/storage/checkpoint/memory/memory-thread.ts",
         from: 'return thread.epoch === fence.epoch && thread.nonce === fence.nonce && thread.nonce !== "";',
         to: 'return thread.nonce !== "";',
       },
@@ -39,7 +39,9 @@ export const rules: readonly Rule[] = [
   {
     name: "P3",
     invariant: "only the active run may change a busy thread",
-    changes: [{ file: "src/checkpoint/store-errors.ts", from: "if (activeRun === null) return;", to: "return;" }],
+    changes: [
+      { file: "src/storage/checkpoint/store-errors.ts", from: "if (activeRun === null) return;", to: "return;" },
+    ],
   },
   {
     name: "P4",
@@ -122,7 +124,7 @@ export const rules: readonly Rule[] = [
     invariant: "a run is recovered if its admission response is lost",
     changes: [
       {
-        file: "src/coordinator/recovery/recovery-sweeper.ts",
+        file: "src/cluster/coordinator/recovery/recovery-sweeper.ts",
         from: "if (this.#sweeps++ % ownSweepEvery === 0) await this.#sweepOwn();",
         to: "",
       },
@@ -133,7 +135,7 @@ export const rules: readonly Rule[] = [
     invariant: "a rejected dispatch is requeued",
     changes: [
       {
-        file: "src/coordinator/dispatch/dispatcher.ts",
+        file: "src/cluster/coordinator/dispatch/dispatcher.ts",
         from: "this.placer.enqueue(tracked, placementBackoffMs(tracked));",
         to: "",
       },
@@ -162,17 +164,17 @@ export const rules: readonly Rule[] = [
     invariant: "subscribers drop events from older epochs",
     changes: [
       {
-        file: "src/feed/run-event-stream.ts",
+        file: "src/storage/feed/run-event-stream.ts",
         from: "if (event.epoch < this.#receivedEpoch) return;",
         to: "",
       },
       {
-        file: "src/feed/run-event-stream.ts",
+        file: "src/storage/feed/run-event-stream.ts",
         from: "const event = received.epoch === this.#deliveredEpoch ?",
         to: "const event = true ?",
       },
       {
-        file: "src/feed/run-event-stream.ts",
+        file: "src/storage/feed/run-event-stream.ts",
         from: "&& received.epoch < this.#deliveredEpoch) return;",
         to: "&& false) return;",
       },
@@ -181,6 +183,6 @@ export const rules: readonly Rule[] = [
   {
     name: "P29",
     invariant: "permits rotate if there are more coordinators than slots",
-    changes: [{ file: "src/worker/api/worker-api-endpoint.ts", from: "this.#turn = turn;", to: "" }],
+    changes: [{ file: "src/cluster/worker/api/worker-api-endpoint.ts", from: "this.#turn = turn;", to: "" }],
   },
 ];

@@ -1,12 +1,12 @@
 /** Detects residency leaks. EU data carries a marker, and everything that reaches another zone is scanned for it. */
 import type { Span as OtelSpan, Tracer } from "@opentelemetry/api";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import type { Logger } from "../../../src/ports.ts";
+import type { Metrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
+import { createContentRecorder } from "../../../src/run/telemetry/tracing/content-recorder.ts";
+import { otelSpans } from "../../../src/run/telemetry/tracing/otel-spans.ts";
+import type { Spans } from "../../../src/run/telemetry/tracing/tracing-interface.ts";
 import type { Dialer, ToCoordinator, ToWorker } from "../../../src/run/worker-protocol-types.ts";
-import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
-import { createContentRecorder } from "../../../src/telemetry/tracing/content-recorder.ts";
-import { otelSpans } from "../../../src/telemetry/tracing/otel-spans.ts";
-import type { Spans } from "../../../src/telemetry/tracing/tracing-interface.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 
 export const taintMarker = "TAINT-OF-EU";
 const maxDepth = 12;

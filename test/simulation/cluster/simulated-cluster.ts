@@ -3,13 +3,13 @@
  * before or after applying a call, responds slowly, or applies a call after the caller has given up.
  */
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { MemorySaver, MemoryStore } from "../../../src/mod.ts";
 import { type Ports, silentLogger } from "../../../src/ports.ts";
-import { CallPerRunLink } from "../../../src/rpc/worker/call-per-run-link.ts";
 import { isTerminal, type RunState, type RunStatus } from "../../../src/run/run-record.ts";
 import type { Dialer, Dispatch, NewRun, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
+import { CallPerRunLink } from "../../../src/server/rpc/worker/call-per-run-link.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { EventHeap, type TimedEvent } from "../../support/event-heap.ts";
 
 interface Timer extends TimedEvent {

@@ -1,11 +1,11 @@
 /** Waits, children and held input on a simulated cluster whose store keeps going back in time (P32, P33). */
 import { describe, expect, test } from "vitest";
-import type { NodeContext } from "../../../src/graph/nodes/node-context.ts";
+import type { NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import { Annotation, entrypoint, MemorySaver, Send, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import type { SubmitRequest } from "../../../src/run/api/runs-api.ts";
-import { threadState } from "../../../src/service/response-views.ts";
-import { readLatestRun } from "../../../src/waits/chain/read-chain.ts";
-import { decodeInbox, SignalInbox } from "../../../src/waits/signal-inbox.ts";
+import { threadState } from "../../../src/server/runs-service/response-views.ts";
+import { readLatestRun } from "../../../src/storage/waits/chain/read-chain.ts";
+import { decodeInbox, SignalInbox } from "../../../src/storage/waits/signal-inbox.ts";
 import { generator, givenSeed, isLong } from "../../support/seed.ts";
 import { ChaoticCluster } from "./chaotic-cluster.ts";
 import { Simulator } from "./simulated-cluster.ts";

@@ -4,17 +4,17 @@
  * worker. Everything outside the EU is scanned for the marker that EU runs carry. Once the faults stop, all EU runs
  * must finish inside the EU.
  */
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
+import type { WorkerView } from "../../../src/cluster/placement/placement-input-types.ts";
+import { leastLoaded, type Strategy } from "../../../src/cluster/placement/strategies.ts";
+import { Worker } from "../../../src/cluster/worker/worker.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, encodeValue, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
-import type { WorkerView } from "../../../src/placement/placement-input-types.ts";
-import { leastLoaded, type Strategy } from "../../../src/placement/strategies.ts";
-import { auditRuns } from "../../../src/residency/audit/audit-runs.ts";
-import type { EnforcementPoint } from "../../../src/residency/enforcement-points.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
+import { auditRuns } from "../../../src/run/residency/audit/audit-runs.ts";
+import type { EnforcementPoint } from "../../../src/run/residency/enforcement-points.ts";
 import { isTerminal, type RunSpec } from "../../../src/run/run-record.ts";
 import type { Dispatch } from "../../../src/run/worker-protocol-types.ts";
-import { Worker } from "../../../src/worker/worker.ts";
 import { generator } from "../../support/seed.ts";
 import { LeakDetector, taintMarker } from "./residency-leak-detector.ts";
 import { leaseMs, SimCluster, SimProcess, Simulator } from "./simulated-cluster.ts";

@@ -3,17 +3,17 @@
  * for a while, and once they stop every accepted run must finish. No superstep may be committed twice, no stored task
  * may run again, and no input may be applied twice.
  */
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
-import type { CoordinatorOptions } from "../../../src/coordinator/options.ts";
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
+import type { CoordinatorOptions } from "../../../src/cluster/coordinator/options.ts";
+import { Worker } from "../../../src/cluster/worker/worker.ts";
+import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
+import type { NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { Plan } from "../../../src/graph/execution-plan.ts";
-import type { NodeContext } from "../../../src/graph/nodes/node-context.ts";
 import { Annotation, decodeValue, END, encodeValue, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
 import { isTerminal, type RunStatus } from "../../../src/run/run-record.ts";
 import type { RunRequest } from "../../../src/run/runner-interface.ts";
 import type { RunEnd } from "../../../src/run/worker-protocol-types.ts";
-import { Worker } from "../../../src/worker/worker.ts";
 import { generator } from "../../support/seed.ts";
 import { leaseMs, SimCluster, SimProcess, Simulator } from "./simulated-cluster.ts";
 import { SimConsensus } from "./simulated-consensus.ts";

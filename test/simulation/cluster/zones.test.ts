@@ -1,6 +1,6 @@
 // AGENTMATIC_TEST_LONG=1 runs 1,000 seeds. AGENTMATIC_TEST_SEED=n replays one.
 import { expect, test } from "vitest";
-import { enforcementPoints } from "../../../src/residency/enforcement-points.ts";
+import { enforcementPoints } from "../../../src/run/residency/enforcement-points.ts";
 import { givenSeed, isLong } from "../../support/seed.ts";
 import { simulateThreeZones } from "./three-zone-scenario.ts";
 

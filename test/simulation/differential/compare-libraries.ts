@@ -1,5 +1,5 @@
 // Applies the same actions to one graph in both libraries until their threads diverge.
-import type { StoredCheckpoint } from "../../../src/checkpoint/saver.ts";
+import type { StoredCheckpoint } from "../../../src/storage/checkpoint/saver.ts";
 import { type Boundary, build, type Library, nameOf } from "./build-graph.ts";
 import { type Context, type Difference, differences, finishedTaskNames } from "./known-differences.ts";
 import type { Action, Case } from "./random-graphs.ts";

@@ -1,9 +1,9 @@
 // Adapts both libraries to one interface.
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
-import { decodeBody } from "../../../src/checkpoint/checkpoint-body.ts";
-import type { Commit, Saver } from "../../../src/checkpoint/saver.ts";
 import * as ours from "../../../src/mod.ts";
+import { decodeBody } from "../../../src/storage/checkpoint/checkpoint-body.ts";
+import type { Commit, Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { requirePackages } from "../../support/tools.ts";
 import type { Boundary, Library, State } from "./build-graph.ts";
 

@@ -1,20 +1,20 @@
 /** Serves the real APIs over an in-process coordinator and worker, without sockets. */
 import type { Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcWebTransport } from "@connectrpc/connect-web";
-import { valueToJson } from "../../../src/checkpoint/codec/to-lossy-json.ts";
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
-import { createRunsApp } from "../../../src/http/mod.ts";
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
+import { Worker } from "../../../src/cluster/worker/worker.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
-import { rpcFetch } from "../../../src/rpc/fetch-handler.ts";
-import { runClient } from "../../../src/rpc/runs/client.ts";
-import { runRoutes } from "../../../src/rpc/runs/routes.ts";
-import { workerClient } from "../../../src/rpc/worker/client.ts";
-import { workerRoutes } from "../../../src/rpc/worker/routes.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import type { Dialer } from "../../../src/run/worker-protocol-types.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
-import { Worker } from "../../../src/worker/worker.ts";
+import { createRunsApp } from "../../../src/server/http/mod.ts";
+import { rpcFetch } from "../../../src/server/rpc/fetch-handler.ts";
+import { runClient } from "../../../src/server/rpc/runs/client.ts";
+import { runRoutes } from "../../../src/server/rpc/runs/routes.ts";
+import { workerClient } from "../../../src/server/rpc/worker/client.ts";
+import { workerRoutes } from "../../../src/server/rpc/worker/routes.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { valueToJson } from "../../../src/storage/checkpoint/codec/to-lossy-json.ts";
 import { until } from "../../support/wait.ts";
 
 export interface RecordedRequest {

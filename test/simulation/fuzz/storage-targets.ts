@@ -4,23 +4,27 @@ import { JsonPlusSerializer } from "@langchain/langgraph-checkpoint";
 import { deserializeCheckpoint, readChannels, readMetadata } from "../../../adapters/langgraph/codec/checkpoint.ts";
 import { readPendingWrites, toTaskWrites } from "../../../adapters/langgraph/codec/pending-writes.ts";
 import { fromWire } from "../../../adapters/langgraph/hosted-graph/state/wire-values.ts";
-import { packChanged, unpackChanged } from "../../../src/checkpoint/codec/channel-values-blob.ts";
-import { decodeValue, encodeValue } from "../../../src/checkpoint/codec/state-codec.ts";
-import { toJson } from "../../../src/checkpoint/codec/to-lossy-json.ts";
-import { applyListDeltas, decodeListDelta, encodeListDelta } from "../../../src/checkpoint/deltas/list-deltas.ts";
-import { packValue } from "../../../src/checkpoint/langgraph/channel-value-codec.ts";
-import { packEnvelope } from "../../../src/checkpoint/langgraph/multi-value-envelope.ts";
-import type { Checkpoint } from "../../../src/checkpoint/saver.ts";
-import { checkpointEvents } from "../../../src/feed/checkpoint-events.ts";
 import { Annotation, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { ThreadRuleStore } from "../../../src/residency/thread-rule-store.ts";
 import { eventKinds } from "../../../src/run/events/run-event.ts";
+import { ThreadRuleStore } from "../../../src/run/residency/thread-rule-store.ts";
 import type { DocumentStore, StoredDocument } from "../../../src/run/store/document-store-interface.ts";
 import { depthValue, readQueueDepths } from "../../../src/run/store/queue-depth-reports.ts";
-import { threadState } from "../../../src/service/response-views.ts";
-import { Schedules } from "../../../src/service/schedules.ts";
-import { exportThread, importThread } from "../../../src/transfer/mod.ts";
+import { threadState } from "../../../src/server/runs-service/response-views.ts";
+import { Schedules } from "../../../src/server/runs-service/schedules.ts";
+import { packChanged, unpackChanged } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
+import { decodeValue, encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
+import { toJson } from "../../../src/storage/checkpoint/codec/to-lossy-json.ts";
+import {
+  applyListDeltas,
+  decodeListDelta,
+  encodeListDelta,
+} from "../../../src/storage/checkpoint/deltas/list-deltas.ts";
+import { packValue } from "../../../src/storage/checkpoint/langgraph/channel-value-codec.ts";
+import { packEnvelope } from "../../../src/storage/checkpoint/langgraph/multi-value-envelope.ts";
+import type { Checkpoint } from "../../../src/storage/checkpoint/saver.ts";
+import { checkpointEvents } from "../../../src/storage/feed/checkpoint-events.ts";
+import { exportThread, importThread } from "../../../src/storage/transfer/mod.ts";
 import { createByteDelta } from "../../../src/util/byte-deltas.ts";
 import { decoderTarget, type Target } from "./fuzz.ts";
 import { mutate, randomInt } from "./mutate.ts";

@@ -1,17 +1,17 @@
 /** Fuzz targets for the frames between coordinators, workers and peers, which no fetch handler receives. */
 import { type DescMessage, fromBinary, type MessageShape, toBinary } from "@bufbuild/protobuf";
+import type { PeerFrame } from "../../../src/cluster/peer/transport/peer-protocol-types.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { PeerFrame } from "../../../src/peer/transport/peer-protocol-types.ts";
-import { ExchangeRequestSchema } from "../../../src/rpc/gen/agentmatic/v1/raft_pb.ts";
-import { LinkRequestSchema, LinkResponseSchema } from "../../../src/rpc/gen/agentmatic/v1/worker_pb.ts";
-import { frameFromWire, frameToWire } from "../../../src/rpc/peer/proto-conversion.ts";
+import type { ToCoordinator, ToWorker } from "../../../src/run/worker-protocol-types.ts";
+import { ExchangeRequestSchema } from "../../../src/server/rpc/gen/agentmatic/v1/raft_pb.ts";
+import { LinkRequestSchema, LinkResponseSchema } from "../../../src/server/rpc/gen/agentmatic/v1/worker_pb.ts";
+import { frameFromWire, frameToWire } from "../../../src/server/rpc/peer/proto-conversion.ts";
 import {
   decodeLinkRequests,
   decodeLinkResponses,
   encodeLinkRequests,
   encodeLinkResponses,
-} from "../../../src/rpc/worker/proto-conversion.ts";
-import type { ToCoordinator, ToWorker } from "../../../src/run/worker-protocol-types.ts";
+} from "../../../src/server/rpc/worker/proto-conversion.ts";
 import { decoderTarget, type Target } from "./fuzz.ts";
 
 const store = { id: "store-1", kind: "postgres", zone: "eu", region: "eu-west-1", shared: true };

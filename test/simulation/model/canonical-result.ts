@@ -1,6 +1,7 @@
 /** Serializes saver results canonically, so that two savers can be compared by string equality. */
-import type { StoredCheckpoint, StoredCommit } from "../../../src/checkpoint/saver.ts";
+
 import { AgentmaticError } from "../../../src/errors.ts";
+import type { StoredCheckpoint, StoredCommit } from "../../../src/storage/checkpoint/saver.ts";
 
 /** Reduces an error to its code, because messages differ between stores. Rethrows unexpected errors. */
 export async function canonicalResult(work: Promise<unknown>): Promise<string> {

@@ -6,7 +6,7 @@ import type {
   RunFinish,
   TaskWriteKind,
   TaskWrites,
-} from "../../../src/checkpoint/saver.ts";
+} from "../../../src/storage/checkpoint/saver.ts";
 import { bytes } from "../../../src/testing/conformance/fixtures.ts";
 import type { Dice } from "./dice.ts";
 import type { ModelState } from "./model-state.ts";

@@ -1,9 +1,9 @@
 /** Generates valid and invalid requests for every saver operation. */
 import fc from "fast-check";
-import type { ClaimRequest, Commit, Saver } from "../../../src/checkpoint/saver.ts";
 import { adopt, end, handOff, initialState, requestCancel } from "../../../src/run/lifecycle/state-transitions.ts";
 import { isTerminal, type RunSpec, type RunState, type RunStatus } from "../../../src/run/run-record.ts";
 import type { Admission } from "../../../src/run/store/run-store-interface.ts";
+import type { ClaimRequest, Commit, Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { bytes } from "../../../src/testing/conformance/fixtures.ts";
 import { Dice } from "./dice.ts";
 import { generateCommits, generateTaskWrites, maxTimeMs } from "./generate-commits.ts";

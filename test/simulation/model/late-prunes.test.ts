@@ -1,6 +1,6 @@
 // A prune cleans up values after it deletes checkpoints. By then, another client may have changed the thread.
 import { describe, expect, test } from "vitest";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import {
   admitAndClaim,
   bytes,

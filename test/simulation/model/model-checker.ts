@@ -3,11 +3,11 @@
  * calls explains the results.
  */
 
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { end } from "../../../src/run/lifecycle/state-transitions.ts";
 import { isTerminal } from "../../../src/run/run-record.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { canonical, canonicalResult } from "./canonical-result.ts";
 import { type Call, generateCall, type Operation } from "./generate-operations.ts";
 import { ModelState } from "./model-state.ts";

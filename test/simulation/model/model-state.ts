@@ -1,9 +1,10 @@
 /** What the clients in one model run know from their requests and results. */
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import type { MemoryStore } from "../../../src/checkpoint/memory/shared-memory-store-state.ts";
-import type { Claim, Commit } from "../../../src/checkpoint/saver.ts";
+
 import { isTerminal, type RunRecord, type RunSpec } from "../../../src/run/run-record.ts";
 import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import type { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
+import type { Claim, Commit } from "../../../src/storage/checkpoint/saver.ts";
 import type { Dice } from "./dice.ts";
 
 export class ModelState {

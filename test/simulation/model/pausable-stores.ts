@@ -6,7 +6,7 @@ import { plannerSettings } from "../../../adapters/postgres/connection/session-s
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
 import { RedisSaver } from "../../../adapters/redis/mod.ts";
 import { S3Saver } from "../../../adapters/s3/mod.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { sharedRedis } from "../../support/redis.ts";
 import { RestProxy } from "../../support/redis-rest.ts";

@@ -1,8 +1,9 @@
 /** Deterministic requests for each thread state, sent to both the tested saver and the reference. */
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+
 import { adopt, end, handOff } from "../../../src/run/lifecycle/state-transitions.ts";
 import type { RunRecord, RunSpec } from "../../../src/run/run-record.ts";
 import type { Admission } from "../../../src/run/store/run-store-interface.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { commitOf, spec, type ThreadName, write } from "../../e2e/faults/saver-operations.ts";
 
 export interface MoveContext {

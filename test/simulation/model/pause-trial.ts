@@ -1,9 +1,10 @@
 /**
  * Pauses one client in the middle of an operation while others continue, then checks that the results are linearizable.
  */
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+
 import { initialState } from "../../../src/run/lifecycle/state-transitions.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { captureResult, prepareThreads, serializeResult, spec } from "../../e2e/faults/saver-operations.ts";
 import { Gate, type PausingStore } from "./pausable-stores.ts";
 import { elsewhere, type Move, type MoveContext, type Scenario } from "./pause-scenarios.ts";

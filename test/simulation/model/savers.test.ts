@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import type { Harness, HarnessContext } from "../../integration/conformance/harness.ts";
 import { givenPath, isLong, replayable } from "../../support/seed.ts";
 import { operations } from "./generate-operations.ts";

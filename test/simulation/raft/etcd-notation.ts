@@ -9,7 +9,7 @@ import type {
   Ready,
   Role,
   Snapshot,
-} from "../../../src/raft/types.ts";
+} from "../../../src/cluster/raft/types.ts";
 
 const decoder = new TextDecoder();
 

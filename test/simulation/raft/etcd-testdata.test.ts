@@ -3,9 +3,9 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
-import { applyChange, membersOf } from "../../../src/raft/membership-change.ts";
-import { quorumValue, tallyVotes } from "../../../src/raft/quorum.ts";
-import type { ConfState } from "../../../src/raft/types.ts";
+import { applyChange, membersOf } from "../../../src/cluster/raft/membership-change.ts";
+import { quorumValue, tallyVotes } from "../../../src/cluster/raft/quorum.ts";
+import type { ConfState } from "../../../src/cluster/raft/types.ts";
 import { findGo } from "../../support/etcd-raft.ts";
 import { requireTool } from "../../support/tools.ts";
 import { confText } from "./etcd-notation.ts";

@@ -6,8 +6,8 @@ import {
   type Message,
   RaftNode,
   type ReadState,
-} from "../../../src/raft/mod.ts";
-import type { RaftOptions, Ready, Snapshot } from "../../../src/raft/types.ts";
+} from "../../../src/cluster/raft/mod.ts";
+import type { RaftOptions, Ready, Snapshot } from "../../../src/cluster/raft/types.ts";
 
 export type MemberOptions = Omit<RaftOptions, "storage" | "applied">;
 

@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
 import { checkOutbound, type ObservedOutbound } from "../../../bin/commands/doctor/outbound-checks.ts";
 import type { ReachedWorker } from "../../../bin/commands/doctor/setup-checks.ts";
-import { HostRegions } from "../../../src/residency/outbound/host-regions.ts";
-import { Zones } from "../../../src/residency/zones.ts";
+import { HostRegions } from "../../../src/run/residency/outbound/host-regions.ts";
+import { Zones } from "../../../src/run/residency/zones.ts";
 import { mentioning } from "../../support/error-matchers.ts";
 
 const hosts = new HostRegions("eu.test=fra,us.test=us", "hosts");

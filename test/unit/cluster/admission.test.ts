@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { MetricsSampler } from "../../../adapters/host/telemetry/metrics-sampler.ts";
 import type { AgentmaticError } from "../../../src/errors.ts";
 import type { RunRequest } from "../../../src/run/runner-interface.ts";
-import type { Metrics } from "../../../src/telemetry/metrics/metrics-interface.ts";
+import type { Metrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 

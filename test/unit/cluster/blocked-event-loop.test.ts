@@ -1,8 +1,8 @@
 /** A worker whose event loop is blocked by a CPU-bound node is busy, not dead (protocol rules P4, P5, P14). */
 import { expect, test } from "vitest";
-import type { CoordinatorEvent } from "../../../src/coordinator/cluster-event-types.ts";
-import type { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
-import type { Strategy } from "../../../src/placement/strategies.ts";
+import type { CoordinatorEvent } from "../../../src/cluster/coordinator/cluster-event-types.ts";
+import type { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
+import type { Strategy } from "../../../src/cluster/placement/strategies.ts";
 import type { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 

@@ -2,7 +2,7 @@
 import { expect, test, vi } from "vitest";
 import { type CleanupHandler, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 
 async function setup(work: (ctx: NodeContext) => unknown, options = {}) {

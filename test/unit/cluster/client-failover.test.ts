@@ -1,6 +1,5 @@
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/mod.ts";
-import { createFailoverRuns } from "../../../src/rpc/runs/failover-runs-client.ts";
 import type {
   ForkRequest,
   ResumeRequest,
@@ -9,6 +8,7 @@ import type {
   SubmitRequest,
   UpdateStateRequest,
 } from "../../../src/run/api/runs-api.ts";
+import { createFailoverRuns } from "../../../src/server/rpc/runs/failover-runs-client.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { mentioning } from "../../support/error-matchers.ts";
 

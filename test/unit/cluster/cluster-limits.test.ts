@@ -1,15 +1,15 @@
 /** Tests `queue.scope: "cluster"` with three coordinators in virtual time. Never regenerate the fixture. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
-import { ClusterLimits } from "../../../src/coordinator/queue/cluster-scope/cluster-limits.ts";
-import type { KeyLimits, QueueOptions } from "../../../src/coordinator/queue/limits.ts";
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
+import { ClusterLimits } from "../../../src/cluster/coordinator/queue/cluster-scope/cluster-limits.ts";
+import type { KeyLimits, QueueOptions } from "../../../src/cluster/coordinator/queue/limits.ts";
 import type { AgentmaticError } from "../../../src/errors.ts";
 import { entrypoint, MemorySaver } from "../../../src/mod.ts";
 import { decodeQuota, quotaKey } from "../../../src/run/store/quota-document.ts";
-import { erase } from "../../../src/savers/retention/erasure.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { erase } from "../../../src/storage/retention/erasure.ts";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { generator, givenSeed } from "../../support/seed.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";

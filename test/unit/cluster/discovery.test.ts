@@ -1,7 +1,7 @@
 /** Tests worker discovery in virtual time. */
 import { expect, test } from "vitest";
+import type { Discovery } from "../../../src/cluster/placement/worker-discovery-interface.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import type { Discovery } from "../../../src/placement/worker-discovery-interface.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 /** Stands in for DNS with an answer that the test controls. */

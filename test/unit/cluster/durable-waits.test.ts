@@ -3,8 +3,8 @@ import { expect, test, vi } from "vitest";
 import { MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { readHeldWebhook } from "../../../src/run/store/webhook-documents.ts";
-import { DocumentCollection } from "../../../src/service/document-collection.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { DocumentCollection } from "../../../src/server/runs-service/document-collection.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 
 const release = (version: string) =>

@@ -1,9 +1,9 @@
 // @isolate It measures the process's memory.
 /** Regression tests for interactions between coordinators, workers and callers. */
 import { expect, test, vi } from "vitest";
+import type { Worker } from "../../../src/cluster/worker/worker.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, Command, encodeValue, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
-import type { Worker } from "../../../src/worker/worker.ts";
 import { ReadCounter } from "../../support/read-counter.ts";
 import { collectGarbage, retainedMemory } from "../../support/retained-memory.ts";
 import { until } from "../../support/wait.ts";

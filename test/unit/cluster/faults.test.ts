@@ -1,6 +1,6 @@
 /** Regression tests for the coordinator and worker under faults, in virtual time. */
 import { expect, test } from "vitest";
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { MemorySaver, systemPorts } from "../../../src/mod.ts";
 import type { EventKind } from "../../../src/run/events/run-event.ts";

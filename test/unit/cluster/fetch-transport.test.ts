@@ -2,8 +2,8 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { CallPerRunLink } from "../../../src/rpc/worker/call-per-run-link.ts";
 import type { Dialer, ExecuteFrame } from "../../../src/run/worker-protocol-types.ts";
+import { CallPerRunLink } from "../../../src/server/rpc/worker/call-per-run-link.ts";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { collectEvents, logs, stepsGraph, TestCluster } from "./test-cluster.ts";
 

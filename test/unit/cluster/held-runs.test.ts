@@ -2,12 +2,12 @@
 import { expect, test, vi } from "vitest";
 import { Annotation, Command, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
-import { ThreadHistory } from "../../../src/records/thread-history.ts";
 import type { SubmitRequest } from "../../../src/run/api/runs-api.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { ThreadHistory } from "../../../src/storage/retention/thread-history.ts";
+import { maxHeldRuns } from "../../../src/storage/waits/held/held-run-queue.ts";
+import { restoreWakeUp } from "../../../src/storage/waits/repair/restore-wake-up.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
-import { maxHeldRuns } from "../../../src/waits/held/held-run-queue.ts";
-import { restoreWakeUp } from "../../../src/waits/repair/restore-wake-up.ts";
 import { collect } from "../../support/collect.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 

@@ -1,11 +1,11 @@
 /** Tests real coordinators and workers in one process, without a network. */
 import { afterEach, expect, test } from "vitest";
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
+import type { WorkerView } from "../../../src/cluster/placement/placement-input-types.ts";
+import { Worker } from "../../../src/cluster/worker/worker.ts";
 import { Annotation, MemorySaver, MemoryStore, START, StateGraph, systemPorts } from "../../../src/mod.ts";
-import type { WorkerView } from "../../../src/placement/placement-input-types.ts";
-import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
+import { auditRun } from "../../../src/run/residency/audit/audit-runs.ts";
 import type { Dialer, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
-import { Worker } from "../../../src/worker/worker.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 

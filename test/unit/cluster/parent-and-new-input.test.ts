@@ -12,7 +12,7 @@ import {
   StateGraph,
 } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 

@@ -1,11 +1,11 @@
 // @isolate It measures the process's memory.
 /** A coordinator's memory does not depend on the size of the inputs and settings of its queued runs. */
 import { expect, test } from "vitest";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
-import { FeedRegistry, toFeedRun } from "../../../src/feed/feed-registry.ts";
 import { decodeValue, encodeValue } from "../../../src/mod.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { FeedRegistry, toFeedRun } from "../../../src/storage/feed/feed-registry.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { retainedMemory } from "../../support/retained-memory.ts";

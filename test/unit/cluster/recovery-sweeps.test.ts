@@ -1,7 +1,7 @@
 /** Tests recovery with several coordinators and a slow store. */
 import { expect, test } from "vitest";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
-import type { CoordinatorOptions } from "../../../src/coordinator/options.ts";
+import type { CoordinatorOptions } from "../../../src/cluster/coordinator/options.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 

@@ -1,7 +1,7 @@
 /** Kills a process at each of its store calls in turn, and checks the run's audit record, in virtual time. */
 import { expect, test } from "vitest";
-import { MemorySaver } from "../../../src/checkpoint/memory/memory-saver.ts";
-import { auditRun } from "../../../src/residency/audit/audit-runs.ts";
+import { auditRun } from "../../../src/run/residency/audit/audit-runs.ts";
+import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 const region = "eu-west-1";

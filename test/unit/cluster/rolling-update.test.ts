@@ -1,15 +1,15 @@
 /** Rolling updates and rollbacks of a graph, in virtual time. */
 
 import { expect, test } from "vitest";
-import type { CoordinatorOptions } from "../../../src/coordinator/options.ts";
-import type { CompileOptions } from "../../../src/graph/compiler/graph-draft.ts";
+import type { CoordinatorOptions } from "../../../src/cluster/coordinator/options.ts";
+import { DrainPolicy } from "../../../src/cluster/worker/drain-policy.ts";
+import type { WorkerOptions } from "../../../src/cluster/worker/worker.ts";
+import type { CompileOptions } from "../../../src/engine/graph/compiler/graph-draft.ts";
 import { START, StateGraph } from "../../../src/mod.ts";
 import type { SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { handOff } from "../../../src/run/lifecycle/state-transitions.ts";
 import { currentGraph, historyMax } from "../../../src/run/run-record.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
-import { DrainPolicy } from "../../../src/worker/drain-policy.ts";
-import type { WorkerOptions } from "../../../src/worker/worker.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { listChannel, stepsGraph, TestCluster } from "./test-cluster.ts";
 
 interface Release extends CompileOptions {

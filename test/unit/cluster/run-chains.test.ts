@@ -1,12 +1,12 @@
 /** Inheritance, cancellation, answers, `follow` and webhooks along a chain of runs, in virtual time. */
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
-import { restrictToPrincipal } from "../../../src/auth/principal.ts";
 import { Annotation, Command, END, MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import type { JoinedEvent, RunView, SubmitRequest } from "../../../src/run/api/runs-api.ts";
+import { restrictToPrincipal } from "../../../src/run/auth/principal.ts";
 import { writeDocument } from "../../../src/run/store/collections.ts";
 import { dueTimeOf, encodeTimer } from "../../../src/run/store/timer-documents.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";

@@ -1,11 +1,11 @@
 /** Workers enforce subgraph residency, tenant cache keys and the submitter's tool approvals. Runs in virtual time. */
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
-import { createConversationChannel } from "../../../src/agent/messages.ts";
 import { Annotation, createReactAgent, MemorySaver, START, StateGraph, tool } from "../../../src/mod.ts";
-import { Zones } from "../../../src/residency/zones.ts";
 import type { SubmitRequest } from "../../../src/run/api/runs-api.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { Zones } from "../../../src/run/residency/zones.ts";
+import { createConversationChannel } from "../../../src/sdk/agent/messages.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { TestCluster } from "./test-cluster.ts";
 

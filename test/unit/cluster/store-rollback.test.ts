@@ -1,10 +1,10 @@
 /** Failovers at chosen moments, in virtual time. `test/simulation/cluster` places them at random. */
 import { expect, test } from "vitest";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { entrypoint, MemorySaver } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
-import { ThreadRuleStore } from "../../../src/residency/thread-rule-store.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { ThreadRuleStore } from "../../../src/run/residency/thread-rule-store.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { snapshotStore } from "../../simulation/cluster/store-failovers.ts";

@@ -1,11 +1,11 @@
 import { expect, test, vi } from "vitest";
-import type { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
+import type { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
 import { MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { temporaryKey } from "../../../src/run/store/thread-record.ts";
-import { searchIndexOf } from "../../../src/search/execute-search.ts";
-import { createCleanupJobs } from "../../../src/service/cleanup-jobs.ts";
-import { deleteTemporaryThreads } from "../../../src/service/operations/delete-temporary-threads.ts";
-import { RunsService } from "../../../src/service/runs-service.ts";
+import { createCleanupJobs } from "../../../src/server/runs-service/cleanup-jobs.ts";
+import { deleteTemporaryThreads } from "../../../src/server/runs-service/operations/delete-temporary-threads.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { searchIndexOf } from "../../../src/storage/search/execute-search.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { openDataApi } from "../../support/data-api.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";

@@ -1,13 +1,13 @@
 /** A small cluster in virtual time. Faults occur only when a test injects them. */
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
-import type { CoordinatorOptions } from "../../../src/coordinator/options.ts";
-import type { Plan } from "../../../src/graph/execution-plan.ts";
-import type { NodeContext } from "../../../src/graph/nodes/node-context.ts";
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
+import type { CoordinatorOptions } from "../../../src/cluster/coordinator/options.ts";
+import { Worker, type WorkerOptions } from "../../../src/cluster/worker/worker.ts";
+import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
+import type { NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import { Annotation, decodeValue, encodeValue, START, StateGraph } from "../../../src/mod.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
 import type { RunHandle, RunRequest } from "../../../src/run/runner-interface.ts";
 import type { NewRun } from "../../../src/run/worker-protocol-types.ts";
-import { Worker, type WorkerOptions } from "../../../src/worker/worker.ts";
 import { SimCluster, SimProcess, Simulator } from "../../simulation/cluster/simulated-cluster.ts";
 import { generator } from "../../support/seed.ts";
 

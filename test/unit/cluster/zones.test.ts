@@ -4,11 +4,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { CoordinatorCore } from "../../../src/coordinator/coordinator-core.ts";
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
+import { Worker } from "../../../src/cluster/worker/worker.ts";
 import { Annotation, START, StateGraph, systemPorts } from "../../../src/mod.ts";
 import type { Dialer, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
-import { RegionalSaver } from "../../../src/savers/mod.ts";
-import { Worker } from "../../../src/worker/worker.ts";
+import { RegionalSaver } from "../../../src/storage/savers.ts";
 import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 

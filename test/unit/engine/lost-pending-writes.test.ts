@@ -1,7 +1,7 @@
 /** P32: whenever a worker dies after a failover, the store has every result that a stored result was computed from. */
 import { expect, test, vi } from "vitest";
-import type { Saver } from "../../../src/checkpoint/saver.ts";
 import { Annotation, entrypoint, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { snapshotStore } from "../../simulation/cluster/store-failovers.ts";
 import { generator, isLong } from "../../support/seed.ts";

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { Command, entrypoint, MemorySaver, raceWaits } from "../../../src/mod.ts";
+import { sendSignal } from "../../../src/storage/waits/send-signal.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
-import { sendSignal } from "../../../src/waits/send-signal.ts";
 
 test.each([
   { delayMs: 500, outcome: "accepted", winner: "approved" },

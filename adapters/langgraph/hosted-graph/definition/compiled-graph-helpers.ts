@@ -1,6 +1,6 @@
 /** The type of a compiled LangGraph.js graph, with helpers to copy one and to list its channels. */
 import type { Pregel } from "@langchain/langgraph";
-import { END } from "../../../../src/graph/execution-plan.ts";
+import { END } from "../../../../src/engine/graph/execution-plan.ts";
 
 // biome-ignore lint/suspicious/noExplicitAny: the adapter accepts graphs with any node, state and context types
 export type CompiledLangGraph = Pregel<any, any, any, any, any, any>;

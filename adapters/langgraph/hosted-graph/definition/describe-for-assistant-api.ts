@@ -1,5 +1,8 @@
 /** Describes a LangGraph.js graph for the assistant routes of the LangGraph API. */
-import { describeChannels, type GraphInspector } from "../../../../src/langgraph-api/graphs/served-graph-inspector.ts";
+import {
+  describeChannels,
+  type GraphInspector,
+} from "../../../../src/server/langgraph-api/graphs/served-graph-inspector.ts";
 import { type CompiledLangGraph, stateChannels } from "./compiled-graph-helpers.ts";
 
 export function describeForAssistantApi(graph: CompiledLangGraph): GraphInspector {

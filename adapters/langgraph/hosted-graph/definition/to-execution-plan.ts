@@ -1,5 +1,5 @@
 /** Describes a LangGraph.js graph as a plan, from which workers, drawings and version checks read its structure. */
-import { AgentmaticError } from "../../../../src/errors.ts";
+
 import {
   defaultMaxFanOut,
   defaultMaxSteps,
@@ -9,7 +9,8 @@ import {
   type Plan,
   type PlanNode,
   START,
-} from "../../../../src/graph/execution-plan.ts";
+} from "../../../../src/engine/graph/execution-plan.ts";
+import { AgentmaticError } from "../../../../src/errors.ts";
 import { type CompiledLangGraph, stateChannels } from "./compiled-graph-helpers.ts";
 
 interface Edge {

@@ -11,11 +11,11 @@ import {
   RESUME,
   uuid6,
 } from "@langchain/langgraph-checkpoint";
-import { defaultReleaseAfterMs } from "../../../../src/checkpoint/langgraph/abandoned-thread-claims.ts";
-import type { TaskWrites } from "../../../../src/checkpoint/saver.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { forkLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
+import { defaultReleaseAfterMs } from "../../../../src/storage/checkpoint/langgraph/abandoned-thread-claims.ts";
+import type { TaskWrites } from "../../../../src/storage/checkpoint/saver.ts";
 import type { HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { type CheckpointFactory, InvocationWriter } from "../../checkpointer/invocation-writer.ts";
 import { buildCheckpoint, serializeCheckpoint } from "../../codec/checkpoint.ts";

@@ -13,17 +13,17 @@ import {
   INTERRUPT,
   RESUME,
 } from "@langchain/langgraph-checkpoint";
-import { decodeValue, encodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
+import type { ResumeValues } from "../../../../src/engine/interrupts/resume-values.ts";
+import { AgentmaticError, invalid } from "../../../../src/errors.ts";
+import { isObject } from "../../../../src/run/request/field-validators.ts";
+import { decodeValue, encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import {
   type OpenInterrupt,
   readInterrupts,
   readResumeValues,
   type StoredResumeValue,
-} from "../../../../src/checkpoint/decode-stored-interrupts.ts";
-import type { TaskWrites } from "../../../../src/checkpoint/saver.ts";
-import type { ResumeValues } from "../../../../src/engine/interrupts/resume-values.ts";
-import { AgentmaticError, invalid } from "../../../../src/errors.ts";
-import { isObject } from "../../../../src/run/request/field-validators.ts";
+} from "../../../../src/storage/checkpoint/decode-stored-interrupts.ts";
+import type { TaskWrites } from "../../../../src/storage/checkpoint/saver.ts";
 import type { LangGraphCommandFields } from "../invocation/decode-run-request.ts";
 import { toPlainData } from "../state/wire-values.ts";
 

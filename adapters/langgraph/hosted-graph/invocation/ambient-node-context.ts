@@ -1,9 +1,9 @@
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { Superstep } from "../../../../src/engine/execution/superstep.ts";
+import { nodeIdentifiers } from "../../../../src/engine/graph/execution-plan.ts";
+import type { NodeContext } from "../../../../src/engine/graph/nodes/node-context.ts";
 import { NoopJournal } from "../../../../src/engine/persistence/checkpoint-journal.ts";
 import { blankSnapshot, formatCheckpointId } from "../../../../src/engine/state/in-memory-snapshot.ts";
-import { nodeIdentifiers } from "../../../../src/graph/execution-plan.ts";
-import type { NodeContext } from "../../../../src/graph/nodes/node-context.ts";
 
 /**
  * Creates the node context in which all of a hosted graph's code runs. Through it, a run that a LangGraph node starts

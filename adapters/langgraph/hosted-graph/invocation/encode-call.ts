@@ -1,10 +1,10 @@
 /** Encodes a LangGraph call as the input and options of a run. The worker decodes them again. */
 import type { RunnableConfig } from "@langchain/core/runnables";
 import type { BaseCache, BaseStore } from "@langchain/langgraph-checkpoint";
-import { type InvokeConfig, parseCheckpointRef } from "../../../../src/api/invoke-config.ts";
+import { Command } from "../../../../src/engine/graph/command.ts";
 import { AgentmaticError, invalid } from "../../../../src/errors.ts";
-import { Command } from "../../../../src/graph/command.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
+import { type InvokeConfig, parseCheckpointRef } from "../../../../src/sdk/state-graph/invoke-config.ts";
 import { packResumeValue, toWire } from "../state/wire-values.ts";
 import { encodeCommandFields, type InvocationInput } from "./decode-run-request.ts";
 import { type ClientSettings, omitReservedKeys, type StreamSettings } from "./decode-run-settings.ts";

@@ -1,9 +1,9 @@
 /** Gives a hosted graph what LangGraph's own server adds to its config, and chooses its store. */
 import type { BaseStore, InMemoryStore } from "@langchain/langgraph-checkpoint";
-import type { LongTermStore } from "../../../../src/long-term-store/long-term-store.ts";
-import { type AmbientRun, ambientRun } from "../../../../src/residency/ambient-run.ts";
 import { isChildThread } from "../../../../src/run/child-ids.ts";
 import { checkOneOf } from "../../../../src/run/request/field-validators.ts";
+import { type AmbientRun, ambientRun } from "../../../../src/run/residency/ambient-run.ts";
+import type { LongTermStore } from "../../../../src/storage/long-term-store/long-term-store.ts";
 import { readEnvironmentVariable } from "../../../../src/util/optional-runtime-apis.ts";
 import { readProperty } from "../../../../src/util/read-property.ts";
 import { langGraphVersion } from "../../../host/config/langgraph-version.ts";

@@ -18,11 +18,11 @@ import {
   type PendingWrite,
   RESUME,
 } from "@langchain/langgraph-checkpoint";
-import type { OpenInterrupt } from "../../../../src/checkpoint/decode-stored-interrupts.ts";
-import { encodeNamespace } from "../../../../src/checkpoint/langgraph/namespace-encoding.ts";
-import type { Saver } from "../../../../src/checkpoint/saver.ts";
+import { START } from "../../../../src/engine/graph/execution-plan.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
-import { START } from "../../../../src/graph/execution-plan.ts";
+import type { OpenInterrupt } from "../../../../src/storage/checkpoint/decode-stored-interrupts.ts";
+import { encodeNamespace } from "../../../../src/storage/checkpoint/langgraph/namespace-encoding.ts";
+import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";

@@ -1,23 +1,23 @@
-/** Publishes a hosted graph's root checkpoints to the run's thread. See `src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts`. */
+/** Publishes a hosted graph's root checkpoints to the run's thread. See `src/storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts`. */
 
 import type { CheckpointPendingWrite, CheckpointTuple } from "@langchain/langgraph-checkpoint";
-import type { StoredUpdate } from "../../../../src/checkpoint/checkpoint-body.ts";
+import { createEvent } from "../../../../src/engine/events/stream-events.ts";
+import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
+import type { RunScope } from "../../../../src/engine/execution/run-scope-types.ts";
+import { type Plan, START } from "../../../../src/engine/graph/execution-plan.ts";
+import { CheckpointBuilder } from "../../../../src/engine/persistence/checkpoint-builder.ts";
+import { blankSnapshot, type Snapshot } from "../../../../src/engine/state/in-memory-snapshot.ts";
+import { sleep } from "../../../../src/ports.ts";
+import { provisionalKinds } from "../../../../src/run/events/run-event.ts";
+import { langgraphDetails } from "../../../../src/run/store/langgraph-thread-ids.ts";
+import type { StoredUpdate } from "../../../../src/storage/checkpoint/checkpoint-body.ts";
 import {
   isPublished,
   type PendingState,
   type PublishedDetails,
   publishedEvents,
-} from "../../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
-import type { StoredCheckpoint, TaskWrites } from "../../../../src/checkpoint/saver.ts";
-import { createEvent } from "../../../../src/engine/events/stream-events.ts";
-import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
-import type { RunScope } from "../../../../src/engine/execution/run-scope-types.ts";
-import { CheckpointBuilder } from "../../../../src/engine/persistence/checkpoint-builder.ts";
-import { blankSnapshot, type Snapshot } from "../../../../src/engine/state/in-memory-snapshot.ts";
-import { type Plan, START } from "../../../../src/graph/execution-plan.ts";
-import { sleep } from "../../../../src/ports.ts";
-import { provisionalKinds } from "../../../../src/run/events/run-event.ts";
-import { langgraphDetails } from "../../../../src/run/store/langgraph-thread-ids.ts";
+} from "../../../../src/storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+import type { StoredCheckpoint, TaskWrites } from "../../../../src/storage/checkpoint/saver.ts";
 import type { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
 import { type CompiledLangGraph, outputChannels, stateChannels } from "../definition/compiled-graph-helpers.ts";

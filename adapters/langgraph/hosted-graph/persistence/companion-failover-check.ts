@@ -11,11 +11,12 @@
  * makes the second one conflict. A successful invocation needs no extra call, because it publishes its last checkpoint and
  * then releases its claim with a commit.
  */
-import { mayRollBack } from "../../../../src/checkpoint/may-roll-back.ts";
-import type { Commit, ThreadHead } from "../../../../src/checkpoint/saver.ts";
+
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { retryStoreCall } from "../../../../src/engine/persistence/store-retry.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
+import { mayRollBack } from "../../../../src/storage/checkpoint/may-roll-back.ts";
+import type { Commit, ThreadHead } from "../../../../src/storage/checkpoint/saver.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 
 export class CompanionFailoverCheck {

@@ -3,18 +3,6 @@
  * after the application has used an `AgentmaticSaver`, the run's thread may have to catch up.
  */
 import type { CheckpointTuple } from "@langchain/langgraph-checkpoint";
-import { encodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
-import {
-  isPublished,
-  type PendingState,
-  pendingStateTaskId,
-  publishedOutput,
-  readPendingState,
-  readPublishedDetails,
-} from "../../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
-import { hasWrapperChannels } from "../../../../src/checkpoint/langgraph/legacy-wrapper-state.ts";
-import type { Commit, RunFinish, StoredCheckpoint, TaskWrites, ThreadHead } from "../../../../src/checkpoint/saver.ts";
-import { isStoppedWrite } from "../../../../src/checkpoint/stopped-messages.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import type { CommitParts } from "../../../../src/engine/persistence/checkpoint-journal.ts";
 import type { Values } from "../../../../src/engine/state/apply-channel-writes.ts";
@@ -22,6 +10,24 @@ import { buildRunFinish, type Snapshot } from "../../../../src/engine/state/in-m
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { isPlaceholderRun } from "../../../../src/run/lifecycle/claim-only-runs.ts";
 import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
+import { encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
+import {
+  isPublished,
+  type PendingState,
+  pendingStateTaskId,
+  publishedOutput,
+  readPendingState,
+  readPublishedDetails,
+} from "../../../../src/storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+import { hasWrapperChannels } from "../../../../src/storage/checkpoint/langgraph/legacy-wrapper-state.ts";
+import type {
+  Commit,
+  RunFinish,
+  StoredCheckpoint,
+  TaskWrites,
+  ThreadHead,
+} from "../../../../src/storage/checkpoint/saver.ts";
+import { isStoppedWrite } from "../../../../src/storage/checkpoint/stopped-messages.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";

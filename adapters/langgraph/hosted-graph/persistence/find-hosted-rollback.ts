@@ -1,7 +1,7 @@
-import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { findRollback } from "../../../../src/run/lifecycle/multitask-strategies.ts";
 import type { RunRecord } from "../../../../src/run/run-record.ts";
 import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
+import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 import type { HostedRollback } from "./attempt-saver.ts";

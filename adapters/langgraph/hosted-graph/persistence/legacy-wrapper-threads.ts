@@ -3,18 +3,18 @@
  * graph, whose node `drive` invoked it and whose node `ask` raised each of its interrupts.
  */
 
-import { StateGraph } from "../../../../src/api/state-graph.ts";
-import { decodeBody, encodeBody } from "../../../../src/checkpoint/checkpoint-body.ts";
-import { encodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
-import { readInterrupts, readResumeValues } from "../../../../src/checkpoint/decode-stored-interrupts.ts";
-import { stringifySerialized } from "../../../../src/checkpoint/langgraph/plain-message-conversion.ts";
-import type { Checkpoint, NewCheckpoint, StoredCheckpoint } from "../../../../src/checkpoint/saver.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
+import { END, type Plan, START } from "../../../../src/engine/graph/execution-plan.ts";
+import { Annotation } from "../../../../src/engine/graph/state/channels.ts";
 import type { Snapshot } from "../../../../src/engine/state/in-memory-snapshot.ts";
 import { loadSnapshot } from "../../../../src/engine/state/load-snapshot.ts";
-import { END, type Plan, START } from "../../../../src/graph/execution-plan.ts";
-import { Annotation } from "../../../../src/graph/state/channels.ts";
 import { toLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
+import { StateGraph } from "../../../../src/sdk/state-graph/state-graph.ts";
+import { decodeBody, encodeBody } from "../../../../src/storage/checkpoint/checkpoint-body.ts";
+import { encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
+import { readInterrupts, readResumeValues } from "../../../../src/storage/checkpoint/decode-stored-interrupts.ts";
+import { stringifySerialized } from "../../../../src/storage/checkpoint/langgraph/plain-message-conversion.ts";
+import type { Checkpoint, NewCheckpoint, StoredCheckpoint } from "../../../../src/storage/checkpoint/saver.ts";
 import type { InterruptLedger } from "../interrupts/interrupt-ledger.ts";
 import type { InvocationInput } from "../invocation/decode-run-request.ts";
 

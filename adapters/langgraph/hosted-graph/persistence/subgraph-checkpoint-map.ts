@@ -3,10 +3,10 @@
  * discards its task results, so passing the same map to a retry would repeat finished tasks.
  */
 
-import { encodeNamespace } from "../../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { AgentmaticError, invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
+import { encodeNamespace } from "../../../../src/storage/checkpoint/langgraph/namespace-encoding.ts";
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 

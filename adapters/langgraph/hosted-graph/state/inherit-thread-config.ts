@@ -3,15 +3,15 @@
  * copy.
  */
 
-import { decodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
-import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { parseStateUpdate } from "../../../../src/engine/state/state-update-request.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { identityKeyPrefix } from "../../../../src/run/request/reject-identity-keys.ts";
 import type { RunSpec } from "../../../../src/run/run-record.ts";
-import { decodeSettings } from "../../../../src/waits/chain/inherit-options.ts";
-import { currentRunOf, readThreadRuns } from "../../../../src/waits/chain/read-chain.ts";
+import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
+import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
+import { decodeSettings } from "../../../../src/storage/waits/chain/inherit-options.ts";
+import { currentRunOf, readThreadRuns } from "../../../../src/storage/waits/chain/read-chain.ts";
 import { type InvocationConfig, omitReservedKeys, readHostedSettings } from "../invocation/decode-run-settings.ts";
 import { readClientUpdate } from "./update-hosted-state.ts";
 

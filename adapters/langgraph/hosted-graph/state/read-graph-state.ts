@@ -1,9 +1,9 @@
 /** Asks a graph what a checkpoint means: its values, and the tasks that come next. */
 import type { StateSnapshot } from "@langchain/langgraph";
 import { type BaseCheckpointSaver, type CheckpointTuple, copyCheckpoint } from "@langchain/langgraph-checkpoint";
-import type { OpenInterrupt } from "../../../../src/checkpoint/decode-stored-interrupts.ts";
-import type { HostedTask } from "../../../../src/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
-import { END } from "../../../../src/graph/execution-plan.ts";
+import { END } from "../../../../src/engine/graph/execution-plan.ts";
+import type { OpenInterrupt } from "../../../../src/storage/checkpoint/decode-stored-interrupts.ts";
+import type { HostedTask } from "../../../../src/storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { type CompiledLangGraph, copyGraph } from "../definition/compiled-graph-helpers.ts";
 import { toPlainData } from "./wire-values.ts";

@@ -1,6 +1,6 @@
 /** Serializes each message of a conversation once, instead of twice in every superstep. */
 import type { SerializerProtocol } from "@langchain/langgraph-checkpoint";
-import { parseSerialized } from "../../../../src/checkpoint/langgraph/plain-message-conversion.ts";
+import { parseSerialized } from "../../../../src/storage/checkpoint/langgraph/plain-message-conversion.ts";
 import { serde } from "../../codec/default-serializer.ts";
 import { type Fingerprint, fingerprintOf, isLangChainMessage, isSameFingerprint } from "./value-fingerprint.ts";
 import { toPlainData } from "./wire-values.ts";

@@ -1,12 +1,12 @@
 /** Applies a state update or a thread fork to the companion thread, once across all of the run's attempts. */
 
-import { encodeNamespace } from "../../../../src/checkpoint/langgraph/namespace-encoding.ts";
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { parseStateUpdate } from "../../../../src/engine/state/state-update-request.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { hostedUpdateKey } from "../../../../src/run/store/langgraph-thread-ids.ts";
-import { copyThread } from "../../../../src/transfer/thread-transfer.ts";
+import { encodeNamespace } from "../../../../src/storage/checkpoint/langgraph/namespace-encoding.ts";
+import { copyThread } from "../../../../src/storage/transfer/thread-transfer.ts";
 import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import { belongsToInvocation, claimRunPrefix } from "../../checkpointer/claim-run-ids.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";

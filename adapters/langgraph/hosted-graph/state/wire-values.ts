@@ -2,8 +2,11 @@
  * Encodes values sent between application and worker with LangGraph's serializer, which preserves LangChain messages.
  */
 
-import { maxValueDepth } from "../../../../src/checkpoint/codec/encoder-traversal-state.ts";
-import { parseSerialized, stringifySerialized } from "../../../../src/checkpoint/langgraph/plain-message-conversion.ts";
+import { maxValueDepth } from "../../../../src/storage/checkpoint/codec/encoder-traversal-state.ts";
+import {
+  parseSerialized,
+  stringifySerialized,
+} from "../../../../src/storage/checkpoint/langgraph/plain-message-conversion.ts";
 import { serde } from "../../codec/default-serializer.ts";
 import { deserializeValue } from "../../codec/deserialize-value.ts";
 

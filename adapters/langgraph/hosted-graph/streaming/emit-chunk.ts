@@ -1,10 +1,10 @@
 /** Sends LangGraph's stream chunks to a run's subscribers as provisional events. */
 
-import { isJson } from "../../../../src/checkpoint/codec/to-lossy-json.ts";
 import { createEvent } from "../../../../src/engine/events/stream-events.ts";
 import type { RunScope } from "../../../../src/engine/execution/run-scope-types.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { redactAuthUser } from "../../../../src/run/request/reject-identity-keys.ts";
+import { isJson } from "../../../../src/storage/checkpoint/codec/to-lossy-json.ts";
 import type { HostedSettings } from "../invocation/decode-run-settings.ts";
 import { withoutKeysInChunk } from "../remove-keys-from-errors.ts";
 import { toPlainData, toWire } from "../state/wire-values.ts";

@@ -1,5 +1,5 @@
 import type { EndSpan, SpanLocation, TimelineRecorder } from "../../../../src/engine/events/timeline-recorder.ts";
-import { START } from "../../../../src/graph/execution-plan.ts";
+import { START } from "../../../../src/engine/graph/execution-plan.ts";
 import { InlineCallbackHandler } from "./inline-callback-handler.ts";
 import { modelCallCallbacks } from "./model-call-callbacks.ts";
 

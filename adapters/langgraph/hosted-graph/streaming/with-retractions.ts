@@ -1,6 +1,6 @@
 import { AIMessageChunk, type BaseMessage } from "@langchain/core/messages";
 import type { StreamEvent } from "@langchain/core/tracers/log_stream";
-import { abandoned } from "../../../../src/langgraph-api/streams/protocol-v2/message-event-builder.ts";
+import { abandoned } from "../../../../src/server/langgraph-api/streams/protocol-v2/message-event-builder.ts";
 import type { Retraction } from "./retraction-callbacks.ts";
 import type { LangGraphChunk } from "./stream-graph.ts";
 

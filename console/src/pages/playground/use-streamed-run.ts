@@ -1,6 +1,6 @@
 import type { JsonValue } from "@bufbuild/protobuf";
 import { useEffect, useState } from "react";
-import { MessageTracker } from "../../../../src/feed/message-tracker.ts";
+import { MessageTracker } from "../../../../src/storage/feed/message-tracker.ts";
 import { toChatMessage } from "../../api/chat-messages.ts";
 import { client, isDisconnected } from "../../api/client.ts";
 import { EventKind, fromValue, isObject, type JoinedEvent, type RunResult } from "../../api/messages.ts";

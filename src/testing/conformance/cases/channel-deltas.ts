@@ -1,6 +1,6 @@
 /** Conformance cases for channels that are stored as a full value plus deltas (`deltas` and `changes`). */
-import type { Commit, Saver } from "../../../checkpoint/saver.ts";
-import { piecesMax } from "../../../checkpoint/saver.ts";
+import type { Commit, Saver } from "../../../storage/checkpoint/saver.ts";
+import { piecesMax } from "../../../storage/checkpoint/saver.ts";
 import { assertFailed, assertOk, check, equal } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";
 import {

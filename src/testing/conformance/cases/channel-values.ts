@@ -1,5 +1,5 @@
 /** Conformance cases for channel values: versioned reads, exact bytes and size limits. */
-import { encodeValue, maxEncodedValueBytes } from "../../../checkpoint/codec/state-codec.ts";
+import { encodeValue, maxEncodedValueBytes } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { assertOk, check, equal } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";
 import {

@@ -1,5 +1,5 @@
 /** Conformance cases for commit preconditions and for retries after a lost response (P6-P8). */
-import type { Commit, Saver } from "../../../checkpoint/saver.ts";
+import type { Commit, Saver } from "../../../storage/checkpoint/saver.ts";
 import { assertFailed, assertOk, assertOutcomes, check, equal } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";
 import {

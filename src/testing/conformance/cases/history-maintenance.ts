@@ -1,6 +1,7 @@
 /** Conformance cases for `HistoryStore`: pruning, reading commits, deleting runs and expiry (P2, P3). */
-import type { Saver } from "../../../checkpoint/saver.ts";
+
 import type { RunSpec } from "../../../run/run-record.ts";
+import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { assertFailed, assertOk, check, equal, rejects } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";
 import {

@@ -1,5 +1,5 @@
 /** Conformance cases for pending writes, which tasks store before their superstep is committed (P10). */
-import type { TaskWrites } from "../../../checkpoint/saver.ts";
+import type { TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import { assertOk, assertOutcomes, check, equal } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";
 import { admitAndClaim, bytes, commitStep, dumpThread, nextCommit, takeOverRun, taskWrites } from "../fixtures.ts";

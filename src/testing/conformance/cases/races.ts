@@ -1,7 +1,8 @@
 /** Conformance cases for concurrent writers, which fencing must keep apart (P2, P6, P10, P17). */
-import type { Commit, Saver } from "../../../checkpoint/saver.ts";
+
 import type { ErrorCode } from "../../../errors.ts";
 import { handOff } from "../../../run/lifecycle/state-transitions.ts";
+import type { Commit, Saver } from "../../../storage/checkpoint/saver.ts";
 import { assertFailed, assertOk, check, equal, rejects } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";
 import {

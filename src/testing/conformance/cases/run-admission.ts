@@ -1,6 +1,7 @@
 /** Conformance cases for admission: an accepted run is stored exactly once and in order (P11, P12, P15). */
-import type { Saver } from "../../../checkpoint/saver.ts";
+
 import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
+import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { assertFailed, assertOk, assertOutcomes, check, equal, rejects } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";
 import {

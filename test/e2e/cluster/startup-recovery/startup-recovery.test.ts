@@ -5,7 +5,7 @@ import { openStore } from "../../../../adapters/host/config/open-store-from-url.
 import { formatAddress } from "../../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../../adapters/node/mod.ts";
 import { AgentmaticError, MemorySaver, systemPorts } from "../../../../src/mod.ts";
-import { Schedules } from "../../../../src/service/schedules.ts";
+import { Schedules } from "../../../../src/server/runs-service/schedules.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { start } from "../../../support/process.ts";

@@ -2,10 +2,11 @@
  * Compares the execution log with the store's contents and counts violations of the durability guarantee. Graph state
  * lists the executions that wrote to it, so the checks do not rely on the store's unique keys.
  */
-import { decodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
-import { decodeChannel } from "../../../../src/checkpoint/decode-channel-values.ts";
-import type { Saver, StoredCheckpoint } from "../../../../src/checkpoint/saver.ts";
+
 import { isTerminal, type RunRecord } from "../../../../src/run/run-record.ts";
+import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
+import { decodeChannel } from "../../../../src/storage/checkpoint/decode-channel-values.ts";
+import type { Saver, StoredCheckpoint } from "../../../../src/storage/checkpoint/saver.ts";
 import type { Effect, ExecutionLogEntry, ExecutionMark, NodeStart } from "./execution-log.ts";
 
 /** A stored run and its checkpoints, in commit order. */

@@ -1,9 +1,9 @@
 /** Generates load with the relay graph, checks the results and measures hand-off latency. */
 import { expect } from "vitest";
-import { decodeValue } from "../../../../src/checkpoint/codec/state-codec.ts";
 import type { EventKind } from "../../../../src/run/events/run-event.ts";
 import type { Runner } from "../../../../src/run/runner-interface.ts";
 import type { RunEnd } from "../../../../src/run/worker-protocol-types.ts";
+import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import { gated, type RelayInput, relay, relayResult, relayStart } from "../graphs.ts";
 import { bindGraph } from "./bind-graph.ts";
 import type { Cluster } from "./cluster.ts";

@@ -3,8 +3,8 @@ import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { openRaftPeer } from "../../../../adapters/cluster/peers/raft-peer.ts";
 import { listen } from "../../../../adapters/host/server/rpc-server.ts";
-import { MemorySaver } from "../../../../src/checkpoint/memory/memory-saver.ts";
 import { silentLogger, systemPorts } from "../../../../src/ports.ts";
+import { MemorySaver } from "../../../../src/storage/checkpoint/memory/memory-saver.ts";
 
 export interface ChildOptions {
   readonly address: string;

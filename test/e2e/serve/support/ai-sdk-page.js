@@ -1,6 +1,6 @@
 // A page like tools/langgraph-clients/chat-page.js on the client that `useChat` wraps.
 import { AbstractChat, DefaultChatTransport } from "ai";
-import { reconnectingFetch } from "../../../../src/ai-sdk/client/mod.ts";
+import { reconnectingFetch } from "../../../../src/sdk/ai-sdk/client/mod.ts";
 
 const api = new URLSearchParams(location.search).get("api");
 const fields = {

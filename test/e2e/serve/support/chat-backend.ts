@@ -2,8 +2,8 @@
 import { serve } from "@hono/node-server";
 import { ClusterConfig } from "../../../../adapters/cluster/mod.ts";
 import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
-import { chatHandler } from "../../../../src/ai-sdk/mod.ts";
 import { CompiledGraph } from "../../../../src/mod.ts";
+import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { counter } from "../project/counter.ts";
 
 const checkpointer = new SqliteSaver({ path: "shared.db" });

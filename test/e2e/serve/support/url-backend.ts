@@ -1,7 +1,7 @@
 /** One instance of a serverless chat backend. Its argument is the server's URL. */
 import { serve } from "@hono/node-server";
-import { connect } from "../../../../src/agent/remote/mod.ts";
-import { chatHandler } from "../../../../src/ai-sdk/mod.ts";
+import { connect } from "../../../../src/sdk/agent/remote/mod.ts";
+import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
 
 const agent = await connect("shop", { url: process.argv[2]! });
 const fetch = chatHandler(agent, { authorize: () => ({ user: "ilse" }), maxWaitMs: 0 });

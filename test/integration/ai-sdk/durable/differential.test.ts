@@ -2,8 +2,8 @@
 import { readUIMessageStream } from "ai";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { ClusterConfig, serveRuns } from "../../../../adapters/cluster/mod.ts";
-import { connectDurable, durable } from "../../../../src/ai-sdk/mod.ts";
 import { AgentmaticError, MemorySaver, MemoryStore, type Saver } from "../../../../src/mod.ts";
+import { connectDurable, durable } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { checkCrashes } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
 import { chooseSeed, isLong } from "../../../support/seed.ts";

@@ -14,13 +14,13 @@ import {
 import { describe, expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { install } from "../../../../adapters/host/async-context.ts";
-import { chatHandler, durable, durableCall, toolContext } from "../../../../src/ai-sdk/mod.ts";
 import { Command, entrypoint, MemorySaver } from "../../../../src/mod.ts";
+import { chatHandler, durable, durableCall, toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { checkCrashes } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { until } from "../../../support/wait.ts";
-import { api, TestChat } from "../../../unit/ai-sdk/test-chat.ts";
+import { api, TestChat } from "../../../unit/sdk/ai-sdk/test-chat.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { call, mockModel, say } from "./mock-model.ts";
 import { createShop, deploy, failedWith, inputSchema, prompt, script, threadId } from "./shop.ts";

@@ -3,7 +3,7 @@
 import { readUIMessageStream, ToolLoopAgent, tool } from "ai";
 import { expect, test, vi } from "vitest";
 import { install } from "../../../../adapters/host/async-context.ts";
-import { currentContextOrNone } from "../../../../src/graph/nodes/node-context.ts";
+import { currentContextOrNone } from "../../../../src/engine/graph/nodes/node-context.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { chooseSeed, generator, isLong } from "../../../support/seed.ts";

@@ -2,8 +2,8 @@
 import { ToolLoopAgent, tool } from "ai";
 import { expect, onTestFinished } from "vitest";
 import { z } from "zod";
-import { type DurableOptions, durable } from "../../../../src/ai-sdk/mod.ts";
 import { MemorySaver } from "../../../../src/mod.ts";
+import { type DurableOptions, durable } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { InProcessCluster } from "../../features/in-process-cluster.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { call, mockModel, say } from "./mock-model.ts";

@@ -1,8 +1,8 @@
 // P18: batches over many threads from several pools, including stale owners, duplicates and invalid entries.
 import postgres from "postgres";
 import { expect, test } from "vitest";
-import type { Commit, WriteResult } from "../../../../src/checkpoint/saver.ts";
 import { systemPorts } from "../../../../src/ports.ts";
+import type { Commit, WriteResult } from "../../../../src/storage/checkpoint/saver.ts";
 import {
   admitAndClaim,
   admitRun,

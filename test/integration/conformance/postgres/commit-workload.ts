@@ -1,7 +1,7 @@
 /** A commit workload to run during server failures, and a check of what it stored. */
 import { expect } from "vitest";
 import type { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
-import type { Commit } from "../../../../src/checkpoint/saver.ts";
+import type { Commit } from "../../../../src/storage/checkpoint/saver.ts";
 import {
   admitAndClaim,
   advanceHead,

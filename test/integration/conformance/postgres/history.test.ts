@@ -3,8 +3,8 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { plannerSettings } from "../../../../adapters/postgres/connection/session-settings.ts";
 import { PostgresSaver, type PostgresSaverOptions } from "../../../../adapters/postgres/mod.ts";
 import { statements } from "../../../../adapters/postgres/sql/statements.ts";
-import type { Commit } from "../../../../src/checkpoint/saver.ts";
 import { Annotation, START, StateGraph } from "../../../../src/mod.ts";
+import type { Commit } from "../../../../src/storage/checkpoint/saver.ts";
 import {
   admitAndClaim,
   admitRun,

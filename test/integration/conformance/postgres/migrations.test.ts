@@ -5,8 +5,8 @@ import postgres from "postgres";
 import { expect, test } from "vitest";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { format } from "../../../../adapters/postgres/sql/migrations.ts";
-import { MemorySaver } from "../../../../src/checkpoint/memory/memory-saver.ts";
 import { end } from "../../../../src/run/lifecycle/state-transitions.ts";
+import { MemorySaver } from "../../../../src/storage/checkpoint/memory/memory-saver.ts";
 import {
   admitAndClaim,
   admitRun,

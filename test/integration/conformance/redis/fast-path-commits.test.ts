@@ -7,7 +7,7 @@ import type { ScriptCall, Transport } from "../../../../adapters/redis/connectio
 import { makeKeys } from "../../../../adapters/redis/keys.ts";
 import { releaseTokens, reserve } from "../../../../adapters/redis/lua/indexes.ts";
 import { LuaSaverBase } from "../../../../adapters/redis/lua-saver-base.ts";
-import type { Commit, Saver } from "../../../../src/checkpoint/saver.ts";
+import type { Commit, Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import {
   admitAndClaim,
   admitRun,

@@ -3,7 +3,7 @@ import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { format } from "../../../../adapters/redis/store-context.ts";
-import { MemorySaver } from "../../../../src/checkpoint/memory/memory-saver.ts";
+import { MemorySaver } from "../../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { equal } from "../../../../src/testing/assert.ts";
 import {
   admitAndClaim,

@@ -5,7 +5,7 @@ import type { Reply } from "../../../../adapters/redis/connection/transport-inte
 import { maxBarrierBatch, maxListedBarriers } from "../../../../adapters/redis/lua/admission-barriers.ts";
 import * as index from "../../../../adapters/redis/lua/indexes.ts";
 import { admit, findAbsentRuns } from "../../../../adapters/redis/lua/thread-writes.ts";
-import type { Saver } from "../../../../src/checkpoint/saver.ts";
+import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import {
   admitAndClaim,
   admitRun,

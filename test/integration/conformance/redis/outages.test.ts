@@ -2,8 +2,8 @@
 // freezes, crashes or runs out of memory.
 import { expect, test } from "vitest";
 import type { RedisSaver } from "../../../../adapters/redis/mod.ts";
-import type { Commit } from "../../../../src/checkpoint/saver.ts";
 import { systemPorts, type Timers } from "../../../../src/ports.ts";
+import type { Commit } from "../../../../src/storage/checkpoint/saver.ts";
 import {
   admitAndClaim,
   admitRun,

@@ -1,6 +1,6 @@
 /** A commit stores only its own changes, so storage grows linearly with a thread's length. */
 import { expect, test } from "vitest";
-import { piecesMax } from "../../../../src/checkpoint/saver.ts";
+import { piecesMax } from "../../../../src/storage/checkpoint/saver.ts";
 import {
   admitAndClaim,
   advanceHead,

@@ -5,7 +5,7 @@ import { ListObjectsV2Command, PutObjectCommand } from "@aws-sdk/client-s3";
 import { expect, test } from "vitest";
 import { encodeId } from "../../../../adapters/s3/keys.ts";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
-import { MemorySaver } from "../../../../src/checkpoint/memory/memory-saver.ts";
+import { MemorySaver } from "../../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { admitAndClaim, commitFinalStep, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
 import { dumpS3Store, longId, prefix, seedLongId, seedPagedThread } from "../../../fixtures/s3/sample-data.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";

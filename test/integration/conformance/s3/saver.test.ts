@@ -9,7 +9,7 @@ import {
 import { beforeAll, expect, test } from "vitest";
 import { S3Keys } from "../../../../adapters/s3/keys.ts";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
-import { maxEncodedValueBytes } from "../../../../src/checkpoint/codec/state-codec.ts";
+import { maxEncodedValueBytes } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import {
   admitAndClaim,
   admitRun,

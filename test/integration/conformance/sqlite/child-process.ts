@@ -10,9 +10,9 @@ import { writeSync } from "node:fs";
 import process from "node:process";
 import { setTimeout as delay } from "node:timers/promises";
 import { SqliteSaver, type SqliteSaverOptions } from "../../../../adapters/sqlite/mod.ts";
-import type { Claim, Commit, Fence } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import type { RunSpec } from "../../../../src/run/run-record.ts";
+import type { Claim, Commit, Fence } from "../../../../src/storage/checkpoint/saver.ts";
 
 const [, , mode = "", path = "", name = "", ...rest] = process.argv;
 

@@ -5,7 +5,7 @@ import { DatabaseSync } from "node:sqlite";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { SqliteSaver, type SqliteSaverOptions } from "../../../../adapters/sqlite/mod.ts";
 import { selectExpired } from "../../../../adapters/sqlite/sql/statements.ts";
-import type { Saver } from "../../../../src/checkpoint/saver.ts";
+import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { assertOk } from "../../../../src/testing/assert.ts";
 import {
   admitAndClaim,

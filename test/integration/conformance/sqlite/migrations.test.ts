@@ -5,7 +5,7 @@ import { DatabaseSync } from "node:sqlite";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import { format, migrations } from "../../../../adapters/sqlite/sql/migrations.ts";
-import { MemorySaver } from "../../../../src/checkpoint/memory/memory-saver.ts";
+import { MemorySaver } from "../../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { equal } from "../../../../src/testing/assert.ts";
 import {
   admitAndClaim,

@@ -1,7 +1,7 @@
 /** A backend that has only the server's URL and a tenant's token. Each call and chat request gets a new instance. */
 
-import { connect, connectGraph } from "../../../../src/agent/remote/mod.ts";
-import { chatHandler } from "../../../../src/ai-sdk/mod.ts";
+import { connect, connectGraph } from "../../../../src/sdk/agent/remote/mod.ts";
+import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { context, type Deployment, owner, region, token } from "../deployment.ts";
 import { threadId } from "../stock-clients.ts";
 import type { Driver } from "./driver.ts";

@@ -1,7 +1,7 @@
 /** The AI SDK's chat client against `chatHandler`. */
 import { isToolUIPart } from "ai";
 import { until } from "../../../support/wait.ts";
-import { api, TestChat } from "../../../unit/ai-sdk/test-chat.ts";
+import { api, TestChat } from "../../../unit/sdk/ai-sdk/test-chat.ts";
 import { post } from "../../langgraph-api/test-cluster.ts";
 import { threadId } from "../stock-clients.ts";
 import type { Client, Driver, Shown } from "./driver.ts";

@@ -2,7 +2,7 @@
 /** Runs the autoscaler algorithm, with the rules from the Kubernetes manifests, against a burst of load. */
 // @tier integration
 import { describe, expect, it, test } from "vitest";
-import { metricNames } from "../../../../src/telemetry/metrics/metric-definitions.ts";
+import { metricNames } from "../../../../src/run/telemetry/metrics/metric-definitions.ts";
 import { replayable } from "../../../support/seed.ts";
 import { Autoscaler, type Scaling } from "./autoscaler.ts";
 import { evaluate, readRules, type Sample, simulateBurst, tenfoldBurst } from "./burst-scenario.ts";

@@ -1,9 +1,9 @@
 /** Simulates a fleet that is autoscaled on its workers' metrics, using the rules from the Kubernetes manifests. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { resolveStrategy } from "../../../../src/placement/strategies.ts";
-import { type MetricName, metricNames } from "../../../../src/telemetry/metrics/metric-definitions.ts";
-import { divideSlots } from "../../../../src/worker/api/allocate-slots-to-coordinators.ts";
+import { resolveStrategy } from "../../../../src/cluster/placement/strategies.ts";
+import { divideSlots } from "../../../../src/cluster/worker/api/allocate-slots-to-coordinators.ts";
+import { type MetricName, metricNames } from "../../../../src/run/telemetry/metrics/metric-definitions.ts";
 import { parseYaml } from "../../../e2e/deploy/manifests.ts";
 import { root } from "../../../support/imports.ts";
 import { generator } from "../../../support/seed.ts";

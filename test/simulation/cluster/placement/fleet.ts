@@ -3,10 +3,10 @@
  * a coordinator's view of each worker is stale.
  */
 
-import type { Placeable, WorkerView } from "../../../../src/placement/placement-input-types.ts";
-import type { Strategy } from "../../../../src/placement/strategies.ts";
-import { findCandidates } from "../../../../src/placement/worker-filters.ts";
-import { type divideSlots, turnOf } from "../../../../src/worker/api/allocate-slots-to-coordinators.ts";
+import type { Placeable, WorkerView } from "../../../../src/cluster/placement/placement-input-types.ts";
+import type { Strategy } from "../../../../src/cluster/placement/strategies.ts";
+import { findCandidates } from "../../../../src/cluster/placement/worker-filters.ts";
+import { type divideSlots, turnOf } from "../../../../src/cluster/worker/api/allocate-slots-to-coordinators.ts";
 import type { EventQueue } from "./event-queue.ts";
 
 const graph = { name: "g", version: "1" };
@@ -72,7 +72,7 @@ class Link implements WorkerView {
     return this.runs.size;
   }
 
-  /** Mirrors `src/coordinator/dispatch/placer.ts`. */
+  /** Mirrors `src/cluster/coordinator/dispatch/placer.ts`. */
   get permits(): number {
     return this.healthy ? Math.max(0, this.free - (this.sent - this.seen)) : 0;
   }
@@ -233,7 +233,7 @@ export class Coordinator {
     }
   }
 
-  /** As in `src/coordinator/dispatch/placer.ts`. */
+  /** As in `src/cluster/coordinator/dispatch/placer.ts`. */
   #requestSlots(): void {
     if (this.#hasRequestedSlots) return;
     this.#hasRequestedSlots = true;

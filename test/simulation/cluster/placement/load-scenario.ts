@@ -1,6 +1,6 @@
 /** Generates load for a simulated fleet and measures the outcome. */
-import type { Strategy } from "../../../../src/placement/strategies.ts";
-import { divideSlots } from "../../../../src/worker/api/allocate-slots-to-coordinators.ts";
+import type { Strategy } from "../../../../src/cluster/placement/strategies.ts";
+import { divideSlots } from "../../../../src/cluster/worker/api/allocate-slots-to-coordinators.ts";
 import { generator } from "../../../support/seed.ts";
 import { EventQueue } from "./event-queue.ts";
 import { Fleet, Run, type Worker } from "./fleet.ts";

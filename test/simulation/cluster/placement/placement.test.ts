@@ -1,6 +1,6 @@
 /** Tests the real placement strategies, filters and permits with several coordinators, in virtual time. */
 import { expect, test } from "vitest";
-import { resolveStrategy, type Strategy } from "../../../../src/placement/strategies.ts";
+import { resolveStrategy, type Strategy } from "../../../../src/cluster/placement/strategies.ts";
 import { isLong, replayable } from "../../../support/seed.ts";
 import { mean, percentile, type Scenario, simulate } from "./load-scenario.ts";
 

@@ -1,5 +1,5 @@
 // Our side of the comparison: members that run the Raft core, and a network that retains every message.
-import type { MemberId, Message, Refusal } from "../../../../src/raft/types.ts";
+import type { MemberId, Message, Refusal } from "../../../../src/cluster/raft/types.ts";
 import { Member, type MemberOutput } from "../in-memory-member.ts";
 import type { Event } from "./event.ts";
 import {

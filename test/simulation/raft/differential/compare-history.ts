@@ -1,5 +1,5 @@
 // Applies events to our core and to the oracle, and finds the first divergence.
-import type { MemberId, ReadState } from "../../../../src/raft/types.ts";
+import type { MemberId, ReadState } from "../../../../src/cluster/raft/types.ts";
 import { Cluster } from "./cluster.ts";
 import type { Event } from "./event.ts";
 import type { Hints } from "./known-differences.ts";

@@ -1,4 +1,4 @@
-import type { ConfChange, ConfState, MemberId } from "../../../../src/raft/types.ts";
+import type { ConfChange, ConfState, MemberId } from "../../../../src/cluster/raft/types.ts";
 
 /** The options shared by all members in a history. */
 export interface Setting {

@@ -1,5 +1,5 @@
 // Generates random histories. Each event depends on the seed and on our core's state so far.
-import type { ConfChange, ConfChangeStep, ConfState, MemberId } from "../../../../src/raft/types.ts";
+import type { ConfChange, ConfChangeStep, ConfState, MemberId } from "../../../../src/cluster/raft/types.ts";
 import { generator } from "../../../support/seed.ts";
 import type { Member } from "../in-memory-member.ts";
 import type { SentMessage } from "./cluster.ts";

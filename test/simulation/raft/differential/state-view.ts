@@ -1,5 +1,5 @@
 // Formats a member's state identically for both sides, so that they can be compared as text.
-import type { Entry, Message, ReadState, Refusal, Status } from "../../../../src/raft/types.ts";
+import type { Entry, Message, ReadState, Refusal, Status } from "../../../../src/cluster/raft/types.ts";
 import { confText, entryText, messageText, progressText } from "../etcd-notation.ts";
 import type { Member, MemberOutput } from "../in-memory-member.ts";
 import { normalizeMessage } from "./known-differences.ts";

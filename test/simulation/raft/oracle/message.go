@@ -4,7 +4,7 @@ import (
 	pb "go.etcd.io/etcd/raft/raftpb"
 )
 
-// The union of all message fields. See src/raft/types.ts for the fields of each type.
+// The union of all message fields. See src/cluster/raft/types.ts for the fields of each type.
 type wireMessage struct {
 	Type string `json:"type"`
 	From uint64 `json:"from"`

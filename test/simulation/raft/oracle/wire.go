@@ -4,7 +4,7 @@ import (
 	pb "go.etcd.io/etcd/raft/raftpb"
 )
 
-// JSON encodings of the types in src/raft/types.ts. Bytes are encoded as text.
+// JSON encodings of the types in src/cluster/raft/types.ts. Bytes are encoded as text.
 
 type wireEntry struct {
 	Term   uint64      `json:"term"`

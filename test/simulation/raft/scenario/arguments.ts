@@ -1,4 +1,4 @@
-import type { ConfChange, ConfChangeStep, Snapshot } from "../../../../src/raft/types.ts";
+import type { ConfChange, ConfChangeStep, Snapshot } from "../../../../src/cluster/raft/types.ts";
 import type { MemberOptions } from "../in-memory-member.ts";
 import type { Command } from "./parse-script.ts";
 

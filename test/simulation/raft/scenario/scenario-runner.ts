@@ -1,6 +1,6 @@
 // Executes scenario commands on in-memory Raft members.
 import { isDeepStrictEqual } from "node:util";
-import type { HardState, MemberId, Message } from "../../../../src/raft/types.ts";
+import type { HardState, MemberId, Message } from "../../../../src/cluster/raft/types.ts";
 import { confText, entryText, messageText, progressText, readyText, roleText, typeText } from "../etcd-notation.ts";
 import { Member } from "../in-memory-member.ts";
 import { electionTicks, parseChange, parseInitialSnapshot, parseSettings } from "./arguments.ts";

@@ -1,5 +1,5 @@
-import { MemoryLog } from "../../../../src/raft/log/memory-log.ts";
-import type { ConfChangeStep, ConfState, MemberId, Snapshot } from "../../../../src/raft/types.ts";
+import { MemoryLog } from "../../../../src/cluster/raft/log/memory-log.ts";
+import type { ConfChangeStep, ConfState, MemberId, Snapshot } from "../../../../src/cluster/raft/types.ts";
 import { Client, History } from "./client.ts";
 import { InvariantChecker } from "./invariant-checker.ts";
 import { type DriverSettings, Member, type SimContext } from "./member.ts";

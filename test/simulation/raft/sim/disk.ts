@@ -1,4 +1,4 @@
-import type { Entry, HardState, Snapshot } from "../../../../src/raft/types.ts";
+import type { Entry, HardState, Snapshot } from "../../../../src/cluster/raft/types.ts";
 import type { Sim } from "./simulator.ts";
 
 /** The state that a driver recovers at startup. */

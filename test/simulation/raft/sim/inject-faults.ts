@@ -1,4 +1,4 @@
-import type { MemberId } from "../../../../src/raft/types.ts";
+import type { MemberId } from "../../../../src/cluster/raft/types.ts";
 import type { Cluster } from "./cluster.ts";
 import type { Member } from "./member.ts";
 

@@ -2,7 +2,7 @@
  * Checks every step against Raft's safety properties (paper figure 3; dissertation §3.2 to §3.6). The checks are
  * incremental, so their cost does not grow with the history.
  */
-import type { ConfState, Entry, HardState, MemberId, Message, Snapshot } from "../../../../src/raft/types.ts";
+import type { ConfState, Entry, HardState, MemberId, Message, Snapshot } from "../../../../src/cluster/raft/types.ts";
 import type { Disk } from "./disk.ts";
 import { InvariantViolation } from "./simulator.ts";
 import type { Result } from "./state-machine.ts";

@@ -1,6 +1,6 @@
 /** A simulated Raft member: a process that can pause or crash, and a driver that handles each `Ready`. */
-import { MemoryLog } from "../../../../src/raft/log/memory-log.ts";
-import { RaftNode } from "../../../../src/raft/raft-node.ts";
+import { MemoryLog } from "../../../../src/cluster/raft/log/memory-log.ts";
+import { RaftNode } from "../../../../src/cluster/raft/raft-node.ts";
 import type {
   ConfState,
   Entry,
@@ -10,7 +10,7 @@ import type {
   RaftOptions,
   Ready,
   Snapshot,
-} from "../../../../src/raft/types.ts";
+} from "../../../../src/cluster/raft/types.ts";
 import { Disk } from "./disk.ts";
 import { decodePayload, encodePayload, type InvariantChecker, type ObservedMember } from "./invariant-checker.ts";
 import type { Network } from "./network.ts";
@@ -279,7 +279,7 @@ export class Member implements ObservedMember {
     return settings.syncMs === 0 ? 0 : sim.between(0, settings.syncMs);
   }
 
-  /** A leader may replicate entries while it writes them to its own disk (dissertation §10.2.1), as `src/peer` does. */
+  /** A leader may replicate entries while it writes them to its own disk (dissertation §10.2.1), as `src/cluster/peer` does. */
   #canSendBeforeSync({ type }: Message): boolean {
     return (
       this.#context.settings.sendsBeforeSync &&

@@ -1,4 +1,4 @@
-import type { MemberId, Message } from "../../../../src/raft/types.ts";
+import type { MemberId, Message } from "../../../../src/cluster/raft/types.ts";
 import type { Sim } from "./simulator.ts";
 
 /** Chosen randomly for each seed. */

@@ -79,7 +79,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "only current-term entries commit by replica count",
     changes: [
       {
-        file: "src/raft/replication/leader-replication.ts",
+        file: "src/cluster/raft/replication/leader-replication.ts",
         from: " || log.term(index) !== term) return false;",
         to: ") return false;",
       },
@@ -90,7 +90,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "an append truncates only on conflict",
     changes: [
       {
-        file: "src/raft/log/raft-log.ts",
+        file: "src/cluster/raft/log/raft-log.ts",
         from: "entries.findIndex((entry) => !this.matches(entry.index, entry.term))",
         to: "entries.length > 0 ? 0 : -1",
       },
@@ -100,14 +100,18 @@ export const plantedBugs: readonly Rule[] = [
     name: "truncation below the commit",
     invariant: "committed entries are never replaced",
     changes: [
-      { file: "src/raft/follower.ts", from: "if (prevIndex < log.commit) return { index: log.commit };", to: "" },
       {
-        file: "src/raft/log/raft-log.ts",
+        file: "src/cluster/raft/follower.ts",
+        from: "if (prevIndex < log.commit) return { index: log.commit };",
+        to: "",
+      },
+      {
+        file: "src/cluster/raft/log/raft-log.ts",
         from: "if (first.index <= this.#commit) throw conflictError(first.index, this.#commit);",
         to: "",
       },
       {
-        file: "src/raft/log/raft-log.ts",
+        file: "src/cluster/raft/log/raft-log.ts",
         from: "entries.findIndex((entry) => !this.matches(entry.index, entry.term))",
         to: "entries.length > 0 ? 0 : -1",
       },
@@ -118,7 +122,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "an append checks the previous index and term",
     changes: [
       {
-        file: "src/raft/log/raft-log.ts",
+        file: "src/cluster/raft/log/raft-log.ts",
         from: "if (!this.matches(prevIndex, prevTerm)) return undefined;",
         to: "if (this.term(prevIndex) === undefined) return undefined;",
       },
@@ -129,12 +133,12 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "a heartbeat commits only up to the match index",
     changes: [
       {
-        file: "src/raft/replication/leader-replication.ts",
+        file: "src/cluster/raft/replication/leader-replication.ts",
         from: "const commit = Math.min(match, state.log.commit);",
         to: "const commit = state.log.commit;",
       },
       {
-        file: "src/raft/follower.ts",
+        file: "src/cluster/raft/follower.ts",
         from: "state.log.commitTo(commit);",
         to: "state.log.commitTo(Math.min(commit, state.log.lastIndex));",
       },
@@ -145,7 +149,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "votes go only to up-to-date candidates",
     changes: [
       {
-        file: "src/raft/election.ts",
+        file: "src/cluster/raft/election.ts",
         from: "mayVote && state.log.isUpToDate(message.lastTerm, message.lastIndex)",
         to: "mayVote",
       },
@@ -156,7 +160,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "logs are compared by last term first",
     changes: [
       {
-        file: "src/raft/log/raft-log.ts",
+        file: "src/cluster/raft/log/raft-log.ts",
         from: "return lastTerm > this.lastTerm || (lastTerm === this.lastTerm && lastIndex >= this.lastIndex);",
         to: "return lastIndex > this.lastIndex || (lastIndex === this.lastIndex && lastTerm >= this.lastTerm);",
       },
@@ -167,7 +171,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "a member votes once per term",
     changes: [
       {
-        file: "src/raft/election.ts",
+        file: "src/cluster/raft/election.ts",
         from: "state.vote === from || (state.vote === none && state.leader === none)",
         to: "state.leader === none",
       },
@@ -178,7 +182,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "a duplicate response counts once",
     changes: [
       {
-        file: "src/raft/election.ts",
+        file: "src/cluster/raft/election.ts",
         from: "if (!state.votes.has(from)) state.votes.set(from, granted);",
         to: "state.votes.set(state.votes.has(from) ? state.others.find(({ id }) => !state.votes.has(id))?.id ?? from : from, granted);",
       },
@@ -189,7 +193,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "learners do not count towards a quorum",
     changes: [
       {
-        file: "src/raft/replication/leader-replication.ts",
+        file: "src/cluster/raft/replication/leader-replication.ts",
         from: "quorumValue(conf, (id)",
         to: "quorumValue({ ...conf, voters: [...conf.voters, ...conf.learners] }, (id)",
       },
@@ -200,12 +204,12 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "a joint configuration needs both majorities",
     changes: [
       {
-        file: "src/raft/quorum.ts",
+        file: "src/cluster/raft/quorum.ts",
         from: "return Math.min(majorityValue(conf.voters, getValue), majorityValue(conf.outgoing, getValue));",
         to: "return majorityValue(conf.voters, getValue);",
       },
       {
-        file: "src/raft/quorum.ts",
+        file: "src/cluster/raft/quorum.ts",
         from: "[tallyMajority(conf.voters, vote), tallyMajority(conf.outgoing, vote)]",
         to: "[tallyMajority(conf.voters, vote)]",
       },
@@ -216,7 +220,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "a membership change waits for the previous one",
     changes: [
       {
-        file: "src/raft/proposal-handlers.ts",
+        file: "src/cluster/raft/proposal-handlers.ts",
         from: "if (state.pendingChangeIndex > state.log.applied) return false;",
         to: "",
       },
@@ -227,7 +231,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "a candidate has applied all committed membership changes",
     changes: [
       {
-        file: "src/raft/election.ts",
+        file: "src/cluster/raft/election.ts",
         from: "!log.tail.snapshot && !hasUnappliedChange(state)",
         to: "!log.tail.snapshot",
       },
@@ -237,9 +241,13 @@ export const plantedBugs: readonly Rule[] = [
     name: "snapshot membership overwritten",
     invariant: "older entries cannot change a snapshot's membership",
     changes: [
-      { file: "src/raft/ready-builder.ts", from: "if (tail.snapshot) state.configure(tail.snapshot.conf);", to: "" },
       {
-        file: "src/raft/follower.ts",
+        file: "src/cluster/raft/ready-builder.ts",
+        from: "if (tail.snapshot) state.configure(tail.snapshot.conf);",
+        to: "",
+      },
+      {
+        file: "src/cluster/raft/follower.ts",
         from: "log.restore(snapshot);",
         to: "log.restore(snapshot); state.configure(snapshot.conf);",
       },
@@ -250,7 +258,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "new members learn the initial membership",
     changes: [
       {
-        file: "src/raft/replication/leader-replication.ts",
+        file: "src/cluster/raft/replication/leader-replication.ts",
         from: "if (prevTerm === undefined) return",
         to: "if (prevTerm === undefined && prevIndex > 0) return",
       },
@@ -260,7 +268,11 @@ export const plantedBugs: readonly Rule[] = [
     name: "old snapshot",
     invariant: "a stale snapshot is not installed",
     changes: [
-      { file: "src/raft/follower.ts", from: "if (snapshot.index > log.commit) {", to: "if (!log.tail.snapshot) {" },
+      {
+        file: "src/cluster/raft/follower.ts",
+        from: "if (snapshot.index > log.commit) {",
+        to: "if (!log.tail.snapshot) {",
+      },
     ],
   },
   {
@@ -268,7 +280,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "nothing is applied while a snapshot is pending",
     changes: [
       {
-        file: "src/raft/log/raft-log.ts",
+        file: "src/cluster/raft/log/raft-log.ts",
         from: "this.#applied < this.#commit && !this.tail.snapshot",
         to: "this.#applied < this.#commit",
       },
@@ -279,7 +291,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "a new leader resets its match indexes",
     changes: [
       {
-        file: "src/raft/replication/replica-progress.ts",
+        file: "src/cluster/raft/replication/replica-progress.ts",
         from: "this.match = 0;\n    this.next = next;",
         to: "this.next = next;",
       },
@@ -290,7 +302,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "reads wait for a commit in the current term",
     changes: [
       {
-        file: "src/raft/reads/read-index.ts",
+        file: "src/cluster/raft/reads/read-index.ts",
         from: "if (log.term(log.commit) === term) startRead",
         to: "if (term > 0) startRead",
       },
@@ -301,7 +313,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "reads wait for a quorum to confirm leadership",
     changes: [
       {
-        file: "src/raft/reads/pending-reads.ts",
+        file: "src/cluster/raft/reads/pending-reads.ts",
         from: "(id === self ? this.#round : (this.#acknowledged.get(id) ?? 0))",
         to: "(id > 0 && self > 0 ? this.#round : 0)",
       },
@@ -322,7 +334,11 @@ export const plantedBugs: readonly Rule[] = [
     name: "no empty entry",
     invariant: "a new leader appends an entry immediately",
     changes: [
-      { file: "src/raft/leader.ts", from: 'append(state, [{ type: "normal", data: new Uint8Array() }]);', to: "" },
+      {
+        file: "src/cluster/raft/leader.ts",
+        from: 'append(state, [{ type: "normal", data: new Uint8Array() }]);',
+        to: "",
+      },
     ],
   },
   {
@@ -330,7 +346,7 @@ export const plantedBugs: readonly Rule[] = [
     invariant: "a candidate that cannot win does not raise the term",
     changes: [
       {
-        file: "src/raft/election.ts",
+        file: "src/cluster/raft/election.ts",
         from: "if (state.settings.preVote) becomePreCandidate(state);",
         to: "if (false) becomePreCandidate(state);",
       },
@@ -339,19 +355,23 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "no lease",
     invariant: "a member with a live leader rejects vote requests",
-    changes: [{ file: "src/raft/message-dispatch.ts", from: "const hasLeader = ", to: "const hasLeader = false && " }],
+    changes: [
+      { file: "src/cluster/raft/message-dispatch.ts", from: "const hasLeader = ", to: "const hasLeader = false && " },
+    ],
   },
   {
     name: "no quorum check",
     invariant: "a leader without a quorum steps down",
-    changes: [{ file: "src/raft/leader.ts", from: "if (state.settings.checkQuorum) checkQuorum(state);", to: "" }],
+    changes: [
+      { file: "src/cluster/raft/leader.ts", from: "if (state.settings.checkQuorum) checkQuorum(state);", to: "" },
+    ],
   },
   {
     name: "lost probe",
     invariant: "a lost message is resent",
     changes: [
       {
-        file: "src/raft/leader.ts",
+        file: "src/cluster/raft/leader.ts",
         from: "replica.recentlyActive = true;\n  replica.probed = false;",
         to: "replica.recentlyActive = true;",
       },
@@ -361,7 +381,11 @@ export const plantedBugs: readonly Rule[] = [
     name: "no transfer timeout",
     invariant: "a leadership transfer times out",
     changes: [
-      { file: "src/raft/leader.ts", from: "abortTransfer(state);\n  }\n  if (state.role", to: "}\n  if (state.role" },
+      {
+        file: "src/cluster/raft/leader.ts",
+        from: "abortTransfer(state);\n  }\n  if (state.role",
+        to: "}\n  if (state.role",
+      },
     ],
   },
 ];

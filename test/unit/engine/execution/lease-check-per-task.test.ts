@@ -2,8 +2,8 @@
 import { expect, test } from "vitest";
 import { CancellationScope } from "../../../../src/engine/execution/cancellation-scope.ts";
 import { executeRun } from "../../../../src/engine/execution/run-attempt.ts";
+import type { Plan } from "../../../../src/engine/graph/execution-plan.ts";
 import type { HeldLease } from "../../../../src/engine/persistence/lease-keeper.ts";
-import type { Plan } from "../../../../src/graph/execution-plan.ts";
 import {
   AgentmaticError,
   Annotation,

@@ -1,9 +1,9 @@
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
-import { createConversationChannel } from "../../../../src/agent/messages.ts";
 import { createReactAgent, MemorySaver, START, StateGraph, tool } from "../../../../src/mod.ts";
 import { wakeRunId } from "../../../../src/run/chain-links.ts";
-import { scripted, toolCallPart } from "../../agent/model-helpers.ts";
+import { createConversationChannel } from "../../../../src/sdk/agent/messages.ts";
+import { scripted, toolCallPart } from "../../sdk/agent/model-helpers.ts";
 
 test("keeps a run's approval settings when another release wakes it", async () => {
   const saver = new MemorySaver();

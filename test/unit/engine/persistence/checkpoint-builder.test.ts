@@ -1,5 +1,9 @@
 import { expect, test } from "vitest";
-import { type MessagesOf, messagesChannel, removeMessage } from "../../../../src/graph/state/messages-channel.ts";
+import {
+  type MessagesOf,
+  messagesChannel,
+  removeMessage,
+} from "../../../../src/engine/graph/state/messages-channel.ts";
 import { Annotation, END, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { isLong, replayable } from "../../../support/seed.ts";
 

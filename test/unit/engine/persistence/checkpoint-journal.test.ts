@@ -1,9 +1,9 @@
 // All graphs of a run share one commit sequence, and the store responds asynchronously.
 import { expect, it } from "vitest";
-import type { Claim, Commit, Saver, WriteResult } from "../../../../src/checkpoint/saver.ts";
 import { StoreJournal } from "../../../../src/engine/persistence/store-journal.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { systemPorts } from "../../../../src/ports.ts";
+import type { Claim, Commit, Saver, WriteResult } from "../../../../src/storage/checkpoint/saver.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 
 const fence = { threadId: "t", epoch: 1, nonce: "n" };

@@ -1,7 +1,7 @@
 /** A store error, classified or not, does not fail an accepted run the first time it appears. */
 import { describe, expect, it } from "vitest";
-import type { Saver } from "../../../../src/checkpoint/saver.ts";
 import { AgentmaticError, Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
+import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { virtualPorts } from "../../../../src/testing/virtual-clock.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 

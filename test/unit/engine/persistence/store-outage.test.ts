@@ -1,11 +1,11 @@
 // Checks how a run handles a store that is temporarily unreachable or rejects a write.
 import { describe, expect, it } from "vitest";
-import type { Saver } from "../../../../src/checkpoint/saver.ts";
+import { LocalRunner } from "../../../../src/engine/local/local-runner.ts";
 import { AgentmaticError, type ErrorCode } from "../../../../src/errors.ts";
-import { LocalRunner } from "../../../../src/local/local-runner.ts";
 import { Annotation, encodeValue, MemorySaver, type NodeContext, START, StateGraph } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
-import { limited } from "../../../../src/savers/mod.ts";
+import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
+import { limited } from "../../../../src/storage/savers.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { errorWith } from "../../../support/error-matchers.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { Message } from "../../../../src/graph/state/messages-channel.ts";
+import type { Message } from "../../../../src/engine/graph/state/messages-channel.ts";
 import { END, lastMessages, MemorySaver, MessagesAnnotation, START, StateGraph } from "../../../../src/mod.ts";
 
 const message = (id: string): Message => ({ id, role: "user", content: id });

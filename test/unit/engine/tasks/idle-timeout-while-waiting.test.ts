@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { z } from "zod";
 import { createReactAgent, type Nestable, type NodeContext, START, StateGraph, tool } from "../../../../src/mod.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
-import { scripted, toolCallPart } from "../../agent/model-helpers.ts";
+import { scripted, toolCallPart } from "../../sdk/agent/model-helpers.ts";
 
 const slowLimit = { name: "slow", requests: { perMinute: 6, burst: 1 } };
 const retryPolicy = { initialInterval: 5_000, jitter: false };

@@ -4,12 +4,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, afterEach, describe, expect, test } from "vitest";
 import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
-import type { Saver } from "../../../../src/checkpoint/saver.ts";
-import type { NodeContext } from "../../../../src/graph/nodes/node-context.ts";
+import type { NodeContext } from "../../../../src/engine/graph/nodes/node-context.ts";
 import { START, StateGraph } from "../../../../src/mod.ts";
 import type { SubmitRequest } from "../../../../src/run/api/runs-api.ts";
 import type { WhenBusy } from "../../../../src/run/runner-interface.ts";
-import { RunsService } from "../../../../src/service/runs-service.ts";
+import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
+import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { generator, isLong } from "../../../support/seed.ts";
 import { listChannel, stepsGraph, TestCluster } from "../../cluster/test-cluster.ts";
 

@@ -1,0 +1,611 @@
+/**
+ * The coordinator accepts runs, places them on workers, streams their events and hands them off when a worker fails.
+ *
+ * Every decision is written to the store, so another coordinator, or this one after a restart, can continue from it.
+ */
+
+import { AgentmaticError } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import type { RunWait } from "../../run/api/runs-api.ts";
+import { annotateAcceptedError, annotateAdmissionError } from "../../run/errors/idempotent-retry-advice.ts";
+import { shutdownError } from "../../run/errors/shutdown-error.ts";
+import type { SubscriptionOptions } from "../../run/events/delivery-options.ts";
+import { cancelOnAbort } from "../../run/lifecycle/cancel-on-abort.ts";
+import { admitRun } from "../../run/lifecycle/multitask-strategies.ts";
+import { end as endState, requestCancel } from "../../run/lifecycle/state-transitions.ts";
+import { buildRunSpec } from "../../run/request/build-run-spec.ts";
+import { checkContext, checkMs } from "../../run/request/field-validators.ts";
+import { createRegionChecker } from "../../run/residency/enforcement-points.ts";
+import { readDefaultRule } from "../../run/residency/environment-settings.ts";
+import { ResidencyEnforcer } from "../../run/residency/residency-enforcer.ts";
+import { Zones } from "../../run/residency/zones.ts";
+import {
+  anyone,
+  isTerminal,
+  keyOf,
+  logNames,
+  type ParentRef,
+  type RunRecord,
+  type RunSpec,
+} from "../../run/run-record.ts";
+import type { SpecSummary } from "../../run/run-summary.ts";
+import type { BoundRequest, RunHandle, Runner, RunRequest } from "../../run/runner-interface.ts";
+import type { GraphCatalog } from "../../run/store/graph-version-catalog.ts";
+import type { Admitted } from "../../run/store/run-store-interface.ts";
+import { withStoreClock } from "../../run/store/store-clock.ts";
+import { confirmWebhook, registerWebhook } from "../../run/store/webhook-documents.ts";
+import { metricNames } from "../../run/telemetry/metrics/metric-definitions.ts";
+import { noMetrics } from "../../run/telemetry/metrics/metrics-interface.ts";
+import { noSpans, type Spans } from "../../run/telemetry/tracing/tracing-interface.ts";
+import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { cancelDisplacedWait } from "../../storage/waits/chain/cancel-displaced-wait.ts";
+import { continuesWork, linkRun } from "../../storage/waits/chain/link-run.ts";
+import type { WorkerView } from "../placement/placement-input-types.ts";
+import { servedVersions } from "../placement/served-versions.ts";
+import { leastLoaded } from "../placement/strategies.ts";
+import { unplaceableError } from "../placement/worker-filters.ts";
+import type { CoordinatorEvent } from "./cluster-event-types.ts";
+import { ConsensusClient } from "./dispatch/consensus-client.ts";
+import { Dispatcher } from "./dispatch/dispatcher.ts";
+import { hasBegunWork, needsCleanup } from "./dispatch/needs-cleanup.ts";
+import type { TrackedRun } from "./dispatch/tracked-run.ts";
+import { type CoordinatorOptions, defaultHeartbeatTimeoutMs, defaultTakeoverMs } from "./options.ts";
+import type { ClusterLimits } from "./queue/cluster-scope/cluster-limits.ts";
+import { explainWait } from "./queue/explain-wait.ts";
+import { checkQueue, defaultMaxQueued, limitsForKey, type QueueOptions } from "./queue/limits.ts";
+import { ThroughputHistory } from "./throughput-history.ts";
+import { misconfigurationError } from "./workers/explain-connection-errors.ts";
+import { Fleet } from "./workers/fleet.ts";
+import type { WorkerLink } from "./workers/worker-link.ts";
+
+export interface AcceptedRun extends RunHandle {
+  /** False if a run with this ID already existed. */
+  readonly created: boolean;
+  /** The run's record at the time of admission. */
+  readonly record: RunRecord;
+}
+
+export class CoordinatorCore implements Runner {
+  /** A random ID that changes with every restart. */
+  readonly id: string;
+  readonly saver: Saver;
+  readonly ports: Ports;
+  readonly activity: ThroughputHistory;
+  readonly #fleet: Fleet;
+  readonly #dispatcher: Dispatcher;
+  readonly #consensus: ConsensusClient | undefined;
+  readonly #listeners: Set<(event: CoordinatorEvent) => void> = new Set();
+  readonly #endListeners: Set<(end: RunEnd, spec: SpecSummary) => void> = new Set();
+  readonly #childLogListeners: Set<(parent: ParentRef) => void> = new Set();
+  #starting: Promise<void> | undefined;
+  readonly #queue: QueueOptions;
+  readonly #clusterLimits: ClusterLimits | undefined;
+  readonly #spans: Spans;
+  /** @internal */
+  readonly enforcer: ResidencyEnforcer;
+  #closed = false;
+
+  constructor(options: CoordinatorOptions) {
+    const { saver, dialer, metrics = noMetrics, workers, graphs = [], packageVersion = "" } = options;
+    checkMs("heartbeatTimeoutMs", options.heartbeatTimeoutMs);
+    checkMs("silentMs", options.silentMs);
+    checkMs("takeoverMs", options.takeoverMs);
+    checkQueue(options.queue ?? {});
+    const onSkew = (skewMs: number) => metrics.gauge(metricNames.clockSkewSeconds, skewMs / 1_000);
+    const ports = withStoreClock(options.ports, saver, onSkew);
+    this.saver = saver;
+    this.ports = ports;
+    this.id = ports.ids.next();
+    this.#queue = options.queue ?? {};
+    const { takeoverMs = defaultTakeoverMs } = options;
+    if (this.#queue.scope === "cluster")
+      this.#clusterLimits = new options.ClusterLimits!({
+        saver,
+        ports,
+        coordinatorId: this.id,
+        takeoverMs,
+        queue: this.#queue,
+        dispatcher: () => this.#dispatcher,
+      });
+    this.#spans = options.spans ?? noSpans;
+    const { zones = new Zones(), region = "", unsafeSkipEnforcement } = options;
+    const regionChecker = createRegionChecker(metrics, unsafeSkipEnforcement);
+    this.enforcer = new ResidencyEnforcer({
+      store: saver,
+      ports,
+      metrics,
+      zones,
+      regionChecker,
+      region,
+      defaultRule: options.defaultRule ?? readDefaultRule(),
+      isGraphServed: (name) => servedVersions(this.workers(), name).length > 0,
+      processLabel: "this application",
+    });
+    for (const graph of graphs) this.enforcer.declareGraph(graph);
+    this.#fleet = new Fleet({
+      saver,
+      dialer,
+      ports,
+      coordinatorId: this.id,
+      workers,
+      ...(options.discovery ? { discovery: options.discovery } : {}),
+      graphs,
+      heartbeatTimeoutMs: options.heartbeatTimeoutMs ?? options.silentMs ?? defaultHeartbeatTimeoutMs,
+      packageVersion,
+      region,
+      waiting: () => this.#dispatcher.placer.waitingForSlots,
+      listener: {
+        up: (link, isSameProcess) => this.#onWorkerUp(link, isSameProcess),
+        down: (link, reason) => this.#onWorkerDown(link, reason),
+        frame: (link, frame) =>
+          frame.type === "accepted" && frame.childrenOf
+            ? this.#reportChildLog(frame.runId, frame.childrenOf)
+            : this.#dispatcher.receive(link, frame),
+        changed: () => this.#dispatcher.placer.placeQueued(),
+        blocked: (link) => this.#dispatcher.workerBlocked(link),
+        misconfigured: () => this.#dispatcher.failJustAccepted(),
+      },
+    });
+    const { peer } = options;
+    this.#consensus =
+      peer &&
+      new ConsensusClient({
+        ownership: peer.ownership,
+        self: { coordinatorId: this.id, workerId: peer.workerId },
+        ports,
+        listener: {
+          take: (runIds) => void this.#dispatcher.adoptRuns(runIds),
+          departed: (process) => this.#dispatcher.markPeerDead(process),
+          changed: () => {
+            this.#emit({ type: "peers", problem: this.problem });
+            this.#dispatcher.placer.placeQueued();
+          },
+        },
+      });
+    this.activity = new ThroughputHistory(ports.clock, () => this.queueDepth);
+    this.#dispatcher = new Dispatcher({
+      activity: this.activity,
+      ...(this.#consensus ? { consensus: this.#consensus } : {}),
+      saver,
+      ports,
+      fleet: this.#fleet,
+      coordinatorId: this.id,
+      strategy: options.strategy ?? leastLoaded(),
+      takeoverMs,
+      clusterLimits: this.#clusterLimits,
+      requestScoped: options.requestScoped ?? false,
+      queue: this.#queue,
+      metrics,
+      regionChecker,
+      zones: zones.custom,
+      auditWriter: this.enforcer.auditWriter,
+      enforcer: this.enforcer,
+      spans: this.#spans,
+      cancel: (runId) => this.cancel(runId),
+      onEnded: (end, spec) => {
+        for (const listener of this.#endListeners) listener(end, spec);
+      },
+      onHandoff: (runId, workerId, reason) => {
+        this.#emit({ type: "handoff", runId, workerId, reason, atMs: ports.clock.monotonicMs() });
+      },
+    });
+  }
+
+  /** Sets up the store and connects to the workers. The first `start` calls it automatically. */
+  connect(): Promise<void> {
+    this.#starting ??= this.#connect().catch((error) => {
+      this.#starting = undefined;
+      throw error;
+    });
+    return this.#starting;
+  }
+
+  async #connect(): Promise<void> {
+    this.#assertOpen();
+    await this.saver.setup();
+    const store = await this.saver.identity();
+    await this.ports.clock.sync?.();
+    // Timers and connections started after `close` would never be stopped.
+    this.#assertOpen();
+    this.enforcer.warnAboutUnknownRegions(store.region);
+    this.#dispatcher.start(store);
+    this.#clusterLimits?.start();
+    this.#consensus?.start();
+    await this.#fleet.connect(store);
+  }
+
+  /** Registers a graph, so that workers serving another version of it are reported by `problems`. */
+  serve(graph: GraphRef): void {
+    this.#fleet.serve(graph);
+    if (graph.residency || !this.enforcer.hasGraph(graph.name)) this.enforcer.declareGraph(graph);
+  }
+
+  /**
+   * Adds a worker by address. The coordinator dials it at once if connected, and otherwise during `connect`.
+   * Does nothing after `close`.
+   */
+  addWorker(address: string): void {
+    this.#fleet.add(address);
+  }
+
+  /** Disconnects from a worker and hands off its runs. */
+  async removeWorker(address: string): Promise<void> {
+    await this.#fleet.remove(address);
+  }
+
+  /** Lists the workers that have been reached at least once, including those that are now unreachable. */
+  workers(): readonly WorkerView[] {
+    return this.#fleet.views();
+  }
+
+  /** Why a configured worker cannot be used, by address. */
+  problems(): ReadonlyMap<string, AgentmaticError> {
+    return this.#fleet.problems();
+  }
+
+  /** Why consensus is unavailable. Undefined if it is available or this coordinator is not a peer. */
+  get problem(): string | undefined {
+    return this.#consensus?.problem;
+  }
+
+  /** The number of accepted runs waiting for a worker. */
+  get queueDepth(): number {
+    return this.#dispatcher.placer.queueDepth;
+  }
+
+  /**
+   * Calls `listener` whenever a run that this coordinator follows ends as `interrupted`.
+   *
+   * @internal
+   */
+  onInterrupted(listener: (end: RunEnd) => void): void {
+    this.onEnded((end) => end.status === "interrupted" && listener(end));
+  }
+
+  /** @internal Calls `listener` whenever a run that this coordinator follows ends. */
+  onEnded(listener: (end: RunEnd, spec: SpecSummary) => void): void {
+    this.#endListeners.add(listener);
+  }
+
+  /** @internal Calls `listener` whenever a run that this coordinator follows has asked for something in a child log. */
+  onChildLogChanged(listener: (parent: ParentRef) => void): void {
+    this.#childLogListeners.add(listener);
+  }
+
+  #reportChildLog(runId: string, parentRunId: string): void {
+    const threadId = this.#dispatcher.find(runId)?.record.spec.threadId;
+    if (threadId !== undefined)
+      for (const listener of this.#childLogListeners) listener({ threadId, runId: parentRunId });
+  }
+
+  /** @internal Returns how many runs of a queue key are waiting, and how many may. */
+  queueUsage(key: string): { readonly waiting: number; readonly limit: number } {
+    const { max = defaultMaxQueued } = this.#queue;
+    return {
+      waiting: this.#dispatcher.backlog.waitingFor(key),
+      limit: Math.min(max, limitsForKey(this.#queue, key).waiting ?? max),
+    };
+  }
+
+  observe(listener: (event: CoordinatorEvent) => void): () => void {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
+  }
+
+  /**
+   * Accepts a run and resolves once its record is durable.
+   *
+   * @throws Before acceptance only: `InvalidArgument`, `AlreadyExists`, `ThreadBusy`, `ResourceExhausted` (queue full
+   * or input too large), and `ResidencyViolation` or `FailedPrecondition` if all workers are known and none could ever
+   * execute the run, or all reject this coordinator.
+   */
+  async start(request: BoundRequest, signal?: AbortSignal): Promise<AcceptedRun> {
+    const { record, created } = await this.#admit(request, this.id);
+    const { spec } = record;
+    // The abort listener lasts as long as the run, so it must not capture `spec`.
+    const { runId } = spec;
+    this.ports.logger.log("debug", "Run accepted", { ...logNames(spec), graph: spec.graph.name });
+    const existing = this.#dispatcher.find(runId);
+    const tracked = existing ?? this.#dispatcher.track(record);
+    const handle = this.#dispatcher.subscribe(tracked, request.events, request);
+    if (this.#closed) tracked.fail(closedError());
+    else if (!existing) this.#dispatcher.begin(tracked);
+    // The last handshake may have failed while the run was being stored.
+    if (this.#fleet.isMisconfigured) this.#dispatcher.failJustAccepted();
+    if (this.#consensus) await this.#awaitConsensus(tracked, handle);
+    if (signal) cancelOnAbort(signal, tracked.end, () => this.cancel(runId), this.ports, logNames(spec));
+    // Spreading the handle would allocate the promise behind `end`, which a caller that only submits never reads.
+    return Object.assign(handle, { created, record });
+  }
+
+  /** Like `start`, but stores the run unassigned. The first coordinator to join it dispatches it. */
+  async accept(request: BoundRequest): Promise<RunRecord> {
+    return (await this.#admit(request, anyone)).record;
+  }
+
+  #admit(request: BoundRequest, coordinator: string): Promise<Admitted> {
+    const { graph, threadId, context = {} } = request;
+    // Validated early because the admission span reads the trace context before the spec is built.
+    if (context.trace) checkContext(context);
+    const mayHaveResidency = () =>
+      this.enforcer.mayHaveRule({ ...context, threadId }) ||
+      this.#fleet.graphResidencyRules(graph, threadId).length > 0;
+    const admission = { graph: graph.name, threadId, trace: context.trace, mayHaveResidency };
+    return this.#spans.admit(admission, (trace) =>
+      this.#storeRun(trace ? { ...request, context: { ...context, trace } } : request, coordinator),
+    );
+  }
+
+  async #storeRun(request: BoundRequest, coordinator: string): Promise<Admitted> {
+    let requestedSpec = buildRunSpec(request, this.ports);
+    await this.connect();
+    const { clock } = this.ports;
+    if (clock.sync) {
+      // The first request is validated before the store's time is known.
+      await clock.sync();
+      requestedSpec = { ...requestedSpec, createdAtMs: clock.wallMs() };
+    }
+    await this.#dispatcher.planner.checkNotRetired(requestedSpec);
+    const { runId, threadId, graph } = requestedSpec;
+    const recorded = this.#fleet.serves(graph)
+      ? undefined
+      : await this.#dispatcher.planner.admissible({ runId, threadId, graph });
+    const accept = (run: RunSpec) => {
+      if (!this.#dispatcher.find(run.runId)) this.#checkAdmission(run, recorded !== undefined);
+    };
+    // The last known workers may have been replaced by ones that declare a new rule and have not connected yet.
+    const deployed = this.#fleet.hasAvailableWorker(graph)
+      ? recorded
+      : await this.#dispatcher.planner.catalogEntry(graph, threadId);
+    const within = [...(request.within ?? []), ...this.#fleet.graphResidencyRules(graph, threadId)];
+    within.push(...this.enforcer.localRules(graph.name));
+    const isDeployed = deployed !== undefined || this.#fleet.serves(graph);
+    const graphRule = isDeployed ? deployed?.residency : await this.#latestGraphRule(requestedSpec);
+    if (graphRule) within.push(graphRule);
+    if (!isDeployed && within.length === 0 && !requestedSpec.residency) {
+      // A graph that no worker can ever execute gets its permanent error first.
+      accept(requestedSpec);
+      await this.enforcer.checkGraphIsKnown(threadId, graph.name, true);
+    }
+    const bound = await this.enforcer.bind(requestedSpec, within, accept);
+    const linked = continuesWork(bound) ? await linkRun(this.saver, bound, request, this.ports) : bound;
+    const hasCleanup = request.graph.hasCleanup || deployed?.cleanup || this.#fleet.hasCleanup(graph);
+    const spec: RunSpec = hasCleanup ? { ...linked, cleanup: true } : linked;
+    const { whenBusy = "enqueue" } = request;
+    accept(spec);
+    if (whenBusy === "interrupt" || whenBusy === "rollback") {
+      this.#dispatcher.requireSharedStore(whenBusy);
+      await cancelDisplacedWait(this.saver, spec, async (wake) => this.cancel((await this.accept(wake)).spec.runId));
+    }
+    const { backlog } = this.#dispatcher;
+    // Count the run while it is being stored, so that concurrent admissions respect the queue limit.
+    const key = keyOf(spec);
+    backlog.enter(key);
+    const admit = () => admitRun(this.saver, { spec, coordinator, whenBusy });
+    let endAdmission: (() => void) | undefined;
+    try {
+      if (this.#clusterLimits) endAdmission = await this.#clusterLimits.admit(spec);
+      if (spec.webhook) await registerWebhook(this.saver, spec, this.ports);
+      const admitted = await this.enforcer.auditWriter.admit(spec, admit);
+      // The run is accepted whatever becomes of this second look.
+      if (spec.webhook && admitted.created) await confirmWebhook(this.saver, spec, this.ports).catch(() => undefined);
+      return admitted;
+    } catch (thrown) {
+      throw annotateAdmissionError(thrown, spec.runId);
+    } finally {
+      backlog.leave(key);
+      endAdmission?.();
+    }
+  }
+
+  /** A version that no worker has reported yet is held to the rule of the version before it. */
+  async #latestGraphRule({ graph, threadId }: RunSpec): Promise<RunSpec["residency"]> {
+    const catalog = await this.catalog(graph.name, threadId);
+    return (catalog.find(({ current }) => current) ?? catalog.at(-1))?.residency;
+  }
+
+  /**
+   * Waits for the peers to admit the run. On failure the caller must retry; the run is already stored and is not lost.
+   */
+  async #awaitConsensus(tracked: TrackedRun, handle: RunHandle): Promise<void> {
+    try {
+      await this.#dispatcher.awaitAdmission(tracked);
+    } catch (thrown) {
+      // An abandoned subscription would stall the run through backpressure.
+      await handle.events[Symbol.asyncIterator]().return?.();
+      throw annotateAcceptedError(thrown, tracked.runId);
+    }
+  }
+
+  /**
+   * Requests cancellation. Does nothing if the run has already ended (P9).
+   *
+   * @throws `NotFound` if the run does not exist.
+   */
+  async cancel(runId: string): Promise<void> {
+    const tracked = this.#dispatcher.find(runId);
+    const error = { code: "Cancelled", message: "the run was cancelled" } as const;
+    const cancel = (mayEnd: (current: RunRecord) => boolean) =>
+      this.enforcer.auditWriter.change(runId, (current) =>
+        current.state.status === "queued" && tracked?.phase !== "placed" && mayEnd(current)
+          ? endState(current, "cancelled", { checkpointId: null, error })
+          : requestCancel(current),
+      );
+    let record = await cancel((current) => !hasBegunWork(current));
+    if (record.state.status === "queued" && hasBegunWork(record)) {
+      if (!(await needsCleanup(this.saver, record))) record = await cancel(() => true);
+      else if (!tracked && this.#starting && record.state.coordinator === anyone)
+        await this.#dispatcher.adoptRuns([runId]);
+    }
+    if (!tracked) return;
+    if (isTerminal(record.state.status)) await this.#dispatcher.reconciler.completeFromRecord(tracked, record);
+    else tracked.link?.cancel(runId);
+  }
+
+  /** Moves a queued run to another version of its graph: see `RunsApi.move`. */
+  async move(record: RunRecord, version?: string): Promise<void> {
+    await this.connect();
+    await this.#dispatcher.mover.force(record, version);
+  }
+
+  /** Explains why a queued run is not executing. */
+  async explainWait(record: RunRecord): Promise<RunWait> {
+    await this.connect();
+    const { placer, planner } = this.#dispatcher;
+    return await explainWait(record, {
+      run: placer.placeable(record),
+      workers: this.workers(),
+      problems: this.#fleet.connectionProblems(),
+      planner,
+      isThrottled: placer.isThrottled(keyOf(record.spec)),
+      hasConsensus: this.#consensus?.ready !== false,
+    });
+  }
+
+  /** The versions of a graph that have been deployed on the thread's store. */
+  catalog(graphName: string, threadId: string): Promise<GraphCatalog> {
+    return this.#dispatcher.planner.catalog(graphName, threadId);
+  }
+
+  get(runId: string): Promise<RunRecord | undefined> {
+    return this.saver.getRun(runId);
+  }
+
+  /**
+   * Subscribes to a run that any coordinator has accepted. With `afterSeq`, all committed events after that commit are
+   * delivered, and earlier ones may be. `record` is this coordinator's latest copy.
+   *
+   * @throws `NotFound`, or `ResidencyViolation` if this process is outside the run's allowed regions.
+   */
+  async join(
+    runId: string,
+    events: RunRequest["events"] = [],
+    afterSeq?: number,
+    delivery: SubscriptionOptions = {},
+  ): Promise<RunHandle & Pick<AcceptedRun, "record">> {
+    const { record, fullSpec, ...handle } = await this.subscribe(runId, events, afterSeq, delivery);
+    try {
+      return { ...handle, record: { ...record, spec: fullSpec ?? (await this.#readRun(runId)).spec } };
+    } catch (thrown) {
+      // An abandoned subscription would stall the run through backpressure.
+      await handle.events[Symbol.asyncIterator]().return?.();
+      throw thrown;
+    }
+  }
+
+  /** @internal Like `join`, but does not read back the input of a run that has had to wait. */
+  async subscribe(
+    runId: string,
+    events: RunRequest["events"] = [],
+    afterSeq?: number,
+    delivery: SubscriptionOptions = {},
+  ): Promise<RunHandle & Pick<TrackedRun, "record" | "fullSpec">> {
+    const subscribeTo = (tracked: TrackedRun) => ({
+      ...this.#dispatcher.subscribe(tracked, events, delivery, afterSeq),
+      record: tracked.record,
+      fullSpec: tracked.fullSpec,
+    });
+    await this.connect();
+    this.#assertOpen();
+    const existing = this.#dispatcher.find(runId);
+    if (existing) return subscribeTo(existing);
+    const record = await this.#readRun(runId);
+    this.enforcer.checkReader(record.spec.residency);
+    // Another caller may have started or joined the run during the read. Tracking it twice would dispatch it twice.
+    const concurrent = this.#dispatcher.find(runId);
+    if (concurrent) return subscribeTo(concurrent);
+    const tracked = this.#dispatcher.track(record);
+    const handle = subscribeTo(tracked);
+    if (this.#closed) tracked.fail(closedError());
+    else void this.#dispatcher.reconciler.reconcile(tracked, "recovered");
+    return handle;
+  }
+
+  async #readRun(runId: string): Promise<RunRecord> {
+    const record = await this.saver.getRun(runId);
+    if (!record) throw new AgentmaticError("NotFound", `Run ${runId} was not found in the store.`);
+    return record;
+  }
+
+  /** Closes all connections and timers. Accepted runs stay in the store, and workers keep executing theirs. */
+  async close(): Promise<void> {
+    this.#closed = true;
+    // The limits close first, so that this coordinator's queued runs keep counting until they are adopted.
+    if (this.#clusterLimits) await this.#clusterLimits.close();
+    await this.#dispatcher.close(closedError());
+    await this.#consensus?.close();
+    await this.#fleet.close();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close();
+  }
+
+  #checkAdmission(spec: RunSpec, mayWaitForWorker: boolean): void {
+    this.#assertOpen();
+    this.#consensus?.assertAvailable();
+    this.#checkQueueCapacity(keyOf(spec));
+    if (this.#fleet.isMisconfigured) throw misconfigurationError(this.#fleet.connectionProblems(), spec);
+    if (!mayWaitForWorker) this.checkPlaceable(spec);
+  }
+
+  /**
+   * Throws if every worker is known, and none of them could execute the run.
+   *
+   * @internal
+   */
+  checkPlaceable(spec: RunSpec): void {
+    if (!this.#fleet.allWorkersReached) return;
+    const problem = unplaceableError(this.workers(), this.#dispatcher.placer.placeable({ spec }));
+    if (problem) throw problem;
+  }
+
+  #checkQueueCapacity(key: string): void {
+    const { backlog } = this.#dispatcher;
+    const { max = defaultMaxQueued } = this.#queue;
+    const { waiting: maxForKey = Number.POSITIVE_INFINITY } = limitsForKey(this.#queue, key);
+    const nowMs = this.ports.clock.monotonicMs();
+    if (backlog.waiting >= max) {
+      const text = `The queue is full: ${backlog.waiting} runs are waiting. Retry later, add workers or raise queue.max.`;
+      throw new AgentmaticError("ResourceExhausted", text, { retryAfterMs: backlog.retryAfterMs(nowMs) });
+    }
+    if (backlog.waitingFor(key) >= maxForKey) {
+      const text = `Queue key "${key}" has reached its limit of ${maxForKey} waiting runs. Retry later or raise the limit.`;
+      throw new AgentmaticError("ResourceExhausted", text, { retryAfterMs: backlog.retryAfterMs(nowMs, key) });
+    }
+  }
+
+  #assertOpen(): void {
+    if (this.#closed) throw shutdownError("The coordinator is closed. Create a new one to start or join runs.");
+  }
+
+  #onWorkerUp(link: WorkerLink, isSameProcess: boolean): void {
+    const { view } = link;
+    if (view) this.#emit({ type: "worker-up", workerId: view.info.workerId, address: link.address });
+    this.#dispatcher.workerUp(link, isSameProcess);
+  }
+
+  #onWorkerDown(link: WorkerLink, reason: "lost" | "silent"): void {
+    const { view } = link;
+    if (view) this.#emit({ type: "worker-down", workerId: view.info.workerId, address: link.address, reason });
+    this.#dispatcher.workerDown(link, reason);
+  }
+
+  #emit(event: CoordinatorEvent): void {
+    for (const listener of this.#listeners) {
+      try {
+        listener(event);
+      } catch (thrown) {
+        // An error in an application's observer must not prevent a hand-off.
+        this.ports.logger.log("error", "A coordinator event observer threw an error", {
+          error: AgentmaticError.from(thrown).message,
+        });
+      }
+    }
+  }
+}
+
+function closedError(): AgentmaticError {
+  return shutdownError("The coordinator is closed. The run continues; join it through another coordinator.");
+}

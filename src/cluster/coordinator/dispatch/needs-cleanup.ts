@@ -1,0 +1,30 @@
+/** A coordinator ends a queued run by itself, unless a worker has to call the graph's cleanup handler first. */
+
+import { currentGraph } from "../../../run/run-record.ts";
+import type { RunSummary } from "../../../run/run-summary.ts";
+import { storeOf } from "../../../run/store/document-index.ts";
+import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
+import { type CatalogEntry, indexOfVersion, readCatalog } from "../../../run/store/graph-version-catalog.ts";
+import type { Saver } from "../../../storage/checkpoint/saver.ts";
+
+/** Whether any node may have executed for this run, or for the work that it resumes. */
+export function hasBegunWork({ spec, state }: RunSummary): boolean {
+  return spec.kind === "resume" || (spec.kind === "input" && state.claimSeq !== null);
+}
+
+export async function needsCleanup(saver: Saver, record: RunSummary): Promise<boolean> {
+  // A worker of release 0.2 replaces the catalog entry with one that has no handler.
+  if (record.spec.cleanup) return hasBegunWork(record);
+  return hasBegunWork(record) && (await readCatalogEntry(saver, record))?.cleanup === true;
+}
+
+export async function readCatalogEntry(saver: Saver, record: RunSummary): Promise<CatalogEntry | undefined> {
+  const { name, version } = currentGraph(record);
+  try {
+    const catalog = await readCatalog(storeOf<Saver>(saver, record.spec.threadId), name);
+    return catalog[indexOfVersion(catalog, version)];
+  } catch (thrown) {
+    if (isUnreadable(thrown)) return undefined;
+    throw thrown;
+  }
+}

@@ -1,0 +1,403 @@
+/**
+ * Reconciles a tracked run with its stored record: the run is queued again, attached to, left to another coordinator,
+ * or completed.
+ *
+ * Each decision is read from the record and written by compare-and-set, so it is safe for any coordinator to make it
+ * repeatedly or after a pause.
+ */
+
+import { AgentmaticError, errorValue } from "../../../errors.ts";
+import { adopt, deadState, end as endState, handOff, isPoison } from "../../../run/lifecycle/state-transitions.ts";
+import { anyone, type HandoffReason, isTerminal, logNames, type RunRecord } from "../../../run/run-record.ts";
+import type { RunSummary, SpecSummary } from "../../../run/run-summary.ts";
+import { storeTimerTask } from "../../../run/store/timer-documents.ts";
+import { updateRunRecord } from "../../../run/store/update-run-record.ts";
+import { metricNames } from "../../../run/telemetry/metrics/metric-definitions.ts";
+import type { RunEnd } from "../../../run/worker-protocol-types.ts";
+import { loadRunResult } from "../../../storage/checkpoint/load-run-result.ts";
+import { mayRollBack } from "../../../storage/checkpoint/may-roll-back.ts";
+import { parentDeletedMessage } from "../../../storage/retention/child-logs.ts";
+import { discardLateTick, lateTickMessage } from "../../../storage/retention/discard-late-tick.ts";
+import { isLateTick } from "../../../storage/retention/unscheduled-threads.ts";
+import { isChildAdmission } from "../../../storage/waits/children/late-admissions.ts";
+import { exponentialDelayMs } from "../../../util/backoff.ts";
+import { Semaphore } from "../../../util/semaphore.ts";
+import { PerZoneInstances } from "../per-zone-instances.ts";
+import type { BacklogStats } from "../queue/backlog-stats.ts";
+import type { RecoverySweeper } from "../recovery/recovery-sweeper.ts";
+import type { ThroughputHistory } from "../throughput-history.ts";
+import type { WorkerLink } from "../workers/worker-link.ts";
+import { catchUp, waitForReconnection } from "./catch-up.ts";
+import { ChildAdmissionGuard } from "./child-admission-guard.ts";
+import { needsCleanup } from "./needs-cleanup.ts";
+import { Placer, type PlacerOptions, type UnplacedRunHandler } from "./placer.ts";
+import { placementBackoffMs, storeBackoff } from "./retry-delays.ts";
+import { saveStoppedText } from "./save-stopped-text.ts";
+import type { TrackedRun } from "./tracked-run.ts";
+import type { TrackedRunIndex } from "./tracked-run-index.ts";
+
+export interface RunReconcilerOptions extends Omit<PlacerOptions, "unplaced"> {
+  readonly runs: TrackedRunIndex;
+  readonly backlog: BacklogStats;
+  readonly sweepers: PerZoneInstances<RecoverySweeper>;
+  readonly onEnded: (end: RunEnd, spec: SpecSummary) => void;
+  readonly activity: ThroughputHistory;
+  readonly onHandoff: (runId: string, workerId: string, reason: HandoffReason) => void;
+}
+
+/** `cut-off`: the worker is alive, but only it cannot reach the store. That is stored as `refused`, which blames no run. */
+export type ReconcileCause = HandoffReason | "cut-off";
+
+/** A takeover reconciles a whole backlog at once. Only this many of its records above `smallPayloadBytes` are loaded at a time. */
+const maxLargeReads = 16;
+const smallPayloadBytes = 4 * 1024;
+
+export class RunReconciler implements UnplacedRunHandler {
+  readonly #options: RunReconcilerOptions;
+  readonly #childGuard: ChildAdmissionGuard;
+  readonly #largeReads: PerZoneInstances<Semaphore>;
+  /**
+   * Created here because the two call each other: the placer receives runs to queue and returns those it cannot place.
+   */
+  readonly placer: Placer;
+
+  constructor(options: RunReconcilerOptions) {
+    this.#options = options;
+    this.#childGuard = new ChildAdmissionGuard(options);
+    this.#largeReads = new PerZoneInstances(
+      options.saver,
+      () => new Semaphore({ permits: maxLargeReads, maxWaiting: Number.POSITIVE_INFINITY, resource: "a run record" }),
+    );
+    this.placer = new Placer({ ...options, unplaced: this });
+  }
+
+  /**
+   * Reads the run's record and acts on it, retrying until the store responds. `lostWorkerId` is a worker known not to
+   * be executing the run.
+   */
+  async reconcile(tracked: TrackedRun, cause: ReconcileCause, lostWorkerId?: string): Promise<void> {
+    if (tracked.phase === "ended") return;
+    tracked.startReconciling(this.#options.ports.clock.monotonicMs());
+    const { ports, sleeper } = this.#options;
+    const decide = () => this.#decide(tracked, cause, lostWorkerId);
+    // Runs that were on a worker are few, and their hand-off must not wait for a backlog.
+    const takesTurns =
+      tracked.payloadBytes > smallPayloadBytes && tracked.record.state.status === "queued" && !tracked.link;
+    for (let retries = 0; !sleeper.closed; retries++) {
+      try {
+        if (!takesTurns) await decide();
+        else await this.#largeReads.forRun(tracked.runId).run(async () => (sleeper.closed ? undefined : decide()));
+        return;
+      } catch (thrown) {
+        const error = AgentmaticError.from(thrown);
+        const { code } = error;
+        // Reading corrupt data again would leave the run's callers waiting for ever.
+        if (code === "DataLoss" && isTerminal(tracked.record.state.status)) return this.#fail(tracked, error);
+        ports.logger.log("warn", "Failed to read or update a run record; retrying", {
+          ...logNames(tracked.record.spec),
+          code,
+        });
+      }
+      await sleeper.sleep(exponentialDelayMs(storeBackoff, retries));
+    }
+  }
+
+  async #decide(
+    tracked: TrackedRun,
+    cause: ReconcileCause,
+    lostWorkerId: string | undefined,
+    mayWait: boolean = cause === "recovered",
+  ): Promise<void> {
+    const { saver, coordinatorId, fleet, ports, sweepers } = this.#options;
+    const reason = cause === "cut-off" ? "refused" : cause;
+    const readStartMs = ports.clock.monotonicMs();
+    const streamed = tracked.streamProgress;
+    const record = await saver.getRun(tracked.runId);
+    const violation =
+      record && record.state.claimSeq !== null
+        ? await this.#options.residencyGuard.threadViolation(tracked)
+        : undefined;
+    const isLate = record?.spec.deletionMarkers && (await isLateTick(saver, record));
+    const withdrawal = record && isChildAdmission(record.spec) && (await this.#childGuard.check(record));
+    // The run was cancelled or expired during the read, so the record may be stale.
+    if (tracked.phase === "ended") return;
+    if (!record)
+      return this.#fail(
+        tracked,
+        new AgentmaticError("DataLoss", `The record of run ${tracked.runId} is no longer in the store.`),
+      );
+    if (violation) return await this.#releaseExcluded(tracked, record, violation);
+    // The record of a thread that is pinned to a worker's memory does not follow the run.
+    if (streamed && mayRollBack(saver) && !this.#options.memoryAffinity.workerOf(record.spec.threadId))
+      tracked.endLostStream(record, streamed);
+    const { attempt } = tracked.record.state;
+    // A draining worker or another coordinator has already handed the run off.
+    if (record.state.attempt > attempt) tracked.events.retract(attempt);
+    tracked.updateRecord(record);
+    const { state } = record;
+    if (isTerminal(state.status)) return await this.completeFromRecord(tracked, record);
+    const isOwner = state.coordinator === coordinatorId;
+    if (state.status === "queued") {
+      if (!isOwner && !sweepers.forRun(record.spec.runId).isOrphaned(record, readStartMs))
+        return this.#waitForOwner(tracked);
+      if (isLate) return await this.#discardTick(tracked);
+      if (withdrawal === "deleted") return await this.#discardChild(tracked);
+      if (withdrawal === "cancelled") return await this.#recordCancellation(tracked, record);
+      if (state.cancelRequested && !(await needsCleanup(saver, record)))
+        return await this.#recordCancellation(tracked, record);
+      // A dispatch may still be in flight to a slow worker. The hand-off makes that attempt stale.
+      if (cause === "lost" || cause === "silent" || cause === "cut-off")
+        return await this.#handOff(tracked, record, reason);
+      // The current attempt of an unassigned run was never dispatched, so it needs no hand-off.
+      if (state.coordinator === anyone) {
+        tracked.updateRecord(await saver.updateRun(tracked.runId, adopt(record, coordinatorId)));
+        return this.placer.enqueue(tracked);
+      }
+      // The previous coordinator may only be paused. The hand-off makes any late dispatch from it stale.
+      if (!isOwner) return await this.#handOff(tracked, record, "recovered");
+      return this.placer.enqueue(tracked, placementBackoffMs(tracked));
+    }
+    const owner = state.owner === null || state.owner === lostWorkerId ? undefined : fleet.healthyLink(state.owner);
+    if (owner) {
+      // Always attach to a reachable worker, but adopt the run only if its coordinator is dead.
+      if (!isOwner && sweepers.forRun(record.spec.runId).isOrphaned(record, readStartMs)) {
+        tracked.updateRecord(await saver.updateRun(tracked.runId, adopt(record, coordinatorId)));
+      }
+      return await this.reattach(tracked, owner);
+    }
+    if (state.owner !== null && state.owner !== lostWorkerId && fleet.isBlocked(state.owner))
+      return this.#waitForOwner(tracked);
+    if (mayWait && tracked.events.hasLateSubscribers && fleet.isReconnectingTo(state.owner ?? "")) {
+      await waitForReconnection(tracked, this.#options);
+      return await this.#decide(tracked, cause, lostWorkerId, false);
+    }
+    // Unless this coordinator saw the worker fail, the worker may be alive but not connected here. Only the lease can
+    // show that.
+    const sawWorkerFail = cause === "cut-off" ? state.owner === lostWorkerId : isOwner && cause !== "recovered";
+    if (!sawWorkerFail && !sweepers.forRun(record.spec.runId).leaseExpired(record, readStartMs))
+      return this.#waitForOwner(tracked);
+    const current = state.cancelRequested ? await saveStoppedText(saver, ports.ids, tracked, record) : record;
+    await this.#handOff(tracked, current, reason);
+  }
+
+  async #discardChild(tracked: TrackedRun): Promise<void> {
+    await this.#childGuard.discard(tracked.record);
+    this.#fail(tracked, new AgentmaticError("Cancelled", parentDeletedMessage));
+  }
+
+  async #discardTick(tracked: TrackedRun): Promise<void> {
+    const { saver, auditWriter, ports } = this.#options;
+    await discardLateTick(saver, auditWriter, tracked.record, ports);
+    this.#fail(tracked, new AgentmaticError("Cancelled", lateTickMessage));
+    this.reconcileNextOnThread(tracked.record.spec.threadId);
+  }
+
+  /** Leaves the run to another process until the next sweep, and replays its commits so far to subscribers. */
+  #waitForOwner(tracked: TrackedRun): void {
+    tracked.waitForOwner();
+    this.placer.remove(tracked);
+    if (tracked.record.state.status === "running" && !tracked.events.isReplaying) void this.catchUp(tracked);
+  }
+
+  async #handOff(tracked: TrackedRun, record: RunRecord, reason: HandoffReason): Promise<void> {
+    const { saver, coordinatorId, ports, metrics, auditWriter, onHandoff } = this.#options;
+    if (record.state.cancelRequested && !(await needsCleanup(saver, record)))
+      return await this.#recordCancellation(tracked, record);
+    const next = handOff(record, coordinatorId, reason, ports.clock.wallMs());
+    if (isPoison(next, record.spec.maxAttempts)) {
+      const code = reason === "broken" ? tracked.lastErrorCode : undefined;
+      if (await needsCleanup(saver, record)) await storeTimerTask(saver, record.spec, { kind: "cleanup" }, ports);
+      const dead = await auditWriter.update(record, deadState(record, next.poison, next.history, code));
+      return await this.completeFromRecord(tracked, dead);
+    }
+    tracked.updateRecord(await saver.updateRun(tracked.runId, next));
+    void auditWriter.record(tracked.record);
+    if (record.state.status === "running") {
+      tracked.events.retract(record.state.attempt);
+      metrics.add(metricNames.handoffs, 1, { reason });
+      onHandoff(tracked.runId, record.state.owner ?? "", reason);
+    }
+    const delayMs = placementBackoffMs(tracked);
+    if (reason === "lost" || reason === "silent") tracked.resetBackoff();
+    this.placer.enqueue(tracked, tracked.placementFailures === 0 ? 0 : delayMs);
+  }
+
+  #attach(tracked: TrackedRun, link: WorkerLink): void {
+    this.placer.countRunning(tracked);
+    if (!tracked.attachTo(link)) void this.reconcile(tracked, "lost");
+  }
+
+  /** Attaches to a run that is already on a worker and replays the events that subscribers missed. */
+  reattach(tracked: TrackedRun, link: WorkerLink): Promise<void> {
+    // The run may have ended during the write that adopted it. Nothing would release its concurrency slot.
+    if (tracked.phase === "ended") return Promise.resolve();
+    this.#attach(tracked, link);
+    if (tracked.settings.durability === "exit" && tracked.events.replayableKinds.length > 0) {
+      const text = `Missed events of run ${tracked.runId} cannot be replayed with durability "exit". The run continues; wait for its result.`;
+      tracked.events.failSubscribers(new AgentmaticError("Unavailable", text));
+    }
+    tracked.events.markDisconnected();
+    const caughtUp = this.catchUp(tracked);
+    // Commits made between that read and the worker's receipt of the attach are replayed at the next event or when the
+    // run ends.
+    tracked.events.setBehind(true);
+    return caughtUp;
+  }
+
+  catchUp(tracked: TrackedRun, hasEnded = false): Promise<void> {
+    return catchUp(tracked, hasEnded, this.#options);
+  }
+
+  /** Completes a run from the result that its worker reported. */
+  async completeFromWorker(tracked: TrackedRun, link: WorkerLink, end: RunEnd): Promise<void> {
+    try {
+      const violation = await this.#options.residencyGuard.threadViolation(tracked);
+      if (violation) return this.#fail(tracked, violation);
+    } catch {
+      // Reconciling retries until the store responds.
+      return await this.reconcile(tracked, "recovered");
+    }
+    if (this.#options.memoryAffinity.hasPrivateStore(link.view!)) {
+      await this.#options.auditWriter.recordEnd(tracked.record, end.status, link.view?.info.workerId);
+      await this.#options.memoryAffinity.finish(tracked.record, end);
+      return this.#complete(tracked, end);
+    }
+    if (tracked.events.isBehind || tracked.events.isReplaying || tracked.attachedMidRun) await this.catchUp(tracked);
+    if (end.values || (end.outputOmitted && !tracked.wantsOutput)) return this.#complete(tracked, end);
+    // The final state was too large to send, or a caller asked for it after the dispatch.
+    const stored = await this.#readResult(tracked).catch(() => undefined);
+    if (stored) this.#complete(tracked, stored);
+    else await this.reconcile(tracked, "recovered");
+  }
+
+  async #readResult({ runId }: TrackedRun): Promise<RunEnd | undefined> {
+    const { saver } = this.#options;
+    const record = await saver.getRun(runId);
+    if (!record || !isTerminal(record.state.status)) return undefined;
+    return await loadRunResult(saver, runId, record.spec.threadId, record.state);
+  }
+
+  /** Completes a run from its terminal record. */
+  async completeFromRecord(tracked: TrackedRun, record: RunRecord): Promise<void> {
+    const { runId, threadId } = record.spec;
+    this.placer.remove(tracked);
+    const end = await loadRunResult(this.#options.saver, runId, threadId, record.state);
+    tracked.updateRecord(record);
+    tracked.events.markDisconnected();
+    await this.catchUp(tracked, true);
+    this.#complete(tracked, end);
+  }
+
+  /** Records the cancellation of a run that has no worker left to do so. */
+  async #recordCancellation(tracked: TrackedRun, record: RunRecord): Promise<void> {
+    const error = { code: "Cancelled", message: "the run was cancelled" } as const;
+    const next = endState(record, "cancelled", { checkpointId: null, error });
+    await this.completeFromRecord(tracked, await this.#options.auditWriter.update(record, next));
+  }
+
+  /** Fails a run that is not on a worker. */
+  async failUnplaced(tracked: TrackedRun, error: AgentmaticError): Promise<void> {
+    this.placer.remove(tracked);
+    tracked.startFailing();
+    const { auditWriter, ports } = this.#options;
+    const outcome = { checkpointId: null, error: errorValue(error) };
+    try {
+      const record = await auditWriter.change(tracked.runId, (current) =>
+        current.state.status === "queued" ? endState(current, "failed", outcome) : undefined,
+      );
+      if (isTerminal(record.state.status)) await this.completeFromRecord(tracked, record);
+      else await this.reconcile(tracked, "recovered");
+    } catch (thrown) {
+      ports.logger.log("warn", "Failed to mark an unplaceable run as failed; retrying", {
+        ...logNames(tracked.record.spec),
+        code: AgentmaticError.from(thrown).code,
+      });
+      // Once the store recovers, the run is queued again and fails for the same reason.
+      tracked.recordPlacementFailure();
+      await this.reconcile(tracked, "refused");
+    }
+  }
+
+  /** Handles a run that was accepted before any worker had reported its graph's residency rule. */
+  async rejectForResidency(tracked: TrackedRun, violation: AgentmaticError): Promise<void> {
+    tracked.startFailing();
+    // A run accepted here fails as its admission would have. A run accepted elsewhere continues in its allowed regions.
+    if (tracked.record.state.revision === 1) await this.failUnplaced(tracked, violation);
+    else await this.#releaseExcluded(tracked, tracked.record, violation);
+  }
+
+  /**
+   * Fails a run whose checkpoints were in a lost worker's memory. Restarting it would silently repeat finished steps.
+   */
+  async failLostMemoryStore(tracked: TrackedRun): Promise<void> {
+    tracked.startFailing();
+    const text = `Run ${tracked.runId} lost its worker and the checkpoints in that worker's memory. To enable hand-offs, give the workers a shared store (Postgres, Redis, S3, or SQLite on one host).`;
+    const error = new AgentmaticError("DataLoss", text, { details: { reason: "store-not-shared" } });
+    const outcome = { checkpointId: null, error: errorValue(error) };
+    const record = await this.#options.auditWriter.change(tracked.runId, (current) =>
+      endState(current, "failed", outcome),
+    );
+    await this.completeFromRecord(tracked, record);
+  }
+
+  /** Releases a run that this process may not read, and fails its local callers with the residency violation. */
+  async #releaseExcluded(tracked: TrackedRun, record: RunSummary, violation: AgentmaticError): Promise<void> {
+    if (!isTerminal(record.state.status)) {
+      this.#options.residencyGuard.reportExcluded(record, violation);
+      await this.release(tracked);
+    }
+    this.#fail(tracked, violation);
+  }
+
+  /** Marks this coordinator's run as unassigned, so that another one can adopt it at once. Never rejects. */
+  async release({ runId, record }: TrackedRun): Promise<void> {
+    const { saver, coordinatorId, ports } = this.#options;
+    try {
+      await updateRunRecord(saver, runId, (current) => {
+        if (current.state.coordinator !== coordinatorId) return undefined;
+        // The hand-off makes any in-flight dispatch stale.
+        return current.state.status === "queued"
+          ? handOff(current, anyone, "drained", ports.clock.wallMs())
+          : adopt(current, anyone);
+      });
+    } catch (thrown) {
+      const { code } = AgentmaticError.from(thrown);
+      ports.logger.log("warn", "Failed to release run; another coordinator can adopt it after the takeover timeout", {
+        ...logNames(record.spec),
+        code,
+      });
+    }
+  }
+
+  #complete(tracked: TrackedRun, end: RunEnd): void {
+    if (tracked.phase === "ended") return;
+    this.#options.backlog.recordCompletion(tracked.key, this.#options.ports.clock.monotonicMs());
+    this.#untrack(tracked);
+    tracked.finish(end);
+    this.#options.onEnded(end, tracked.record.spec);
+    if (!tracked.hadEnded) {
+      this.#options.activity.recordEnd(end.status);
+      this.#options.metrics.add(metricNames.runs, 1, { status: end.status });
+    }
+    this.reconcileNextOnThread(tracked.record.spec.threadId);
+  }
+
+  #fail(tracked: TrackedRun, error: AgentmaticError): void {
+    if (tracked.phase === "ended") return;
+    this.#untrack(tracked);
+    tracked.fail(error);
+  }
+
+  #untrack(tracked: TrackedRun): void {
+    this.#options.runs.delete(tracked);
+    this.#options.consensus?.finish(tracked.runId);
+    this.placer.remove(tracked);
+    // Another run with the same queue key may have been waiting at the concurrency limit.
+    this.placer.placeQueued();
+  }
+
+  /** Reconciles the thread's next waiting run, which may have become active. */
+  reconcileNextOnThread(threadId: string): void {
+    for (const next of this.#options.runs.nextOnThread(threadId)) void this.reconcile(next, "recovered");
+  }
+}

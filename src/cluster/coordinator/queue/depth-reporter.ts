@@ -1,0 +1,116 @@
+/**
+ * Publishes this coordinator's queue depth for autoscalers, and its stranded runs for other coordinators. It also deletes
+ * the reports of dead coordinators once their runs are adopted.
+ */
+import { AgentmaticError } from "../../../errors.ts";
+import type { Ports } from "../../../ports.ts";
+import { type DocumentKey, writeDocument } from "../../../run/store/collections.ts";
+import type { DocumentStore } from "../../../run/store/document-store-interface.ts";
+import { depthKey, depthValue, type RunNeeds, readQueueDepths } from "../../../run/store/queue-depth-reports.ts";
+import type { RunStore } from "../../../run/store/run-store-interface.ts";
+import { Poller } from "../../../util/poller.ts";
+
+export interface QueueDepthReporterOptions {
+  readonly saver: Pick<DocumentStore, "getDocument" | "putDocument" | "deleteDocument" | "listDocuments"> &
+    Pick<RunStore, "listRuns">;
+  readonly ports: Ports;
+  readonly coordinatorId: string;
+  readonly waiting: () => number;
+  readonly stranded: () => readonly RunNeeds[];
+  readonly isAlive: (coordinatorId: string) => boolean;
+  /** True while the store has no unfinished run, so that no new report can appear. */
+  readonly isIdle: () => boolean;
+}
+
+/** Frequent enough for autoscalers, which poll at most every 15 seconds. */
+const reportIntervalMs = 5_000;
+
+export class QueueDepthReporter {
+  readonly #options: QueueDepthReporterOptions;
+  readonly #key: DocumentKey;
+  readonly #poller: Poller;
+  /** The stored document's version: null if there is no document, undefined if unknown after a failed write. */
+  #version: string | null | undefined = null;
+  #publishedDepth = 0;
+  #publishedStranded = "[]";
+  #mayHaveReports = true;
+
+  constructor(options: QueueDepthReporterOptions) {
+    this.#options = options;
+    this.#key = depthKey(options.coordinatorId);
+    const { ports } = options;
+    this.#poller = new Poller({
+      ports,
+      intervalMs: reportIntervalMs,
+      subject: "the queue",
+      poll: () => this.#report(),
+    });
+  }
+
+  start(): void {
+    this.#poller.start(reportIntervalMs);
+  }
+
+  reportNow(): void {
+    this.#poller.pollNow();
+  }
+
+  /** Publishes a final report, because queued runs keep counting until another coordinator adopts them. */
+  async close(): Promise<void> {
+    const waiting = this.#options.waiting();
+    await this.#poller.close();
+    await this.#logFailure(() => this.#publish(waiting, []));
+  }
+
+  async #report(): Promise<undefined> {
+    await this.#logFailure(() => this.#publish(this.#options.waiting(), this.#options.stranded()));
+    await this.#logFailure(() => this.#deleteStaleReports());
+  }
+
+  async #publish(waiting: number, stranded: readonly RunNeeds[]): Promise<void> {
+    const { saver, ports } = this.#options;
+    const strandedJson = JSON.stringify(stranded);
+    let isCurrent = waiting === this.#publishedDepth && strandedJson === this.#publishedStranded;
+    // Stranded runs depend on the report, which another coordinator may have deleted or a failover may have lost.
+    if (this.#version === undefined || stranded.length > 0) {
+      const stored = (await saver.getDocument(this.#key))?.version ?? null;
+      isCurrent &&= stored === this.#version;
+      this.#version = stored;
+    }
+    if (isCurrent) return;
+    const expected = this.#version;
+    this.#version = undefined;
+    if (waiting > 0) {
+      const version = ports.ids.next();
+      await writeDocument(saver, { key: this.#key, version, expected, value: depthValue(waiting, stranded) });
+      this.#version = version;
+    } else {
+      if (expected !== null) await saver.deleteDocument(this.#key, expected);
+      this.#version = null;
+    }
+    this.#publishedDepth = waiting;
+    this.#publishedStranded = strandedJson;
+  }
+
+  async #deleteStaleReports(): Promise<void> {
+    const { saver, coordinatorId, isAlive, isIdle } = this.#options;
+    if (isIdle() && !this.#mayHaveReports) return;
+    const reports = await readQueueDepths(saver);
+    this.#mayHaveReports = reports.length > 0 || !isIdle();
+    for (const { key, version, coordinatorId: other } of reports) {
+      if (other === coordinatorId || (isAlive(other) && !isIdle())) continue;
+      const remaining = await saver.listRuns({ statuses: ["queued"], coordinator: other, limit: 1 });
+      if (remaining.length === 0) await saver.deleteDocument(key, version);
+    }
+  }
+
+  /** A briefly stale depth is harmless: the next report corrects it. */
+  async #logFailure(work: () => Promise<void>): Promise<void> {
+    try {
+      await work();
+    } catch (thrown) {
+      const { code } = AgentmaticError.from(thrown);
+      this.#options.ports.logger.log("debug", "Failed to publish the queue depth", { code });
+    }
+  }
+}

@@ -1,0 +1,247 @@
+/** Executes run attempts on a worker: checks residency, claims the thread and runs the graph under a lease. */
+
+import type { ParentSlot } from "../../../engine/children/resident-parent.ts";
+import { TimelineRecorder } from "../../../engine/events/timeline-recorder.ts";
+import type { CancellationScope } from "../../../engine/execution/cancellation-scope.ts";
+import { executeRun } from "../../../engine/execution/run-attempt.ts";
+import type { Plan } from "../../../engine/graph/execution-plan.ts";
+import { LeaseKeeper } from "../../../engine/persistence/lease-keeper.ts";
+import { AgentmaticError, type ErrorValue, errorValue } from "../../../errors.ts";
+import type { Ports } from "../../../ports.ts";
+import { handOff } from "../../../run/lifecycle/state-transitions.ts";
+import { buildRunSpec } from "../../../run/request/build-run-spec.ts";
+import { checkPinnedRegions } from "../../../run/residency/pinned-admission.ts";
+import type { ResidencyEnforcer } from "../../../run/residency/residency-enforcer.ts";
+import { Zones } from "../../../run/residency/zones.ts";
+import { isTerminal, logNames, type ResidencyRule, type RunState } from "../../../run/run-record.ts";
+import { metricNames } from "../../../run/telemetry/metrics/metric-definitions.ts";
+import { type Metrics, noMetrics } from "../../../run/telemetry/metrics/metrics-interface.ts";
+import { noSpans } from "../../../run/telemetry/tracing/tracing-interface.ts";
+import type { Dispatch, InlineRun, RunEnd, WorkerInfo } from "../../../run/worker-protocol-types.ts";
+import { loadRunResult } from "../../../storage/checkpoint/load-run-result.ts";
+import { residencyAuditedSaver } from "../../../storage/checkpoint/residency-audited-saver.ts";
+import type { Claim, Saver } from "../../../storage/checkpoint/saver.ts";
+import type { DrainPolicy } from "../drain-policy.ts";
+import type { WorkerOptions } from "../options.ts";
+import { agentRevisionOf } from "./agent-revision.ts";
+import { CheckpointCache } from "./checkpoint-cache.ts";
+import type { CrashQuarantine } from "./crash-quarantine.ts";
+import { logRunFailure } from "./log-run-failure.ts";
+import type { RunEventPublisher } from "./run-event-publisher.ts";
+import { StoreContactMonitor } from "./store-contact-monitor.ts";
+
+/** The parts of a worker that its attempts use. */
+export interface ExecutingWorker {
+  readonly id: string;
+  readonly ports: Ports;
+  readonly saver: Saver;
+  readonly leaseMs: number;
+  readonly plans: ReadonlyMap<string, Plan>;
+  readonly enforcer: ResidencyEnforcer;
+  readonly info: WorkerInfo;
+  /** Cheaper than `info`, which describes every graph. */
+  served(): Pick<WorkerInfo, "pinnedRegions">;
+  readonly draining: boolean;
+  readonly objectDeltas: (() => boolean) | undefined;
+  readonly drainPolicy: DrainPolicy;
+}
+
+type ClaimedAttempt = Pick<
+  Parameters<typeof executeRun>[0],
+  "plan" | "claim" | "lease" | "cancellation" | "residency" | "slot"
+>;
+
+export class AttemptExecutor {
+  readonly storeContact: StoreContactMonitor;
+  readonly #worker: ExecutingWorker;
+  readonly #options: WorkerOptions;
+  readonly #quarantine: CrashQuarantine;
+  readonly #zones: Zones;
+  readonly #metrics: Metrics;
+  readonly #leases: LeaseKeeper;
+  readonly #checkpointCache: CheckpointCache = new CheckpointCache();
+
+  constructor(worker: ExecutingWorker, quarantine: CrashQuarantine, options: WorkerOptions) {
+    this.#worker = worker;
+    this.#options = options;
+    this.#quarantine = quarantine;
+    this.#zones = options.zones ?? new Zones();
+    this.#metrics = options.metrics ?? noMetrics;
+    const { saver, ports, leaseMs } = worker;
+    this.storeContact = new StoreContactMonitor(saver, ports, leaseMs / 3);
+    const renew: Saver["renew"] = (batch) => this.storeContact.watch(saver.renew(batch));
+    this.#leases = new LeaseKeeper({ renew }, ports, { leaseMs });
+  }
+
+  close(): void {
+    this.#leases.close();
+    this.storeContact.close();
+  }
+
+  auditRejection({ runId, attempt, context }: Dispatch, thrown: unknown): void {
+    const run = { spec: { runId, ...context }, state: { attempt, history: [] } };
+    void this.#worker.enforcer.auditWriter.recordRejection(run, thrown, { worker: this.#worker.id });
+  }
+
+  /** Never rejects: an attempt that fails without ending its run returns an end frame with status `queued`. */
+  async execute(
+    dispatch: Dispatch,
+    publisher: RunEventPublisher,
+    cancellation: CancellationScope,
+    slot?: ParentSlot,
+  ): Promise<RunEnd> {
+    const { saver, ports, id, plans, enforcer } = this.#worker;
+    const { runId, threadId, attempt, graph } = dispatch;
+    const startMs = ports.clock.monotonicMs();
+    let claim: Claim;
+    let threadRule: ResidencyRule | undefined;
+    try {
+      const syncing = ports.clock.sync?.();
+      if (syncing) await this.storeContact.watch(syncing);
+      const inline = dispatch.inline && !saver.shared ? await this.#admitInline(dispatch, dispatch.inline) : undefined;
+      // The run already finished while the coordinator was disconnected.
+      if (inline && isTerminal(inline.status)) return await loadRunResult(saver, runId, threadId, inline);
+      const claimAttempt = inline?.attempt ?? attempt;
+      const checkThread = () =>
+        this.storeContact.watchRead(enforcer.checkThread(threadId, plans.get(graph.name)!.residency));
+      threadRule = await checkThread();
+      checkPinnedRegions(this.#worker.served().pinnedRegions, [dispatch.context.residency, threadRule]);
+      const waited = attempt > 1 && (await this.#quarantine.waitForTurn(dispatch, cancellation));
+      // The thread's residency rule may have narrowed during the wait.
+      if (waited) threadRule = await checkThread();
+      claim = await this.storeContact.watch(
+        saver.claim({
+          runId,
+          threadId,
+          attempt: claimAttempt,
+          owner: id,
+          nonce: ports.ids.next(),
+          ...(dispatch.epoch === undefined ? {} : { proposedEpoch: dispatch.epoch }),
+        }),
+      );
+    } catch (thrown) {
+      this.auditRejection(dispatch, thrown);
+      return stoppedFrame(dispatch, AgentmaticError.from(thrown));
+    }
+    const lease = this.#leases.hold(claim, startMs, cancellation);
+    try {
+      // Check residency against the stored record, rather than trusting the dispatch.
+      const plan = plans.get(graph.name)!;
+      const { auditWriter } = enforcer;
+      if (plan.residency && threadRule && !claim.record.spec.residency)
+        claim = { ...claim, record: await auditWriter.admitLate(claim.record, threadRule) };
+      const { spec } = claim.record;
+      const check = () => enforcer.checkClaim(spec, plan.residency, threadRule);
+      const residency = await auditWriter.recordClaim(claim.record, id, check);
+      if (spec.residency) await enforcer.restoreThreadRule(spec, threadRule);
+      const claimed = { plan, claim, lease, cancellation, residency, slot };
+      const end = await this.#runGraph(dispatch, publisher, startMs, claimed);
+      if (end.status === "failed" && end.error) logRunFailure(ports.logger, spec, residency, end.error);
+      if (end.error?.code === "FencedOut") this.#metrics.add(metricNames.fencedOut, 1);
+      if (end.status === "queued" && this.#worker.draining) await this.#handOff(dispatch);
+      return end;
+    } catch (thrown) {
+      return stoppedFrame(dispatch, AgentmaticError.from(thrown));
+    } finally {
+      lease.release();
+      this.#metrics.observe(metricNames.runSeconds, (ports.clock.monotonicMs() - startMs) / 1_000);
+    }
+  }
+
+  #runGraph(
+    dispatch: Dispatch,
+    publisher: RunEventPublisher,
+    startMs: number,
+    { plan, claim, lease, cancellation, residency, slot }: ClaimedAttempt,
+  ): Promise<RunEnd> {
+    const { saver, ports, enforcer, id } = this.#worker;
+    const audited = residencyAuditedSaver(saver, claim, enforcer.auditWriter, id);
+    const { config } = this.#options;
+    const { workerId, name: workerName, region } = this.#worker.info;
+    const modelCalls = this.#options.openModelCallSink?.(saver, claim.record.spec, ports);
+    const revision = agentRevisionOf(plan);
+    publisher.log.start(claim.fence.epoch, claim.head.seq);
+    return executeRun({
+      plan,
+      // A memory store needs no cache.
+      saver: saver.shared ? this.#checkpointCache.wrap(audited, claim) : audited,
+      documents: saver,
+      claim,
+      lease,
+      ports,
+      wants: (kind) => publisher.wants(kind),
+      emit: (event) => publisher.emit(event),
+      packsTokens: true,
+      slot,
+      // A record that was built from the dispatch is in a store that no coordinator can read.
+      children:
+        saver.shared || claim.record.state.coordinator !== null
+          ? { onLogChanged: ({ runId }) => publisher.childLogChanged(dispatch.attempt, runId) }
+          : undefined,
+      objectDeltas: dispatch.objectDeltas ? this.#worker.objectDeltas : undefined,
+      onCommit: (seq) => publisher.log.markCommit(seq),
+      timeline: new TimelineRecorder(
+        ports.clock,
+        { attempt: dispatch.attempt, workerId, workerName, region, ...(revision && { revision }) },
+        modelCalls,
+      ),
+      omitOutput: dispatch.omitOutput,
+      backpressure: () => publisher.waitForCapacity(),
+      cancellation,
+      draining: () => this.#worker.draining && this.#worker.drainPolicy.shouldHandOff(dispatch.graph.name, residency),
+      residency,
+      zones: this.#zones.withDefaults(plan.zones).withDefaults(dispatch.zones),
+      region,
+      audit: (event) => enforcer.auditWriter.record(claim.record, { ...event, worker: id }),
+      spans: this.#options.spans ?? noSpans,
+      metrics: this.#metrics,
+      ...(dispatch.context.trace ? { trace: dispatch.context.trace } : {}),
+      ...(dispatch.leftMs === undefined ? {} : { untilMs: startMs + dispatch.leftMs }),
+      ...(config ? { config } : {}),
+    });
+  }
+
+  /** Without a shared store, the record is built from the dispatch and kept in this worker's memory. */
+  async #admitInline(dispatch: Dispatch, { maxSteps, ...inline }: InlineRun): Promise<RunState> {
+    const { runId, threadId, graph, context } = dispatch;
+    const stepLimit = maxSteps === 0 ? {} : { maxSteps };
+    const spec = buildRunSpec({ runId, threadId, graph, context, ...inline, ...stepLimit }, this.#worker.ports);
+    const { record } = await this.#worker.saver.admit({ spec, coordinator: null, whenBusy: "enqueue" });
+    return record.state;
+  }
+
+  /** Hands a run off mid-superstep and notifies its coordinator. A broken stream would count as a failed attempt. */
+  async forceHandOff(dispatch: Dispatch, publisher: RunEventPublisher): Promise<void> {
+    await this.#handOff(dispatch);
+    const text = "The worker is draining, and its grace period ended before the run finished.";
+    publisher.end(stoppedFrame(dispatch, new AgentmaticError("Unavailable", text)));
+  }
+
+  /** Queues the run's next attempt, for its coordinator to place. */
+  async #handOff({ runId, context }: Dispatch): Promise<void> {
+    try {
+      const record = await this.#worker.saver.getRun(runId);
+      if (!record || isTerminal(record.state.status) || record.state.owner !== this.#worker.id) return;
+      if (record.state.status !== "running") return;
+      const coordinator = record.state.coordinator ?? "";
+      await this.#worker.saver.updateRun(runId, {
+        ...handOff(record, coordinator, "drained", this.#worker.ports.clock.wallMs()),
+        coordinator: record.state.coordinator,
+      });
+      this.#metrics.add(metricNames.handoffs, 1, { reason: "drained" });
+    } catch (thrown) {
+      const error = AgentmaticError.from(thrown);
+      this.#worker.ports.logger.log("warn", "Failed to hand off a run; it will be recovered when its lease expires", {
+        ...logNames({ runId, ...context }),
+        code: error.code,
+      });
+    }
+  }
+}
+
+/** Builds the end frame of an attempt that failed without ending its run. */
+function stoppedFrame(dispatch: Dispatch, error: AgentmaticError): RunEnd {
+  const value: ErrorValue = errorValue(error);
+  const { runId, attempt } = dispatch;
+  return { type: "end", runId, attempt, epoch: 0, status: "queued", checkpointId: null, error: value };
+}

@@ -1,0 +1,141 @@
+/** Records the structure of a worker's graphs in the store, where coordinators compare it with other versions. */
+
+import { compareVersions } from "../../engine/graph/compiler/graph-version.ts";
+import { listAgentSettings } from "../../engine/graph/compiler/list-agent-settings.ts";
+import { END, type Plan, START } from "../../engine/graph/execution-plan.ts";
+import { isMessagesChannel } from "../../engine/graph/state/messages-channel.ts";
+import { AgentmaticError } from "../../errors.ts";
+import type { Ids, Ports } from "../../ports.ts";
+import { baseVersion, graphRefOf } from "../../run/graph-version.ts";
+import {
+  type CatalogEntry,
+  type GraphInterface,
+  type GraphOutline,
+  type GraphPart,
+  registerVersion,
+  rewriteCatalog,
+} from "../../run/store/graph-version-catalog.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { hash } from "../../util/string-hash.ts";
+
+/**
+ * The largest tool manifest that is stored: about 400 tools, which leaves half of a catalog entry for the graph's
+ * structure.
+ */
+const maxManifestChars = 16_000;
+
+/** Throws `Unavailable`. Other failures are logged: the worker can execute runs without a catalog entry. */
+export async function registerGraphsInCatalog(
+  store: Saver,
+  ports: Ports,
+  plans: readonly Plan[],
+  pinned: boolean,
+): Promise<void> {
+  // Coordinators only place runs on workers that have the store of a single zone.
+  if (store.zones) return;
+  const register = async (plan: Plan) => {
+    try {
+      await registerVersion(store, ports.ids, plan.name, catalogEntryOf(plan, pinned), newerThan(plan));
+      // A key rotation restarts the workers, so the catalog stops using the old key before that is dropped.
+      if ("transforms" in store) await rewriteCatalog(store, ports.ids, plan.name);
+    } catch (thrown) {
+      const { code } = AgentmaticError.from(thrown);
+      if (code === "Unavailable") throw thrown;
+      ports.logger.log("warn", "could not record a graph version; runs will not move to it automatically", {
+        graph: plan.name,
+        code,
+      });
+    }
+  };
+  await Promise.all(plans.map(register));
+}
+
+/** Records a version that workers will serve later. */
+export function registerBeforeDeployment(store: Saver, ids: Ids, plan: Plan): Promise<void> {
+  return registerVersion(store, ids, plan.name, { ...catalogEntryOf(plan, false), pending: true }, newerThan(plan));
+}
+
+function newerThan(plan: Plan): (version: string) => boolean {
+  return (version) => compareVersions(baseVersion(version), plan.version) > 0;
+}
+
+function catalogEntryOf(root: Plan, pinned: boolean): CatalogEntry {
+  const graphs = [...withSubgraphs(root, "")];
+  const agentSettings = listAgentSettings(root);
+  const subgraphs = (root.hostedSubgraphs?.() ?? graphs.slice(1)).map(({ plan, path }) => ({
+    path: path.slice(0, -1),
+    edges: outlineOf(plan).edges,
+  }));
+  return {
+    name: root.name,
+    version: graphRefOf(root).version,
+    outline: outlineOf(root),
+    ...(subgraphs.length > 0 && { subgraphs }),
+    parts: graphs.flatMap(({ plan, path }) => [...partsOf(plan, path)]),
+    ...(!root.hosted && { interfaces: graphs.map(interfaceOf) }),
+    migrates: graphs.filter(({ plan }) => plan.migrate).map(({ path }) => path),
+    pinned,
+    ...(root.tools && JSON.stringify(root.tools).length <= maxManifestChars ? { tools: root.tools } : {}),
+    ...(agentSettings.length > 0 && { agentSettings }),
+    ...(root.agent && {
+      agent: {
+        kind: root.agent.kind,
+        nodes: [...root.nodes.keys()],
+        maxSteps: root.maxSteps,
+        hasOutput: root.channels.has("output"),
+      },
+    }),
+    ...(isMessagesChannel(root.channels.get("messages")) ? { messages: true } : {}),
+    ...(root.cleanup ? { cleanup: true } : {}),
+    ...(root.residency ? { residency: root.residency } : {}),
+  };
+}
+
+function outlineOf(plan: Plan): GraphOutline {
+  if (plan.drawnAs) return outlineOf(plan.drawnAs);
+  const edges = [[START, plan.entry] as const, ...plan.nodes].flatMap(([source, node]) => {
+    const joined = plan.joins.filter(({ sources }) => sources.includes(source)).map(({ target }) => target);
+    const choices = new Set([...node.ends, ...node.branches.flatMap(({ targets }) => Object.values(targets ?? {}))]);
+    const fixed = [...node.edges, ...joined];
+    // A compiled graph keeps no edges to END.
+    if (fixed.length + choices.size + node.branches.length === 0) fixed.push(END);
+    return [
+      ...fixed.map((target) => [source, target, false] as const),
+      ...[...choices].map((target) => [source, target, true] as const),
+    ];
+  });
+  return { edges, inputs: (plan.input ?? [...plan.channels.keys()]).filter((name) => !name.startsWith("__")) };
+}
+
+interface NestedGraph extends Pick<GraphInterface, "path" | "state"> {
+  readonly plan: Plan;
+}
+
+function interfaceOf({ plan: { output, contextSchema }, ...location }: NestedGraph): GraphInterface {
+  return { ...location, ...(output && { output }), ...(contextSchema && { hasContextSchema: true }) };
+}
+
+function* withSubgraphs(plan: Plan, path: string, state?: GraphInterface["state"]): Generator<NestedGraph> {
+  yield { plan, path, ...(state && { state }) };
+  for (const { name, subgraph } of plan.nodes.values()) {
+    if (subgraph) yield* withSubgraphs(subgraph.plan, `${path}${name}|`, subgraph.state);
+  }
+}
+
+/** Edges are left out: checkpoints do not refer to them, and inserting a node replaces one. */
+function* partsOf(plan: Plan, path: string): Generator<GraphPart> {
+  for (const name of plan.nodes.keys()) yield { kind: "node", path, name };
+  for (const [name, { kind }] of plan.channels) yield { kind: "channel", path, name, detail: kind };
+  for (const { key } of plan.joins) yield { kind: "join", path, name: key };
+  for (const name of plan.interruptBefore) yield { kind: "breakpoint", path, name, detail: "before" };
+  for (const name of plan.interruptAfter) yield { kind: "breakpoint", path, name, detail: "after" };
+  for (const name of ["interruptBeforeWhen", "interruptAfterWhen"] as const) {
+    if (plan[name]) yield { kind: "breakpoint", path, name };
+  }
+  if (plan.functional) {
+    // An entrypoint is replayed call by call, and a new version means that the order of its calls has changed.
+    yield { kind: "entrypoint", path, name: plan.name, detail: plan.version };
+  } else {
+    yield { kind: "versionSalt", path, name: "", detail: hash(plan.versionSalt ?? "") };
+  }
+}

@@ -1,0 +1,343 @@
+/** Manages a worker's execution slots: accepts or rejects dispatched runs, and drains them at shutdown. */
+
+import { CancellationScope } from "../../engine/execution/cancellation-scope.ts";
+import type { Plan } from "../../engine/graph/execution-plan.ts";
+import { AgentmaticError } from "../../errors.ts";
+import { type Ports, sleep } from "../../ports.ts";
+import { graphRefOf, servesVersion, withFingerprint } from "../../run/graph-version.ts";
+import { createRegionChecker, type RegionChecker } from "../../run/residency/enforcement-points.ts";
+import { ResidencyEnforcer } from "../../run/residency/residency-enforcer.ts";
+import { Zones } from "../../run/residency/zones.ts";
+import { isTerminal } from "../../run/run-record.ts";
+import { describeSkew, withStoreClock } from "../../run/store/store-clock.ts";
+import { metricNames } from "../../run/telemetry/metrics/metric-definitions.ts";
+import { type Metrics, noMetrics } from "../../run/telemetry/metrics/metrics-interface.ts";
+import { workerCapabilities } from "../../run/worker-capabilities.ts";
+import type { Dispatch, RunEnd, StoreRef, WorkerInfo } from "../../run/worker-protocol-types.ts";
+import {
+  createObjectDeltaGate,
+  enableObjectDeltasIfNew,
+  type ObjectDeltaGate,
+} from "../../storage/checkpoint/deltas/object-delta-setting.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { DrainPolicy } from "./drain-policy.ts";
+import { AttemptExecutor } from "./execution/attempt-executor.ts";
+import { CrashQuarantine } from "./execution/crash-quarantine.ts";
+import { EventLogRegistry } from "./execution/event-log-registry.ts";
+import { RunEventPublisher, type RunSubscriber } from "./execution/run-event-publisher.ts";
+import {
+  checkWorkerOptions,
+  defaultHeartbeatMs,
+  defaultSlots,
+  defaultWorkerLeaseMs,
+  type WorkerOptions,
+} from "./options.ts";
+import { registerGraphsInCatalog } from "./register-graphs-in-catalog.ts";
+import { maxTunedSlots, SlotTuner } from "./slot-tuner.ts";
+import { WaitingParents } from "./waiting-parents.ts";
+
+const idleAfterMs = 6_000;
+const drainPollMs = 20;
+
+/** A run that occupies one of the worker's slots. */
+export interface ActiveRun {
+  readonly dispatch: Dispatch;
+  readonly publisher: RunEventPublisher;
+  readonly cancellation: CancellationScope;
+  readonly end: Promise<RunEnd>;
+}
+
+export class RunExecutionSlots {
+  readonly id: string;
+  readonly ports: Ports;
+  readonly saver: Saver;
+  /** The most runs that the worker ever accepts. */
+  readonly slots: number;
+  readonly tokenWindowMs: number;
+  readonly heartbeatMs: number;
+  readonly leaseMs: number;
+  readonly plans: ReadonlyMap<string, Plan>;
+  readonly drainPolicy: DrainPolicy;
+  readonly eventLogs: EventLogRegistry;
+  /** Set by the worker's server to supply the `WorkerInfo` fields that only it knows. */
+  served: () => Pick<
+    WorkerInfo,
+    "runtime" | "pulsePort" | "process" | "regionToken" | "outboundGuard" | "pinnedRegions"
+  > = () => ({});
+  readonly #options: WorkerOptions;
+  readonly #active: Map<string, ActiveRun> = new Map();
+  readonly #parents: WaitingParents = new WaitingParents(() => this.#notifyChange());
+  readonly #executor: AttemptExecutor;
+  readonly #quarantine: CrashQuarantine;
+  readonly #metrics: Metrics;
+  readonly #regionChecker: RegionChecker;
+  /** Resolves and checks the residency rules of threads and of directly submitted runs. */
+  readonly enforcer: ResidencyEnforcer;
+  readonly #listeners: Set<() => void> = new Set();
+  readonly #tuner: SlotTuner | undefined;
+  #lastDemandMs = Number.NEGATIVE_INFINITY;
+  #store: StoreRef | undefined;
+  #draining = false;
+  #reserved = 0;
+  #objectDeltas: ObjectDeltaGate | undefined;
+
+  constructor(options: WorkerOptions) {
+    checkWorkerOptions(options);
+    const { slots = defaultSlots, tokenWindowMs = 0, leaseMs } = options;
+    this.#options = options;
+    this.#metrics = options.metrics ?? noMetrics;
+    this.ports = withStoreClock(options.ports, options.saver, (skewMs) =>
+      this.#metrics.gauge(metricNames.clockSkewSeconds, skewMs / 1_000),
+    );
+    this.saver = options.saver;
+    this.id = options.ports.ids.next();
+    this.#tuner = this.#createTuner(options);
+    this.slots = this.#tuner ? maxTunedSlots : slots;
+    this.tokenWindowMs = tokenWindowMs;
+    this.heartbeatMs = options.heartbeatMs ?? defaultHeartbeatMs;
+    this.plans = new Map(options.graphs.map((plan) => [plan.name, plan]));
+    const { saver: store, region = "", zones = new Zones() } = options;
+    const { ports } = this;
+    this.#regionChecker = createRegionChecker(this.#metrics, options.unsafeSkipEnforcement);
+    this.enforcer = new ResidencyEnforcer({
+      store,
+      ports,
+      metrics: this.#metrics,
+      zones,
+      regionChecker: this.#regionChecker,
+      region,
+      processLabel: "this worker",
+    });
+    this.leaseMs = leaseMs ?? defaultWorkerLeaseMs;
+    this.eventLogs = new EventLogRegistry(ports.timers);
+    this.drainPolicy = new DrainPolicy(ports.clock);
+    this.#quarantine = new CrashQuarantine({ saver: store, ports, worker: this, onChange: () => this.#notifyChange() });
+    this.#executor = new AttemptExecutor(this, this.#quarantine, options);
+    this.#metrics.gauge(metricNames.slots, this.capacity);
+  }
+
+  #createTuner({ slots, readUsage, ports }: WorkerOptions): SlotTuner | undefined {
+    if (slots !== undefined || !readUsage) return undefined;
+    const onChange = () => {
+      this.#metrics.gauge(metricNames.slots, this.capacity);
+      this.#notifyChange();
+    };
+    return new SlotTuner({ ports, readUsage, activeRuns: () => this.occupied, onChange });
+  }
+
+  /** Sets up the store and registers the graphs. Throws `Unavailable` or `FailedPrecondition`. */
+  async start(): Promise<void> {
+    const { saver } = this;
+    await saver.setup();
+    await this.ports.clock.sync?.();
+    const { id, zone, region } = await saver.identity();
+    this.enforcer.warnAboutUnknownRegions(region);
+    await registerGraphsInCatalog(saver, this.ports, this.#options.graphs, this.#options.pinVersions ?? false);
+    const { objectDeltas = false } = this.#options;
+    const writesDeltas =
+      objectDeltas === "if-new-store"
+        ? !saver.zones && (await enableObjectDeltasIfNew(saver, this.ports.ids))
+        : objectDeltas;
+    if (writesDeltas) this.#objectDeltas = createObjectDeltaGate(saver, this.ports.ids, objectDeltas === true);
+    this.#store = { id, kind: saver.kind, zone, region, shared: saver.shared };
+    this.#notifyChange();
+  }
+
+  get objectDeltas(): ObjectDeltaGate | undefined {
+    return this.#objectDeltas;
+  }
+
+  get info(): WorkerInfo {
+    if (!this.#store) throw new AgentmaticError("Unavailable", "The worker is starting. Retry shortly.");
+    const { name = "", region = "", labels = {}, packageVersion = "" } = this.#options;
+    const graphs = [...this.plans.values()].map((plan) => {
+      return {
+        ...graphRefOf(plan),
+        ...(plan.cleanup && { hasCleanup: true as const }),
+        ...(plan.residency ? { residency: plan.residency } : {}),
+      };
+    });
+    const { id: workerId, slots, heartbeatMs, served } = this;
+    const store = this.#store;
+    const limit = this.#tuner ? { slots, autoSlots: true } : { slots };
+    const release = { packageVersion, capabilities: workerCapabilities };
+    return {
+      workerId,
+      name,
+      region,
+      labels,
+      ...limit,
+      graphs,
+      store,
+      ...release,
+      heartbeatMs,
+      ...describeSkew(this.ports.clock),
+      ...served(),
+    };
+  }
+
+  get isStoreUnreachable(): boolean {
+    return this.#executor.storeContact.isUnreachable;
+  }
+
+  get draining(): boolean {
+    return this.#draining;
+  }
+
+  get active(): number {
+    return this.#active.size;
+  }
+
+  /** The active runs, without the parents that wait for their children. */
+  get occupied(): number {
+    return this.#active.size - this.#parents.waiting;
+  }
+
+  /** True if no run has executed here or waited for a slot in the last few seconds. */
+  get isIdle(): boolean {
+    return this.active === 0 && this.ports.clock.monotonicMs() - this.#lastDemandMs > idleAfterMs;
+  }
+
+  /** Records that a run has arrived or is waiting at a coordinator. */
+  recordDemand(): void {
+    this.#lastDemandMs = this.ports.clock.monotonicMs();
+    this.#tuner?.wake();
+  }
+
+  /** The fixed number of slots or, with automatic slots, the estimated number of runs that would saturate the worker. */
+  get capacity(): number {
+    return this.#tuner?.capacity ?? this.slots;
+  }
+
+  get #limit(): number {
+    return this.#tuner?.limit ?? this.slots;
+  }
+
+  get free(): number {
+    if (this.#quarantine.blocksNewRuns) return 0;
+    return this.#draining ? 0 : Math.max(0, this.#limit - this.occupied - this.#reserved);
+  }
+
+  ready(): { readonly ok: boolean; readonly reasons: readonly string[] } {
+    const reasons = [...(this.#store ? [] : ["starting"]), ...(this.#draining ? ["draining"] : [])];
+    return { ok: reasons.length === 0, reasons };
+  }
+
+  /** Calls `listener` whenever a slot is taken or freed, and when the worker has started or begins to drain. */
+  onChange(listener: () => void): () => void {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
+  }
+
+  /** Keeps a slot free until the returned function is called. Throws `Unavailable` (draining), `ResourceExhausted`. */
+  reserve(): () => void {
+    this.checkFree();
+    this.#reserved++;
+    return () => {
+      this.#reserved--;
+    };
+  }
+
+  /** Throws like `reserve` unless a slot is free. */
+  checkFree(): void {
+    if (this.#draining) throw new AgentmaticError("Unavailable", "The worker is draining. Use another worker.");
+    if (this.free === 0)
+      throw new AgentmaticError("ResourceExhausted", "The worker is at its limit of concurrent runs. Retry later.", {
+        retryAfterMs: 1_000,
+      });
+  }
+
+  find(runId: string): ActiveRun | undefined {
+    return this.#active.get(runId);
+  }
+
+  /**
+   * Takes a run into a slot and begins its attempt. Throws, with the record untouched, `Unavailable` (draining),
+   * `ResourceExhausted` (slots full), `FailedPrecondition` (graph or version not served), `ResidencyViolation`.
+   */
+  take(dispatch: Dispatch, subscriber?: RunSubscriber): ActiveRun {
+    this.#checkDispatch(dispatch);
+    this.recordDemand();
+    const publisher = new RunEventPublisher(this.eventLogs.open(dispatch));
+    if (subscriber) publisher.subscribe(subscriber, dispatch.events);
+    const cancellation = new CancellationScope();
+    const slot = this.#parents.createSlot(dispatch, (isWaiting) =>
+      publisher.waitingChanged(dispatch.attempt, isWaiting),
+    );
+    const end = this.#executor.execute(dispatch, publisher, cancellation, slot);
+    const active: ActiveRun = { dispatch, publisher, cancellation, end };
+    this.#active.set(dispatch.runId, active);
+    this.#notifyChange();
+    void end.then((frame) => {
+      this.#active.delete(dispatch.runId);
+      this.#parents.remove(slot);
+      this.#quarantine.release(dispatch.runId);
+      if (isTerminal(frame.status)) this.#metrics.add(metricNames.runs, 1, { status: frame.status });
+      if (publisher.isLogging) this.eventLogs.finish(publisher.log);
+      else this.eventLogs.remove(publisher.log);
+      publisher.end(frame);
+      this.#notifyChange();
+    });
+    return active;
+  }
+
+  /**
+   * Stops accepting runs and resolves when none is left. Each run is handed off after its current superstep, unless no
+   * other worker serves its version: see `DrainPolicy`. After `graceMs` the rest are handed off mid-superstep.
+   */
+  async drain(graceMs: number): Promise<void> {
+    this.drainPolicy.start(graceMs);
+    this.#draining = true;
+    this.#notifyChange();
+    const startMs = this.ports.clock.monotonicMs();
+    while (this.#active.size > 0 && this.ports.clock.monotonicMs() - startMs < graceMs) {
+      await sleep(this.ports.timers, drainPollMs);
+    }
+    await Promise.all(
+      [...this.#active.values()].map(({ dispatch, publisher }) => this.#executor.forceHandOff(dispatch, publisher)),
+    );
+  }
+
+  async close(): Promise<void> {
+    this.#draining = true;
+    this.drainPolicy.start(0);
+    this.#tuner?.close();
+    this.#executor.close();
+    this.eventLogs.close();
+    this.#quarantine.close();
+    await this.enforcer.auditWriter.flush();
+  }
+
+  #checkDispatch(dispatch: Dispatch): void {
+    const { runId, graph, context } = dispatch;
+    if (this.#draining) throw new AgentmaticError("Unavailable", "The worker is draining. Use another worker.");
+    if (!this.#store) throw new AgentmaticError("Unavailable", "The worker is starting. Retry shortly.");
+    if (this.#active.has(runId))
+      throw new AgentmaticError("AlreadyExists", `Run ${runId} is already executing on this worker.`);
+    // Permits and reservations are honoured even if the tuned limit has fallen since they were granted.
+    if (this.#active.size - this.#parents.size + this.#reserved >= this.slots || this.#quarantine.blocksNewRuns)
+      throw new AgentmaticError("ResourceExhausted", "The worker is at its limit of concurrent runs. Retry later.");
+    const plan = this.plans.get(graph.name);
+    const wanted = withFingerprint(graph.version, graph.toolFingerprint);
+    if (!plan || !servesVersion(graphRefOf(plan).version, wanted)) {
+      const available = plan ? `version ${graphRefOf(plan).version}` : "no graph of this name";
+      throw new AgentmaticError(
+        "FailedPrecondition",
+        `Graph ${graph.name} ${wanted} is not served by this worker, which has ${available}.`,
+      );
+    }
+    const rule = context.residency;
+    try {
+      this.#regionChecker.check("worker", rule, "the worker", this.#options.region ?? "");
+      this.#regionChecker.check("worker", rule, "the worker's store", this.#store.region);
+    } catch (thrown) {
+      this.#executor.auditRejection(dispatch, thrown);
+      throw thrown;
+    }
+  }
+
+  #notifyChange(): void {
+    this.#metrics.gauge(metricNames.activeRuns, this.occupied);
+    for (const listener of this.#listeners) listener();
+  }
+}

@@ -1,0 +1,221 @@
+/** The execution plan: the immutable, compiled form of a graph that the engine runs. */
+
+import type { AgentmaticError } from "../../errors.ts";
+import type { Cache, CachePolicy } from "../policy/cache.ts";
+import type { BreakerPolicy } from "../policy/circuit-breaker.ts";
+import type { NodeErrorInfo } from "../policy/node-error-info.ts";
+import type { LimitPolicy } from "../policy/rate-limit/limit-policy.ts";
+import type { RetryPolicy } from "../policy/retry.ts";
+import type { TimeoutPolicy } from "../policy/timeout.ts";
+import type { Send } from "./command.ts";
+import type { NodeContext, SubgraphState } from "./nodes/node-context.ts";
+import type { StandardSchema } from "./standard-schema.ts";
+import type { Channel } from "./state/channels.ts";
+
+/** The virtual node at which every run starts. */
+export const START = "__start__";
+/** The virtual node that ends a path through the graph. */
+export const END = "__end__";
+/** The channel in which a functional entrypoint saves a value for its next run. */
+export const PREVIOUS = "__previous__";
+/** The key that holds interrupts in a result or an `updates` event. */
+export const INTERRUPT = "__interrupt__";
+
+export type NodeFunction = (state: never, context: NodeContext) => unknown;
+export type PathFunction = (state: never, context: NodeContext) => unknown;
+/** Called after the last attempt fails. Its result replaces the node's return value. */
+export type ErrorHandler = (state: never, failure: NodeErrorInfo, context: NodeContext) => unknown;
+
+/** Why work stopped before it had finished. */
+export interface CleanupInfo {
+  readonly reason: "failed" | "timeout" | "cancelled";
+  readonly error: AgentmaticError;
+}
+
+/**
+ * Releases what unfinished work has acquired. It receives the latest state, or an entrypoint's input. It has one minute and
+ * runs again after a crash, so put side effects in `ctx.task`.
+ */
+export type CleanupHandler<State = never> = (state: State, info: CleanupInfo, context: NodeContext) => unknown;
+
+/** A conditional edge. `path` returns the targets, which are looked up in `targets` if that is set. */
+export interface Branch {
+  readonly path: PathFunction;
+  readonly targets?: Readonly<Record<string, string>>;
+}
+
+export interface PlanNode {
+  readonly name: string;
+  /** The sort key of this node's tasks. It is precomputed, like the task ID suffix `idEnd`. */
+  readonly path: string;
+  readonly idEnd: string;
+  readonly run: NodeFunction;
+  readonly edges: readonly string[];
+  readonly branches: readonly Branch[];
+  /** The indexes in `Plan.joins` of the joins that wait for this node. */
+  readonly joins: readonly number[];
+  /** The declared targets of the node's `Command.goto`. */
+  readonly ends: readonly string[];
+  /** Whether the node waits until no other nodes are scheduled. */
+  readonly defer: boolean;
+  /** The channels passed to the node. Defaults to all channels. */
+  readonly input?: readonly string[];
+  readonly inputSchema?: StandardSchema;
+  readonly retry?: readonly RetryPolicy[];
+  readonly timeout?: TimeoutPolicy;
+  readonly cache?: CachePolicy;
+  readonly breaker?: BreakerPolicy;
+  readonly limit?: LimitPolicy;
+  readonly onError?: ErrorHandler;
+  /** The subgraph that the engine executes instead of `run`, or that `run` invokes itself if `called` is set. */
+  readonly subgraph?: Subgraph;
+  readonly metadata?: Readonly<Record<string, unknown>>;
+}
+
+export function nodeIdentifiers(name: string): Pick<PlanNode, "name" | "path" | "idEnd"> {
+  return { name, path: nodePath(name), idEnd: `|${name}` };
+}
+
+/** Returns a node task's sort key. Node tasks sort by name and come before `Send` tasks. */
+export function nodePath(name: string): string {
+  return `0|${name}`;
+}
+
+/** Creates the pseudo-node that holds the edges from START. */
+export function entryNode(outgoing: Pick<PlanNode, "edges" | "branches" | "joins">): PlanNode {
+  return { ...nodeIdentifiers("input"), run: () => undefined, ends: [], defer: false, ...outgoing };
+}
+
+export interface Subgraph {
+  readonly plan: Plan;
+  readonly state: SubgraphState;
+  /** True if the node's function invokes the subgraph, so the engine does not run it automatically. */
+  readonly called?: true;
+}
+
+/** Runs `target` once all of `sources` have finished since it last ran. */
+export interface Join {
+  readonly sources: readonly string[];
+  readonly target: string;
+  /** Identifies the join in checkpoints. */
+  readonly key: string;
+}
+
+/** A thread's checkpointed state, as `migrate` receives and returns it. */
+export interface StoredState {
+  readonly values: Readonly<Record<string, unknown>>;
+  /** The names of the nodes scheduled to run next. */
+  readonly next: readonly string[];
+  /** The scheduled `Send` tasks. If `migrate` omits `sends`, `joins` or `deferred`, that field is unchanged. */
+  readonly sends?: readonly { readonly node: string; readonly args: unknown }[];
+  /** The finished sources of each incomplete join, under keys such as `"left+right>target"`. */
+  readonly joins?: Readonly<Record<string, readonly string[]>>;
+  /** Deferred nodes that are waiting for all other nodes to finish. */
+  readonly deferred?: readonly string[];
+}
+
+/** Converts a checkpoint from another graph version. It runs on every read, so it must be pure and synchronous. */
+export type Migrate = (stored: StoredState, versions: { readonly from: string; readonly to: string }) => StoredState;
+export type Predicate = (state: never, next: readonly string[]) => boolean;
+
+export function findResettingChannels(channels: Plan["channels"]): Plan["resting"] {
+  return [...channels].filter(([, { rest }]) => rest !== undefined).map(([name]) => name);
+}
+
+/** When a tool call needs approval. `conditional` means that a function decides for each call. */
+export type ApprovalMode = "always" | "conditional" | "never" | "staff";
+
+/** The tools of every agent in a graph and its declared subgraphs. */
+export interface ToolManifest {
+  readonly fingerprint: string;
+  readonly agents: readonly {
+    readonly name: string;
+    readonly tools: readonly (readonly [name: string, approval: ApprovalMode])[];
+  }[];
+}
+
+export interface AgentDescription {
+  readonly kind: "react" | "supervisor" | "retrieval";
+  /** A hash of the model and its call settings. */
+  readonly llm: string;
+  /** A hash of the system prompt. */
+  readonly system: string;
+  /** The prompt and the tools as they were given, from which a worker computes the agent's revision. */
+  readonly definition?: { readonly system: unknown; readonly tools: readonly ToolSummary[] };
+  /** The agents that its tools call. */
+  readonly delegates: readonly Plan[];
+}
+
+/** What a model is told about a tool. */
+export interface ToolSummary {
+  readonly name: string;
+  readonly description?: unknown;
+  readonly jsonSchema?: unknown;
+}
+
+/** The validated structure of a compiled graph, which the engine executes. */
+export interface Plan {
+  readonly name: string;
+  readonly version: string;
+  /** Absent if the graph contains no agent. */
+  readonly tools?: ToolManifest;
+  /** Set on a prebuilt agent. */
+  readonly agent?: AgentDescription;
+  readonly channels: ReadonlyMap<string, Channel<unknown, unknown>>;
+  /** The ephemeral channels, which may reset after a superstep that does not write them. */
+  readonly resting: readonly string[];
+  /** The channels that are never persisted, if there are any. */
+  readonly untracked?: readonly string[];
+  readonly nodes: ReadonlyMap<string, PlanNode>;
+  /** The pseudo-node that holds the edges from START. */
+  readonly entry: PlanNode;
+  readonly joins: readonly Join[];
+  readonly interruptBefore: ReadonlySet<string>;
+  readonly interruptAfter: ReadonlySet<string>;
+  /** A conditional breakpoint, called before each superstep with the state and the scheduled nodes. */
+  readonly interruptBeforeWhen?: Predicate;
+  /** A conditional breakpoint, called after each superstep with the state and the nodes that ran. */
+  readonly interruptAfterWhen?: Predicate;
+  readonly maxSteps: number;
+  /** True if `maxSteps` was set explicitly. Otherwise a subgraph inherits the run's limit. */
+  readonly ownMaxSteps?: true;
+  /** The maximum number of concurrent tasks in a superstep. Unlimited if absent. */
+  readonly maxConcurrency?: number;
+  /** The maximum number of tasks in a superstep. */
+  readonly fanOutMax: number;
+  /** The channels that input may write. Defaults to all channels. */
+  readonly input?: readonly string[];
+  /** The channels included in the result. Defaults to all channels. */
+  readonly output?: readonly string[];
+  readonly inputSchema?: StandardSchema;
+  readonly contextSchema?: StandardSchema;
+  readonly migrate?: Migrate;
+  readonly cleanup?: CleanupHandler;
+  readonly versionSalt?: string;
+  /** Set if another engine executes the graph. See `HostedPlan`. */
+  readonly hosted?: true;
+  /** @internal Lists a hosted graph's subgraphs for drawing. `path` names the enclosing nodes, each followed by `|`. */
+  readonly hostedSubgraphs?: () => readonly { readonly plan: Plan; readonly path: string }[];
+  /** @internal Drawn instead of this plan, which has nodes that only threads of other versions reach. */
+  readonly drawnAs?: Plan;
+  /** @internal Set on a stand-in for whichever version is deployed. That version's step limit applies to a run. */
+  readonly followsDeploys?: true;
+  /** The custom zones of the graph's options or its cluster. */
+  readonly zones?: Readonly<Record<string, readonly string[]>>;
+  /** The allowed zones and regions as configured, before zones are expanded. */
+  readonly residency?: { readonly regions: readonly string[] };
+  /** Overrides the scope that a run was submitted with. */
+  readonly memoryScope?: "tenant" | "user";
+  readonly replay?: "strict";
+  /** Stores the results of nodes that have a cache policy. Defaults to an in-memory cache. */
+  readonly cache?: Cache;
+  /** True for a functional entrypoint, whose input and output are the single values of the START and END channels. */
+  readonly functional?: true;
+}
+
+/** The default superstep limit per run, which matches LangGraph.js. */
+export const defaultMaxSteps = 25;
+/** The default task limit per superstep. A larger fan-out is usually a bug. */
+export const defaultMaxFanOut = 10_000;
+
+export type Target = string | Send;

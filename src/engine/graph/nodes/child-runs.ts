@@ -1,0 +1,98 @@
+/** The public form of child runs. The engine implements it in `src/engine/children`. */
+import { invalid } from "../../../errors.ts";
+import type { Command } from "../command.ts";
+import { type Budget, currentContext, type Nestable, type NodeContext } from "./node-context.ts";
+
+/** Options for `ctx.runChild` and `ctx.startChild`. */
+export interface ChildOptions {
+  /**
+   * Identifies the child within the calling node, task or tool call. Calls with one ID share the child, which gets the first
+   * input. Default: derived from the graph and the input, which must then be the same whenever the node runs again.
+   */
+  readonly id?: string;
+  /** The most children of this graph, among the parent's with the same limit, that are unfinished at once. Default: no limit. */
+  readonly concurrency?: number;
+  /** Lets the child outlive its parent's cancellation, failure and deadline. Default: false. */
+  readonly detached?: boolean;
+  /** Fails the child with `DeadlineExceeded` this many milliseconds after its admission, even while it is paused. */
+  readonly timeout?: number;
+  /** Default: the parent's, which it may not exceed. */
+  readonly priority?: "high" | "normal" | "low";
+  /** Zones or regions within the parent's rule. A parent that receives the child's result adopts this rule for its thread. */
+  readonly residency?: string | readonly string[];
+  /** Added to the parent's `context`. */
+  readonly context?: Readonly<Record<string, unknown>>;
+  /** Labels to find the child by with `searchRuns`. */
+  readonly metadata?: Readonly<Record<string, unknown>>;
+  /** Applies in addition to what is left of the parent's budget. */
+  readonly budget?: Budget;
+  /** The maximum number of supersteps in the run. */
+  readonly maxSteps?: number;
+  /** Input for a new run on the parent's thread, which starts whenever the child asks a question, and when it ends. */
+  readonly followUp?: unknown;
+}
+
+declare const outputType: unique symbol;
+
+/** Refers to a child run. It is plain JSON, so it can be kept in the state and used by any later run of the same thread. */
+export interface ChildHandle<Output = unknown> {
+  readonly runId: string;
+  readonly threadId: string;
+  readonly graph: string;
+  readonly parentRunId: string;
+  readonly [outputType]?: Output;
+}
+
+/** A compiled graph or an entrypoint. */
+export interface ChildGraph extends Nestable {
+  invoke(input: never): Promise<unknown>;
+}
+
+type InputOf<Graph extends ChildGraph> = Exclude<Parameters<Graph["invoke"]>[0], Command | null>;
+type OutputOf<Graph extends ChildGraph> = Awaited<ReturnType<Graph["invoke"]>>;
+
+/** The part of `ctx` that starts and controls child runs. It is not part of `NodeContext`, so that mocks need not have it. */
+export interface ChildRunContext {
+  /**
+   * Runs a graph as a run of its own, on any worker that serves it, and returns its output. The parent holds no worker
+   * meanwhile. As after `interrupt`, the node then runs again from the start, so put other asynchronous work in `task`.
+   *
+   * @throws The child's error, with `details.childRunId`.
+   * @throws `FailedPrecondition` for an unknown graph, and `ResourceExhausted` beyond the limits on depth and number.
+   * @example
+   * ```ts
+   * const summaries = await Promise.all(texts.map((text) => ctx.runChild(summarize, { text }, { concurrency: 20 })));
+   * ```
+   */
+  runChild<Graph extends ChildGraph>(
+    graph: Graph,
+    input: InputOf<Graph>,
+    options?: ChildOptions,
+  ): Promise<OutputOf<Graph>>;
+  runChild<Output = unknown>(graph: string, input: unknown, options?: ChildOptions): Promise<Output>;
+  /** Like `runChild`, but resolves as soon as the request is stored. The child continues after its parent has succeeded. */
+  startChild<Graph extends ChildGraph>(
+    graph: Graph,
+    input: InputOf<Graph>,
+    options?: ChildOptions,
+  ): Promise<ChildHandle<OutputOf<Graph>>>;
+  startChild<Output = unknown>(graph: string, input: unknown, options?: ChildOptions): Promise<ChildHandle<Output>>;
+  /** Waits like `runChild`. Throws `NotFound` for the handle of another thread's child. */
+  waitForChild<Output>(child: ChildHandle<Output>): Promise<Output>;
+  /** Sends a signal for the child's `waitForSignal`, once however often the node runs. A finished child ignores it. */
+  signalChild(child: ChildHandle, name: string, payload?: unknown): Promise<void>;
+  /** Requests the cancellation of the child and its attached descendants. Does nothing if it has ended. */
+  cancelChild(child: ChildHandle): Promise<void>;
+}
+
+/**
+ * Returns the child run methods of a `ctx` that is declared as `NodeContext`, or of the current node or `task`.
+ *
+ * @throws `Unsupported` without an argument outside a node.
+ */
+export function childRuns(
+  context: Pick<NodeContext, "interrupt"> = currentContext("childRuns", "ctx.runChild()"),
+): ChildRunContext {
+  if ((context as Partial<ChildRunContext>).runChild) return context as unknown as ChildRunContext;
+  throw invalid("ctx", "must be the context of a node or tool, on a worker of release 0.3 or later");
+}

@@ -1,0 +1,77 @@
+/** The options of a durable call (`task()` or `ctx.task()`). The names match LangGraph.js. */
+import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../errors.ts";
+import { type CachePolicy, checkCache } from "../../policy/cache.ts";
+import { checkRetry, type RetryPolicy } from "../../policy/retry.ts";
+import { readTimeout, type TimeoutPolicy } from "../../policy/timeout.ts";
+
+/** Options for a durable task. */
+export interface TaskOptions<Arguments extends unknown[] = unknown[]> {
+  /** The task's name in streams, spans and errors. */
+  readonly name: string;
+  /**
+   * Identifies the call in every replay, whatever the order of calls. It must be unique among the calls of this name in the node
+   * or enclosing task. A function receives the call's arguments. Default: the call's position.
+   */
+  readonly id?: string | ((...args: Arguments) => string) | undefined;
+  /** When and how often a failed task is retried. */
+  readonly retryPolicy?: RetryPolicy | readonly RetryPolicy[];
+  /** The LangGraph.js alias of `retryPolicy`. */
+  readonly retry?: RetryPolicy | readonly RetryPolicy[];
+  /** The timeout per attempt, in milliseconds or as a policy. */
+  readonly timeout?: number | TimeoutPolicy;
+  /** Caches results by arguments. `true` caches without expiry. `keyFunc` receives the argument list. */
+  readonly cachePolicy?: CachePolicy | boolean;
+}
+
+export interface CallOptions {
+  readonly name: string;
+  readonly id?: string | ((...args: unknown[]) => string) | undefined;
+  readonly policies: {
+    readonly retry?: readonly RetryPolicy[];
+    readonly timeout?: TimeoutPolicy;
+    readonly cache?: CachePolicy;
+  };
+}
+
+const names: OptionNames<TaskOptions> = {
+  name: true,
+  id: true,
+  retryPolicy: true,
+  retry: true,
+  timeout: true,
+  cachePolicy: true,
+};
+const noPolicies: CallOptions["policies"] = Object.freeze({});
+
+/** Validates and normalizes task options. Throws `InvalidArgument` with the task and field names. */
+export function parseTaskOptions(options: string | TaskOptions<never>): CallOptions {
+  const name = typeof options === "string" ? options : options?.name;
+  if (typeof name !== "string" || name === "") throw invalid("task", "needs a name");
+  if (typeof options === "string") return { name, policies: noPolicies };
+  const { retryPolicy = options.retry, timeout, cachePolicy } = options;
+  try {
+    checkNames("", options, names);
+    const retry = retryPolicy === undefined ? undefined : Array.isArray(retryPolicy) ? retryPolicy : [retryPolicy];
+    for (const policy of retry ?? []) checkRetry("retryPolicy", policy);
+    if (cachePolicy !== undefined && typeof cachePolicy !== "boolean") checkCache("cachePolicy", cachePolicy);
+    const cache = cachePolicy === true ? {} : cachePolicy;
+    return {
+      name,
+      id: options.id as CallOptions["id"],
+      policies: {
+        ...(retry ? { retry } : {}),
+        ...(timeout === undefined ? {} : { timeout: readTimeout("timeout", timeout) }),
+        ...(cache ? { cache: keyByArguments(cache) } : {}),
+      },
+    };
+  } catch (thrown) {
+    const error = AgentmaticError.from(thrown);
+    throw new AgentmaticError("InvalidArgument", `task "${name}": ${error.message}`, { details: { task: name } });
+  }
+}
+
+/** The cache passes `[input]` to `keyFunc`. A task's input is already its argument list, so this unwraps it. */
+function keyByArguments(policy: CachePolicy): CachePolicy {
+  const { keyFunc } = policy;
+  return keyFunc ? { ...policy, keyFunc: ([args]) => keyFunc(args as readonly unknown[]) } : policy;
+}

@@ -1,0 +1,498 @@
+/** Runs graphs in this process: admits, claims and executes, with the same records and fences as a worker. */
+
+import { AgentmaticError, errorValue, fromErrorValue } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import { annotateAcceptedError, annotateAdmissionError } from "../../run/errors/idempotent-retry-advice.ts";
+import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
+import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
+import { baseVersion } from "../../run/graph-version.ts";
+import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
+import { StallDetector } from "../../run/lifecycle/heartbeat-stall-detector.ts";
+import { admitRun, listRunsToCancel } from "../../run/lifecycle/multitask-strategies.ts";
+import { deadState, end as endState, handOff, isPoison, requestCancel } from "../../run/lifecycle/state-transitions.ts";
+import { buildRunSpec } from "../../run/request/build-run-spec.ts";
+import { createRegionChecker, type RegionChecker } from "../../run/residency/enforcement-points.ts";
+import { ResidencyEnforcer } from "../../run/residency/residency-enforcer.ts";
+import { Zones, type ZoneTable } from "../../run/residency/zones.ts";
+import {
+  currentGraph,
+  isTerminal,
+  type ResidencyRule,
+  type RunRecord,
+  type RunSpec,
+  type RunState,
+} from "../../run/run-record.ts";
+import type { BoundRequest, RunHandle, Runner, RunRequest } from "../../run/runner-interface.ts";
+import type { Admitted } from "../../run/store/run-store-interface.ts";
+import { withStoreClock } from "../../run/store/store-clock.ts";
+import { registerWebhook } from "../../run/store/webhook-documents.ts";
+import { installedMetrics } from "../../run/telemetry/metrics/metrics-interface.ts";
+import { installedSpans } from "../../run/telemetry/tracing/tracing-interface.ts";
+import type { RunEnd } from "../../run/worker-protocol-types.ts";
+import {
+  createObjectDeltaGate,
+  type ObjectDeltaGate,
+  objectDeltasFromEnvironment,
+} from "../../storage/checkpoint/deltas/object-delta-setting.ts";
+import { loadRunResult } from "../../storage/checkpoint/load-run-result.ts";
+import { residencyAuditedSaver } from "../../storage/checkpoint/residency-audited-saver.ts";
+import type { Claim, Saver } from "../../storage/checkpoint/saver.ts";
+import { cancelDisplacedWait } from "../../storage/waits/chain/cancel-displaced-wait.ts";
+import { continuesWork, linkRun } from "../../storage/waits/chain/link-run.ts";
+import { expireContentCaches } from "../../util/content-caches.ts";
+import type { ChildRunListener } from "../children/child-log-writer.ts";
+import { CancellationScope } from "../execution/cancellation-scope.ts";
+import { executeRun } from "../execution/run-attempt.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import { LeaseKeeper } from "../persistence/lease-keeper.ts";
+import { retryStoreCall } from "../persistence/store-retry.ts";
+import { EventBuffer } from "./event-buffer.ts";
+import { ThreadPoller } from "./thread-poller.ts";
+import { watchNodeCaches } from "./watch-node-caches.ts";
+
+export interface LocalRunnerOptions {
+  readonly plan: Plan;
+  readonly saver: Saver;
+  readonly ports: Ports;
+  readonly leaseMs?: number;
+  /** The region of this process. Without one, it cannot handle runs that have a residency rule. */
+  readonly region?: string;
+  readonly zones?: ZoneTable | undefined;
+  readonly config?: Readonly<Record<string, unknown>>;
+  readonly children?: LocalChildListener;
+}
+
+/** Learns of every run that the runner executes or waits for. `end` is undefined if it could no longer be observed. */
+export interface LocalChildListener extends ChildRunListener {
+  /** Whether the run starts a child that has been cancelled or deleted since its parent asked for it. */
+  isWithdrawn(spec: RunSpec): Promise<boolean>;
+  onRunStarted(spec: RunSpec): void;
+  onRunEnded(spec: RunSpec, end: RunEnd | undefined): void;
+}
+
+type Location = Pick<LocalRunnerOptions, "region" | "zones">;
+type ExecutionRequest = Pick<RunRequest, "events" | "whole" | "packedTokens">;
+
+interface HeldClaim {
+  readonly claim: Claim;
+  /** The monotonic time at which the claim was requested. */
+  readonly claimedMs: number;
+  /** The thread's residency rule before the claim. For a new run, the run record has the rule. */
+  readonly threadRule?: ResidencyRule | undefined;
+}
+
+export const defaultLeaseMs = 10_000;
+/** A run fails after this many polls find its thread blocked by a queued run of another graph or version. */
+const maxBlockedPolls = 5;
+
+export class LocalRunner implements Runner {
+  readonly #options: LocalRunnerOptions & { readonly saver: Saver };
+  readonly #leases: LeaseKeeper;
+  readonly #leaseMs: number;
+  readonly #objectDeltas: ObjectDeltaGate | undefined;
+  readonly #incarnation: string;
+  readonly #regionChecker: RegionChecker = createRegionChecker(installedMetrics);
+  /** The runs that a call is taking over. A second call would make an identical hand-off, which a store may take for a retry. */
+  readonly #takeovers: Set<string> = new Set();
+  #enforcer: ResidencyEnforcer;
+  readonly #poller: ThreadPoller;
+
+  constructor(options: LocalRunnerOptions) {
+    const { saver } = options;
+    this.#options = { ...options, ports: withStoreClock(options.ports, saver) };
+    this.#leaseMs = options.leaseMs ?? defaultLeaseMs;
+    this.#leases = new LeaseKeeper(saver, options.ports, { leaseMs: this.#leaseMs });
+    this.#incarnation = options.ports.ids.next();
+    this.#poller = new ThreadPoller(saver, options.ports.timers);
+    this.#enforcer = this.#createEnforcer(options);
+    if (objectDeltasFromEnvironment()) this.#objectDeltas = createObjectDeltaGate(saver, options.ports.ids, true);
+  }
+
+  /** Sets the region and zones, for a process that did not know them when it created the runner. */
+  setLocation(location: Location): void {
+    this.#enforcer = this.#createEnforcer(location);
+  }
+
+  #createEnforcer({ region = "", zones }: Location): ResidencyEnforcer {
+    const { saver, ports } = this.#options;
+    return new ResidencyEnforcer({
+      store: saver,
+      ports,
+      metrics: installedMetrics,
+      zones: new Zones(zones),
+      regionChecker: this.#regionChecker,
+      region,
+      processLabel: "this process",
+    });
+  }
+
+  async start(request: BoundRequest, signal?: AbortSignal, control?: RunControl): Promise<RunHandle> {
+    const { saver, ports } = this.#options;
+    const { graph, threadId, context = {}, within = [] } = request;
+    const syncing = ports.clock.sync?.();
+    if (syncing) await syncing;
+    const claimer = { owner: this.#incarnation, nonce: ports.ids.next() };
+    const claimedMs = ports.clock.monotonicMs();
+    const mayHaveResidency = () => within.length > 0 || this.#enforcer.mayHaveRule({ ...context, threadId });
+    const spanInfo = { graph: graph.name, threadId, trace: context.trace, mayHaveResidency };
+    const buffer = request.events.length > 0 ? new EventBuffer(request) : undefined;
+    const spans = installedSpans();
+    const admitted = await spans.admit(spanInfo, async (trace) => {
+      const unbound = buildRunSpec(trace ? { ...request, context: { ...context, trace } } : request, ports);
+      const bound = mayHaveResidency() ? await this.#enforcer.bind(unbound, within) : unbound;
+      const spec = continuesWork(bound) ? await linkRun(saver, bound, request, ports) : bound;
+      if (request.whenBusy === "interrupt" || request.whenBusy === "rollback")
+        await cancelDisplacedWait(saver, spec, async (wake) => void (await this.start(wake)).end.catch(noop));
+      if (spec.webhook) await registerWebhook(saver, spec, ports);
+      const admission = { spec, coordinator: null, whenBusy: request.whenBusy ?? "enqueue", claimer } as const;
+      const admit = () => admitRun(saver, admission);
+      try {
+        return await (spec.residency ? this.#enforcer.auditWriter.admit(spec, admit) : admit());
+      } catch (thrown) {
+        throw annotateAdmissionError(thrown, spec.runId);
+      }
+    });
+    const { spec } = admitted.record;
+    const end = this.#runToCompletion(admitted, claimedMs, request, buffer, signal, control).catch(
+      (thrown: unknown) => {
+        throw annotateAcceptedError(thrown, spec.runId);
+      },
+    );
+    return createHandle(spec.runId, this.#report(spec, end), buffer);
+  }
+
+  /** Waits for a run, and takes it over if its process has died. Only then are there any events. */
+  async join(runId: string, events: readonly EventKind[]): Promise<RunHandle> {
+    const admitted = { record: await this.#read(runId), created: false };
+    const buffer = events.length > 0 ? new EventBuffer() : undefined;
+    const nowMs = this.#options.ports.clock.monotonicMs();
+    return createHandle(
+      runId,
+      this.#report(admitted.record.spec, this.#runToCompletion(admitted, nowMs, { events }, buffer)),
+      buffer,
+    );
+  }
+
+  /** Throws `ResidencyViolation` if this process may not handle the thread. */
+  async checkThread(threadId: string): Promise<void> {
+    await this.#enforcer.checkThread(threadId);
+  }
+
+  #report(spec: RunSpec, ending: Promise<RunEnd>): Promise<RunEnd> {
+    const { children, plan } = this.#options;
+    children?.onRunStarted(spec);
+    ending.then(
+      // A live result includes untracked channels, so a parent must get the stored one.
+      (end) => children?.onRunEnded(spec, spec.parent && plan.untracked ? undefined : end),
+      () => children?.onRunEnded(spec, undefined),
+    );
+    return ending;
+  }
+
+  /** Executes the run, after first completing any earlier runs on the thread that a dead process left behind. */
+  async #runToCompletion(
+    { record: admitted, created, claim }: Admitted,
+    claimedMs: number,
+    request: ExecutionRequest,
+    buffer?: EventBuffer,
+    signal?: AbortSignal,
+    control?: RunControl,
+  ): Promise<RunEnd> {
+    const { ports } = this.#options;
+    const { runId, threadId } = admitted.spec;
+    const stalls = new StallDetector(ports.clock, this.#leaseMs);
+    let blockedPolls = 0;
+    // If the thread was idle, admission has already claimed the run.
+    let held: HeldClaim | undefined = claim && {
+      claim: { fence: claim.fence, head: claim.head, record: admitted },
+      claimedMs,
+    };
+    if (held && held.claim.head.seq > 0) held = { ...held, threadRule: await this.#recheckThreadResidency(admitted) };
+    for (let current = admitted; ; ) {
+      if (isTerminal(current.state.status)) return await retryStoreCall(ports, () => this.#loadResult(current));
+      const active = current.active ? current : await retryStoreCall(ports, () => this.#poller.active(threadId));
+      const isOwnRun = active?.spec.runId === runId;
+      if (active && (held || this.#mayExecute(active, isOwnRun && created, stalls))) {
+        if (isOwnRun) {
+          const execute = (taken: HeldClaim) => this.#execute(taken, request, buffer, signal, control);
+          const end = await (held ? execute(held) : this.#takeOver(active, execute, created));
+          if (end && isTerminal(end.status)) return end;
+          held = undefined;
+        } else await this.#waitForEarlierRun(this.#recoverEarlierRun(active, request), current, signal);
+      } else {
+        blockedPolls = active ? this.#countBlockedPolls(active, stalls, blockedPolls) : 0;
+        if (blockedPolls > maxBlockedPolls) return await this.#failBlockedRun(runId, active!);
+        await retryStoreCall(ports, () => this.#applyCancellations(current, signal));
+        await this.#poller.pause(threadId);
+      }
+      current = await this.#read(runId);
+    }
+  }
+
+  async #read(runId: string): Promise<RunRecord> {
+    const record = await retryStoreCall(this.#options.ports, () => this.#options.saver.getRun(runId));
+    if (!record)
+      throw new AgentmaticError("NotFound", `Run ${runId} is no longer in the store; its thread may have been deleted`);
+    return record;
+  }
+
+  async #applyCancellations(current: RunRecord, signal: AbortSignal | undefined): Promise<void> {
+    if (signal?.aborted) await this.cancel(current.spec.runId);
+    for (const { spec } of await listRunsToCancel(this.#options.saver, current)) await this.cancel(spec.runId);
+    await this.#failIfExpired(current);
+  }
+
+  /** Fails the run if, since it was checked, the thread received a residency rule that excludes this process. */
+  async #recheckThreadResidency({ spec }: RunRecord): Promise<ResidencyRule | undefined> {
+    try {
+      return await retryStoreCall(this.#options.ports, () => this.#enforcer.checkThread(spec.threadId));
+    } catch (thrown) {
+      if (isInfrastructureError(thrown)) throw thrown;
+      const error = errorValue(AgentmaticError.from(thrown));
+      await this.#updateRun(spec.runId, (current) => endState(current, "failed", { checkpointId: null, error }));
+      throw thrown;
+    }
+  }
+
+  /**
+   * An unassigned run that this call created can start immediately. Any other run, including one joined by `runId`, can
+   * only be taken over after a full lease without renewal (P4).
+   */
+  #mayExecute(record: RunRecord, isOwnRun: boolean, stalls: StallDetector): boolean {
+    const { spec, state } = record;
+    if (!this.#supportsGraph(record) || (state.status === "queued" && this.#takeovers.has(spec.runId))) return false;
+    if (isOwnRun && state.status === "queued" && state.coordinator === null) return true;
+    stalls.beginPoll();
+    return stalls.isStalled(spec.runId, `${state.attempt} ${state.lease}`);
+  }
+
+  /**
+   * Counts consecutive polls that find the thread blocked by a queued run of another graph with no coordinator. Returns
+   * infinity if such a run has started and its lease has expired.
+   */
+  #countBlockedPolls(record: RunRecord, stalls: StallDetector, polls: number): number {
+    const { status, coordinator, attempt, lease } = record.state;
+    if (this.#supportsGraph(record) || coordinator !== null) return 0;
+    if (status === "queued") return polls + 1;
+    stalls.beginPoll();
+    return stalls.isStalled(record.spec.runId, `${attempt} ${lease}`) ? Number.POSITIVE_INFINITY : 0;
+  }
+
+  /** Whether this process can execute the run. A run of another graph version requires `migrate`. */
+  #supportsGraph({ spec, state }: RunRecord): boolean {
+    const { name, version, migrate } = this.#options.plan;
+    return (
+      spec.graph.name === name &&
+      (baseVersion(currentGraph({ spec, state }).version) === version || migrate !== undefined)
+    );
+  }
+
+  /** Fails a run that is queued behind an abandoned run which this process cannot execute. */
+  async #failBlockedRun(runId: string, { spec }: RunRecord): Promise<RunEnd> {
+    const { name, version } = this.#options.plan;
+    const text = `thread ${spec.threadId} is held by run ${spec.runId} of graph ${spec.graph.name} version ${spec.graph.version}, which no process is executing. This process has ${name} version ${version}. Finish that run with its own version, or compile with migrate.`;
+    const error = errorValue(new AgentmaticError("FailedPrecondition", text));
+    const record = await this.#updateRun(runId, (current) =>
+      endState(current, "failed", { checkpointId: null, error }),
+    );
+    return await this.#loadResult(record);
+  }
+
+  /** Takes over and completes an abandoned run that is ahead in the thread's queue. */
+  async #recoverEarlierRun(record: RunRecord, request: ExecutionRequest): Promise<void> {
+    await this.#takeOver(record, (held) => this.#execute(held, { ...request, whole: undefined }));
+  }
+
+  async #takeOver(
+    record: RunRecord,
+    execute: (held: HeldClaim) => Promise<RunEnd>,
+    isCreator = false,
+  ): Promise<RunEnd | undefined> {
+    this.#takeovers.add(record.spec.runId);
+    try {
+      const held = await this.#tryClaim(record, isCreator);
+      return held && (await execute(held));
+    } finally {
+      this.#takeovers.delete(record.spec.runId);
+    }
+  }
+
+  /** Returns `undefined` if another process claimed the run first or the run has ended. The caller then polls again. */
+  async #tryClaim(record: RunRecord, isCreator: boolean): Promise<HeldClaim | undefined> {
+    const { ports, plan } = this.#options;
+    const claimedMs = ports.clock.monotonicMs();
+    const nonce = ports.ids.next();
+    try {
+      const threadRule = await retryStoreCall(ports, () =>
+        this.#enforcer.checkThread(record.spec.threadId, plan.residency),
+      );
+      const claim = await retryStoreCall(ports, () => this.#claim(record, nonce, isCreator));
+      return claim && { claim, claimedMs, threadRule };
+    } catch (thrown) {
+      if (AgentmaticError.is(thrown, "StaleAttempt", "Conflict")) return undefined;
+      throw thrown;
+    }
+  }
+
+  async #execute(
+    { claim, claimedMs, threadRule }: HeldClaim,
+    request: ExecutionRequest,
+    buffer?: EventBuffer,
+    signal?: AbortSignal,
+    control?: RunControl,
+  ): Promise<RunEnd> {
+    const { plan, saver, ports, config, children } = this.#options;
+    const { spec } = claim.record;
+    const { auditWriter } = this.#enforcer;
+    const check = () => this.#enforcer.checkClaim(spec, plan.residency, threadRule);
+    const residency = await auditWriter.recordClaim(claim.record, this.#incarnation, check);
+    if (spec.residency) await retryStoreCall(ports, () => this.#enforcer.restoreThreadRule(spec, threadRule));
+    const cancellation = new CancellationScope();
+    if (spec.parent && children && (await retryStoreCall(ports, () => children.isWithdrawn(spec))))
+      cancellation.cancel();
+    const removeAbortListener = signal && cancelOnAbort(signal, cancellation);
+    const lease = this.#leases.hold(claim, claimedMs, cancellation);
+    try {
+      const end = await executeRun({
+        plan,
+        saver: residencyAuditedSaver(saver, claim, auditWriter, this.#incarnation),
+        documents: saver,
+        children,
+        objectDeltas: this.#objectDeltas,
+        claim,
+        lease,
+        ports,
+        wants: buffer ? (kind) => request.events.includes(kind) : alwaysFalse,
+        packsTokens: request.packedTokens === true,
+        emit: buffer ? buffer.emit : noop,
+        backpressure: buffer ? buffer.backpressure : noop,
+        cancellation,
+        draining: alwaysFalse,
+        live: true,
+        fullInput: request.whole,
+        spans: installedSpans(),
+        residency,
+        zones: this.#enforcer.zones,
+        region: this.#enforcer.region,
+        audit: (event) => auditWriter.record(claim.record, { ...event, worker: this.#incarnation }),
+        control,
+        config,
+      });
+      if (isTerminal(end.status)) this.#poller.wake(spec.threadId);
+      if (isTerminal(end.status) || end.error?.code === "FencedOut") return end;
+      throw end.error
+        ? fromErrorValue(end.error)
+        : new AgentmaticError("Internal", "The run attempt stopped before finishing but reported no error");
+    } finally {
+      removeAbortListener?.();
+      lease.release();
+      if (saver.shared) {
+        expireContentCaches(ports.timers);
+        watchNodeCaches(saver, ports.timers);
+      }
+    }
+  }
+
+  /**
+   * The store lets an attempt be claimed twice, so each attempt must have one claimant. The first attempt belongs to the call
+   * that created the run. Every other call competes for a new attempt by compare-and-set.
+   */
+  async #claim(record: RunRecord, nonce: string, isCreator: boolean): Promise<Claim | undefined> {
+    const { saver, ports } = this.#options;
+    let { attempt } = record.state;
+    const { runId, threadId } = record.spec;
+    if (!isCreator || attempt > 1 || record.state.status === "running") {
+      // The previous owner died. If it started the run and made no progress, this counts toward the run's attempt limit (P14).
+      const next = handOff(record, this.#incarnation, "lost", ports.clock.wallMs());
+      if (isPoison(next, record.spec.maxAttempts)) return await this.#markDead(record, next);
+      attempt = (await saver.updateRun(runId, next)).state.attempt;
+    }
+    return await saver.claim({ threadId, runId, attempt, owner: this.#incarnation, nonce });
+  }
+
+  async #markDead(record: RunRecord, { poison, history }: RunState): Promise<undefined> {
+    await this.#enforcer.auditWriter.update(record, deadState(record, poison, history));
+    return undefined;
+  }
+
+  /** Waits for the earlier run, or until this run is cancelled or times out. The earlier run continues either way. */
+  async #waitForEarlierRun(
+    other: Promise<unknown>,
+    { spec }: RunRecord,
+    signal: AbortSignal | undefined,
+  ): Promise<void> {
+    const { clock, timers } = this.#options.ports;
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const { deadlineMs, createdAtMs } = spec;
+    const remainingMs = deadlineMs === undefined ? undefined : Math.max(0, createdAtMs + deadlineMs - clock.wallMs());
+    const cancel = remainingMs === undefined ? () => {} : timers.after(remainingMs, resolve);
+    const onAbort = () => resolve();
+    signal?.addEventListener("abort", onAbort, { once: true });
+    if (signal?.aborted) resolve();
+    try {
+      await Promise.race([other, promise]);
+    } finally {
+      cancel();
+      signal?.removeEventListener("abort", onAbort);
+      other.catch(() => undefined);
+    }
+  }
+
+  /** Fails a run whose deadline passed while it was queued. */
+  async #failIfExpired({ spec }: RunRecord): Promise<void> {
+    const { runId, deadlineMs, createdAtMs } = spec;
+    if (deadlineMs === undefined || this.#options.ports.clock.wallMs() < createdAtMs + deadlineMs) return;
+    const text = `the run did not end within ${deadlineMs} ms because it was queued behind another run on its thread`;
+    const error = errorValue(new AgentmaticError("DeadlineExceeded", text, { details: { reason: "queued" } }));
+    await this.#updateRun(runId, (current) =>
+      current.state.status === "queued" ? endState(current, "failed", { checkpointId: null, error }) : undefined,
+    );
+  }
+
+  async cancel(runId: string): Promise<void> {
+    await this.#updateRun(runId, (record) => (record.state.cancelRequested ? undefined : requestCancel(record)));
+    this.#leases.cancel(runId);
+  }
+
+  async #updateRun(runId: string, decide: (record: RunRecord) => RunState | undefined): Promise<RunRecord> {
+    return await this.#enforcer.auditWriter.change(runId, decide);
+  }
+
+  /** Loads the result of a run that has already finished. */
+  async #loadResult({ spec, state }: RunRecord): Promise<RunEnd> {
+    return await loadRunResult(this.#options.saver, spec.runId, spec.threadId, state);
+  }
+}
+
+function createHandle(runId: string, end: Promise<RunEnd>, buffer: EventBuffer | undefined): RunHandle {
+  if (!buffer) return { runId, events: new EmptyEventStream(end), end };
+  const close = () => buffer.close();
+  end.then(close, close);
+  return { runId, events: buffer.events(), end };
+}
+
+const alwaysFalse = () => false;
+const noop = () => undefined;
+
+/** An event stream that yields nothing and closes when the run ends. */
+class EmptyEventStream implements AsyncIterable<RunEvent> {
+  readonly #end: Promise<RunEnd>;
+
+  constructor(end: Promise<RunEnd>) {
+    this.#end = end;
+  }
+
+  [Symbol.asyncIterator](): AsyncIterator<RunEvent> {
+    return { next: () => this.#end.then(endOfStream, endOfStream) };
+  }
+}
+
+const endOfStream = (): IteratorReturnResult<undefined> => ({ done: true, value: undefined });
+
+/** Cancels the scope when the signal aborts. Returns a function that removes the listener. */
+function cancelOnAbort(signal: AbortSignal, cancellation: CancellationScope): () => void {
+  const onAbort = () => cancellation.cancel();
+  signal.addEventListener("abort", onAbort, { once: true });
+  if (signal.aborted) onAbort();
+  return () => signal.removeEventListener("abort", onAbort);
+}

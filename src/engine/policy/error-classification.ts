@@ -1,0 +1,133 @@
+/**
+ * Classifies thrown values for retries. Nodes can throw anything, so these functions must tolerate primitives, throwing
+ * getters and revoked proxies.
+ */
+import { AgentmaticError, type ErrorCode, errorCodes, isErrorCode } from "../../errors.ts";
+import { isLimitError } from "../../run/errors/transient-store-errors.ts";
+import { readProperty } from "../../util/read-property.ts";
+
+/** Limits the unwrapping of nested errors. Each parent graph adds one wrapper. */
+const maxDepth = 16;
+
+/** Returns the code of an `AgentmaticError` from any copy of this package. */
+export function codeOf(thrown: unknown): ErrorCode | undefined {
+  const code = readProperty(thrown, "name") === "AgentmaticError" ? readProperty(thrown, "code") : undefined;
+  return isErrorCode(code) ? code : undefined;
+}
+
+/** Removes the engine's `NodeFailed` wrappers and returns the value that the node threw. */
+export function unwrapNodeError(thrown: unknown): unknown {
+  let inner = thrown;
+  for (let depth = 0; depth < maxDepth && codeOf(inner) === "NodeFailed"; depth++) {
+    const cause = readProperty(inner, "cause");
+    if (cause === undefined) break;
+    inner = cause;
+  }
+  return inner;
+}
+
+/** Like `instanceof`, but returns false instead of throwing for a revoked proxy or a non-class. */
+export function isInstanceOf(thrown: unknown, kind: abstract new (...args: never[]) => unknown): boolean {
+  try {
+    return thrown instanceof kind;
+  } catch {
+    return false;
+  }
+}
+
+/** The error names that `fetch`, axios and the AI SDK use for cancellation. */
+const abortErrorNames: ReadonlySet<unknown> = new Set(["AbortError", "CanceledError"]);
+/**
+ * These are matched by name because an error may come from another realm. Invalid JSON from a model is also a
+ * `SyntaxError`; use `retryOn` to retry it.
+ */
+const programmingErrorNames: ReadonlySet<unknown> = new Set([
+  "ReferenceError",
+  "SyntaxError",
+  "RangeError",
+  "EvalError",
+  "URIError",
+]);
+const retryableStatuses: ReadonlySet<number> = new Set([408, 409, 425, 429]);
+
+/** Returns true if a retry may succeed. Programming errors, client errors and aborts are permanent. */
+export function isTransientError(thrown: unknown): boolean {
+  return isTransient(unwrapNodeError(thrown), 0);
+}
+
+function isTransient(thrown: unknown, depth: number): boolean {
+  const code = codeOf(thrown);
+  if (code === "ResourceExhausted") {
+    const error = AgentmaticError.from(thrown);
+    // Another thread's inbox empties as that thread consumes its signals.
+    return !isLimitError(error) || error.details.limit === "signals";
+  }
+  // `NodeFailed` and `Internal` have unknown causes, so they are retried like HTTP 500.
+  if (code) return errorCodes[code].retryable || code === "NodeFailed" || code === "Internal";
+  const name = readProperty(thrown, "name");
+  if (abortErrorNames.has(name) || programmingErrorNames.has(name)) return false;
+  if (name === "TypeError" || isInstanceOf(thrown, TypeError)) return isNetworkError(thrown);
+  if (isInstanceOf(thrown, SyntaxError) || isInstanceOf(thrown, RangeError) || isInstanceOf(thrown, ReferenceError))
+    return false;
+  const { status, quota } = readHttpFailure(thrown);
+  if (quota) return false;
+  if (status >= 400 && status < 500) return retryableStatuses.has(status);
+  const errors = readProperty(thrown, "errors");
+  if (name === "AggregateError" && Array.isArray(errors) && errors.length > 0 && depth < maxDepth) {
+    return errors.some((error) => isTransient(unwrapNodeError(error), depth + 1));
+  }
+  return true;
+}
+
+/** Reads the HTTP status from the error shapes of `fetch` wrappers, axios, the AI SDK and the OpenAI client. */
+function readHttpFailure(thrown: unknown): { readonly status: number; readonly quota: boolean } {
+  const response = readProperty(thrown, "response");
+  const status =
+    readProperty(thrown, "statusCode") ?? readProperty(thrown, "status") ?? readProperty(response, "status");
+  // An exhausted billing quota returns 429, but retrying does not help.
+  const quota = [thrown, readProperty(thrown, "error")].some(
+    (part) => readProperty(part, "code") === "insufficient_quota",
+  );
+  return { status: typeof status === "number" || typeof status === "string" ? Number(status) : Number.NaN, quota };
+}
+
+const systemCode = /^(?:E(?!RR_)[A-Z0-9_]+|UND_ERR_\w+)$/;
+const networkText =
+  /^(?:fetch failed$|failed to fetch|networkerror when|network error|load failed|terminated$|error reading a body|error sending request)/i;
+
+/**
+ * Recognizes the TypeErrors with which `fetch` reports network failures. Node and Deno use `fetch failed` or
+ * `terminated`, and Deno also `error reading a body from connection`. Bun sets a `code` such as ECONNRESET. Browsers
+ * use `Failed to fetch`, `NetworkError when attempting …` or `Load failed`.
+ */
+function isNetworkError(thrown: unknown): boolean {
+  const code = readProperty(thrown, "code");
+  if (typeof code === "string" && systemCode.test(code)) return true;
+  const message = readProperty(thrown, "message");
+  return typeof message === "string" && networkText.test(message);
+}
+
+/** Returns the delay from the error's `retryAfterMs` or its Retry-After header (in seconds), or 0 if it has neither. */
+export function requestedDelayMs(thrown: unknown): number {
+  for (const error of [thrown, unwrapNodeError(thrown)]) {
+    const value = readProperty(error, "retryAfterMs");
+    if (typeof value === "number" && value > 0) return value;
+    const seconds = header(error, "retry-after");
+    if (seconds > 0) return seconds * 1_000;
+  }
+  return 0;
+}
+
+function header(thrown: unknown, name: string): number {
+  const all =
+    readProperty(thrown, "responseHeaders") ??
+    readProperty(thrown, "headers") ??
+    readProperty(readProperty(thrown, "response"), "headers");
+  const get = readProperty(all, "get");
+  try {
+    const text = typeof get === "function" ? get.call(all, name) : readProperty(all, name);
+    return typeof text === "string" && text !== "" ? Number(text) : 0;
+  } catch {
+    return 0;
+  }
+}

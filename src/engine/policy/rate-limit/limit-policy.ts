@@ -1,0 +1,46 @@
+/** The configuration of shared rate limits. It is separate from the limiter, which is loaded on demand. */
+import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
+import { checkMs, isObject } from "../../../run/request/field-validators.ts";
+import type { DocumentKey } from "../../../run/store/collections.ts";
+import { checkDocumentKey } from "../../../run/store/document-store-interface.ts";
+import { checkRate, type RateLimit } from "../../../run/token-bucket.ts";
+
+/**
+ * A rate limit shared by all processes on a store. Set `requests`, `tokens` or both.
+ *
+ * @example
+ * ```ts
+ * graph.addNode("search", search, { sharedLimit: { name: "search-api", requests: { perMinute: 600 } } });
+ * ```
+ */
+export interface LimitPolicy {
+  /** Identifies the limit. All processes on a store share limits by name and must use the same settings. */
+  readonly name: string;
+  /** Limits the number of calls. */
+  readonly requests?: RateLimit;
+  /** Limits model input and output tokens. Usage is known only after a call, so any excess delays later calls. */
+  readonly tokens?: RateLimit;
+  /** The maximum wait for capacity in milliseconds, within the run's deadline. Default 300,000. */
+  readonly maxWaitMs?: number;
+}
+
+const names: OptionNames<LimitPolicy> = { name: true, requests: true, tokens: true, maxWaitMs: true };
+
+export function checkLimit(field: string, policy: unknown): asserts policy is LimitPolicy {
+  if (!isObject(policy))
+    throw invalid(field, 'must be a rate limit, such as { name: "openai", requests: { perMinute: 60 } }');
+  checkNames(`${field}.`, policy, names);
+  const { name, requests, tokens, maxWaitMs } = policy;
+  if (typeof name !== "string" || name === "") throw invalid(`${field}.name`, "must be a non-empty string");
+  checkDocumentKey(limitKey(name));
+  if (requests === undefined && tokens === undefined)
+    throw invalid(field, "must set `requests` or `tokens`, such as requests: { perMinute: 60 }");
+  checkRate(`${field}.requests`, requests);
+  checkRate(`${field}.tokens`, tokens);
+  checkMs(`${field}.maxWaitMs`, maxWaitMs);
+}
+
+/** Returns the key of the store document that holds the limit's token buckets. */
+export function limitKey(name: string): DocumentKey {
+  return `limit/${name}`;
+}

@@ -1,0 +1,195 @@
+/** Retry policies with exponential backoff. The option names match LangGraph.js. */
+import { checkNames, type ErrorCode, invalid, type OptionNames } from "../../errors.ts";
+import { type Ports, sleep } from "../../ports.ts";
+import { exponentialDelayMs, withJitter } from "../../util/backoff.ts";
+import { discardIfPromise } from "../../util/discard-if-promise.ts";
+import { readProperty } from "../../util/read-property.ts";
+import { codeOf, isInstanceOf, isTransientError, requestedDelayMs, unwrapNodeError } from "./error-classification.ts";
+import { sleepWithHeartbeat } from "./sleep-with-heartbeat.ts";
+
+type ErrorClass = abstract new (...args: never[]) => unknown;
+/** An `AgentmaticError` code, or the `name` or `code` of any other error. */
+type ErrorName = ErrorCode | (string & {});
+
+/**
+ * Configures retries of a node, task or tool.
+ *
+ * @example
+ * ```ts
+ * graph.addNode("charge", charge, { retryPolicy: { maxAttempts: 5, retryOn: ["Timeout", "ECONNRESET"] } });
+ * ```
+ */
+export interface RetryPolicy {
+  /** Milliseconds before the first retry. Default 500. */
+  readonly initialInterval?: number;
+  /** The multiplier applied to the delay after each retry. Default 2. */
+  readonly backoffFactor?: number;
+  /** The maximum delay in milliseconds, unless the error requests a longer one. Default 128,000. */
+  readonly maxInterval?: number;
+  /** The maximum number of attempts, including the first. Default 3. */
+  readonly maxAttempts?: number;
+  /** Randomizes each delay to 50-100% of its value, so that clients do not retry together. Default true. */
+  readonly jitter?: boolean;
+  /**
+   * Selects the errors to retry: a predicate, or a list of error classes and names (`"Timeout"`, `"ECONNRESET"`). By
+   * default everything is retried except programming errors such as `TypeError`, HTTP 4xx other than 408, 409, 425 and
+   * 429, aborts, and permanent `AgentmaticError` codes.
+   */
+  readonly retryOn?: ((error: unknown) => boolean) | readonly (ErrorClass | ErrorName)[];
+  /** Logs a warning for each retry, without state or error messages. Default true. */
+  readonly logWarning?: boolean;
+}
+
+const names: OptionNames<RetryPolicy> = {
+  initialInterval: true,
+  backoffFactor: true,
+  maxInterval: true,
+  maxAttempts: true,
+  jitter: true,
+  retryOn: true,
+  logWarning: true,
+};
+const maxAllowedAttempts = 1_000;
+/** The longest allowed delay. Timers longer than 24.8 days would overflow and fire immediately. */
+const dayMs = 86_400_000;
+const defaultMaxAttempts = 3;
+
+export function checkRetry(field: string, policy: unknown): asserts policy is RetryPolicy {
+  if (typeof policy !== "object" || policy === null)
+    throw invalid(field, "must be a retry policy, such as { maxAttempts: 3 }");
+  checkNames(`${field}.`, policy, names);
+  const { initialInterval, backoffFactor, maxInterval, maxAttempts, retryOn, ...flags } = policy as RetryPolicy;
+  checkNumber(`${field}.initialInterval`, initialInterval, 0, dayMs);
+  checkNumber(`${field}.backoffFactor`, backoffFactor, 1, 1_000);
+  checkNumber(`${field}.maxInterval`, maxInterval, 0, dayMs);
+  checkNumber(`${field}.maxAttempts`, maxAttempts, 1, maxAllowedAttempts);
+  if (maxAttempts !== undefined && !Number.isInteger(maxAttempts)) {
+    throw invalid(`${field}.maxAttempts`, "must be a whole number");
+  }
+  for (const name of ["jitter", "logWarning"] as const) {
+    const flag: unknown = flags[name];
+    if (flag !== undefined && typeof flag !== "boolean") throw invalid(`${field}.${name}`, "must be true or false");
+  }
+  if (retryOn === undefined || typeof retryOn === "function") return;
+  if (Array.isArray(retryOn) && retryOn.every(isErrorMatcher)) return;
+  throw invalid(`${field}.retryOn`, "must be a function, or a list of error classes and names");
+}
+
+/** Accepts an error name or class. Arrow functions have no prototype and are rejected. */
+function isErrorMatcher(entry: unknown): boolean {
+  if (typeof entry === "string") return entry !== "";
+  return typeof entry === "function" && typeof entry.prototype === "object";
+}
+
+function checkNumber(field: string, value: unknown, min: number, max: number): void {
+  if (value === undefined || (typeof value === "number" && value >= min && value <= max)) return;
+  throw invalid(field, `must be a number from ${min} to ${max}`);
+}
+
+/** Returns the delay after the given 1-based attempt, using a random number in [0, 1) for jitter. */
+export function retryDelayMs(policy: RetryPolicy, attempt: number, random: number): number {
+  const { initialInterval = 500, backoffFactor = 2, maxInterval = 128_000, jitter = true } = policy;
+  const delayMs = exponentialDelayMs(
+    { initialMs: initialInterval, maxMs: maxInterval, factor: backoffFactor },
+    attempt - 1,
+  );
+  return jitter ? withJitter(delayMs, { next: () => random }) : delayMs;
+}
+
+/** Returns true if the policy retries this error. A `retryOn` function receives the unwrapped error. */
+export function retryable({ retryOn }: RetryPolicy, error: unknown): boolean {
+  if (retryOn === undefined) return isTransientError(error);
+  if (typeof retryOn === "function") {
+    const answer: unknown = retryOn(unwrapNodeError(error));
+    if (discardIfPromise(answer)) throw new TypeError("retryOn must be synchronous, but returned a promise");
+    return answer === true;
+  }
+  return retryOn.some((matcher) => matches(matcher, error));
+}
+
+function matches(matcher: ErrorClass | ErrorName, error: unknown): boolean {
+  const cause = unwrapNodeError(error);
+  if (typeof matcher === "function")
+    return isInstanceOf(error, matcher) || isInstanceOf(cause, matcher) || isChildErrorOf(matcher, error);
+  // `fetch` puts the system error code in the `cause` of its TypeError.
+  const named = [cause, readProperty(cause, "cause")];
+  if (codeOf(error) === matcher) return true;
+  return named.some(
+    (candidate) => readProperty(candidate, "name") === matcher || readProperty(candidate, "code") === matcher,
+  );
+}
+
+/** The error of a child run is a copy, whose stack starts with the name of the original's class. */
+function isChildErrorOf({ name }: ErrorClass, error: unknown): boolean {
+  if (readProperty(readProperty(error, "details"), "childRunId") === undefined) return false;
+  return String(readProperty(unwrapNodeError(error), "stack")).startsWith(`${name}:`);
+}
+
+export interface RetryOptions {
+  readonly ports: Pick<Ports, "timers" | "random" | "clock"> & Partial<Pick<Ports, "logger">>;
+  readonly signal: AbortSignal;
+  /** The operation's name in log lines. */
+  readonly name?: string;
+  /** The deadline on the monotonic clock. If a delay would end after it, the error is thrown immediately. */
+  readonly deadlineMs?: number;
+  /** Identifies errors that must never be retried. */
+  readonly final?: (error: unknown) => boolean;
+  /** Called periodically between attempts. */
+  readonly heartbeat?: (() => void) | undefined;
+  readonly onRetry?: (error: unknown, attempt: number, delayMs: number) => void;
+}
+
+/**
+ * Runs `run` with retries. The first policy that matches an error applies, and the delay is at least the error's
+ * `retryAfterMs`. Rejects with the last error, or with the abort reason if aborted during a delay.
+ */
+export async function withRetry<T>(
+  policies: readonly RetryPolicy[],
+  run: (attempt: number) => Promise<T>,
+  options: RetryOptions,
+): Promise<T> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await run(attempt);
+    } catch (thrown) {
+      const delayMs = nextDelayMs(policies, attempt, thrown, options);
+      if (delayMs === undefined) throw thrown;
+      const { ports, signal, heartbeat } = options;
+      await (heartbeat
+        ? sleepWithHeartbeat({ ports, signal, heartbeat }, delayMs)
+        : sleep(ports.timers, delayMs, signal));
+    }
+  }
+}
+
+/** Returns the delay before the next attempt, or undefined to give up. */
+function nextDelayMs(
+  policies: readonly RetryPolicy[],
+  attempt: number,
+  thrown: unknown,
+  { ports, signal, name, deadlineMs, final, onRetry }: RetryOptions,
+): number | undefined {
+  if (signal.aborted || final?.(thrown)) return undefined;
+  const policy = policies.find((candidate) => shouldRetry(candidate, thrown, ports));
+  if (!policy || attempt >= (policy.maxAttempts ?? defaultMaxAttempts)) return undefined;
+  const delayMs = Math.max(retryDelayMs(policy, attempt, ports.random.next()), requestedDelayMs(thrown));
+  // Give up rather than shorten the delay, because retrying earlier than requested would fail again.
+  if (delayMs > dayMs || (deadlineMs !== undefined && ports.clock.monotonicMs() + delayMs > deadlineMs))
+    return undefined;
+  onRetry?.(thrown, attempt, delayMs);
+  if (policy.logWarning !== false) {
+    const code = codeOf(thrown) ?? "NodeFailed";
+    ports.logger?.log("warn", "Attempt failed; retrying", { name, code, attempt, delayMs });
+  }
+  return delayMs;
+}
+
+/** Treats an exception from `retryOn` as "do not retry", so that it cannot mask the original error. */
+function shouldRetry(policy: RetryPolicy, thrown: unknown, { logger }: RetryOptions["ports"]): boolean {
+  try {
+    return retryable(policy, thrown);
+  } catch {
+    logger?.log("error", "Retry policy retryOn() threw or returned a promise; not retrying");
+    return false;
+  }
+}

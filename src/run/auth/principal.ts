@@ -1,0 +1,96 @@
+/** Who makes a request. Every server builds one principal per request, and serves the runs API as restricted to it. */
+import { AgentmaticError } from "../../errors.ts";
+import type { Ids } from "../../ports.ts";
+import { overrideMethods } from "../../util/override-methods.ts";
+import { mapRunViews, withMiddleware } from "../api/middleware.ts";
+import type { ResumeRequest, RuledRuns, RunsApi } from "../api/runs-api.ts";
+import { withoutStacks } from "../errors/serialize-error-cause.ts";
+import { type Access, type Action, checkGrant, checkResidency } from "./grant.ts";
+import { type Permission, restrictToPermission } from "./permissions.ts";
+import { scopeRunsToTenant } from "./tenant-isolation.ts";
+import type { Reauthorize } from "./watch-credential-revocation.ts";
+
+/** An absent field restricts nothing. */
+export interface Principal {
+  /** The name of the credentials, which is recorded with their answers. */
+  readonly subject?: string | undefined;
+  readonly tenant?: string | undefined;
+  /** The end user that the LangGraph API has authenticated. */
+  readonly user?: string | undefined;
+  /** Set if the principal may either read runs or control them, but not both. */
+  readonly onlyPermission?: Permission | undefined;
+  /** The zones or regions to which the principal's runs are restricted. */
+  readonly residency?: readonly string[] | undefined;
+  /** The rule of the run whose code sent the request. It narrows the rule for writes, and grants no reads. */
+  readonly callingRule?: readonly string[] | undefined;
+  /** The region that the principal reads from, as returned by `RegionBoundary.resolveRegion`. */
+  readonly resolvedRegion?: string | undefined;
+  /** Checks the request's credentials again. Absent if the server has no authentication. */
+  readonly reauthorize?: Reauthorize | undefined;
+}
+
+/** Authenticates a request and checks that it has the needed permissions. Throws `Unauthenticated`, `PermissionDenied`. */
+export async function authenticate(access: Access, headers: Headers, needed: readonly Action[]): Promise<Principal> {
+  const principal = await authorize(access, headers, needed);
+  const reauthorize = async () => {
+    if (restrictionsKey(await authorize(access, headers, needed)) === restrictionsKey(principal)) return;
+    throw new AgentmaticError(
+      "PermissionDenied",
+      "The caller's tenant, residency or permissions have changed. Reconnect to continue.",
+    );
+  };
+  return { ...principal, reauthorize };
+}
+
+/** Equal for principals who get the same view of the runs. */
+export function restrictionsKey({
+  subject,
+  tenant,
+  user,
+  onlyPermission,
+  residency,
+  callingRule,
+  resolvedRegion,
+}: Principal): string {
+  return JSON.stringify([subject, tenant, user, onlyPermission, residency, callingRule, resolvedRegion]);
+}
+
+/** Applies a principal's residency rule, tenant and permissions. Throws `Unsupported` for a rule that `runs` cannot enforce. */
+export function restrictToPrincipal(runs: RunsApi | RuledRuns, principal: Principal, ids: Ids): RunsApi {
+  const { subject, tenant, user, onlyPermission, residency } = principal;
+  let restricted = residency === undefined ? runs : applyResidencyRule(runs, residency);
+  if (subject !== undefined) {
+    const inner = restricted;
+    const resume: RunsApi["resume"] = (request, signal) =>
+      inner.resume({ ...request, subject } as ResumeRequest, signal);
+    restricted = overrideMethods(inner, { resume });
+  }
+  if (tenant !== undefined) restricted = scopeRunsToTenant(restricted, tenant, ids);
+  if (tenant !== undefined || user !== undefined)
+    restricted = withMiddleware(restricted, { results: mapRunViews(withoutStacks) });
+  return onlyPermission ? restrictToPermission(restricted, onlyPermission) : restricted;
+}
+
+export function unauthenticatedError(): AgentmaticError {
+  return new AgentmaticError("Unauthenticated", "Authentication failed: the request has no valid credentials.");
+}
+
+async function authorize(access: Access, headers: Headers, needed: readonly Action[]): Promise<Principal> {
+  const grant = await access(headers);
+  // A custom `Access` function may return nothing for an unknown caller.
+  if (!grant) throw unauthenticatedError();
+  checkGrant(grant, needed);
+  const { subject, tenant, residency, actions } = grant;
+  const hasBoth = actions.includes("read") && actions.includes("run");
+  const onlyPermission = hasBoth ? undefined : needed.find((action) => action === "read" || action === "run");
+  return { subject, tenant, residency, onlyPermission };
+}
+
+function applyResidencyRule(runs: RunsApi | RuledRuns, residency: readonly string[]): RunsApi {
+  checkResidency("residency", residency);
+  if ("under" in runs) return runs.under({ regions: residency });
+  throw new AgentmaticError(
+    "Unsupported",
+    "residency: cannot enforce a rule on runs that a remote service manages. Configure the rule on that service.",
+  );
+}

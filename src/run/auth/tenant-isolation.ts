@@ -1,0 +1,174 @@
+/**
+ * Isolates tenants. Stored IDs are prefixed with the tenant's name, so a tenant cannot address another tenant's runs,
+ * threads or schedules.
+ */
+
+import { AgentmaticError } from "../../errors.ts";
+import type { Ids } from "../../ports.ts";
+import { type Call, type CallRequest, mapRunViews, type ResultMappers, withMiddleware } from "../api/middleware.ts";
+import { withRetryKey } from "../api/retry-keys.ts";
+import type { RunsApi, RunView, ScheduleView, ThreadState } from "../api/runs-api.ts";
+import type { ThreadView } from "../api/thread-search-and-store-api.ts";
+import { isChildThread } from "../child-ids.ts";
+import { annotateForkError, mapErrorRunId } from "../errors/idempotent-retry-advice.ts";
+import { checkId, withoutZone, zoned, zoneOf } from "../ids.ts";
+import { checkTenant, ownerInTenant } from "../owner.ts";
+import type { CallerContext } from "../request/normalize-run-context.ts";
+import { hideUnusedGraphs } from "./hide-unused-graphs.ts";
+
+const separator = "/";
+
+/** Checks whether a stored (prefixed) ID belongs to the tenant. */
+export function belongsToTenant(tenant: string, id: string): boolean {
+  return withoutZone(id).startsWith(`${tenant}${separator}`);
+}
+
+export function scopeRunsToTenant(runs: RunsApi, tenant: string, ids: Ids): RunsApi {
+  checkTenant("tenant", tenant);
+  const namespace = new TenantNamespace(tenant);
+  return withMiddleware(runs, {
+    async request(call) {
+      const { tenancy } = call.operation;
+      if (tenancy === "denied")
+        throw new AgentmaticError(
+          "PermissionDenied",
+          `Tenants cannot call ${call.name}(). Use credentials without a tenant.`,
+        );
+      const request = withOwner(call, withStoredIds(call, namespace, ids), tenant);
+      if (tenancy === "partition") return { ...request, tenant };
+      if (tenancy !== "range") return request;
+      const after = request.after ? namespace.toStoredId(request.after) : await startCursor(runs, tenant, call.signal);
+      return { ...request, tenant, caller: tenant, after };
+    },
+    results: { ...tenantResults(namespace), graphs: (graphs) => hideUnusedGraphs(runs, tenant, graphs) },
+    error(thrown, { request: { newThreadId } }) {
+      const advised = newThreadId ? annotateForkError(thrown, namespace.toTenantId(newThreadId)) : thrown;
+      return mapErrorRunId(advised, namespace.toTenantId);
+    },
+  });
+}
+
+function withStoredIds(call: Call, { toStoredId }: TenantNamespace, ids: Ids): CallRequest {
+  const { operation } = call;
+  if (operation.content === "run" && call.request.threadId !== undefined) checkId("threadId", call.request.threadId);
+  // An ID that the service generated would have no prefix.
+  const request = operation.ids.some((field) => field === operation.retry) ? withRetryKey(call, ids) : call.request;
+  const stored = { ...request };
+  for (const field of operation.ids) if (request[field] !== undefined) stored[field] = toStoredId(request[field]);
+  if (request.run?.threadId !== undefined) stored.run = { ...request.run, threadId: toStoredId(request.run.threadId) };
+  return stored;
+}
+
+function withOwner({ operation }: Call, request: CallRequest, tenant: string): CallRequest {
+  const own = (context: CallerContext | undefined) => ({ ...context, ...ownerInTenant(tenant, context) });
+  switch (operation.content) {
+    case "run":
+      return { ...request, key: tenant, context: own(request.context) };
+    case "schedule":
+      return { ...request, run: { ...request.run!, key: tenant, context: own(request.run?.context) } };
+    case "record":
+      return { ...request, context: own(request.context) };
+    case "json":
+    case "none":
+      return request;
+  }
+}
+
+/** Returns a cursor just before the tenant's first ID. A store's IDs share one zone and are listed in order. */
+async function startCursor(runs: RunsApi, tenant: string, signal: AbortSignal | undefined): Promise<string> {
+  const [first = ""] = await runs.threads({ limit: 1 }, signal);
+  return zoned(zoneOf(first), `${tenant}${separator}`);
+}
+
+function tenantResults({ has, toTenantId, run, thread, schedule }: TenantNamespace): Omit<ResultMappers, "graphs"> {
+  const ownRuns = (runs: readonly RunView[]) => runs.filter(({ runId }) => has(runId)).map(run);
+  const state = (stored: ThreadState): ThreadState => ({
+    ...stored,
+    threadId: toTenantId(stored.threadId),
+    runId: toTenantId(stored.runId),
+  });
+  return {
+    ...mapRunViews(run),
+    // A cursor past the tenant's last run would reveal another tenant's ID.
+    runList: ({ runs, next = "" }) => ({ runs: ownRuns(runs), ...(has(next) && { next: toTenantId(next) }) }),
+    runMatches: (page) => ({ ...page, runs: ownRuns(page.runs) }),
+    state,
+    history: (states) => states.map(state),
+    checkpoint: ({ threadId, checkpointId }) => ({ threadId: toTenantId(threadId), checkpointId }),
+    thread,
+    threadIds: (threadIds) => threadIds.filter(has).map(toTenantId),
+    threadMatches: (page) => ({ ...page, threads: page.threads.map(thread) }),
+    schedule,
+    schedules: (all) => all.filter(({ scheduleId }) => has(scheduleId)).map(schedule),
+    // Worker names are often host names, and tenants cannot list workers.
+    timeline: (timeline) => ({
+      ...timeline,
+      steps: timeline.steps.map((step) => ({ ...step, attempt: step.attempt && { ...step.attempt, workerName: "" } })),
+    }),
+    children: (page) => ({
+      ...page,
+      children: page.children.map(({ workerName: _name, ...child }) => ({
+        ...child,
+        runId: toTenantId(child.runId),
+        run: child.run && run(child.run),
+      })),
+    }),
+    fleet: () => ({ coordinatorId: "", workers: [], problems: [], queueDepth: 0 }),
+    items: "keep",
+    modelCall: "keep",
+    receipt: "keep",
+    nothing: "keep",
+  };
+}
+
+/** Translates between the IDs that a tenant uses and the prefixed IDs in the store. */
+export class TenantNamespace {
+  readonly #prefix: string;
+
+  constructor(tenant: string) {
+    this.#prefix = `${tenant}${separator}`;
+  }
+
+  readonly toStoredId = (id: string): string => {
+    // An empty or non-string ID is passed on so that validation rejects it.
+    if (typeof id !== "string" || id === "") return id;
+    if (this.#isHandleId(id)) return id;
+    const zone = zoneOf(id);
+    return zoned(zone, `${this.#prefix}${withoutZone(id)}`);
+  };
+
+  readonly has = (id: string): boolean => withoutZone(id).startsWith(this.#prefix);
+
+  readonly toTenantId = (id: string): string => {
+    if (!this.has(id)) return id;
+    const own = zoned(zoneOf(id), withoutZone(id).slice(this.#prefix.length));
+    return this.#isHandleId(own) ? id : own;
+  };
+
+  /** A child's handle reaches the tenant inside a graph's state, with the stored ID. */
+  #isHandleId(id: string): boolean {
+    return this.has(id) && isChildThread(id);
+  }
+
+  readonly run = (view: RunView): RunView => ({
+    ...view,
+    runId: this.toTenantId(view.runId),
+    ...(view.nextRunId === undefined ? {} : { nextRunId: this.toTenantId(view.nextRunId) }),
+    ...(view.parentRunId === undefined ? {} : { parentRunId: this.toTenantId(view.parentRunId) }),
+    ...(view.submittedRunId === undefined ? {} : { submittedRunId: this.toTenantId(view.submittedRunId) }),
+    threadId: this.toTenantId(view.threadId),
+  });
+
+  readonly thread = ({ lastRunId, ...view }: ThreadView): ThreadView => ({
+    ...view,
+    threadId: this.toTenantId(view.threadId),
+    ...(lastRunId !== undefined && this.has(lastRunId) ? { lastRunId: this.toTenantId(lastRunId) } : {}),
+  });
+
+  readonly schedule = ({ run, lastRunId, ...view }: ScheduleView): ScheduleView => ({
+    ...view,
+    scheduleId: this.toTenantId(view.scheduleId),
+    run: run.threadId === undefined ? run : { ...run, threadId: this.toTenantId(run.threadId) },
+    ...(lastRunId === undefined ? {} : { lastRunId: this.toTenantId(lastRunId) }),
+  });
+}

@@ -1,0 +1,258 @@
+/**
+ * Audits runs that have a residency rule: checks that each stayed in its regions and that its audit record is intact.
+ */
+
+import { AgentmaticError } from "../../../errors.ts";
+import { isPlaceholderRun } from "../../lifecycle/claim-only-runs.ts";
+import { isTerminal, type RunRecord, type RunStatus } from "../../run-record.ts";
+import type { DocumentStore } from "../../store/document-store-interface.ts";
+import type { RunStore } from "../../store/run-store-interface.ts";
+import { type GuardMode, guardModes } from "../outbound/outbound-settings.ts";
+import { allowsRegion, formatRegions } from "../rule.ts";
+import { type AuditEntry, type AuditRecord, claimReason, lateAdmission, verifyAuditRecord } from "./audit-record.ts";
+import { auditRecordPrefix, decodeAuditRecord, loadAuditRecord } from "./audit-record-store.ts";
+
+/** The saver methods that an audit uses. */
+export interface AuditedStore
+  extends Pick<RunStore, "getRun" | "listRuns">,
+    Pick<DocumentStore, "getDocument" | "listDocuments"> {}
+
+export type AuditReason =
+  | "record-missing"
+  | "record-corrupt"
+  | "verification-failed"
+  | "admission-missing"
+  | "end-missing"
+  | "status-missing"
+  | "handoff-missing"
+  | "rule-changed"
+  | "outside-regions"
+  | "outside-host";
+
+interface AuditProblem {
+  readonly reason: AuditReason;
+  readonly message: string;
+}
+
+export interface AuditFinding {
+  readonly runId: string;
+  /** `gone` means that the thread was deleted and only the audit record remains. */
+  readonly status: RunStatus | "gone";
+  /** The regions that executed the run, in order of first use. */
+  readonly regions: readonly string[];
+  /** The hosts that the run sent requests to while the outbound guard was on. Absent if there were none. */
+  readonly hosts?: readonly string[];
+  /** The outbound guard's weakest mode among the run's attempts. Absent if an attempt recorded none, or if there was none. */
+  readonly guard?: GuardMode;
+  readonly handoffs: number;
+  readonly refusals: number;
+  readonly entries: readonly AuditEntry[];
+  /** Violations and inconsistencies. Empty if the run passed the audit. */
+  readonly problems: readonly string[];
+  /** A stable code for each of `problems`, in the same order. */
+  readonly reasons: readonly AuditReason[];
+}
+
+/** The number of audit records that are read concurrently. */
+const pageSize = 50;
+
+/** Audits one run. Returns undefined if the run has no residency rule or does not exist. */
+export async function auditRun(
+  store: AuditedStore,
+  runId: string,
+  key?: Uint8Array,
+): Promise<AuditFinding | undefined> {
+  const record = await store.getRun(runId);
+  const { auditRecord, problem } = await tryLoadRecord(store, runId);
+  if (!auditRecord && !problem && !record?.spec.residency) return undefined;
+  return buildFinding(runId, record, auditRecord, problem ? [problem] : findProblems(record, auditRecord, key));
+}
+
+/** Audits every run with a residency rule that was accepted since `sinceMs`, including runs of deleted threads. */
+export async function* auditRuns(
+  store: AuditedStore,
+  sinceMs: number,
+  key?: Uint8Array,
+): AsyncGenerator<AuditFinding, void> {
+  const seen = new Set<string>();
+  for (let after: string | undefined, full = true; full; ) {
+    const page: readonly RunRecord[] = await store.listRuns({
+      limit: pageSize,
+      strict: true,
+      ...(after === undefined ? {} : { after }),
+    });
+    const restricted = page.filter(({ spec }) => spec.residency && !isPlaceholderRun(spec));
+    for (const { spec } of restricted) seen.add(spec.runId);
+    yield* await auditBatch(
+      store,
+      restricted.filter(({ spec }) => spec.createdAtMs >= sinceMs).map(({ spec }) => spec.runId),
+      key,
+    );
+    after = page.at(-1)?.spec.runId;
+    full = page.length === pageSize;
+  }
+  for (let after: string | undefined, full = true; full; ) {
+    const query = { prefix: auditRecordPrefix, limit: pageSize, ...(after === undefined ? {} : { after }) };
+    const page = await store.listDocuments(query);
+    const others = page
+      .map(({ key: name }) => name.slice(auditRecordPrefix.length))
+      .filter((runId) => !seen.has(runId));
+    const findings = await auditBatch(store, others, key);
+    yield* findings.filter(({ entries }) => (entries[0]?.atMs ?? sinceMs) >= sinceMs);
+    after = page.at(-1)?.key;
+    full = page.length === pageSize;
+  }
+}
+
+/** Deletes the audit records of deleted runs that have no entry since `sinceMs`. Returns the number deleted. */
+export async function pruneAuditRecords(
+  store: AuditedStore & Pick<DocumentStore, "deleteDocument">,
+  sinceMs: number,
+): Promise<number> {
+  let deleted = 0;
+  for (let after: string | undefined, full = true; full; ) {
+    const query = { prefix: auditRecordPrefix, limit: pageSize, ...(after === undefined ? {} : { after }) };
+    const page = await store.listDocuments(query);
+    for (const { key: name, version, value } of page) {
+      const runId = name.slice(auditRecordPrefix.length);
+      const last = decodeAuditRecord(runId, value).entries.at(-1);
+      if (!last || last.atMs >= sinceMs || (await store.getRun(runId))) continue;
+      await store.deleteDocument(name, version);
+      deleted++;
+    }
+    after = page.at(-1)?.key;
+    full = page.length === pageSize;
+  }
+  return deleted;
+}
+
+async function auditBatch(
+  store: AuditedStore,
+  runIds: readonly string[],
+  key?: Uint8Array,
+): Promise<readonly AuditFinding[]> {
+  const findings = await Promise.all(runIds.map((runId) => auditRun(store, runId, key)));
+  return findings.filter((finding) => finding !== undefined);
+}
+
+/** Reports a corrupt record as a problem, so that it does not abort the audit. */
+async function tryLoadRecord(
+  store: AuditedStore,
+  runId: string,
+): Promise<{ auditRecord?: AuditRecord; problem?: AuditProblem }> {
+  try {
+    const auditRecord = await loadAuditRecord(store, runId);
+    return auditRecord ? { auditRecord } : {};
+  } catch (thrown) {
+    if (AgentmaticError.is(thrown, "DataLoss"))
+      return { problem: { reason: "record-corrupt", message: thrown.message } };
+    throw thrown;
+  }
+}
+
+function buildFinding(
+  runId: string,
+  record: RunRecord | undefined,
+  auditRecord: AuditRecord | undefined,
+  found: readonly AuditProblem[],
+): AuditFinding {
+  const entries = auditRecord?.entries ?? [];
+  const all = (wanted: AuditEntry["event"]) => entries.filter(({ event }) => event === wanted);
+  const regions = [...new Set(all("claimed").map(({ region }) => region))];
+  const [handoffs, refusals] = [all("handed-off").length, all("refused").length + all("blocked").length];
+  const hosts = [...new Set([...all("contacted"), ...all("reported")].map(({ reason }) => reason))];
+  const guard = guardModes.find((mode) => all("claimed").some(({ reason }) => reason === claimReason(mode))) ?? "off";
+  const problems = found.map(({ message }) => message);
+  const reasons = found.map(({ reason }) => reason);
+  return {
+    runId,
+    status: record?.state.status ?? "gone",
+    regions,
+    ...(hosts.length > 0 && { hosts }),
+    ...(guard !== "off" && { guard }),
+    handoffs,
+    refusals,
+    entries,
+    problems,
+    reasons,
+  };
+}
+
+function findProblems(
+  record: RunRecord | undefined,
+  auditRecord: AuditRecord | undefined,
+  key?: Uint8Array,
+): readonly AuditProblem[] {
+  if (!auditRecord) return [{ reason: "record-missing", message: "has no residency record" }];
+  const { entries } = auditRecord;
+  const fault = verifyAuditRecord(auditRecord, key);
+  return [
+    ...(fault ? [{ reason: "verification-failed", message: `entry ${fault.seq} ${fault.problem}` } as const] : []),
+    ...findMissingEntries(record, entries),
+    ...findRegionViolations(record, entries),
+  ];
+}
+
+function findMissingEntries(record: RunRecord | undefined, entries: readonly AuditEntry[]): readonly AuditProblem[] {
+  const problems: AuditProblem[] = [];
+  if (entries[0]?.event !== "admitted")
+    problems.push({ reason: "admission-missing", message: "its residency record does not begin with its admission" });
+  // A lone admission entry is valid: the process may have crashed before it stored the run.
+  const hasEnded = record ? isTerminal(record.state.status) : entries.length > 1;
+  // Coordinators do not know that a run was bound late, so they record no end for it.
+  if (!hasEnded || entries[0]?.reason === lateAdmission) return problems;
+  if (entries.at(-1)?.event !== "ended")
+    problems.push({
+      reason: "end-missing",
+      message: "has ended, but its residency record is truncated: the end entry is missing",
+    });
+  if (!record) return problems;
+  const { status, history } = record.state;
+  const ended = entries.some(({ event, reason }) => event === "ended" && reason === status);
+  if (!ended && problems.length === 0)
+    problems.push({
+      reason: "status-missing",
+      message: `is ${status}, but its residency record has no entry for that status`,
+    });
+  if (entries.some(({ event }) => event === "full")) return problems;
+  // A run can end after a hand-off but before the next claim, so the last attempt needs no hand-off entry.
+  const last = entries.findLast(({ event }) => event === "ended")?.attempt ?? 0;
+  for (const { attempt } of history) {
+    if (attempt >= last || entries.some((entry) => entry.event === "handed-off" && entry.attempt === attempt)) continue;
+    problems.push({
+      reason: "handoff-missing",
+      message: `was handed off after attempt ${attempt}, but its residency record has no entry for that`,
+    });
+  }
+  return problems;
+}
+
+function findRegionViolations(record: RunRecord | undefined, entries: readonly AuditEntry[]): readonly AuditProblem[] {
+  const regions = entries.findLast(({ event }) => event === "admitted")?.regions;
+  if (!regions) return [];
+  const problems: AuditProblem[] = [];
+  if (record && entries[0]?.reason !== lateAdmission && record.spec.residency?.regions.join() !== regions.join()) {
+    problems.push({
+      reason: "rule-changed",
+      message: `was admitted under ${formatRegions(regions)}, but its residency rule has since changed`,
+    });
+  }
+  for (const { seq, event, region, store, reason } of entries) {
+    if (event === "reported") {
+      const message = `entry ${seq}: it sent a request to ${reason} in ${region || "no known region"}, outside of its rule`;
+      problems.push({ reason: "outside-host", message });
+    }
+    if (event !== "admitted" && event !== "dispatched" && event !== "claimed") continue;
+    for (const [what, where] of [
+      ["was", region],
+      ["was kept", store.region],
+    ] as const) {
+      if (allowsRegion({ regions }, where)) continue;
+      problems.push({
+        reason: "outside-regions",
+        message: `entry ${seq}: it ${what} in ${where || "no known region"}, outside of ${formatRegions(regions)}`,
+      });
+    }
+  }
+  return problems;
+}

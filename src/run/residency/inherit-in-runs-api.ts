@@ -1,0 +1,36 @@
+/** Gives the runs and schedules that a node creates through a runs API the residency rule and owner of its own run. */
+import { type Call, forward, forwardStream, interceptCalls, runOptionsOf } from "../api/middleware.ts";
+import type { NewRunOptions, RuledRuns, RunsApi } from "../api/runs-api.ts";
+import { type AmbientRun, ambientRun, outsideRun } from "./ambient-run.ts";
+import { withInheritedOwner } from "./inherit-owner.ts";
+import { expandRule, intersectAllRules } from "./rule.ts";
+import { Zones } from "./zones.ts";
+
+export function inheritInRunsApi<Runs extends RunsApi | RuledRuns>(runs: Runs): Runs {
+  const inheriting = interceptCalls({
+    unary(call) {
+      const parent = ambientRun();
+      return parent ? outsideRun(() => forwardAsChild(runs, call, parent)) : forward(runs, call);
+    },
+    stream: (call) => forwardStream(runs, call),
+  });
+  return { ...runs, ...inheriting };
+}
+
+async function forwardAsChild(runs: RunsApi | RuledRuns, call: Call, parent: AmbientRun): Promise<unknown> {
+  const target = parent.residency && "under" in runs ? runs.under(parent.residency) : runs;
+  const options = runOptionsOf(call);
+  if (!options) return await forward(target, call);
+  const owned = withInheritedOwner(await parent.resolveOwner(), options);
+  const run = target === runs ? withInheritedRule(parent, owned) : owned;
+  const request = call.operation.content === "schedule" ? { ...call.request, run } : run;
+  return await forward(target, { ...call, request: request as Call["request"] });
+}
+
+/** A remote service can only be given the rule as part of the request. */
+function withInheritedRule({ residency: inherited, zones }: AmbientRun, options: NewRunOptions): NewRunOptions {
+  if (!inherited) return options;
+  const stated = options.context?.residency;
+  const residency = stated ? intersectAllRules([inherited, expandRule(stated, new Zones(zones))])! : inherited;
+  return { ...options, context: { ...options.context, residency } };
+}

@@ -1,0 +1,66 @@
+/** Holds the LangChain models and embeddings that a native node calls to the run's residency rule. */
+
+import { AgentmaticError } from "../../../errors.ts";
+import { wrapMethodOnce } from "../../../util/wrap-method-once.ts";
+import { ambientRun } from "../ambient-run.ts";
+import { checkOutboundCall } from "../check-outbound-call.ts";
+import { guardFetch } from "../outbound/guard-fetch.ts";
+import { prepareOutboundChecks } from "../outbound/outbound-guard.ts";
+import { isGuardEnforced } from "../outbound/outbound-settings.ts";
+import type { ModelStart } from "./check-langchain-model.ts";
+import { isLangChainLoaded, onLangChainLoad, uncheckedVersions } from "./langchain-presence.ts";
+import { type LangChainScope, withLangChainScope } from "./langchain-scope.ts";
+
+/** Throws `ResidencyViolation` if neither LangChain's callbacks nor the guard would check the node's model calls. */
+export function checkLangChainCalls<T>(node: () => T): T {
+  // Applications without LangChain keep their own `fetch`.
+  if (isLangChainLoaded()) checkEmbeddingRequests();
+  else onLangChainLoad(checkLateImport);
+  if (uncheckedVersions.size > 0 && !isGuardEnforced()) {
+    const text = `Models of @langchain/core ${[...uncheckedVersions].join(" and ")} cannot be checked against the run's residency rule, so the node was not started. Set AGENTMATIC_OUTBOUND_GUARD=enforce, or upgrade agentmatic.`;
+    throw new AgentmaticError("ResidencyViolation", text, {
+      details: { filter: "residency", reason: "outbound-call" },
+    });
+  }
+  return withLangChainScope(new NodeModelCheck(), node);
+}
+
+/** LangChain's embeddings have no callbacks, so only their requests reveal them. */
+export function checkEmbeddingRequests(): void {
+  wrapMethodOnce(globalThis, "fetch", guardFetch);
+}
+
+function checkLateImport(): void {
+  checkEmbeddingRequests();
+  // A failure is reported to the next run, which awaits the same promise.
+  prepareOutboundChecks()?.catch(() => {});
+}
+
+/** A LangChain callback handler. */
+class NodeModelCheck implements LangChainScope {
+  readonly name = "agentmatic_node_residency";
+  readonly awaitHandlers = true;
+  readonly raiseError = true;
+  isDeclared = false;
+
+  copy(): this {
+    return this;
+  }
+
+  handleChatModelStart(...call: ModelStart): Promise<void> {
+    return this.handleLLMStart(...call);
+  }
+
+  async handleLLMStart(...call: ModelStart): Promise<void> {
+    // LangChain's context also reaches `outsideRun` and the runs that the node starts.
+    const run = ambientRun();
+    if (!run?.residency) return;
+    const { isDeclared } = this;
+    const { checkLangChainModel } = await import("./check-langchain-model.ts");
+    await checkLangChainModel(
+      call,
+      (region, what) => checkOutboundCall(run.residency, what, region, run.metrics),
+      isDeclared,
+    );
+  }
+}

@@ -1,0 +1,71 @@
+/** The table that says in which region each host processes the data sent to it. */
+import { invalid } from "../../../errors.ts";
+import { isRegionName } from "../../../util/region-names.ts";
+import { isObject } from "../../request/field-validators.ts";
+import { globalEndpoints } from "./provider-routing.ts";
+import { portOf } from "./socket-url.ts";
+
+/** Maps `host`, `host:port` or `*.domain` to a region or a zone. */
+export type HostRegionTable = Readonly<Record<string, string>>;
+
+const hostPattern = /^(\*\.)?(\[[\da-f:.]+\]|[^\s*/:@?#\\]+)(:[1-9]\d{0,4})?$/i;
+
+export class HostRegions {
+  readonly #regions: Map<string, string> = new Map();
+
+  /** Takes a table, or text such as `llm.example.eu=eu,*.internal=eu-west-1`. Throws `InvalidArgument`. */
+  constructor(table: HostRegionTable | string, field: string) {
+    if (typeof table !== "string" && !isObject(table)) throw invalid(field, "must map hosts to regions");
+    const entries = typeof table === "string" ? splitEntries(table) : Object.entries(table);
+    for (const [index, [host, region, extra]] of entries.entries()) {
+      const key = normalizeHost(host ?? "");
+      // The entry is not quoted, because a pasted URL may hold credentials.
+      if (key === undefined || typeof region !== "string" || !isRegionName(region) || extra !== undefined)
+        throw invalid(
+          field,
+          `entry ${index + 1} must be a host without scheme or path, and its region, as in llm.example.eu=eu`,
+        );
+      if (this.#regions.has(key)) throw invalid(field, `"${key}" is listed twice`);
+      this.#regions.set(key, region);
+    }
+  }
+
+  get regions(): readonly string[] {
+    return [...new Set(this.#regions.values())];
+  }
+
+  /** Each host as URLs spell it, with its region. */
+  get entries(): readonly (readonly [host: string, region: string])[] {
+    return [...this.#regions];
+  }
+
+  /** Uses the most specific entry. One without a port covers all ports. */
+  regionOf(url: URL): string | undefined {
+    const hostname = hostnameOf(url);
+    const labels = hostname.split(".");
+    const port = portOf(url);
+    const maxSkipped = globalEndpoints.has(hostname) ? 0 : labels.length - 1;
+    for (let skipped = 0; skipped <= maxSkipped; skipped++) {
+      const name = (skipped > 0 ? "*." : "") + labels.slice(skipped).join(".");
+      const region = this.#regions.get(`${name}:${port}`) ?? this.#regions.get(name);
+      if (region !== undefined) return region;
+    }
+    return undefined;
+  }
+}
+
+function splitEntries(text: string): string[][] {
+  const entries = text.split(/[,;\n]/).filter((entry) => entry.trim() !== "");
+  return entries.map((entry) => entry.split("=").map((part) => part.trim()));
+}
+
+/** Spells a host as URLs do: in lower case and Punycode. */
+function normalizeHost(host: string): string | undefined {
+  const [, wildcard = "", name, port = ""] = hostPattern.exec(host) ?? [];
+  const url = name && URL.parse(`https://${name}${port}`);
+  return url ? wildcard + hostnameOf(url) + port : undefined;
+}
+
+function hostnameOf({ hostname }: URL): string {
+  return hostname.replace(/\.$/, "");
+}

@@ -1,0 +1,7 @@
+/** Calls agents and graphs through the URL of `agentmatic serve`. It needs only `fetch`, and does not load the engine. */
+
+export { Command, Overwrite, Send } from "../../../engine/graph/command.ts";
+export { AgentmaticError } from "../../../errors.ts";
+export { connectGraph, type RemoteGraphOf } from "../../url-client/connect-graph.ts";
+export type { ServerOptions } from "../../url-client/server-connection.ts";
+export { connect, type RemoteAgentOf } from "./remote-agent.ts";

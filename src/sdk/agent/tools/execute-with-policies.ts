@@ -1,0 +1,111 @@
+/** Calls a tool's `execute` in a span, under its timeout, retry policy and shared rate limit. */
+
+import {
+  asyncContext,
+  type CallSpan,
+  isGraphInterrupt,
+  type NodeContext,
+} from "../../../engine/graph/nodes/node-context.ts";
+import { withRetry } from "../../../engine/policy/retry.ts";
+import { withTimeout } from "../../../engine/policy/timeout.ts";
+import type { TaskContext } from "../../../engine/tasks/task-context.ts";
+import { AgentmaticError } from "../../../errors.ts";
+import { unwrapBlockedRequest } from "../../../run/residency/outbound/check-request.ts";
+import { genAi } from "../../../run/telemetry/tracing/gen-ai-attributes.ts";
+import { isSessionLostError } from "../mcp/mcp-connection.ts";
+import { acquirePermit } from "../shared-rate-limit.ts";
+import { ResultConversionError, unwrapResult } from "./output/to-tool-output.ts";
+import { type Tool, toRetryPolicies } from "./tool.ts";
+import type { ToolCallContext } from "./tool-call-context.ts";
+
+export function executeWithPolicies(
+  tool: Tool,
+  input: unknown,
+  toolContext: ToolCallContext,
+  context: NodeContext,
+): Promise<unknown> {
+  const span = context.callSpan("tool", {
+    [genAi.tool]: tool.name,
+    [genAi.toolCallId]: toolContext.toolCallId,
+  });
+  const { timeoutMs, retryPolicy, sharedLimit } = tool;
+  const isPlain = timeoutMs === undefined && retryPolicy === undefined && !sharedLimit;
+  const run = () =>
+    isPlain
+      ? runSuspendable(context, () => tool.execute(input as never, toolContext))
+      : executeWithRetries(tool, input, toolContext, context);
+  return traceToolCall(span, input, run);
+}
+
+/** Makes a wait for child runs end the tool's span and timeout. The engine may be of a release without child runs. */
+function runSuspendable(context: NodeContext, run: () => unknown): unknown {
+  const attempt = (context as Partial<TaskContext>).taskAttempt;
+  return attempt?.runSuspendable ? attempt.runSuspendable(run) : run();
+}
+
+async function traceToolCall(span: CallSpan, input: unknown, run: () => unknown): Promise<unknown> {
+  span.tell(genAi.toolArguments, () => input, ["arguments"]);
+  try {
+    const result = await span.around(run);
+    span.tell(genAi.toolResult, () => unwrapResult(result), ["result"]);
+    return result;
+  } catch (thrown) {
+    if (!isGraphInterrupt(thrown)) span.fail(AgentmaticError.from(thrown));
+    throw thrown;
+  } finally {
+    span.end();
+  }
+}
+
+function executeWithRetries(
+  tool: Tool,
+  input: unknown,
+  toolContext: ToolCallContext,
+  context: NodeContext,
+): Promise<unknown> {
+  const { name, timeoutMs, retryPolicy, sharedLimit } = tool;
+  const { ports, signal, deadlineMs, heartbeat } = context;
+  const runAttempt = async (attempt: number): Promise<unknown> => {
+    if (sharedLimit) await acquirePermit(sharedLimit, context);
+    const part = (context as TaskContext).part(attempt);
+    const run = async () => runSuspendable(part, () => tool.execute(input as never, toolContext.forAttempt(part)));
+    const work = () => asyncContext()?.run(part, run) ?? run();
+    try {
+      if (timeoutMs === undefined) return await work();
+      return await withTimeout({ runTimeout: timeoutMs }, { ports, signal, name }, (time) => {
+        part.during(time);
+        return work();
+      });
+    } catch (thrown) {
+      // Stop this attempt's remaining work, so that it cannot overlap with a retry or the next model turn.
+      if (!signal.aborted && !isRunLevelError(thrown)) await part.fail(thrown);
+      // The same applies to a failed run that is resumed later, for example with a larger budget.
+      else if (AgentmaticError.is(unwrapBlockedRequest(thrown), "BudgetExceeded", "ResidencyViolation"))
+        await part.abandon(thrown);
+      throw thrown;
+    }
+  };
+  const deadline = deadlineMs === undefined ? {} : { deadlineMs };
+  return withRetry(toRetryPolicies(retryPolicy), runAttempt, {
+    ports,
+    signal,
+    name,
+    final: isRunLevelError,
+    heartbeat,
+    ...deadline,
+  });
+}
+
+/** Returns true for errors and interrupts that must reach the run's caller instead of the model. */
+export function isRunLevelError(thrown: unknown): boolean {
+  // A child run's own budget says nothing about its caller's.
+  if (AgentmaticError.is(thrown, "BudgetExceeded") && thrown.details.limit === "child") return false;
+  if (
+    isGraphInterrupt(thrown) ||
+    AgentmaticError.is(unwrapBlockedRequest(thrown), "BudgetExceeded", "ResidencyViolation")
+  )
+    return true;
+  if (thrown instanceof ResultConversionError || isSessionLostError(thrown)) return true;
+  // The resume value failed the interrupt's schema, so the engine must reopen the interrupt.
+  return thrown instanceof Error && thrown.name === "RefusedAnswer";
+}

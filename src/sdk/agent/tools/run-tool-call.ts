@@ -1,0 +1,180 @@
+/** Executes one tool call: validates its input, obtains approval, runs the tool and builds the result message. */
+
+import type { LanguageModelV4ToolCallPart, LanguageModelV4ToolResultOutput } from "@ai-sdk/provider";
+import type { Budget, NodeContext } from "../../../engine/graph/nodes/node-context.ts";
+import type { TaskContext } from "../../../engine/tasks/task-context.ts";
+import { AgentmaticError } from "../../../errors.ts";
+import type { StaffRequest } from "../../../run/unfinished-calls.ts";
+import type { AgentMessage } from "../messages.ts";
+import { type InheritedUsage, UsageTracker } from "../usage/nested-usage-tracker.ts";
+import type { Usage } from "../usage/token-usage.ts";
+import { obtainApproval } from "./approval.ts";
+import { effectiveApproval, needsStaff } from "./enforce-caller-approvals.ts";
+import { executeWithPolicies, isRunLevelError } from "./execute-with-policies.ts";
+import { findConversionFailure, recordConversionFailure } from "./output/conversion-failure.ts";
+import { ResultConversionError, toEditedToolOutput, toToolOutput } from "./output/to-tool-output.ts";
+import { type Tool, unknownToolError } from "./tool.ts";
+import { type CallRecord, ToolCallContext } from "./tool-call-context.ts";
+
+/** The `Send` payload of a tool call task. */
+export interface ToolCall
+  extends Pick<LanguageModelV4ToolCallPart, "toolCallId" | "toolName" | "input">,
+    InheritedUsage {
+  /** If set, the call is skipped and the model receives this error message. Stored in checkpoints under this key. */
+  readonly refusal?: string;
+  /** Set if the call was made in an earlier turn, and still awaits staff. */
+  readonly repeats?: StaffRequest;
+}
+
+export interface ToolCallUpdate {
+  readonly messages: AgentMessage;
+  /** The usage of agents nested in the tool. */
+  readonly usage?: Usage;
+}
+
+/** The name of the durable call that stores what an approval function returned. */
+const approvalCall = "approval";
+
+/** The maximum length of an error message that is sent to the model. */
+const maxErrorChars = 2_000;
+
+/**
+ * Runs a tool call and returns its result message. Ordinary tool errors become error results for the model. Interrupts,
+ * rejected resume values and cancellation propagate to the engine.
+ *
+ * @throws `BudgetExceeded` if a nested agent exhausts the budget.
+ * @throws `ResidencyViolation` if the run may not use the tool's region.
+ * @throws `StateNotSerializable` if the result cannot be represented as JSON.
+ * @throws `Unsupported` on a worker of release 0.1, which does not track approval requests.
+ */
+export async function runToolCall(
+  tools: ReadonlyMap<string, Tool>,
+  call: ToolCall,
+  context: NodeContext,
+  budget?: Budget,
+): Promise<ToolCallUpdate> {
+  const { toolCallId, toolName } = call;
+  if (!("taskAttempt" in context)) {
+    const text = `Cannot call tool "${toolName}": the worker runs an older agentmatic than the agent's module. Upgrade the worker.`;
+    throw new AgentmaticError("Unsupported", text);
+  }
+  const tracker = new UsageTracker(context, call, budget);
+  const record: CallRecord = { toolCallId, toolName, taskId: context.taskId };
+  const toolContext = new ToolCallContext(record, context, tracker);
+  let output: LanguageModelV4ToolResultOutput;
+  try {
+    output =
+      findConversionFailure(context as TaskContext) ??
+      (await resolveToolOutput(tools, call, context as TaskContext, toolContext));
+  } catch (thrown) {
+    if (thrown instanceof ResultConversionError) {
+      await recordConversionFailure(context as TaskContext);
+      throw thrown.cause;
+    }
+    if (context.signal.aborted || isRunLevelError(thrown)) throw thrown;
+    output = { type: "error-text", value: truncateError(AgentmaticError.from(thrown).message) };
+  }
+  const part = { type: "tool-result", toolCallId, toolName, output } as const;
+  const { backgroundTask } = record;
+  const messages: AgentMessage = {
+    role: "tool",
+    content: [part],
+    id: `${context.taskId}/${toolCallId}`,
+    ...(backgroundTask && { backgroundTask }),
+  };
+  const usage = tracker.close();
+  return usage ? { messages, usage } : { messages };
+}
+
+async function resolveToolOutput(
+  tools: ReadonlyMap<string, Tool>,
+  call: ToolCall,
+  context: TaskContext,
+  toolContext: ToolCallContext,
+): Promise<LanguageModelV4ToolResultOutput> {
+  if (call.refusal !== undefined) return { type: "error-text", value: call.refusal };
+  const tool = tools.get(call.toolName);
+  if (!tool) throw unknownToolError(call.toolName, tools.keys());
+  const approval = effectiveApproval(tool, context.graph, context.taskAttempt.callerTools);
+  if (tool.region !== undefined) context.checkRegion(tool.region, describeTool(tool));
+  const rawInput = readInput(call.input);
+  if (call.repeats) return await executeIfApproved(tool, rawInput, toolContext, context, call.repeats);
+  if (context.taskAttempt.approvalRequested) return await resumeApproval(tool, rawInput, toolContext, context);
+  const input = await tool.read(rawInput);
+  if (approval && (await needsApproval(approval, input, toolContext, context)))
+    return await executeIfApproved(tool, rawInput, toolContext, context);
+  return toToolOutput(tool, await executeWithPolicies(tool, input, toolContext, context));
+}
+
+/** Once approval has been requested, only the answer decides: a deploy may have changed the tool's setting since. */
+async function resumeApproval(
+  tool: Tool,
+  rawInput: unknown,
+  toolContext: ToolCallContext,
+  context: TaskContext,
+): Promise<LanguageModelV4ToolResultOutput> {
+  const first = context.taskAttempt.firstStoredCall;
+  const fromFunction = typeof tool.approval === "function" || typeof first?.result === "boolean";
+  // Replaying the approval function's stored result keeps the tool's own durable calls at their positions.
+  if (first?.name === approvalCall && fromFunction) await context.task(approvalCall, () => true);
+  return await executeIfApproved(tool, rawInput, toolContext, context);
+}
+
+async function executeIfApproved(
+  tool: Tool,
+  rawInput: unknown,
+  toolContext: ToolCallContext,
+  context: TaskContext,
+  repeats?: StaffRequest,
+): Promise<LanguageModelV4ToolResultOutput> {
+  const isForStaff = repeats || needsStaff(tool, context.graph, context.taskAttempt.callerTools);
+  // Asking again does not extend the time to answer.
+  const remainingMs = repeats?.untilMs && Math.max(1, repeats.untilMs - context.ports.clock.wallMs());
+  const request = {
+    tool: tool.name,
+    input: rawInput,
+    toolCallId: toolContext.toolCallId,
+    ...(isForStaff && { approver: "staff" as const }),
+  };
+  const timedTool = remainingMs ? { ...tool, approvalTimeoutMs: remainingMs } : tool;
+  const outcome = await obtainApproval(context, timedTool, request, repeats?.schemaHash);
+  if (!outcome.approved) return { type: "execution-denied", reason: truncateError(outcome.reason) };
+  if (repeats?.contextRunId) await context.useContextOf(repeats.contextRunId);
+  const result = await executeWithPolicies(tool, outcome.parsed, toolContext, context);
+  return outcome.edit ? toEditedToolOutput(tool, result, outcome.edit.input) : toToolOutput(tool, result);
+}
+
+/** An approval function runs as a durable call, so that every execution of a tool call gets the same decision. */
+async function needsApproval(
+  approval: NonNullable<Tool["approval"]>,
+  input: unknown,
+  toolContext: ToolCallContext,
+  context: TaskContext,
+): Promise<boolean> {
+  if (typeof approval === "boolean") return approval;
+  const decide = () => approval(input as never, toolContext);
+  const first = context.taskAttempt.firstStoredCall;
+  // Parsing the input may have been asynchronous. Workers before release 0.4 lack this method.
+  context.taskAttempt.continueInOrder?.();
+  // If the tool started before a deploy added the function, the first position belongs to one of the tool's own calls.
+  return (await (first && first.name !== approvalCall ? decide() : context.task(approvalCall, decide))) !== false;
+}
+
+/** Names a tool in residency errors. Only MCP tools can have an unknown (empty) region. */
+function describeTool({ name, region }: Tool): string {
+  return `tool "${name}"${region === "" ? " (mcpTools was given no region, and its host is not in AGENTMATIC_HOST_REGIONS)" : ""}`;
+}
+
+/** String input is raw model output that did not parse to an object. Parsing it again recovers the syntax error. */
+function readInput(input: unknown): unknown {
+  if (typeof input !== "string") return input;
+  try {
+    return JSON.parse(input);
+  } catch (thrown) {
+    throw new AgentmaticError("InvalidArgument", `input: is not JSON: ${AgentmaticError.from(thrown).message}`);
+  }
+}
+
+export function truncateError(message: string): string {
+  return message.length > maxErrorChars ? `${message.slice(0, maxErrorChars).toWellFormed()}…` : message;
+}

@@ -1,0 +1,149 @@
+/** Implements `ToolRunContext` by adding per-call fields to the node's context. */
+
+import type { NodeContext } from "../../../engine/graph/nodes/node-context.ts";
+import type { TaskContext } from "../../../engine/tasks/task-context.ts";
+import { isChildThread } from "../../../run/child-ids.ts";
+import { toIdempotencyUuid } from "../../../run/idempotency-uuid.ts";
+import type { AgentMessage, BackgroundTask } from "../messages.ts";
+import type { UsageTracker } from "../usage/nested-usage-tracker.ts";
+import type { ToolRunContext } from "./tool.ts";
+
+/** What the attempts of one tool call share. */
+export interface CallRecord {
+  readonly toolCallId: string;
+  readonly toolName: string;
+  readonly taskId: string;
+  backgroundTask?: BackgroundTask;
+}
+
+export class ToolCallContext implements ToolRunContext {
+  readonly #node: NodeContext;
+  readonly #tracker: UsageTracker;
+  readonly #call: CallRecord;
+
+  constructor(call: CallRecord, node: NodeContext, tracker: UsageTracker) {
+    this.#call = call;
+    this.#node = node;
+    this.#tracker = tracker;
+  }
+
+  /** Returns the context for one attempt of this call. */
+  forAttempt(node: NodeContext): ToolCallContext {
+    return new ToolCallContext(this.#call, node, this.#tracker);
+  }
+
+  recordBackgroundTask(child: BackgroundTask["child"], task: string): void {
+    const { toolName, toolCallId } = this.#call;
+    this.#call.backgroundTask = { toolName, toolCallId, task, child };
+  }
+
+  get ownsConversation(): boolean {
+    return ownsConversation(this.#node as TaskContext);
+  }
+
+  /** The task whose result is this call's message. */
+  get taskId(): string {
+    return this.#call.taskId;
+  }
+
+  get retryAttempt(): number {
+    return this.#node.retryAttempt;
+  }
+  get runId(): string {
+    return this.#node.runId;
+  }
+  get threadId(): string {
+    return this.#node.threadId;
+  }
+  get user(): string | undefined {
+    return this.#node.user;
+  }
+  get correlationId(): string {
+    return this.#node.correlationId;
+  }
+  get toolCallId(): string {
+    return this.#call.toolCallId;
+  }
+  get messages(): readonly AgentMessage[] {
+    return ((this.#node as TaskContext).taskAttempt.options.state?.messages ?? []) as readonly AgentMessage[];
+  }
+  get idempotencyKey(): string {
+    return `${this.#node.idempotencyKey}/${this.#call.toolCallId}`;
+  }
+  get idempotencyUuid(): string {
+    return toIdempotencyUuid(this.idempotencyKey);
+  }
+  get signal(): AbortSignal {
+    return this.#node.signal;
+  }
+  get config(): ToolRunContext["config"] {
+    return this.#node.config;
+  }
+  get context(): ToolRunContext["context"] {
+    return this.#node.context;
+  }
+  get deadlineMs(): number | undefined {
+    return this.#node.deadlineMs;
+  }
+  get residency(): ToolRunContext["residency"] {
+    return this.#node.residency;
+  }
+  get checkRegion(): ToolRunContext["checkRegion"] {
+    return this.#node.checkRegion;
+  }
+  get store(): ToolRunContext["store"] {
+    return this.#node.store;
+  }
+  get ports(): ToolRunContext["ports"] {
+    return this.#node.ports;
+  }
+  get interrupt(): ToolRunContext["interrupt"] {
+    return this.#node.interrupt;
+  }
+  get sleep(): ToolRunContext["sleep"] {
+    return this.#node.sleep;
+  }
+  get waitForSignal(): ToolRunContext["waitForSignal"] {
+    return this.#node.waitForSignal;
+  }
+  get runChild(): TaskContext["runChild"] {
+    return (this.#node as TaskContext).runChild;
+  }
+  get startChild(): TaskContext["startChild"] {
+    return (this.#node as TaskContext).startChild;
+  }
+  get waitForChild(): TaskContext["waitForChild"] {
+    return (this.#node as TaskContext).waitForChild;
+  }
+  get signalChild(): TaskContext["signalChild"] {
+    return (this.#node as TaskContext).signalChild;
+  }
+  get cancelChild(): TaskContext["cancelChild"] {
+    return (this.#node as TaskContext).cancelChild;
+  }
+  get race(): TaskContext["race"] {
+    return (this.#node as TaskContext).race;
+  }
+  get stream(): ToolRunContext["stream"] {
+    return this.#node.stream;
+  }
+  get heartbeat(): () => void {
+    return this.#node.heartbeat;
+  }
+  get task(): ToolRunContext["task"] {
+    return this.#node.task;
+  }
+  get invoke(): ToolRunContext["invoke"] {
+    return (graph, input, options) => {
+      const work = this.#tracker.invoke(this.#node, graph, input, options);
+      // Prevent an unhandled rejection from crashing the process if the tool does not await the result.
+      work.catch(() => undefined);
+      return work;
+    };
+  }
+}
+
+/** Whether the agent will have later turns. A subgraph, a child run and a graph without a checkpointer have none. */
+export function ownsConversation({ ns, host, threadId }: TaskContext): boolean {
+  return ns === "" && host !== undefined && !isChildThread(threadId);
+}

@@ -1,0 +1,151 @@
+/** Charges the model usage of agents nested in a tool call to the run that called the tool. */
+
+import type { UsageOptions } from "../../../engine/children/child-call-arguments.ts";
+import type { Plan } from "../../../engine/graph/execution-plan.ts";
+import type { Budget, CallIdOptions, Nestable, NodeContext } from "../../../engine/graph/nodes/node-context.ts";
+import { attachUsageTracker, nearestUsageTracker } from "../../../engine/graph/nodes/usage-tracker-lookup.ts";
+import type { TaskContext } from "../../../engine/tasks/task-context.ts";
+import { isObject } from "../../../run/request/field-validators.ts";
+import type { AgentMessage } from "../messages.ts";
+import { effectiveBudget, remainingBudget } from "./budget.ts";
+import {
+  addUsage,
+  currentUsage,
+  initialUsage,
+  totalOf,
+  type Usage,
+  usageChannel,
+  usageOfCounts,
+  usageSince,
+} from "./token-usage.ts";
+
+/** The usage that a tool call inherits from the calling agent. */
+export interface InheritedUsage {
+  /** The agent's usage before the call. */
+  readonly used?: Usage;
+}
+
+/** The run's usage so far, as far as one agent can see it, and the budget that applies. */
+export interface BudgetStatus {
+  readonly used: Usage;
+  readonly budget: Budget | undefined;
+}
+
+/** Finds the tracker of the nearest enclosing tool call, through any number of subgraphs. */
+export function findUsageTracker(context: NodeContext): UsageTracker | undefined {
+  return nearestUsageTracker((context as TaskContext).outer);
+}
+
+/** Returns an agent's usage and budget, including those of the agents that called it. */
+export function getBudgetStatus(
+  context: NodeContext,
+  agentUsage: Usage,
+  agentBudget: Budget | undefined,
+): BudgetStatus {
+  return (
+    findUsageTracker(context)?.standing(context, agentUsage, agentBudget) ?? {
+      used: agentUsage,
+      budget: effectiveBudget(context.budget, agentBudget),
+    }
+  );
+}
+
+/**
+ * Accumulates the model usage of the agents that run inside one tool call.
+ *
+ * Nested agents report after every model response, so their usage counts even if they later fail or a parent graph
+ * drops their state. Reports are cumulative, so an agent that resumes after a crash restores its earlier usage.
+ * They may come from another release of this package, so the method names must not change.
+ */
+export class UsageTracker {
+  readonly #node: NodeContext;
+  /** The calling agent's usage and budget. Its limits also apply to nested agents. */
+  readonly #callerStatus: BudgetStatus;
+  #spent: Usage | undefined;
+  /** The usage already counted for each agent, by checkpoint namespace. */
+  #counted: Map<string, Usage> | undefined;
+  /** The message IDs of the model responses already counted. */
+  #responseIds: Set<unknown> | undefined;
+  /** The reports of child runs already counted. A tool may await one child several times. */
+  #childReports: Set<object> | undefined;
+
+  constructor(context: NodeContext, { used }: InheritedUsage, budget?: Budget) {
+    const agentUsage = currentUsage(used, context);
+    const parent = findUsageTracker(context);
+    if (parent && !parent.counted(context.ns)) parent.count(context.ns, agentUsage);
+    this.#node = context;
+    this.#callerStatus = getBudgetStatus(context, agentUsage, budget);
+    attachUsageTracker(context, this);
+  }
+
+  /** Reports the call's total usage to the parent tracker and returns it. Returns undefined if no model was called. */
+  close(): Usage | undefined {
+    const spent = this.#spent;
+    if (!spent) return undefined;
+    const { ns } = this.#node;
+    const parent = findUsageTracker(this.#node);
+    parent?.count(ns, addUsage(parent.counted(ns)!, spent));
+    return spent;
+  }
+
+  /** Combines the caller's budget with the nested agent's limits, which cover only that agent's own usage. */
+  standing(context: NodeContext, agentUsage: Usage, agentBudget: Budget | undefined): BudgetStatus {
+    const total = this.#spent ? addUsage(this.#callerStatus.used, this.#spent) : this.#callerStatus.used;
+    const { inputTokens, outputTokens, cost } = usageSince(total, agentUsage);
+    const limits = context.budget === this.#node.budget ? agentBudget : effectiveBudget(context.budget, agentBudget);
+    const budget = effectiveBudget(this.#callerStatus.budget, limits, { tokens: inputTokens + outputTokens, cost });
+    return { used: { ...total, lastInputTokens: agentUsage.lastInputTokens }, budget };
+  }
+
+  counted(ns: string): Usage | undefined {
+    return this.#counted?.get(ns);
+  }
+
+  /** Records an agent's cumulative usage, adding only the increase since `from`. */
+  count(ns: string, agentUsage: Usage, from: Usage = this.counted(ns) ?? initialUsage(this.#node)): void {
+    this.#add(usageSince(agentUsage, from));
+    this.#counted ??= new Map();
+    this.#counted.set(ns, agentUsage);
+  }
+
+  /** Records that a model response has been counted. */
+  answered(id: string): void {
+    this.#responseIds ??= new Set();
+    this.#responseIds.add(id);
+  }
+
+  /**
+   * Invokes a subgraph. An agent that finished before a crash does not report again, so its usage is read from its
+   * output.
+   */
+  async invoke(node: NodeContext, graph: Nestable, input: unknown, options?: CallIdOptions): Promise<unknown> {
+    const { channels } = graph.plan as Plan;
+    if (channels?.get("usage") !== usageChannel || !isObject(input)) return await node.invoke(graph, input, options);
+    const emptyUsage = initialUsage(node);
+    // Reset the usage channel, because a stateful agent still holds the usage of its previous task.
+    const output = await node.invoke(graph, { ...input, usage: { __overwrite__: emptyUsage } }, options);
+    const { messages, usage } = output as { messages?: readonly AgentMessage[]; usage?: Usage };
+    if (usage && !this.#responseIds?.has(messages?.at(-1)?.id)) this.#add(usageSince(usage, emptyUsage));
+    return output;
+  }
+
+  /** Limits a child run to what is left of the budget, and counts its usage when its result or error is delivered. */
+  childOptions(): UsageOptions {
+    const { budget, used: before } = this.#callerStatus;
+    const used = this.#spent ? addUsage(before, this.#spent) : before;
+    const chainBudget = (this.#node as TaskContext).chainLimits?.budget;
+    return {
+      remainingBudget: remainingBudget([budget, used], [chainBudget, totalOf(used)]),
+      onUsage: (counts) => {
+        this.#childReports ??= new Set();
+        if (!this.#childReports.has(counts)) this.#add(usageOfCounts(this.#node, counts));
+        this.#childReports.add(counts);
+      },
+    };
+  }
+
+  #add(usage: Usage): void {
+    if (usage.calls !== 0 || totalOf(usage).calls !== 0)
+      this.#spent = this.#spent ? addUsage(this.#spent, usage) : usage;
+  }
+}

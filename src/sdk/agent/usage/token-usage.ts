@@ -1,0 +1,216 @@
+/** Counts the tokens that a run uses, and what they cost. */
+import type { LanguageModelV4Usage } from "@ai-sdk/provider";
+import type { WorkerAccess } from "../../../engine/execution/worker-access-for-adapters.ts";
+import type { NodeContext } from "../../../engine/graph/nodes/node-context.ts";
+import { Annotation, type Channel } from "../../../engine/graph/state/channels.ts";
+import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
+import { wakeSeriesId } from "../../../run/chain-links.ts";
+import { isObject } from "../../../run/request/field-validators.ts";
+
+/** Model usage, counted from the start of a run. */
+export interface UsageCounts {
+  readonly runId: string;
+  /** The number of model calls that returned a response. */
+  readonly calls: number;
+  readonly inputTokens: number;
+  readonly outputTokens: number;
+  /** The cost in the currency of `Price`, or 0 if no price is set. */
+  readonly cost: number;
+}
+
+/** The model usage of a run and its wake runs. New input, an answer or a retry starts from zero. */
+export interface Usage extends UsageCounts {
+  /** The usage since the work was submitted, if an answer or a retry has continued it. Read `usage.total ?? usage`. */
+  readonly total?: UsageCounts;
+  /** The input tokens of the latest call, used as a lower bound for the next prompt. */
+  readonly lastInputTokens: number;
+  /** The run's position on its thread, used to ignore late updates from earlier runs. */
+  readonly place?: RunPosition;
+}
+
+/** The engine's contexts also name the first run of their chain. */
+type UsageContext = Pick<NodeContext, "runId"> & { readonly submittedRunId?: string | undefined };
+
+interface RunPosition {
+  readonly threadId: string;
+  /** Increases with each run admitted to the thread. */
+  readonly ticket: number;
+}
+
+/** A model's prices per million tokens, in any one currency. */
+export interface Price {
+  readonly inputPerMillion: number;
+  readonly outputPerMillion: number;
+  /** The price of input tokens read from the provider's prompt cache. Defaults to `inputPerMillion`. */
+  readonly cachedInputPerMillion?: number;
+  /** The price of input tokens written to the provider's prompt cache. Defaults to `inputPerMillion`. */
+  readonly cacheWritePerMillion?: number;
+}
+
+interface BilledTokens {
+  /** Includes the tokens that were read from the cache or written to it. */
+  readonly input: number;
+  readonly output: number;
+  readonly cacheRead: number | undefined;
+  readonly cacheWrite: number | undefined;
+}
+
+const priceNames: OptionNames<Price> = {
+  inputPerMillion: true,
+  outputPerMillion: true,
+  cachedInputPerMillion: true,
+  cacheWritePerMillion: true,
+};
+const million = 1_000_000;
+
+export function noUsage(runId: string): Usage {
+  return { runId, calls: 0, inputTokens: 0, outputTokens: 0, cost: 0, lastInputTokens: 0 };
+}
+
+/** Returns zero usage for the context's run and chain. */
+export function initialUsage({ runId, submittedRunId = runId }: UsageContext): Usage {
+  return withTotal(noUsage(wakeSeriesId(runId)), noUsage(wakeSeriesId(submittedRunId)));
+}
+
+export function totalOf(usage: Usage): UsageCounts {
+  return usage.total ?? usage;
+}
+
+/**
+ * The reducer of the `usage` channel. It sums usage within a run and restarts for a new run. An update from an earlier
+ * run counts only towards the total: it arrives when a task finished before an interrupt and the resuming run commits.
+ */
+export function addUsage(current: Usage, update: Usage): Usage {
+  if (!isUsage(update)) throw invalid("usage", "must be a Usage object, as found in an agent's state");
+  const total = isSameRun(totalOf(current), totalOf(update)) && addCounts(totalOf(current), totalOf(update));
+  if (!isSameRun(current, update)) {
+    const later = isEarlier(update, current) ? current : update;
+    return total ? withTotal(later, total) : later;
+  }
+  const { place = update.place } = current;
+  const lastInputTokens = update.lastInputTokens > 0 ? update.lastInputTokens : current.lastInputTokens;
+  const sum = { ...addCounts(current, update), lastInputTokens, ...(place && { place }) };
+  return total ? withTotal(sum, total) : sum;
+}
+
+/** Release 0.2 stored usage under the IDs of wake runs too. */
+function isSameRun(a: UsageCounts, b: UsageCounts): boolean {
+  return a.runId === b.runId || wakeSeriesId(a.runId) === wakeSeriesId(b.runId);
+}
+
+function addCounts(a: UsageCounts, b: UsageCounts, sign: 1 | -1 = 1): UsageCounts {
+  return {
+    runId: a.runId,
+    calls: a.calls + sign * b.calls,
+    inputTokens: a.inputTokens + sign * b.inputTokens,
+    outputTokens: a.outputTokens + sign * b.outputTokens,
+    cost: a.cost + sign * b.cost,
+  };
+}
+
+/** Leaves out a total that would only repeat the usage. */
+function withTotal(usage: Usage, { runId, calls, inputTokens, outputTokens, cost }: UsageCounts): Usage {
+  if (runId === usage.runId && calls === usage.calls) return usage;
+  return { ...usage, total: { runId, calls, inputTokens, outputTokens, cost } };
+}
+
+function isEarlier({ place: position }: Usage, { place: other }: Usage): boolean {
+  return position !== undefined && position.threadId === other?.threadId && position.ticket < other.ticket;
+}
+
+function isUsage(value: Usage | undefined): value is Usage {
+  return hasCounts(value) && Number.isFinite(value.lastInputTokens) && hasCounts(totalOf(value));
+}
+
+function hasCounts(value: UsageCounts | undefined): value is UsageCounts {
+  if (typeof value?.runId !== "string") return false;
+  return [value.calls, value.inputTokens, value.outputTokens, value.cost].every(Number.isFinite);
+}
+
+/** All agents share this instance, so that an identity check shows whether a subgraph tracks usage. */
+export const usageChannel: Channel<Usage, Usage> = Annotation<Usage, Usage>({
+  reducer: addUsage,
+  default: () => noUsage(""),
+});
+
+/** Returns the part of `usage` that belongs to the given run and its chain. */
+export function usageForRun(usage: Usage | undefined, runId: string, submittedRunId?: string): Usage {
+  const initial = initialUsage({ runId, submittedRunId });
+  if (typeof usage?.runId !== "string") return initial;
+  return isSameRun(usage, initial) ? usage : addUsage(usage, initial);
+}
+
+/** Like `usageForRun`, for the run that is executing. */
+export function currentUsage(usage: Usage | undefined, { runId, submittedRunId }: UsageContext): Usage {
+  return usageForRun(usage, runId, submittedRunId);
+}
+
+/** Computes the usage of one call. Unreported tokens count as zero; see `checkUsageReported`. */
+export function usageOfCall(
+  context: Pick<NodeContext, "runId" | "threadId">,
+  reported: LanguageModelV4Usage,
+  price: Price | undefined,
+): Usage {
+  const inputTokens = reported.inputTokens?.total ?? 0;
+  const outputTokens = reported.outputTokens?.total ?? 0;
+  const { cacheRead, cacheWrite } = reported.inputTokens ?? {};
+  const cost = costOfTokens({ input: inputTokens, output: outputTokens, cacheRead, cacheWrite }, price);
+  return usageOfCounts(context, { calls: 1, inputTokens, outputTokens, cost }, inputTokens);
+}
+
+/** Attributes model calls to the run that is executing. */
+export function usageOfCounts(
+  context: Pick<NodeContext, "runId" | "threadId">,
+  spent: Omit<UsageCounts, "runId">,
+  lastInputTokens = 0,
+): Usage {
+  const { threadId } = context;
+  const initial = initialUsage(context);
+  const counts = { runId: initial.runId, ...spent };
+  const usage = withTotal({ ...counts, lastInputTokens }, addCounts(totalOf(initial), counts));
+  const { host } = context as { readonly host?: Pick<WorkerAccess, "ticket"> };
+  return host ? { ...usage, place: { threadId, ticket: host.ticket } } : usage;
+}
+
+/** Returns 0 without a price. */
+export function costOfTokens({ input, output, cacheRead, cacheWrite }: BilledTokens, price: Price | undefined): number {
+  if (!price) return 0;
+  const read = Math.min(cacheRead ?? 0, input);
+  const written = Math.min(cacheWrite ?? 0, input - read);
+  const { inputPerMillion, outputPerMillion, cachedInputPerMillion, cacheWritePerMillion } = withDefaults(price);
+  const cacheCost = read * cachedInputPerMillion + written * cacheWritePerMillion;
+  return ((input - read - written) * inputPerMillion + cacheCost + output * outputPerMillion) / million;
+}
+
+/** Returns the increase in usage since `baseline`. */
+export function usageSince(usage: Usage, baseline: Usage): Usage {
+  const since = (now: UsageCounts, before: UsageCounts) =>
+    isSameRun(now, before) ? addCounts(now, before, -1) : noUsage(before.runId);
+  const place = isSameRun(usage, baseline) && usage.place;
+  const increase = { ...since(usage, baseline), lastInputTokens: 0, ...(place && { place }) };
+  return withTotal(increase, since(totalOf(usage), totalOf(baseline)));
+}
+
+export function checkPrice(price: Price | undefined, field: string): void {
+  if (price === undefined) return;
+  if (!isObject(price)) throw invalid(field, "must be an object with inputPerMillion and outputPerMillion");
+  checkNames(`${field}.`, price, priceNames);
+  for (const [name, value] of Object.entries(withDefaults(price))) {
+    if (!(Number.isFinite(value) && value >= 0)) throw invalid(`${field}.${name}`, "must be a non-negative number");
+  }
+}
+
+/** Returns the lowest possible cost of a prompt, which the provider may have cached. */
+export function minPromptCost(tokens: number, price: Price): number {
+  const { inputPerMillion, cachedInputPerMillion, cacheWritePerMillion } = withDefaults(price);
+  return (tokens * Math.min(inputPerMillion, cachedInputPerMillion, cacheWritePerMillion)) / million;
+}
+
+function withDefaults({
+  inputPerMillion,
+  outputPerMillion,
+  cachedInputPerMillion = inputPerMillion,
+  cacheWritePerMillion = inputPerMillion,
+}: Price): Required<Price> {
+  return { inputPerMillion, outputPerMillion, cachedInputPerMillion, cacheWritePerMillion };
+}

@@ -1,0 +1,57 @@
+/** Sums the usage of the requests in one model turn, and holds each of them to the budget. */
+import type { LanguageModelV4Usage } from "@ai-sdk/provider";
+import type { Budget, NodeContext } from "../../../engine/graph/nodes/node-context.ts";
+import type { TaskContext } from "../../../engine/tasks/task-context.ts";
+import { checkBudget, checkUsageReported } from "./budget.ts";
+import { findUsageTracker, getBudgetStatus, type UsageTracker } from "./nested-usage-tracker.ts";
+import { addUsage, currentUsage, initialUsage, type Price, totalOf, type Usage, usageOfCounts } from "./token-usage.ts";
+
+export class TurnUsage {
+  readonly #context: NodeContext;
+  readonly #agentBudget: Budget | undefined;
+  readonly #tracker: UsageTracker | undefined;
+  /** The size of the chain's latest prompt, which an earlier run may have sent. */
+  readonly #earlierInputTokens: number;
+  #agentUsage: Usage;
+  #turnUsage: Usage;
+  #hasBudget = false;
+
+  constructor(context: NodeContext, stored: Usage, agentBudget: Budget | undefined, continuesTask: boolean) {
+    this.#context = context;
+    this.#agentBudget = agentBudget;
+    this.#agentUsage = currentUsage(stored, context);
+    this.#earlierInputTokens = totalOf(this.#agentUsage).calls > 0 ? stored.lastInputTokens : 0;
+    this.#turnUsage = initialUsage(context);
+    this.#tracker = findUsageTracker(context);
+    // On a task's first turn, existing usage belongs to earlier tasks or to other agents, so it only sets the baseline.
+    this.#tracker?.count(context.ns, this.#agentUsage, continuesTask ? undefined : this.#agentUsage);
+  }
+
+  get total(): Usage {
+    return this.#turnUsage;
+  }
+
+  /** Throws `BudgetExceeded` if another request would exceed the budget. */
+  async checkBudget(price: Price | undefined): Promise<void> {
+    const { chainLimits, taskAttempt } = this.#context as Partial<TaskContext>;
+    const chainBudget = chainLimits?.budget;
+    const children =
+      (chainBudget ?? this.#context.budget) && (await taskAttempt?.options.scope.childRuns?.readUncountedUsage());
+    const { used, budget } = getBudgetStatus(this.#context, this.#agentUsage, this.#agentBudget);
+    const lastInputTokens = used.lastInputTokens || this.#earlierInputTokens;
+    const withChildren = children ? addUsage(used, usageOfCounts(this.#context, children.usage)) : used;
+    this.#hasBudget = budget !== undefined || chainBudget !== undefined;
+    if (chainBudget)
+      checkBudget(chainBudget, { ...totalOf(withChildren), lastInputTokens }, price, "chainLimits.budget");
+    if (children?.runBudget) checkBudget(children.runBudget, withChildren, price);
+    if (budget) checkBudget(budget, used, price);
+  }
+
+  record(messageId: string, usage: Usage, reported: LanguageModelV4Usage): void {
+    if (this.#hasBudget) checkUsageReported(reported);
+    this.#turnUsage = addUsage(this.#turnUsage, usage);
+    this.#agentUsage = addUsage(this.#agentUsage, usage);
+    this.#tracker?.count(this.#context.ns, this.#agentUsage);
+    this.#tracker?.answered(messageId);
+  }
+}

@@ -1,0 +1,169 @@
+import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
+import { checkId } from "../../run/ids.ts";
+import { checkCount, isObject, isPlainObject } from "../../run/request/field-validators.ts";
+import type { FetchHandler } from "../../server/http/cors.ts";
+import { toErrorResponse } from "../../server/http/error-response.ts";
+import { type HttpGuardOptions, withHttpGuard } from "../../server/http/http-guard.ts";
+import { type ChatAgent, type ChatConfig, configNames, graphOf, remoteGraphOf } from "./chat-agent.ts";
+import type { ChatCallExecutor } from "./chat-call-executor.ts";
+import { type ChatAction, type ChatCall, readChatRequest, toChatCall } from "./chat-request.ts";
+import { readChatSettings } from "./chat-settings.ts";
+import { readApprovals } from "./parse-chat-submission.ts";
+import type { Visibility } from "./ui-parts.ts";
+
+/** What a client asks to do, for the application to allow or deny. */
+export interface ChatAccess {
+  /** The incoming request. The handler has already read its body. */
+  readonly request: Request;
+  /** Chosen by the client: up to 128 letters, digits and `_.:@-`. */
+  readonly chatId: string;
+  /** What the request does: `send`, `messages`, `stream` or `stop`. */
+  readonly action: ChatAction;
+  /** The approval requests that a `send` answers, by interrupt ID. Empty for every other request. */
+  readonly approvals?: readonly { readonly id: string; readonly approved: boolean }[];
+  /** The unvalidated JSON body of a `send`, including the fields of `useChat`'s `body` option. Otherwise empty. */
+  readonly body: Readonly<Record<string, unknown>>;
+}
+
+type Authorization = ChatConfig | boolean | null | undefined;
+
+/** Options for `chatHandler`. */
+export interface ChatHandlerOptions extends HttpGuardOptions, Visibility {
+  /**
+   * Decides who owns a chat, on every request. Return `true` or run options to allow the request; the chat ID is the
+   * default `threadId`. Anything else denies it with status 403.
+   */
+  readonly authorize: (access: ChatAccess) => Authorization | Promise<Authorization>;
+  /**
+   * Whether resuming an idle chat always replays its last answer instead of responding with 204. Only a page that does not
+   * get its history from this handler needs it. It calls the page's `onFinish` on every load. Default: false.
+   */
+  readonly replayFinished?: boolean;
+  /**
+   * How long a response stays open during one durable wait, in milliseconds. Unless it is 0, `reconnectingFetch` then
+   * opens the next one. Other clients get the rest from `resumeStream()` or a reload. Default: 5 seconds.
+   */
+  readonly maxWaitMs?: number;
+  /** Whether the text of a stopped answer stays in the conversation, for the page and the model. Default: true. */
+  readonly keepStoppedText?: boolean;
+  /**
+   * Whether a message that is sent during an answer reaches the agent before its next model call, instead of cancelling the
+   * answer. If there is no further call, it becomes the next turn. Default: false.
+   */
+  readonly steering?: boolean;
+  /**
+   * Whether a request for staff approval stays open while the user sends further messages. If false, the next message
+   * withdraws it, as it does the user's own approval requests. Default: true.
+   */
+  readonly keepStaffApprovals?: boolean;
+  /** The maximum size of a request body, including uploads. Default: 16 MiB. */
+  readonly bodyMaxBytes?: number;
+  /**
+   * Receives the errors of failed answers and other server errors, of which clients see only the code. For an answer,
+   * it may return the text that the user sees. Default: server errors go to `console.error`, and those of answers stay
+   * in the run record.
+   */
+  readonly onError?: (error: unknown) => unknown;
+}
+
+const optionNames: OptionNames<ChatHandlerOptions> = {
+  authorize: true,
+  replayFinished: true,
+  maxWaitMs: true,
+  keepStoppedText: true,
+  steering: true,
+  keepStaffApprovals: true,
+  bodyMaxBytes: true,
+  onError: true,
+  origins: true,
+  hosts: true,
+  sendReasoning: true,
+  sendToolErrors: true,
+  sendSubagents: true,
+};
+
+const defaultMaxBodyBytes = 16 * 1024 * 1024;
+
+/**
+ * Creates a fetch handler for the AI SDK's `useChat`. The agent needs a checkpointer, and may run in this process, on a
+ * cluster, or behind the URL of `Agent.connect`. The handler serves these routes under any path:
+ *
+ * - `POST {api}` sends, edits or regenerates a message, or answers approvals.
+ * - `GET {api}/{id}/messages` returns the history as UI messages, or a page of it with `?limit=N&before=ID`.
+ * - `GET {api}/{id}/stream` replays and follows the answer in progress.
+ * - `POST {api}/{id}/stop` cancels it.
+ *
+ * @throws `InvalidArgument` for an invalid agent or option.
+ * @example
+ * ```ts
+ * const chat = chatHandler(agent, {
+ *   authorize: async ({ request, chatId }) => {
+ *     const user = await requireUserId(request);
+ *     return { threadId: `${user}/${chatId}`, user };
+ *   },
+ * });
+ * export { chat as GET, chat as POST };
+ * ```
+ */
+export function chatHandler(agent: ChatAgent, options: ChatHandlerOptions): FetchHandler {
+  if (typeof options?.authorize !== "function")
+    throw invalid("authorize", "must be a function that decides who may use a chat; () => true allows everyone");
+  checkNames("", options, optionNames);
+  const { authorize, origins, hosts, onError = console.error, bodyMaxBytes = defaultMaxBodyBytes } = options;
+  checkCount("bodyMaxBytes", bodyMaxBytes, 1, Number.MAX_SAFE_INTEGER);
+  const answer = createAnswerer(agent, options);
+  return withHttpGuard({ origins, hosts }, async (request) => {
+    try {
+      const chatRequest = await readChatRequest(request, bodyMaxBytes);
+      const config = requireAccess(
+        await authorize({ request, ...chatRequest, approvals: readApprovals(chatRequest.body) }),
+      );
+      return await answer(toChatCall(chatRequest, request), { threadId: chatRequest.chatId, ...config }, request).catch(
+        (thrown: unknown) => toErrorResponse(maskServerError(thrown, onError)),
+      );
+    } catch (thrown) {
+      if (!AgentmaticError.is(thrown)) onError(thrown);
+      return toErrorResponse(thrown);
+    }
+  });
+}
+
+/** A remote agent's server executes the same `ChatCallExecutor` that an embedded agent uses here. */
+function createAnswerer(
+  agent: ChatAgent,
+  options: ChatHandlerOptions,
+): (call: ChatCall, config: ChatConfig & { threadId: string }, request: Request) => Promise<Response> {
+  const settings = readChatSettings(options);
+  const { onError } = options;
+  const remote = remoteGraphOf(agent);
+  if (remote) return (call, config, request) => remote.forwardChat({ call, config, settings }, request, onError);
+  const graph = graphOf(agent);
+  let executor: ChatCallExecutor | undefined;
+  return async (call, config) => {
+    if (!executor) {
+      // A backend with a remote agent never loads the conversation code.
+      const module = await import("./chat-call-executor.ts");
+      executor ??= new module.ChatCallExecutor(settings, onError);
+    }
+    return await executor.execute(graph, call, config);
+  };
+}
+
+function requireAccess(authorization: Authorization): ChatConfig {
+  if (authorization === true) return {};
+  if (!isObject(authorization)) throw new AgentmaticError("PermissionDenied", "You do not have access to this chat.");
+  // A returned `Response` or a misspelt `threadId` must not grant access to the thread that the client names.
+  if (!isPlainObject(authorization)) throw invalid("authorize", "must return a boolean or a plain object of options");
+  checkNames("authorize().", authorization, configNames);
+  if ("threadId" in authorization) checkId("authorize().threadId", authorization.threadId);
+  return authorization;
+}
+
+/** The errors of stores and workers name hosts and files, so clients get only their code. */
+function maskServerError(thrown: unknown, report: (error: unknown) => unknown): unknown {
+  if (AgentmaticError.is(thrown, "InvalidArgument", "AlreadyExists", "Conflict", "ThreadBusy", "ResourceExhausted"))
+    return thrown;
+  if (AgentmaticError.is(thrown) && thrown.details.field === "resume") return thrown;
+  report(thrown);
+  return new AgentmaticError(AgentmaticError.from(thrown).code, "The chat request failed. See the server's log.");
+}

@@ -1,0 +1,121 @@
+/** The transport of `connectChat`. It has the shape of the AI SDK's `ChatTransport`, on which this package does not depend. */
+import { AgentmaticError, type ErrorCode } from "../../../errors.ts";
+import { reconnectHeader, type UIChunk, watchingClient } from "../ui-stream/ui-stream-protocol.ts";
+import { type Fetch, readEvents, reconnectingFetch } from "./reconnecting-fetch.ts";
+
+interface RequestOptions {
+  readonly chatId: string;
+  readonly abortSignal?: AbortSignal | undefined;
+  readonly headers?: Record<string, string> | Headers | undefined;
+}
+
+interface SendOptions extends RequestOptions {
+  readonly messages: readonly unknown[];
+  readonly trigger: string;
+  readonly messageId: string | undefined;
+  readonly body?: object | undefined;
+}
+
+export class ChatTransport {
+  /** The handler sends a resumed answer from its start. */
+  readonly resumeStreamIsReplay = true;
+  readonly #api: string;
+  readonly #fetch: Fetch;
+  #requests = 0;
+  #open = 0;
+  #posting: Promise<unknown> | undefined;
+
+  constructor(api: string, fetch: Fetch) {
+    this.#api = api;
+    this.#fetch = reconnectingFetch({ fetch });
+  }
+
+  /** A history that was requested before the latest request may be older than what the page shows. */
+  get requestCount(): number {
+    return this.#requests;
+  }
+
+  /** The chat's own status cannot tell, because the first of two overlapping responses sets it to `ready`. */
+  get isBusy(): boolean {
+    return this.#open > 0;
+  }
+
+  /** Resolves once the server has accepted or rejected the latest post. */
+  async waitForPost(): Promise<void> {
+    await this.#posting;
+  }
+
+  async sendMessages(options: SendOptions): Promise<ReadableStream<UIChunk>> {
+    const { chatId: id, messages, trigger, messageId } = options;
+    const body = JSON.stringify({ ...options.body, id, messages, trigger, messageId });
+    const posting = this.#request(this.#api, options, { method: "POST", body });
+    this.#posting = posting.catch(() => undefined);
+    const chunks = await posting;
+    if (!chunks) throw new AgentmaticError("Internal", `${this.#api} sent no answer. Check that it is a chatHandler.`);
+    return chunks;
+  }
+
+  async reconnectToStream(options: RequestOptions): Promise<ReadableStream<UIChunk> | null> {
+    const position = this.#requests + 1;
+    const chunks = await this.#request(chatUrl(this.#api, options.chatId, "stream"), options, { method: "GET" });
+    if (this.#requests === position) return chunks;
+    // The user has sent a message meanwhile, and its response takes over.
+    await chunks?.cancel();
+    return null;
+  }
+
+  async #request(url: string, options: RequestOptions, init: RequestInit): Promise<ReadableStream<UIChunk> | null> {
+    const headers = new Headers(options.headers);
+    headers.set(reconnectHeader, watchingClient);
+    if (init.body) headers.set("content-type", "application/json");
+    const cancelled = new AbortController();
+    const signal = options.abortSignal ? AbortSignal.any([options.abortSignal, cancelled.signal]) : cancelled.signal;
+    signal.throwIfAborted();
+    this.#requests++;
+    this.#open++;
+    signal.addEventListener("abort", () => this.#open--, { once: true });
+    try {
+      const response = await requireSuccess(await this.#fetch(url, { ...init, headers, signal }));
+      if (response.status !== 204 && response.body) return toChunkStream(response.body, () => cancelled.abort());
+      cancelled.abort();
+      return null;
+    } catch (thrown) {
+      cancelled.abort();
+      throw thrown;
+    }
+  }
+}
+
+/** Adds a chat's route to the handler's URL, which may be relative or have a query. */
+export function chatUrl(api: string, chatId: string, route: string): string {
+  return api.replace(/\/?(?=[?#]|$)/, () => `/${encodeURIComponent(chatId)}/${route}`);
+}
+
+/** Throws the handler's error, or `Unavailable` for a failure of something in front of it. */
+export async function requireSuccess(response: Response): Promise<Response> {
+  if (response.ok) return response;
+  const body = (await response.json().catch(() => null)) as { error?: { code?: ErrorCode; message?: string } } | null;
+  const { code = "Unavailable", message = `The chat request failed with HTTP status ${response.status}.` } =
+    body?.error ?? {};
+  throw new AgentmaticError(code, message);
+}
+
+function toChunkStream(body: NonNullable<Response["body"]>, onEnd: () => void): ReadableStream<UIChunk> {
+  // `reconnectingFetch` detects silence, and passes on no heartbeats.
+  const events = readEvents(body);
+  return new ReadableStream<UIChunk>({
+    async pull(controller) {
+      try {
+        for (let next = await events.next(); !next.done; next = await events.next()) {
+          const { data = "[DONE]" } = next.value;
+          if (data !== "[DONE]") return controller.enqueue(JSON.parse(data) as UIChunk);
+        }
+        controller.close();
+      } catch (thrown) {
+        controller.error(thrown);
+      }
+      onEnd();
+    },
+    cancel: onEnd,
+  });
+}

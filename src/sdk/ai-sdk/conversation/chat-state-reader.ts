@@ -1,0 +1,130 @@
+/** Reads from the store the facts that make up a chat's state. */
+
+import { listHeldRuns } from "../../../engine/conversation/steering-runs.ts";
+import type { ToolManifest } from "../../../engine/graph/execution-plan.ts";
+import { messagesReducer } from "../../../engine/graph/state/messages-channel.ts";
+import { isApprovalRequest, isStaffApproval } from "../../../run/approval-request.ts";
+import { submittedRunId } from "../../../run/chain-links.ts";
+import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
+import { liveRuns } from "../../../run/store/run-store-interface.ts";
+import { isDone } from "../../../storage/checkpoint/commit-types.ts";
+import { readInterrupts, readResumeValues } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
+import { readCurrentRun } from "../../../storage/waits/chain/read-chain.ts";
+import { listAbortedRuns, readKeptRuns } from "../../../storage/waits/held/kept-messages.ts";
+import { readPreviousRun } from "../../../storage/waits/held/staff-requests.ts";
+import type { CompiledGraph, OpenThread } from "../../state-graph/compiled-graph.ts";
+import { messagesOf } from "../messages-from-state-update.ts";
+import { type ChatCheckpoint, type ChatClientIdentity, type ChatState, toChatState } from "./chat-state.ts";
+
+const noCheckpoint: ChatCheckpoint = {
+  messages: [],
+  uncommitted: [],
+  interrupts: [],
+  hasTasks: false,
+  decidedTaskIds: [],
+  writerId: undefined,
+};
+
+export class ChatStateReader {
+  readonly #graph: CompiledGraph;
+  readonly #thread: Pick<OpenThread, "saver" | "ports">;
+  readonly #threadId: string;
+  readonly #client: ChatClientIdentity;
+
+  constructor(graph: CompiledGraph, thread: OpenThread, threadId: string, client: ChatClientIdentity) {
+    this.#graph = graph;
+    this.#thread = thread;
+    this.#threadId = threadId;
+    this.#client = client;
+  }
+
+  /**
+   * A message moves from a live run, possibly to a held run and back, and from there to a cancelled run or the checkpoint.
+   * Reading in that order finds it wherever it is.
+   */
+  async load(): Promise<ChatState> {
+    const [{ saver, ports }, threadId] = [this.#thread, this.#threadId];
+    const heldBefore = await listHeldRuns(saver, threadId, ports.ids);
+    const live = await this.listLiveRuns();
+    const held = await listHeldRuns(saver, threadId, ports.ids);
+    const [aborted, checkpoint] = await Promise.all([listAbortedRuns(saver, threadId), this.readCheckpoint()]);
+    const seen = new Set([...held, ...live, ...aborted].map(({ spec }) => submittedRunId(spec)));
+    const released = heldBefore.filter(({ spec }) => !seen.has(submittedRunId(spec)));
+    const ended = new Set([...held, ...aborted].map(({ spec }) => spec.runId));
+    const kept = await readKeptRuns(saver, aborted, checkpoint.writerId);
+    const isKept = ({ spec }: RunRecord) => kept.some((run) => run.spec.runId === submittedRunId(spec));
+    const runs = [...released, ...held, ...live.filter(({ spec }) => !ended.has(spec.runId))].filter(
+      (run) => !isKept(run) || run.spec.chain?.link === "retry",
+    );
+    const needsPrevious = checkpoint.interrupts.length > 0 || (checkpoint.hasTasks && runs.length === 0);
+    const readPrevious = runs.length > 0 ? readPreviousRun : readCurrentRun;
+    const previous = needsPrevious ? await readPrevious(saver, threadId) : undefined;
+    return toChatState({ checkpoint, runs, kept, previous, client: this.#client });
+  }
+
+  /** Returns undefined unless the last answer has finished. The state leaves out held and kept messages. */
+  async loadIfFinished(): Promise<ChatState | undefined> {
+    const [live, checkpoint] = await Promise.all([this.listLiveRuns(), this.readCheckpoint()]);
+    if (live.length > 0 || checkpoint.hasTasks || checkpoint.interrupts.length > 0) return undefined;
+    return toChatState({ checkpoint, runs: [], kept: [], previous: undefined, client: this.#client });
+  }
+
+  /** Whether no answer is running or paused. It reads no checkpoint. */
+  async isIdle(): Promise<boolean> {
+    const { saver } = this.#thread;
+    if ((await this.listLiveRuns()).length > 0) return false;
+    const writerId = (await saver.head(this.#threadId))?.runId;
+    if (!writerId) return true;
+    const writer = await saver.getRun(writerId);
+    if (writer?.state.status === "succeeded" && writer.spec.kind !== "update") return true;
+    const status = (await readCurrentRun(saver, this.#threadId))?.state.status ?? "succeeded";
+    return isTerminal(status) && status !== "interrupted";
+  }
+
+  /** Reads the latest checkpoint by default. */
+  async readCheckpoint(checkpointId?: string): Promise<ChatCheckpoint> {
+    const threadId = this.#threadId;
+    const state = await this.#graph.getState(checkpointId ? { threadId, checkpointId } : { threadId });
+    if (!state) return noCheckpoint;
+    const { values, tasks, interrupts, runId } = state;
+    // A state snapshot leaves out the interrupts that have been answered.
+    const mayBeDecided = !checkpointId && tasks.length > 0;
+    const stored = mayBeDecided ? await this.#thread.saver.get(threadId, "", state.checkpointId) : undefined;
+    const uncommitted = tasks.flatMap(({ result }) => messagesOf(result));
+    return {
+      messages: messagesReducer(messagesOf(values), uncommitted),
+      uncommitted,
+      interrupts,
+      hasTasks: tasks.length > 0,
+      decidedTaskIds: stored ? listDecidedTasks(stored, this.#graph.plan.tools) : [],
+      writerId: runId,
+    };
+  }
+
+  /** Lists the queued and running runs in order. */
+  async listLiveRuns(): Promise<readonly RunRecord[]> {
+    const runs: RunRecord[] = [];
+    for await (const run of liveRuns(this.#thread.saver, this.#threadId))
+      if (run.spec.graph.name === this.#graph.name) runs.push(run);
+    return runs.sort((a, b) => a.ticket - b.ticket);
+  }
+}
+
+/** A task that has since begun a wait no longer stores its request, so any approval counts if the agent has staff tools. */
+function listDecidedTasks({ writes }: StoredCheckpoint, tools: ToolManifest | undefined): string[] {
+  const hasStaffTools = tools?.agents.some((agent) => agent.tools.some(([, mode]) => mode === "staff")) ?? false;
+  return writes.flatMap((write) => {
+    const own = write.kind === "resume" ? writes.filter(({ taskId }) => taskId === write.taskId) : [];
+    if (own.length === 0 || own.some(isDone)) return [];
+    const answers = readResumeValues(write).filter(({ approval }) => approval);
+    const requests = own
+      .filter(({ kind }) => kind === "interrupt")
+      .flatMap(readInterrupts)
+      .filter(({ value }) => isApprovalRequest(value));
+    const isAnswered = ({ id }: { readonly id: string }) => answers.some((answer) => answer.id === id);
+    const isDecided =
+      requests.length > 0 ? requests.filter(isAnswered).some(isStaffApproval) : hasStaffTools && answers.length > 0;
+    return isDecided ? [write.taskId] : [];
+  });
+}

@@ -1,0 +1,32 @@
+import { openGraph, type RemoteGraphOf } from "../../url-client/connect-graph.ts";
+import type { ServerOptions } from "../../url-client/server-connection.ts";
+import { createDurableAgent } from "./create-durable-agent.ts";
+import type { DurableAgent } from "./durable-agent.ts";
+
+/** A durable agent behind a URL. Its `tools` are undefined at run time, because only the workers have them. */
+export type RemoteDurableAgentOf<Deployed extends { readonly graph: unknown }> = Omit<Deployed, "graph"> & {
+  readonly graph: RemoteGraphOf<Deployed["graph"]>;
+};
+
+/**
+ * Returns a durable agent that `agentmatic serve` provides, with the SDK's `generate` and `stream`. It needs neither the store
+ * nor the agent's model, keys or tools. `chatHandler` accepts it.
+ *
+ * @throws The same errors as `connect`.
+ * @example
+ * ```ts
+ * import type { support } from "./agents.ts";
+ * const agent = await connectDurable<typeof support>("support", { url, token });
+ * ```
+ */
+export async function connectDurable<Deployed extends { readonly graph: unknown } = DurableAgent>(
+  name: string,
+  options: ServerOptions,
+): Promise<RemoteDurableAgentOf<Deployed>> {
+  const graph = await openGraph(name, options, "agent");
+  return createDurableAgent(name, name, {
+    graph,
+    location: "remote",
+    settings: undefined,
+  }) as RemoteDurableAgentOf<Deployed>;
+}

@@ -1,0 +1,55 @@
+/**
+ * The types of a durable agent, which are derived from the agent that it wraps. No public type may import "ai": the package is
+ * optional, and its declarations do not compile under `exactOptionalPropertyTypes` without `skipLibCheck`.
+ */
+import type { CompiledGraph } from "../../state-graph/compiled-graph.ts";
+import type { InvokeConfig } from "../../state-graph/invoke-config.ts";
+import type { DurableChannels } from "./agent-state.ts";
+import type { Fields } from "./fields.ts";
+
+/** The options of a call's run. Without a `threadId`, the call gets a new thread. `timeout` and `abortSignal` are the SDK's. */
+export type DurableRunOptions = Pick<
+  InvokeConfig,
+  | "threadId"
+  | "runId"
+  | "caller"
+  | "user"
+  | "tenant"
+  | "memoryScope"
+  | "correlationId"
+  | "trace"
+  | "residency"
+  | "context"
+  | "key"
+  | "priority"
+  | "metadata"
+  | "budget"
+  | "chainLimits"
+  | "maxAttempts"
+  | "whenBusy"
+>;
+
+/** The shape of the AI SDK's `Agent` interface. */
+export interface AgentShape<Call = never, Result = unknown> {
+  readonly version: "agent-v1";
+  readonly id: string | undefined;
+  readonly tools: object;
+  generate(options: Call): PromiseLike<Result>;
+  stream(options: Call): PromiseLike<Result>;
+}
+
+/** An AI SDK `Agent` whose calls are durable runs. `Source` is the type of the plain agent. */
+export interface DurableAgent<Source extends AgentShape = AgentShape<Fields, Fields>> {
+  readonly version: "agent-v1";
+  readonly id: string | undefined;
+  readonly tools: Source["tools"];
+  readonly name: string;
+  /** The underlying graph. Use it to read a thread's state, send signals and answer interrupts. */
+  readonly graph: CompiledGraph<DurableChannels>;
+  /** Appends the prompt to the thread, and runs the agent until it ends or needs an approval. */
+  generate(
+    options: Parameters<Source["generate"]>[0] & DurableRunOptions,
+  ): Promise<Awaited<ReturnType<Source["generate"]>>>;
+  /** Like `generate`, but streams. The run continues whether or not the stream is read. */
+  stream(options: Parameters<Source["stream"]>[0] & DurableRunOptions): Promise<Awaited<ReturnType<Source["stream"]>>>;
+}

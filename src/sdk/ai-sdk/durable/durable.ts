@@ -1,0 +1,140 @@
+import type { ToolSet } from "ai";
+import { Send } from "../../../engine/graph/command.ts";
+import { type AgentDescription, END, START } from "../../../engine/graph/execution-plan.ts";
+import { ephemeral } from "../../../engine/graph/state/specialized-channels.ts";
+import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
+import { lazyImport } from "../../../util/lazy-import.ts";
+import { hashJson } from "../../agent/hash-json.ts";
+import { createConversationChannel } from "../../agent/messages.ts";
+import { usageChannel } from "../../agent/usage/token-usage.ts";
+import { CompiledGraph } from "../../state-graph/compiled-graph.ts";
+import { StateGraph, type StateGraphCompileOptions } from "../../state-graph/state-graph.ts";
+import type { DurableChannels, DurableState, OpenCall } from "./agent-state.ts";
+import {
+  checkModelOptions,
+  checkSettings,
+  type DurableModelOptions,
+  modelOptionNames,
+  unsupportedSetting,
+} from "./check-settings.ts";
+import { createDurableAgent } from "./create-durable-agent.ts";
+import type { AgentShape, DurableAgent } from "./durable-agent.ts";
+import type { SdkAgent } from "./execution/agent-loop.ts";
+import type { Fields } from "./fields.ts";
+import { supportedVersions } from "./load-ai-sdk.ts";
+
+const graphOptionNames = {
+  checkpointer: true,
+  cluster: true,
+  residency: true,
+  region: true,
+  zones: true,
+  memoryScope: true,
+  version: true,
+  versionSalt: true,
+  cleanup: true,
+  ports: true,
+} as const;
+
+/** Options for `durable`. */
+export interface DurableOptions
+  extends DurableModelOptions,
+    Pick<StateGraphCompileOptions, keyof typeof graphOptionNames> {
+  /** Identifies the agent in workers, run records and spans. */
+  name: string;
+}
+
+/** The agent's `stopWhen` limits a call. This only ends a loop that would never stop. */
+const maxSteps = 10_000;
+
+const loadAgentStep = lazyImport(() => import("./execution/run-agent-step.ts"));
+
+/**
+ * Makes a `ToolLoopAgent` of the AI SDK durable. The SDK's own loop runs over stored model responses and tool results, so after a
+ * crash no finished call is repeated. Export the result for workers to serve, or pass it to `chatHandler`.
+ *
+ * @throws `InvalidArgument` for an invalid option, and `Unsupported` with the name of a setting that cannot be durable.
+ * @example
+ * ```ts
+ * export const support = durable(agent, { name: "support", checkpointer });
+ * const { text } = await support.generate({ prompt: "Where is my order?", threadId: "chat-1" });
+ * ```
+ */
+export function durable<Source extends AgentShape & { readonly settings: object }>(
+  agent: Source,
+  options: DurableOptions,
+): DurableAgent<Source> {
+  const source = checkAgent(agent);
+  if (typeof options?.name !== "string" || options.name === "") throw invalid("name", "must be a non-empty string");
+  const names: OptionNames<DurableOptions> = { ...graphOptionNames, ...modelOptionNames, name: true };
+  checkNames("", options, names);
+  checkModelOptions(options);
+  const { llmRegion, price, budget, ...compile } = options;
+  const { settings } = source;
+  const { plan } = new StateGraph<DurableChannels>(createChannels())
+    .addNode("agent", async (state, context) =>
+      (await loadAgentStep()).runAgentStep(source, { llmRegion, price, budget }, state, context),
+    )
+    .addNode<OpenCall>("tools", async (call, context) =>
+      (await import("./execution/answer-open-call.ts")).answerOpenCall(settings.tools as ToolSet, call, context),
+    )
+    .addEdge(START, "agent")
+    .addConditionalEdges("agent", routeStep, ["agent", "tools", END])
+    .addEdge("tools", "agent")
+    .compile({ ...compile, maxSteps });
+  const graph = new CompiledGraph(
+    { ...plan, input: ["messages", "usage", "call"], agent: describeAgent(settings) },
+    compile,
+  );
+  const location = compile.cluster ? "remote" : graph.checkpointer ? "local" : "memory";
+  return createDurableAgent(options.name, agent.id, { graph, location, settings }) as DurableAgent<Source>;
+}
+
+function checkAgent(agent: unknown): SdkAgent {
+  const { settings, generate, stream } = (agent ?? {}) as Partial<SdkAgent>;
+  let base: object | null = typeof agent === "object" ? agent : null;
+  while (base && !Object.hasOwn(base, "settings")) base = Object.getPrototypeOf(base);
+  if (!settings || !base || base === agent)
+    throw invalid("agent", `must be a ToolLoopAgent of "ai" ${supportedVersions}`);
+  for (const [name, method] of Object.entries({ generate, stream }))
+    if (method !== (base as Fields)[name])
+      throw unsupportedSetting(
+        `agent.${name}`,
+        "it overrides the SDK's method. Move its code to prepareCall, or use durableCall",
+      );
+  checkSettings(settings);
+  return new (base.constructor as new (settings: Fields) => SdkAgent)(settings);
+}
+
+function createChannels(): DurableChannels {
+  return {
+    messages: {
+      ...createConversationChannel(),
+      recover: async (step) => (await import("./execution/recover-step.ts")).recoverStep(step),
+    },
+    usage: usageChannel,
+    // The answers to parallel open calls all write the same call.
+    call: ephemeral({ guard: false }),
+    progress: ephemeral(),
+    openCalls: ephemeral(),
+    result: ephemeral(),
+  };
+}
+
+function routeStep({ progress, openCalls = [] }: DurableState): "agent" | typeof END | Send[] {
+  if (progress) return "agent";
+  return openCalls.length > 0 ? openCalls.map((call) => new Send("tools", call)) : END;
+}
+
+function describeAgent({ model, instructions, tools }: Fields): AgentDescription {
+  const { provider = "", modelId = model } = (model ?? {}) as Fields;
+  const summaries = Object.entries((tools ?? {}) as ToolSet).map(([name, { description }]) => ({ name, description }));
+  const definition = { system: instructions, tools: summaries };
+  return {
+    kind: "react",
+    llm: hashJson([provider, modelId]),
+    system: hashJson(instructions ?? ""),
+    definition,
+    delegates: [],
+  };
+}

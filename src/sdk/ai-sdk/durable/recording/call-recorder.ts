@@ -1,0 +1,321 @@
+/** Stores what happens outside the SDK's loop during one call, so that the same loop can be run again over the stored outcomes. */
+
+import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
+import { isNonRetryable } from "../../../../engine/tasks/control-flow-exceptions.ts";
+import type { TaskContext } from "../../../../engine/tasks/task-context.ts";
+import { AgentmaticError } from "../../../../errors.ts";
+import { hashJson } from "../../../../run/request/metadata.ts";
+import { isRunLevelError } from "../../../agent/tools/execute-with-policies.ts";
+import { addUsage, currentUsage, initialUsage, type Usage } from "../../../agent/usage/token-usage.ts";
+import type { DurableModelOptions } from "../check-settings.ts";
+import type { Fields } from "../fields.ts";
+import type { AiSdk } from "../load-ai-sdk.ts";
+import { fromStored, toStored } from "../stored-values.ts";
+import { ModelFailures } from "./model-failures.ts";
+import { ResultEchoes } from "./result-echoes.ts";
+
+export type Outcome<Value> = { readonly value: Value } | { readonly error: unknown };
+
+export interface RecorderOptions extends DurableModelOptions {
+  readonly sdk: AiSdk;
+  /** Distinguishes the calls of one node. */
+  readonly id: string;
+  /** The same in every execution of the call, and in no other call. */
+  readonly seed: string;
+  /** The model that `llmRegion` and `price` describe unless they are functions. */
+  readonly ownModel: unknown;
+  /** The steps before `nextStep` belong to earlier supersteps, whose durable calls the engine no longer has. */
+  readonly committed?: { readonly nextStep: number; readonly outcomes: Fields };
+}
+
+/** Identifies an outcome within its step. */
+export interface OutcomeKey {
+  /** Counts the step's model requests. */
+  readonly attempt: number;
+  readonly name: string;
+  readonly id: string;
+}
+
+interface AttemptOptions<Value> {
+  /** Returns what is stored of the value. */
+  readonly select?: (value: Value) => unknown;
+  /** Set if the SDK fails the whole call with an error. The error then fails the task too, so that continuing the run tries again. */
+  readonly failsCall?: boolean;
+  /** Set if a committed step may lack the outcome, as after a deploy that adds a validator. The function then just runs. */
+  readonly mayBeNew?: boolean;
+}
+
+/** The step of what precedes the first model call, such as approved tools. */
+export const initialStep = -1;
+
+export class CallRecorder {
+  readonly options: RecorderOptions;
+  /** Rejects with what must reach the engine, which the SDK would catch and show to the model. */
+  readonly halted: Promise<never>;
+  readonly echoes: ResultEchoes = new ResultEchoes();
+  /** Whether the latest outcome came from the store. */
+  isReplaying: boolean;
+  /** The tool call IDs that occur more than once in the current response. */
+  repeatedCallIds: ReadonlySet<string> = new Set();
+  #context!: NodeContext;
+  #usageBefore!: Usage;
+  #usage!: Usage;
+  #step: number = initialStep;
+  #attempt = 0;
+  #generatedIds = 0;
+  #isClosed = false;
+  #hasNewOutcome = false;
+  /** The callbacks that report a failed task are not stored: a later task would tell the engine that the failure was handled. */
+  #hasFailedTask = false;
+  readonly #failures: ModelFailures = new ModelFailures((name, id, run) => this.#runTask(name, id, run));
+  /** The keys of the committed tool results that the replay has not reached yet. */
+  readonly #unusedResults: Set<string>;
+  readonly #outcomes: Record<string, unknown>;
+  readonly #occurrences: Map<string, number> = new Map();
+  readonly #running: Set<Promise<unknown>> = new Set();
+  readonly #abort: AbortController = new AbortController();
+  readonly #reject: (thrown: unknown) => void;
+
+  constructor(options: RecorderOptions, context: NodeContext, usage?: Usage) {
+    const { promise, reject } = Promise.withResolvers<never>();
+    promise.catch(() => undefined);
+    this.halted = promise;
+    this.#reject = reject;
+    this.options = options;
+    this.#outcomes = { ...options.committed?.outcomes };
+    this.#unusedResults = new Set(Object.keys(this.#outcomes).filter((key) => toolOfKey(key) !== undefined));
+    this.isReplaying = this.isCommitted;
+    this.continueIn(context, usage);
+  }
+
+  get context(): NodeContext {
+    return this.#context;
+  }
+
+  get step(): number {
+    return this.#step;
+  }
+
+  get isCommitted(): boolean {
+    return this.#step < (this.options.committed?.nextStep ?? initialStep);
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
+  /** Aborts at a timeout, or when the recorder is closed and its running calls have been stored. */
+  get signal(): AbortSignal {
+    return this.#abort.signal;
+  }
+
+  get outcomes(): Fields {
+    return { ...this.#outcomes };
+  }
+
+  /** The usage of the current node. */
+  get usage(): Usage {
+    return this.#usage;
+  }
+
+  get runUsage(): Usage {
+    return addUsage(this.#usageBefore, this.#usage);
+  }
+
+  /** Makes further durable calls in this node. `usage` is that of the run so far. */
+  continueIn(context: NodeContext, usage: Usage | undefined): void {
+    this.#context = context;
+    this.#usageBefore = currentUsage(usage, context);
+    this.#usage = initialUsage(context);
+  }
+
+  /** Halts if the replay has left out a committed tool result, because the model would then be told that the tool has not run. */
+  async startStep(step: number): Promise<void> {
+    this.#step = step;
+    this.#attempt = 0;
+    const [unused] = this.#unusedResults;
+    if (unused && !this.isCommitted)
+      await this.halt(this.divergenceError(`a finished call of the tool "${toolOfKey(unused)}" is no longer accepted`));
+  }
+
+  /** Starts a model request. What is decided about one response must not apply to that of a retry. */
+  startAttempt(): void {
+    this.#attempt++;
+    this.#generatedIds = 0;
+  }
+
+  addUsage(usage: Usage): void {
+    if (!this.isCommitted) this.#usage = addUsage(this.#usage, usage);
+  }
+
+  /** Returns the same IDs in every execution, so that an approval keeps its ID. */
+  generateId(): string {
+    return `aitxt-${hashJson([this.options.seed, this.#step, this.#generatedIds++], 24)}`;
+  }
+
+  /** Like `attempt`, but returns the value or throws the error. */
+  async record<Value>(name: string, id: string, run: (context: NodeContext) => Value): Promise<Awaited<Value>> {
+    return unwrap(await this.attempt(name, id, run));
+  }
+
+  /** Like `record`, for a function whose error fails the whole call. */
+  async decide<Value>(name: string, id: string, run: () => Value): Promise<Awaited<Value>> {
+    return unwrap(await this.attempt(name, id, run, { failsCall: true }));
+  }
+
+  /**
+   * Runs `run` as a durable call, unless its outcome is stored. The first execution gets the original value, and later ones
+   * a copy of what `select` keeps of it. If the engine interrupts or fails the call, the promise never settles.
+   */
+  async attempt<Value>(
+    name: string,
+    id: string,
+    run: (context: NodeContext) => Value,
+    { select = (value) => value, failsCall = false, mayBeNew = false }: AttemptOptions<Awaited<Value>> = {},
+  ): Promise<Outcome<Awaited<Value>> & { readonly isReplayed: boolean }> {
+    const key = this.#takeKey(name, id);
+    let live: Outcome<Awaited<Value>> | undefined;
+    const execute = async (context: NodeContext) => {
+      this.isReplaying = false;
+      this.#hasNewOutcome = true;
+      live = await settle(run, context);
+      if (failsCall) unwrap(live);
+      // `recoverStep` finds an agent's outcomes among the pending writes by this field.
+      const label = this.options.committed && { agentStepKey: key };
+      return toStored("value" in live ? { value: select(live.value), ...label } : live);
+    };
+    if (Object.hasOwn(this.#outcomes, key)) this.#unusedResults.delete(key);
+    else if (this.isCommitted && mayBeNew) return { ...(await settle(run, this.#context)), isReplayed: false };
+    else if (this.isCommitted) return await this.halt(this.divergenceError(`"${name}" is new`));
+    else if (!failsCall) this.#outcomes[key] = await this.#runTask(name, key, execute);
+    else {
+      const end = await settle(() => this.#startTask(name, key, execute), this.#context).catch((thrown) =>
+        this.halt(thrown),
+      );
+      // The SDK gets the engine's own error object, by which the engine recognizes that this task has failed the node.
+      if ("error" in end) live = end;
+      this.#hasFailedTask ||= "error" in end;
+      this.#outcomes[key] = "error" in end ? toStored(end) : end.value;
+    }
+    this.isReplaying = live === undefined;
+    const outcome = live ?? (fromStored(this.#outcomes[key], this.options.sdk) as Outcome<Awaited<Value>>);
+    return { ...outcome, isReplayed: live === undefined };
+  }
+
+  /** Runs a callback unless an earlier execution has. Only the fact that it ran is stored, and only until the step is committed. */
+  async notify(name: string, id: string, callback: () => unknown): Promise<void> {
+    if (this.isCommitted) return;
+    if (name === "onStepError" && this.#hasFailedTask) return void (await this.notifyError(id, callback));
+    this.isReplaying = true;
+    const stored = await this.#runTask(name, this.#takeKey(name, id), async (context) => {
+      this.isReplaying = false;
+      const outcome = await settle(callback, context);
+      return "error" in outcome ? toStored(outcome) : { value: null };
+    });
+    unwrap(fromStored(stored, this.options.sdk) as Outcome<unknown>);
+  }
+
+  /**
+   * Like `notify`, for `onError`, whose result may ask the SDK for a retry. An error that follows new work is a new error, even if an
+   * earlier execution has reported one at the same place.
+   */
+  async notifyError(id: string, callback: () => unknown): Promise<unknown> {
+    const isNew = this.#hasNewOutcome;
+    if (this.#hasFailedTask) return isNew ? await callback() : undefined;
+    let live: Outcome<unknown> | undefined;
+    const stored = await this.#runTask("onError", this.#takeKey("onError", id), async (context) => {
+      live = await settle(callback, context);
+      return { retry: "value" in live && (live.value as Fields | undefined)?.retry === true };
+    });
+    if (live) return unwrap(live);
+    return isNew ? await callback() : stored;
+  }
+
+  /**
+   * Returns whether the outcome of the current model request goes to the SDK. An agent's replay skips stored failures, so that it
+   * neither waits nor fails again. For a direct call, `ModelFailures` decides.
+   */
+  async acceptsResponse(hasFailed: boolean, isReplayed: boolean): Promise<boolean> {
+    if (this.options.committed) return !(hasFailed && isReplayed);
+    if (hasFailed)
+      return await this.#failures.onFailure(JSON.stringify([this.options.id, this.#step, this.#attempt]), isReplayed);
+    await this.#failures.onResponse();
+    return true;
+  }
+
+  /** Records that a direct call has thrown. If its last model request failed, `halted` rejects with the error. */
+  async recordThrown(error: unknown): Promise<void> {
+    if (!this.#isClosed) await this.#failures.onThrown(error);
+  }
+
+  abort(reason: unknown): void {
+    this.#abort.abort(reason);
+  }
+
+  /** Ends the call with an error for the engine. The SDK's loop gets a promise that never settles, so it does nothing more. */
+  halt(thrown: unknown): Promise<never> {
+    this.#reject(thrown);
+    this.close();
+    return new Promise(() => undefined);
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    void Promise.allSettled(this.#running).then(() => this.#abort.abort());
+  }
+
+  divergenceError(difference: string): AgentmaticError {
+    const text = `Nondeterministic replay: step ${this.#step} of the agent differs from its stored execution: ${difference}. Every execution of a call must have the same tools and approval settings. Restore them, or send the thread a new message.`;
+    return new AgentmaticError("FailedPrecondition", text, { details: { reason: "replay-diverged" } });
+  }
+
+  #takeKey(name: string, id: string): string {
+    const key = JSON.stringify([this.options.id, this.#step, this.#attempt, name, id]);
+    const occurrence = this.#occurrences.get(key) ?? 0;
+    this.#occurrences.set(key, occurrence + 1);
+    return `${key}${occurrence}`;
+  }
+
+  #runTask(name: string, id: string, run: (context: NodeContext) => Promise<unknown>): Promise<unknown> {
+    return this.#startTask(name, id, run).catch((thrown: unknown) => this.halt(thrown));
+  }
+
+  async #startTask(name: string, id: string, run: (context: NodeContext) => Promise<unknown>): Promise<unknown> {
+    const context = this.#context as TaskContext;
+    // Until its first `await`, a task's function is the caller, also on a runtime without an async context.
+    const task = (async () => await context.task({ name, id }, () => run(context.taskAttempt.caller.context)))();
+    this.#running.add(task);
+    try {
+      return await task;
+    } finally {
+      this.#running.delete(task);
+    }
+  }
+}
+
+export function unwrap<Value>(outcome: Outcome<Value>): Value {
+  if ("error" in outcome) throw outcome.error;
+  return outcome.value;
+}
+
+export async function settle<Value>(
+  run: (context: NodeContext) => Value,
+  context: NodeContext,
+): Promise<Outcome<Awaited<Value>>> {
+  try {
+    return { value: await run(context) };
+  } catch (error) {
+    if (context.signal.aborted || isRunLevelError(error) || isNonRetryable(error)) throw error;
+    return { error };
+  }
+}
+
+export function parseOutcomeKey(key: string): OutcomeKey {
+  const [_call, _step, attempt, name, id] = JSON.parse(key.replace(/\d+$/, ""));
+  return { attempt, name, id };
+}
+
+/** Returns the tool's name if this is the key of a tool's result. */
+function toolOfKey(key: string): string | undefined {
+  return /^tool (.*)/.exec(parseOutcomeKey(key).name)?.[1];
+}

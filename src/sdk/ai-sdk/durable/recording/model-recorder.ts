@@ -1,0 +1,241 @@
+/** Makes each model request a durable call, under the run's residency rule and budget. */
+import type {
+  LanguageModelV4,
+  LanguageModelV4CallOptions,
+  LanguageModelV4Content,
+  LanguageModelV4GenerateResult,
+  LanguageModelV4StreamPart,
+  LanguageModelV4StreamResult,
+  LanguageModelV4Usage,
+} from "@ai-sdk/provider";
+import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
+import { noSpan } from "../../../../run/telemetry/tracing/tracing-interface.ts";
+import { withoutClientKeys } from "../../../../util/client-keys.ts";
+import { checkModelRegion } from "../../../agent/model/check-model-region.ts";
+import { recordRequest, startModelSpan } from "../../../agent/model/record-request.ts";
+import { assembleResponse } from "../../../agent/model/response/assemble-response.ts";
+import { AssistantMessageStream } from "../../../agent/model/response/assistant-message-stream.ts";
+import { checkPrice, type Price, usageOfCall } from "../../../agent/usage/token-usage.ts";
+import { TurnUsage } from "../../../agent/usage/turn-usage.ts";
+import type { PerModel } from "../check-settings.ts";
+import type { Fields } from "../fields.ts";
+import { PushStream } from "../push-stream.ts";
+import { type CallRecorder, type Outcome, unwrap } from "./call-recorder.ts";
+import { ChunkTimeout } from "./chunk-timeout.ts";
+import { StreamedResponse } from "./streamed-response.ts";
+
+type Metadata = Omit<LanguageModelV4StreamResult, "stream">;
+type StoredStream = Metadata & { readonly parts: readonly LanguageModelV4StreamPart[] };
+
+/** A model that a step has selected. */
+interface Target {
+  /** The provider's own object, which shows its endpoint. */
+  readonly client: LanguageModelV4;
+  /** The same model under the current specification. */
+  readonly model: LanguageModelV4;
+  readonly region: string | undefined;
+  readonly price: Price | undefined;
+}
+
+interface Summary {
+  readonly usage: LanguageModelV4Usage | undefined;
+  readonly content: readonly (LanguageModelV4Content | LanguageModelV4StreamPart)[];
+  readonly hasFailed: boolean;
+}
+
+export class ModelRecorder {
+  readonly #recorder: CallRecorder;
+  readonly #settings: Fields;
+  readonly #partIds: Set<string> = new Set();
+
+  constructor(recorder: CallRecorder, settings: Fields) {
+    this.#recorder = recorder;
+    this.#settings = settings;
+  }
+
+  /** @param selected A model or its string ID. */
+  wrap(selected: unknown): LanguageModelV4 {
+    const target = this.#resolve(selected);
+    const { provider, modelId, supportedUrls } = target.model;
+    return {
+      specificationVersion: "v4",
+      provider,
+      modelId,
+      // The prompt of a stored step is not sent, so its files need not be downloaded.
+      supportedUrls: this.#recorder.isCommitted ? { "*/*": [/^/] } : supportedUrls,
+      doGenerate: (options) => this.#generate(target, options),
+      doStream: (options) => this.#stream(target, options),
+    };
+  }
+
+  #resolve(selected: unknown): Target {
+    const { sdk, ownModel, llmRegion, price } = this.#recorder.options;
+    const provider = globalThis.AI_SDK_DEFAULT_PROVIDER ?? sdk.gateway;
+    const client = (typeof selected === "string" ? provider.languageModel(selected) : selected) as LanguageModelV4;
+    const model =
+      client.specificationVersion === "v4" ? client : sdk.wrapLanguageModel({ model: client, middleware: {} });
+    const select = <Value extends string | Price>(option: PerModel<Value> | undefined) =>
+      typeof option === "function" ? option(model) : selected === ownModel ? option : undefined;
+    const target = { client, model, region: select<string>(llmRegion), price: select<Price>(price) };
+    checkPrice(target.price, "price");
+    return target;
+  }
+
+  async #generate(target: Target, options: LanguageModelV4CallOptions): Promise<LanguageModelV4GenerateResult> {
+    const send = (context: NodeContext) =>
+      this.#trace(target, options, false, context, async () => await target.model.doGenerate(options));
+    const summarize = ({ usage, content }: LanguageModelV4GenerateResult) => ({ usage, content, hasFailed: false });
+    return unwrap(await this.#request(target, options, send, summarize));
+  }
+
+  #stream(target: Target, options: LanguageModelV4CallOptions): Promise<LanguageModelV4StreamResult> {
+    const recorder = this.#recorder;
+    const response = new StreamedResponse(this.#partIds, recorder.step);
+    const opened = Promise.withResolvers<LanguageModelV4StreamResult>();
+    const tokens = new AssistantMessageStream(messageIdOf(recorder), recorder.context);
+    const send = async (context: NodeContext): Promise<StoredStream> => {
+      let metadata: Metadata = {};
+      const read = async () => {
+        const { stream, ...rest } = await target.model.doStream(options);
+        metadata = rest;
+        opened.resolve({ ...rest, stream: response.stream });
+        tokens.startAttempt(target.model);
+        const timeout = new ChunkTimeout(this.#settings.timeout, recorder);
+        const onPart = (part: LanguageModelV4StreamPart) => {
+          if (part.type === "error") withoutClientKeys(part.error, target.client);
+          timeout.onPart(part);
+          tokens.writePart(part);
+        };
+        await response.read(stream, options.abortSignal, onPart).finally(() => timeout.stop());
+      };
+      await this.#traceStream(target, options, context, read, response);
+      return { ...metadata, parts: response.parts };
+    };
+    const finish = (outcome: Outcome<StoredStream>) => {
+      if ("error" in outcome || summarizeStream(outcome.value).hasFailed) tokens.retract();
+      const { parts, ...metadata } = unwrap(outcome);
+      opened.resolve({ ...metadata, stream: response.stream });
+      response.end(parts === response.parts ? undefined : parts);
+    };
+    this.#request(target, options, send, summarizeStream)
+      .then(finish)
+      .catch((thrown: unknown) => {
+        opened.reject(thrown);
+        response.fail(thrown);
+      });
+    return opened.promise;
+  }
+
+  /** The SDK retries failed requests itself. A replay usually skips those. */
+  async #request<Response extends Metadata>(
+    target: Target,
+    options: LanguageModelV4CallOptions,
+    send: (context: NodeContext) => Promise<Response>,
+    summarize: (response: Response) => Summary,
+  ): Promise<Outcome<Response>> {
+    const recorder = this.#recorder;
+    for (;;) {
+      recorder.startAttempt();
+      const budget = recorder.isCommitted
+        ? undefined
+        : await this.#admit(target, options).catch((thrown) => recorder.halt(thrown));
+      const outcome = await recorder.attempt("model", "", send, { select: (response) => this.#omitBodies(response) });
+      const {
+        usage,
+        content = [],
+        hasFailed = true,
+      } = "value" in outcome ? summarize(outcome.value) : ({} as Partial<Summary>);
+      if (usage && budget) {
+        const spent = usageOfCall(recorder.context, usage, target.price);
+        recorder.addUsage(spent);
+        try {
+          budget.record(messageIdOf(recorder), spent, usage);
+        } catch (thrown) {
+          return await recorder.halt(thrown);
+        }
+      }
+      const callIds = content.flatMap((part) => (part.type === "tool-call" ? part.toolCallId : []));
+      recorder.repeatedCallIds = new Set(callIds.filter((id, index) => callIds.indexOf(id) !== index));
+      if (await recorder.acceptsResponse(hasFailed, outcome.isReplayed)) return outcome;
+    }
+  }
+
+  async #admit({ client, region, price }: Target, { tools = [] }: LanguageModelV4CallOptions): Promise<TurnUsage> {
+    const { context, runUsage, options, step } = this.#recorder;
+    if (context.residency) {
+      checkModelRegion(client, region, context);
+      // A provider's search or sandbox need not run where its model does.
+      for (const { name, type } of tools) {
+        const tool = (this.#settings.tools as Record<string, Fields | undefined>)[name];
+        if (type === "provider" && (tool?.isProviderExecuted ?? !tool?.execute))
+          context.checkRegion(tool?.region as string | undefined, `provider-executed tool "${name}"`);
+      }
+    }
+    const usage = new TurnUsage(context, runUsage, options.budget, step > 0);
+    await usage.checkBudget(price);
+    return usage;
+  }
+
+  async #trace(
+    { client, model, price }: Target,
+    options: LanguageModelV4CallOptions,
+    streams: boolean,
+    context: NodeContext,
+    request: () => Promise<LanguageModelV4GenerateResult>,
+    span = startModelSpan(model, streams, context),
+  ): Promise<LanguageModelV4GenerateResult> {
+    const { abortSignal: _signal, ...settings } = options;
+    const send = () =>
+      request().catch((thrown: unknown) => {
+        throw withoutClientKeys(thrown, client);
+      });
+    return await (span === noSpan ? send() : recordRequest(span, { model: client, price }, settings, context, send));
+  }
+
+  /** A stream that reports an error or is cut off fails its span. What it means for the call is for the SDK to decide. */
+  async #traceStream(
+    target: Target,
+    options: LanguageModelV4CallOptions,
+    context: NodeContext,
+    read: () => Promise<void>,
+    { parts }: StreamedResponse,
+  ): Promise<void> {
+    const span = startModelSpan(target.model, true, context);
+    let isRead = false;
+    const request = async () => {
+      await read();
+      isRead = true;
+      if (span === noSpan) return undefined as never;
+      const stream = new PushStream<LanguageModelV4StreamPart>();
+      for (const part of parts) stream.push(part);
+      stream.close();
+      return await assembleResponse(stream.readable, context);
+    };
+    await this.#trace(target, options, true, context, request, span).catch((thrown: unknown) => {
+      if (!isRead) throw thrown;
+    });
+  }
+
+  /** A request's body repeats the whole prompt, and the SDK discards both bodies unless `include` asks for them. */
+  #omitBodies({ request, response, ...rest }: Metadata): object {
+    const { requestBody, responseBody } = (this.#settings.include ??
+      this.#settings.experimental_include ??
+      {}) as Fields;
+    return {
+      ...rest,
+      request: requestBody ? request : undefined,
+      response: responseBody || !response ? response : { ...response, body: undefined },
+    };
+  }
+}
+
+/** The ID under which the current step's tokens are streamed and its response is stored. */
+export function messageIdOf({ context, options, step }: CallRecorder): string {
+  return `${context.taskId}/${options.id}/${step}`;
+}
+
+function summarizeStream({ parts }: StoredStream): Summary {
+  const finish = parts.findLast((part) => part.type === "finish");
+  const isComplete = finish !== undefined && finish.finishReason.unified !== "error";
+  return { usage: finish?.usage, content: parts, hasFailed: !isComplete && parts.some(({ type }) => type === "error") };
+}

@@ -1,0 +1,65 @@
+/** Stores what schemas and refiners make of a tool's input, since a default, a transform or a check may be random or read the clock. */
+import type { FlexibleSchema } from "ai";
+import { isPlainObject } from "../../../../run/request/field-validators.ts";
+import { hashJson } from "../../../../run/request/metadata.ts";
+import { toTagged } from "../../../../storage/checkpoint/codec/state-codec.ts";
+import { toStored } from "../stored-values.ts";
+import { type CallRecorder, unwrap } from "./call-recorder.ts";
+
+type Convert = (input: unknown) => unknown;
+
+/** An input that would lose a class or a function in the store is converted again by a replay, and compared with its hash. */
+type StoredInput = { readonly data: unknown } | { readonly hash: string };
+
+export function wrapInputSchema(toolName: string, source: FlexibleSchema, recorder: CallRecorder): FlexibleSchema {
+  const { asSchema, jsonSchema } = recorder.options.sdk;
+  const schema = asSchema(source);
+  if (!schema.validate) return source;
+  const parse = recordConversion("inputSchema", toolName, recorder, async (input) => {
+    const result = await schema.validate!(input);
+    if (!result.success) throw result.error;
+    return result.value;
+  });
+  const recorded = jsonSchema(() => schema.jsonSchema, {
+    async validate(input) {
+      try {
+        return { success: true, value: await parse(input) };
+      } catch (error) {
+        // A stored error lacks details that `repairToolCall` may read, such as Zod's issues.
+        const again = recorder.isReplaying ? await schema.validate!(input) : undefined;
+        return again?.success === false ? again : { success: false, error: error as Error };
+      }
+    },
+  });
+  // Callbacks get the wrapped tools, and may use the methods of the original schema.
+  return Object.create(source, Object.getOwnPropertyDescriptors(recorded));
+}
+
+/** The SDK passes no call ID and converts parallel calls in any order, so the given input identifies the outcome. */
+export function recordConversion(setting: string, toolName: string, recorder: CallRecorder, convert: Convert): Convert {
+  const select = (data: unknown): StoredInput => (isData(data) ? { data } : { hash: hashInput(data) });
+  return async (input) => {
+    if (recorder.isClosed) return await convert(input);
+    const id = `${toolName}/${hashInput(input)}`;
+    const outcome = await recorder.attempt(setting, id, () => convert(input), { select, mayBeNew: true });
+    if (!outcome.isReplayed) return unwrap(outcome);
+    const stored = unwrap(outcome) as StoredInput;
+    if (!("hash" in stored)) return stored.data;
+    const [again] = await Promise.allSettled([Promise.resolve(input).then(convert)]);
+    if (again.status === "fulfilled" && hashInput(again.value) === stored.hash) return again.value;
+    const difference = `${setting} of the tool "${toolName}" gives another input, and the first could not be stored because it is not plain data. Create class instances in the tool`;
+    return await recorder.halt(recorder.divergenceError(difference));
+  };
+}
+
+function hashInput(input: unknown): string {
+  return hashJson(JSON.stringify(toTagged([toStored(input)], "input")), 24);
+}
+
+function isData(value: unknown, parents: readonly unknown[] = []): boolean {
+  if (typeof value === "function" || typeof value === "symbol" || parents.includes(value)) return false;
+  if (typeof value !== "object" || value === null || value.constructor === Date) return true;
+  if (!Array.isArray(value) && !isPlainObject(value)) return false;
+  const path = [...parents, value];
+  return Object.values(value).every((item) => isData(item, path));
+}

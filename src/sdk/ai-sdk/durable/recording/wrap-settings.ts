@@ -1,0 +1,96 @@
+/** Wraps the settings of a `generateText` or `streamText` call, so that the SDK's own loop runs over durable calls. */
+import type { ModelMessage, TelemetryOptions } from "ai";
+import { hashJson } from "../../../../run/request/metadata.ts";
+import { checkSettings } from "../check-settings.ts";
+import type { Fields } from "../fields.ts";
+import { mapValues } from "../stored-values.ts";
+import type { CallRecorder } from "./call-recorder.ts";
+import { omitChunkTimeouts } from "./chunk-timeout.ts";
+import { ModelRecorder } from "./model-recorder.ts";
+import { type Prepare, recordPrepareStep } from "./record-overrides.ts";
+import { recordConversion } from "./record-tool-input.ts";
+import { wrapCallbacks, wrapTelemetry } from "./wrap-callbacks.ts";
+import { wrapTool } from "./wrap-tool.ts";
+
+export interface StepOptions {
+  readonly stepNumber: number;
+  readonly responseMessages: readonly ModelMessage[];
+  readonly steps: readonly Fields[];
+}
+
+type Hook = (...args: Fields[]) => unknown;
+
+/** @param beforeStep Is awaited between two steps. */
+export function wrapSettings(
+  settings: Fields,
+  recorder: CallRecorder,
+  beforeStep?: (options: StepOptions) => Promise<void> | undefined,
+): Fields {
+  checkSettings(settings);
+  const { tools, toolApproval, experimental_refineToolInput: refiners, stopWhen, _internal } = settings;
+  const repair = (settings.repairToolCall ?? settings.experimental_repairToolCall) as Hook | undefined;
+  const models = new ModelRecorder(recorder, settings);
+  const idOfCall = ({ toolCall }: Fields) => String((toolCall as Fields).toolCallId);
+  // A repair often has a model fill in the tool's schema. A replay skips that validation, so it must not be recorded.
+  const withOwnTools = (options: Fields) => ({
+    ...options,
+    tools: mapValues(options.tools as Fields, (tool, name) => (tools as Fields)[name] ?? tool),
+  });
+  const wrapApproval = (rule: unknown) =>
+    typeof rule === "function"
+      ? (input: unknown, options: Fields) =>
+          recorder.decide("toolApproval", String(options.toolCallId), () => rule(input, options))
+      : rule;
+  return {
+    ...wrapCallbacks(settings, "settings", recorder),
+    tools: tools && mapValues(tools as Record<string, object>, (tool, name) => wrapTool(name, tool, recorder)),
+    toolApproval:
+      typeof toolApproval === "function"
+        ? (options: Fields) => recorder.decide("toolApproval", idOfCall(options), () => toolApproval(options))
+        : toolApproval && mapValues(toolApproval as Fields, wrapApproval),
+    repairToolCall:
+      repair &&
+      ((options: Fields) => recorder.record("repairToolCall", idOfCall(options), () => repair(withOwnTools(options)))),
+    experimental_refineToolInput:
+      refiners &&
+      mapValues(
+        refiners as Record<string, Hook>,
+        (refine, name) =>
+          refine &&
+          recordConversion("experimental_refineToolInput", name, recorder, (input) => refine(input as Fields)),
+      ),
+    stopWhen: stopWhen && wrapStopConditions([stopWhen].flat() as Hook[], recorder, beforeStep !== undefined),
+    timeout: omitChunkTimeouts(settings.timeout),
+    telemetry: wrapTelemetry((settings.telemetry ?? settings.experimental_telemetry) as TelemetryOptions, recorder),
+    _internal: {
+      generateId: () => recorder.generateId(),
+      generateCallId: () => `call-${hashJson(recorder.options.seed, 24)}`,
+      ...(_internal as Fields | undefined),
+    },
+    async prepareStep(options: StepOptions & Fields) {
+      await beforeStep?.(options);
+      await recorder.startStep(options.stepNumber);
+      if (!recorder.isCommitted && beforeStep) recorder.isReplaying = false;
+      const overrides = settings.prepareStep && (await prepareStep(settings.prepareStep as Prepare, options, recorder));
+      const { model = options.model, ...rest } = (overrides ?? {}) as Fields;
+      // The SDK passes the resolved model, in which a string ID or an older specification can no longer be recognized.
+      return { ...rest, model: models.wrap(model === options.model || model === null ? settings.model : model) };
+    },
+  };
+}
+
+/** An agent's decision to stop is not stored: a replay knows that the loop continued after each committed step. */
+function wrapStopConditions(conditions: readonly Hook[], recorder: CallRecorder, commitsSteps: boolean): Hook {
+  const isMet = async (options: Fields) => (await Promise.all(conditions.map((each) => each(options)))).some(Boolean);
+  return (options) =>
+    commitsSteps ? !recorder.isCommitted && isMet(options) : recorder.decide("stopWhen", "", () => isMet(options));
+}
+
+async function prepareStep(prepare: Prepare, options: Fields, recorder: CallRecorder): Promise<Fields> {
+  const overrides = await recordPrepareStep(prepare, options, recorder);
+  if (overrides.experimental_sandbox)
+    await Promise.resolve(overrides)
+      .then(checkSettings)
+      .catch((thrown) => recorder.halt(thrown));
+  return overrides;
+}

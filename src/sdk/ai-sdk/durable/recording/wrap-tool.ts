@@ -1,0 +1,121 @@
+/** Makes a tool's execution, and what its other functions decide, durable calls. */
+import type { FlexibleSchema } from "ai";
+import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
+import { executeWithPolicies } from "../../../agent/tools/execute-with-policies.ts";
+import { readPolicies, type Tool, type ToolPolicies } from "../../../agent/tools/tool.ts";
+import { ToolCallContext } from "../../../agent/tools/tool-call-context.ts";
+import { UsageTracker } from "../../../agent/usage/nested-usage-tracker.ts";
+import type { Usage } from "../../../agent/usage/token-usage.ts";
+import type { Fields } from "../fields.ts";
+import { PushStream } from "../push-stream.ts";
+import { toStored } from "../stored-values.ts";
+import { toolContextKey } from "../tool-context.ts";
+import { type CallRecorder, type Outcome, settle, unwrap } from "./call-recorder.ts";
+import { wrapInputSchema } from "./record-tool-input.ts";
+import { wrapCallbacks } from "./wrap-callbacks.ts";
+
+type CallOptions = Fields & { readonly toolCallId: string; readonly abortSignal?: AbortSignal };
+type ToolFunction = (input: unknown, options: CallOptions) => unknown;
+
+interface SdkTool extends ToolPolicies {
+  readonly inputSchema?: FlexibleSchema;
+  readonly isProviderExecuted?: boolean;
+  readonly execute?: ToolFunction;
+  readonly needsApproval?: unknown;
+  readonly toModelOutput?: (options: CallOptions) => unknown;
+  readonly [searchFunction]?: (options: { readonly query: string }) => unknown;
+}
+
+/** What is stored of a tool's execution. */
+export interface ToolRecord {
+  /** What the tool got, which differs from the model's input after a repair, a default or a refiner. */
+  readonly input?: unknown;
+  readonly outcome: Outcome<unknown>;
+  readonly usage: Usage | undefined;
+  /** Whether the model may see the result only through the tool's `toModelOutput`. */
+  readonly hasModelOutput: boolean;
+}
+
+/** The SDK replaces the `execute` of `toolSearch()`, and finds a custom search under this key. */
+const searchFunction = Symbol.for("vercel.ai.toolSearch.search");
+
+export function wrapTool(name: string, source: object, recorder: CallRecorder): object {
+  const tool = source as SdkTool;
+  const { inputSchema, isProviderExecuted, execute, needsApproval, toModelOutput, [searchFunction]: search } = tool;
+  return {
+    ...wrapCallbacks(tool, name, recorder),
+    ...(inputSchema && !isProviderExecuted && { inputSchema: wrapInputSchema(name, inputSchema, recorder) }),
+    ...(execute && { execute: wrapExecute(name, tool, recorder) }),
+    ...(typeof needsApproval === "function" && {
+      needsApproval: (input: unknown, options: CallOptions) =>
+        recorder.decide("needsApproval", options.toolCallId, () => needsApproval.call(tool, input, options)),
+    }),
+    ...(toModelOutput && {
+      toModelOutput: (options: CallOptions) =>
+        recorder.decide("toModelOutput", options.toolCallId, () => toModelOutput.call(tool, options)),
+    }),
+    ...(search && {
+      [searchFunction]: (options: { readonly query: string }) =>
+        recorder.record("toolSearch", `${name}/${options.query}`, () => search(options)),
+    }),
+  };
+}
+
+function wrapExecute(name: string, tool: SdkTool, recorder: CallRecorder): ToolFunction {
+  const policies = readPolicies(tool, (option) => `tool "${name}": ${option}`);
+
+  const run = async (
+    input: unknown,
+    options: CallOptions,
+    context: NodeContext,
+    onOutput?: (output: unknown) => void,
+  ) => {
+    if (policies.region !== undefined) context.checkRegion(policies.region, `tool "${name}"`);
+    const { toolCallId } = options;
+    const tracker = new UsageTracker(context, { used: recorder.runUsage }, recorder.options.budget);
+    const toolContext = new ToolCallContext({ toolCallId, toolName: name, taskId: context.taskId }, context, tracker);
+    const execute = (_input: unknown, attempt: ToolCallContext) =>
+      readFinalOutput(tool.execute!(input, extendOptions(options, attempt)), onOutput);
+    const policyTool = { ...policies, name, execute } as unknown as Tool;
+    const outcome = await settle(() => executeWithPolicies(policyTool, input, toolContext, context), context);
+    return { input, outcome, usage: tracker.close(), hasModelOutput: tool.toModelOutput !== undefined };
+  };
+
+  const record = async (input: unknown, options: CallOptions, onOutput?: (output: unknown) => void) => {
+    const { toolCallId } = options;
+    // Parallel calls start in any order, so only their input tells apart those that share an ID.
+    const id = recorder.repeatedCallIds.has(toolCallId) ? JSON.stringify([toolCallId, toStored(input)]) : toolCallId;
+    const result: ToolRecord = await recorder.record(`tool ${name}`, id, (context) =>
+      run(input, options, context, onOutput),
+    );
+    if (result.usage) recorder.addUsage(result.usage);
+    return unwrap(result.outcome);
+  };
+
+  if (Object.prototype.toString.call(tool.execute) === "[object AsyncFunction]") return record;
+  // Any other function may return an iterable: see `ResultEchoes`.
+  return async function* (input, options) {
+    const outputs = new PushStream<unknown>();
+    const result = record(input, options, (output) => outputs.push(output));
+    result.finally(() => outputs.close()).catch(() => undefined);
+    let last: unknown;
+    for await (last of outputs.readable) yield last;
+    const final = await result;
+    if (Object.is(final, last)) return;
+    recorder.echoes.expect(options.toolCallId, final);
+    yield final;
+  };
+}
+
+function extendOptions(options: CallOptions, context: ToolCallContext): CallOptions {
+  const { idempotencyKey, idempotencyUuid, signal } = context;
+  const abortSignal = options.abortSignal ? AbortSignal.any([options.abortSignal, signal]) : signal;
+  return { ...options, abortSignal, idempotencyKey, idempotencyUuid, [toolContextKey]: context };
+}
+
+async function readFinalOutput(result: unknown, onOutput: ((output: unknown) => void) | undefined): Promise<unknown> {
+  if (typeof result !== "object" || result === null || !(Symbol.asyncIterator in result)) return await result;
+  let last: unknown;
+  for await (last of result as AsyncIterable<unknown>) onOutput?.(last);
+  return last;
+}

@@ -1,0 +1,31 @@
+/** Answers the polls of `connectChat`. Most find nothing new, and then read no checkpoint. */
+import { isStaffApproval } from "../../run/approval-request.ts";
+import type { ChatThread } from "./chat-thread.ts";
+import { listBackgroundDelegations } from "./child-agent-progress.ts";
+import { type ChatConversation, unfinishedRunId } from "./split-chat-turns.ts";
+import { toUIMessages, type UIMessage } from "./ui-messages.ts";
+import type { Visibility } from "./ui-parts.ts";
+import type { HistoryUpdate } from "./ui-stream/ui-stream-protocol.ts";
+
+/** The revision is read before the conversation, so a change between the two reads shows in the next poll. */
+export async function readHistoryUpdate(
+  thread: ChatThread,
+  knownRevision: string,
+  visibility: Visibility,
+  load: () => Promise<ChatConversation>,
+): Promise<HistoryUpdate<UIMessage>> {
+  const revision = await thread.readRevision();
+  if (revision === knownRevision) return { revision };
+  const conversation = await load();
+  const messages = toUIMessages(conversation, visibility);
+  const isAnswering = hasAnswerToFollow(conversation);
+  const tasks = visibility.sendSubagents ? listBackgroundDelegations(conversation.messages) : [];
+  if (tasks.length === 0) return { revision, messages, isAnswering };
+  // Their progress is not on this thread, so the revision does not cover it.
+  return { messages: await thread.childProgress.addTo(messages, tasks), isAnswering };
+}
+
+function hasAnswerToFollow(conversation: ChatConversation): boolean {
+  const { runId, waits = [] } = conversation;
+  return runId !== undefined || (unfinishedRunId(conversation) !== undefined && !waits.some(isStaffApproval));
+}

@@ -1,0 +1,126 @@
+/**
+ * Builds the plan of an entrypoint: a single node that reads the input and writes the return value and the saved value.
+ */
+
+import type { CompileOptions, Draft } from "../../engine/graph/compiler/graph-draft.ts";
+import { computeGraphVersion } from "../../engine/graph/compiler/graph-version.ts";
+import { parseMemoryScope } from "../../engine/graph/compiler/parse-memory-scope.ts";
+import { parseReplayOption } from "../../engine/graph/compiler/parse-replay-option.ts";
+import {
+  type CleanupHandler,
+  defaultMaxFanOut,
+  defaultMaxSteps,
+  END,
+  entryNode,
+  findResettingChannels,
+  nodeIdentifiers,
+  type Plan,
+  PREVIOUS,
+  START,
+} from "../../engine/graph/execution-plan.ts";
+import { finalWrites } from "../../engine/graph/nodes/entrypoint-result.ts";
+import type { NodeRunContext } from "../../engine/graph/nodes/function-types.ts";
+import type { NodeContext } from "../../engine/graph/nodes/node-context.ts";
+import { draftNode, type NodeOptions } from "../../engine/graph/nodes/node-options.ts";
+import { ephemeral } from "../../engine/graph/state/specialized-channels.ts";
+import type { Cache } from "../../engine/policy/cache.ts";
+import { invalid } from "../../errors.ts";
+
+export interface FunctionalOptions
+  extends Pick<NodeOptions, "retryPolicy" | "timeout" | "cachePolicy" | "circuitBreaker" | "sharedLimit" | "metadata">,
+    Pick<CompileOptions, "memoryScope"> {
+  /** The name of the graph and of its only node, as used by workers, run records and spans. */
+  name: string;
+  /**
+   * Must match between the application, its workers and its interrupted threads. The default is a hash that ignores the
+   * function's body, so change `version` or `versionSalt` when the order of its task calls changes.
+   */
+  version?: string;
+  /** Extra input for the version hash. Change it when behavior changes but the structure does not. */
+  versionSalt?: string;
+  /** See `CompileOptions.replay`. */
+  replay?: "strict";
+  /** Stores the results of tasks that have a cache policy. Defaults to an in-memory cache for this graph. */
+  cache?: Cache;
+  /** Called once when a run fails, times out or is cancelled, even during a wait. A subgraph cannot have one. */
+  cleanup?: CleanupHandler;
+}
+
+export type EntrypointFunction = (input: never, context: NodeRunContext) => unknown;
+
+/** Throws `InvalidArgument` or `InvalidGraph` if an option is invalid. */
+export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointFunction): Plan {
+  const { name, version, versionSalt = "", cache, cleanup, replay, memoryScope, ...policies } = options;
+  if (typeof name !== "string" || name === "") throw invalid("name", "must be a non-empty string");
+  if (version !== undefined && (typeof version !== "string" || version === "")) {
+    throw invalid("version", "must be a non-empty string");
+  }
+  if (typeof versionSalt !== "string") throw invalid("versionSalt", "must be a string");
+  if (cache !== undefined && typeof cache?.get !== "function")
+    throw invalid("cache", "must be a cache, such as new InMemoryCache()");
+  if (cleanup !== undefined && typeof cleanup !== "function") throw invalid("cleanup", "must be a function");
+  checkFunction("entrypoint", name, run);
+  const perform = async (state: Readonly<Record<string, unknown>>, context: NodeContext) =>
+    finalWrites(await run(state[START] as never, context as NodeRunContext));
+  // A replay reads the source of `wrapped` to notice that a deploy has changed the function.
+  const node = draftNode(name, Object.assign(perform, { wrapped: run }), policies);
+  const draft: Draft = {
+    spec: { [START]: ephemeral(), [END]: { kind: "last" }, [PREVIOUS]: { kind: "last" } },
+    nodes: [node],
+    edges: [{ from: [START], to: name }],
+    branches: [],
+    defaults: {},
+  };
+  const { retry, timeout, cache: cachePolicy, breaker, limit, metadata } = node;
+  const noRouting = { branches: [], joins: [] };
+  const channels = new Map(Object.entries(draft.spec)) as Plan["channels"];
+  return {
+    name,
+    version: version ?? computeGraphVersion(draft, [], new Set(), new Set(), { versionSalt }),
+    channels,
+    resting: findResettingChannels(channels),
+    nodes: new Map([
+      [
+        name,
+        {
+          ...nodeIdentifiers(name),
+          run: node.run,
+          edges: [],
+          ...noRouting,
+          ends: [],
+          defer: false,
+          ...(retry ? { retry } : {}),
+          ...(timeout ? { timeout } : {}),
+          ...(cachePolicy ? { cache: cachePolicy } : {}),
+          ...(breaker ? { breaker } : {}),
+          ...(limit ? { limit } : {}),
+          ...(metadata ? { metadata } : {}),
+        },
+      ],
+    ]),
+    entry: entryNode({ edges: [name], ...noRouting }),
+    joins: [],
+    interruptBefore: new Set(),
+    interruptAfter: new Set(),
+    maxSteps: defaultMaxSteps,
+    fanOutMax: defaultMaxFanOut,
+    output: [END],
+    functional: true,
+    ...parseReplayOption(replay),
+    ...(cleanup ? { cleanup } : {}),
+    ...(cache ? { cache } : {}),
+    ...parseMemoryScope(memoryScope),
+  };
+}
+
+/**
+ * Throws `InvalidArgument` unless `run` is a function. Generators are rejected because nothing would consume their
+ * values.
+ */
+export function checkFunction(kind: string, name: string, run: unknown): void {
+  if (typeof run !== "function")
+    throw invalid(`${kind} "${name}"`, "needs a function as its second argument", "not-a-function");
+  if (/^(Async)?GeneratorFunction$/.test(run.constructor?.name ?? "")) {
+    throw invalid(`${kind} "${name}"`, "cannot be a generator; use ctx.stream() to emit partial results", "generator");
+  }
+}

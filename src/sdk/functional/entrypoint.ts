@@ -1,0 +1,114 @@
+/** The functional API, which defines a graph as a plain function. Its names match LangGraph.js. */
+
+import type { Command } from "../../engine/graph/command.ts";
+import type { EntrypointFinal } from "../../engine/graph/nodes/entrypoint-result.ts";
+import type { NodeRunContext } from "../../engine/graph/nodes/function-types.ts";
+import type { NodeContext } from "../../engine/graph/nodes/node-context.ts";
+import type { ChannelSpec } from "../../engine/graph/state/channels.ts";
+import { invalid } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import type { EventKind } from "../../run/events/run-event.ts";
+import type { RunHandle } from "../../run/runner-interface.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { type ClusterBinding, CompiledGraph } from "../state-graph/compiled-graph.ts";
+import type { HistoryOptions, InvokeConfig, ThreadConfig } from "../state-graph/invoke-config.ts";
+import type { CheckpointConfig, StateSnapshot } from "../state-graph/state-snapshot.ts";
+import type { StreamChunk, StreamData, StreamModes, TypedStreamConfig } from "../state-graph/stream-chunk-types.ts";
+import { buildEntrypointPlan, type FunctionalOptions } from "./entrypoint-plan.ts";
+
+/** Options for `entrypoint`. */
+export interface EntrypointOptions extends FunctionalOptions {
+  /**
+   * Stores checkpoints. For a subgraph, `true` keeps the saved value across calls on a thread and `false` disables
+   * checkpoints.
+   */
+  checkpointer?: Saver | boolean;
+  /** Runs on the workers of a cluster instead of in this process. The checkpointer defaults to its store. */
+  cluster?: ClusterBinding;
+  /** The region of this process. Without one, it cannot handle runs that have a residency rule. */
+  region?: string;
+  /** Replaces the clock, timers, IDs, randomness and logger. Defaults to `systemPorts`. */
+  ports?: Ports;
+}
+
+type ValueOf<Returned> = Returned extends EntrypointFinal<infer Value, unknown> ? Value : Returned;
+type EntrypointInput<Input> = Input | Command | null;
+type EntrypointUpdate<Output> = Output | EntrypointFinal<Output, unknown> | Command | null;
+
+/** A state snapshot whose `values` is the return value of the thread's last run. */
+export type EntrypointSnapshot<Output> = Omit<StateSnapshot<ChannelSpec>, "values"> & {
+  readonly values: Output | undefined;
+};
+
+type Overridden = "invoke" | "stream" | "start" | "getState" | "getStateHistory" | "updateState";
+
+/** A `CompiledGraph` whose input and output can be any serializable value. */
+export interface EntrypointGraph<Input, Output> extends Omit<CompiledGraph, Overridden> {
+  /**
+   * Resolves with the function's return value, or with `{ __interrupt__ }` if the run is interrupted. See
+   * `isInterrupted`.
+   */
+  invoke(input: EntrypointInput<Input>, config?: InvokeConfig | NodeContext): Promise<Output>;
+  stream<const Mode extends StreamModes = "updates", const Subgraphs extends boolean = false>(
+    input: EntrypointInput<Input>,
+    config?: TypedStreamConfig<Mode, Subgraphs>,
+  ): AsyncGenerator<StreamChunk<StreamData<Record<never, never>, Output, unknown>, Mode, Subgraphs>, void>;
+  start(input: EntrypointInput<Input>, config: InvokeConfig, events: readonly EventKind[]): Promise<RunHandle>;
+  getState(config: ThreadConfig, options?: { subgraphs?: boolean }): Promise<EntrypointSnapshot<Output> | undefined>;
+  getStateHistory(config: ThreadConfig, options?: HistoryOptions): AsyncGenerator<EntrypointSnapshot<Output>, void>;
+  /** Updates the thread as if the function had returned `value`. */
+  updateState(config: ThreadConfig, value: EntrypointUpdate<Output>, asNode?: string): Promise<CheckpointConfig>;
+}
+
+/** The type of the `entrypoint` function. */
+export interface Entrypoint {
+  <Input, Returned>(
+    nameOrOptions: string | EntrypointOptions,
+    run: (input: Input, context: NodeRunContext) => Returned | Promise<Returned>,
+  ): EntrypointGraph<Input, ValueOf<Returned>>;
+  /** Returns `value` to the caller and saves `save` as `ctx.previous` for the thread's next run. */
+  final<Value = undefined, Save = undefined>(result: { value?: Value; save?: Save }): EntrypointFinal<Value, Save>;
+}
+
+function createEntrypoint<Input, Returned>(
+  nameOrOptions: string | EntrypointOptions,
+  run: (input: Input, context: NodeRunContext) => Returned | Promise<Returned>,
+): EntrypointGraph<Input, ValueOf<Returned>> {
+  const options = typeof nameOrOptions === "string" ? { name: nameOrOptions } : nameOrOptions;
+  if (typeof options !== "object" || options === null)
+    throw invalid("entrypoint", "the first argument must be a name, or an options object with a name");
+  const { checkpointer, cluster, region, ports, ...planOptions } = options;
+  const graph = new CompiledGraph(buildEntrypointPlan(planOptions, run), {
+    ...(checkpointer === undefined ? {} : { checkpointer }),
+    ...(cluster ? { cluster } : {}),
+    ...(region === undefined ? {} : { region }),
+    ...(ports ? { ports } : {}),
+  });
+  return graph as unknown as EntrypointGraph<Input, ValueOf<Returned>>;
+}
+
+/**
+ * Creates a graph from a function. After a crash or an interrupt the function restarts, but completed `task` and
+ * `ctx.task` calls return their stored results. The return value is also saved as `ctx.previous` for the thread's next
+ * run; return `entrypoint.final({ value, save })` to save something else.
+ *
+ * @throws `InvalidArgument` if an option is invalid.
+ * @example
+ * ```ts
+ * const double = entrypoint({ name: "double", checkpointer: new MemorySaver() }, (n: number, ctx) =>
+ *   ctx.task("multiply", () => n * 2),
+ * );
+ * await double.invoke(21, { threadId: "t1" }); // 42
+ * ```
+ */
+export const entrypoint: Entrypoint = Object.assign(createEntrypoint, {
+  final<Value = undefined, Save = undefined>({
+    value,
+    save,
+  }: {
+    value?: Value;
+    save?: Save;
+  }): EntrypointFinal<Value, Save> {
+    return { value: value as Value, save: save as Save, __lg_type: "__pregel_final" };
+  },
+});

@@ -1,0 +1,739 @@
+import { type EphemeralRunOptions, runEphemeral } from "../../engine/execution/ephemeral-run.ts";
+import { type Command, isCommand } from "../../engine/graph/command.ts";
+import type { Plan } from "../../engine/graph/execution-plan.ts";
+import type { Settings } from "../../engine/graph/nodes/function-types.ts";
+import {
+  currentContextOrNone,
+  type Nestable,
+  type NodeContext,
+  type SubgraphState,
+} from "../../engine/graph/nodes/node-context.ts";
+import type { ChannelSpec, StateOf, UpdateFor } from "../../engine/graph/state/channels.ts";
+import { EventBuffer } from "../../engine/local/event-buffer.ts";
+import type { LocalRunner } from "../../engine/local/local-runner.ts";
+import type { DrawableGraph } from "../../engine/picture/drawable-graph.ts";
+import type { StateUpdateRequest } from "../../engine/state/state-update-request.ts";
+import { findPlanByNamespace } from "../../engine/subgraphs/namespaces.ts";
+import { AgentmaticError, invalid } from "../../errors.ts";
+import { type Ports, systemPorts } from "../../ports.ts";
+import { endedAsHeld } from "../../run/classify-run-end.ts";
+import { pickDelivery, type SubscriptionOptions } from "../../run/events/delivery-options.ts";
+import type { EventKind } from "../../run/events/run-event.ts";
+import { graphRefOf } from "../../run/graph-version.ts";
+import { checkCopy, checkId } from "../../run/ids.ts";
+import { ownerOf } from "../../run/owner.ts";
+import { checkCount, checkObject } from "../../run/request/field-validators.ts";
+import type { JsonObject } from "../../run/request/json-types.ts";
+import type { ConversationSettings } from "../../run/request/run-settings.ts";
+import type { SignalOptions, SignalReceipt } from "../../run/request/signal-request.ts";
+import { ambientRun, outsideRun } from "../../run/residency/ambient-run.ts";
+import { checkStoreRegion } from "../../run/residency/enforcement-points.ts";
+import {
+  correctDeclaredRegion,
+  readDefaultRule,
+  regionFromEnvironment,
+  zonesFromEnvironment,
+} from "../../run/residency/environment-settings.ts";
+import { withInheritedOwner } from "../../run/residency/inherit-owner.ts";
+import { installOutboundGuard } from "../../run/residency/outbound/outbound-guard.ts";
+import { Zones, type ZoneTable } from "../../run/residency/zones.ts";
+import type { ResidencyRule } from "../../run/run-record.ts";
+import type { BoundRequest, RunHandle, Runner } from "../../run/runner-interface.ts";
+import { installedSpans } from "../../run/telemetry/tracing/tracing-interface.ts";
+import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
+import { endInterrupts, needsAnswer } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { type LazyModule, lazyImport } from "../../util/lazy-import.ts";
+import type { Mutable } from "../../util/mutable-type.ts";
+import { registerPlan } from "./compiled-graph-registry.ts";
+import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
+import {
+  type HistoryOptions,
+  type InvokeConfig,
+  parseCheckpointRef,
+  parseHistoryCursor,
+  parseRootCheckpointRef,
+  requireThreadId,
+  type ThreadConfig,
+} from "./invoke-config.ts";
+import {
+  checkDrained,
+  decodeRunResult,
+  type InvokeOutcome,
+  isInterrupted,
+  type Result,
+  throwIfFailed,
+  toInvokeResult,
+} from "./invoke-result.ts";
+import type { LocalChildHost } from "./local-child-host.ts";
+import { checkNoSelfDeadlock, findParentContext, withCallOverrides } from "./nested-invoke-config.ts";
+import { encodeSettings, parseRunSettings } from "./parse-run-settings.ts";
+import { buildRunContext, type ProcessResidency, resolveLocalResidency } from "./resolve-run-residency.ts";
+import { type CheckpointConfig, checkpointConfig, type StateSnapshot } from "./state-snapshot.ts";
+import type { StreamChunk, StreamData, StreamModes, TypedStreamConfig } from "./stream-chunk-types.ts";
+import {
+  parseStreamFormat,
+  reportGap,
+  requiredEventKinds,
+  type StreamConfig,
+  type StreamFormat,
+  toStreamChunks,
+} from "./stream-chunks.ts";
+import { buildStateUpdate, checkInput, encodeInput } from "./validate-input.ts";
+import type { WaitingRunResumer } from "./waiting-run-resumer.ts";
+
+/** How often, at most, a backend compares its agents with those of its workers. */
+const agentCheckIntervalMs = 60_000;
+
+/** Connects a graph to a cluster. `ClusterConfig` implements it. */
+export interface ClusterBinding extends Readonly<Pick<CompiledGraphOptions, "region" | "zones">> {
+  /** The rule for all runs on the cluster, if it has one. */
+  readonly defaultRule?: ResidencyRule | undefined;
+  runner(options: { readonly saver: Saver; readonly graph: GraphRef }): Runner;
+  /** @internal Set if `runner` and its requests accept `deployedVersion`. */
+  readonly choosesVersions?: true;
+  /** Opens the store for graphs that have no checkpointer of their own. */
+  defaultSaver?(): Promise<Saver>;
+  /** Called when a graph is compiled, with its checkpointer if it has one. */
+  onCompiled?(saver: Saver | undefined): void;
+  /** Delays closing, within a limit, until a read for a streamed response has settled. */
+  keepOpen?(read: Promise<unknown>): void;
+}
+
+export interface CompiledGraphOptions {
+  /** The region of this process, which runs with a residency rule require. Defaults to `AGENTMATIC_REGION`. */
+  region?: string;
+  /** Maps zone names such as `eu` to regions. Defaults to `AGENTMATIC_ZONES` and the built-in zones. */
+  zones?: ZoneTable;
+  /**
+   * Stores checkpoints. For a subgraph, `true` keeps its state across calls on a thread and `false` disables
+   * checkpoints.
+   */
+  checkpointer?: Saver | boolean;
+  /** The cluster whose workers execute the runs. */
+  cluster?: ClusterBinding;
+  /** Replaces the clock, timers, IDs, randomness and logger. Defaults to `systemPorts`. */
+  ports?: Ports;
+}
+
+/** A new input, a Command that resumes or redirects the thread, or `null` to continue it. */
+export type GraphInput<S extends ChannelSpec, Input = UpdateFor<S>> = Input | Command | null;
+
+/**
+ * A runnable graph, created by `StateGraph.compile`. It runs in this process, or on workers if compiled with `cluster`.
+ * `Input` and `Output` cover the whole state unless the graph declares input or output schemas.
+ */
+export class CompiledGraph<
+  S extends ChannelSpec = ChannelSpec,
+  Input = UpdateFor<S>,
+  Output = StateOf<S>,
+  Context = Settings,
+> implements Nestable
+{
+  readonly plan: Plan;
+  readonly checkpointer: Saver | undefined;
+  readonly subgraphState: SubgraphState;
+  readonly #ports: Ports;
+  #knownLocation: ProcessResidency;
+  readonly #cluster: ClusterBinding | undefined;
+  /** The open calls of `stream`. Each starts its own wake runs, so that it receives their events. */
+  readonly #streams: Set<{ readonly threadId: string | undefined }> = new Set();
+  #runner: Runner | undefined;
+  #children: LocalChildHost | undefined;
+  #nextAgentCheckMs = 0;
+  #waits: WaitingRunResumer | undefined;
+
+  constructor(plan: Plan, options: CompiledGraphOptions = {}) {
+    const { checkpointer } = options;
+    this.plan = plan;
+    this.#ports = options.ports ?? systemPorts;
+    this.#cluster = options.cluster;
+    // Invalid settings should fail at startup, and HTTP clients created from now on should get the guarded `fetch`.
+    installOutboundGuard();
+    this.#knownLocation = {
+      region: correctDeclaredRegion(
+        options.region || (options.cluster?.region ?? options.region ?? regionFromEnvironment()),
+      ),
+      zones: options.zones ?? options.cluster?.zones ?? zonesFromEnvironment(),
+      defaultRule: options.cluster?.defaultRule ?? readDefaultRule(),
+    };
+    this.checkpointer = typeof checkpointer === "boolean" ? undefined : checkpointer;
+    this.subgraphState = checkpointer === true ? "thread" : checkpointer === false ? "none" : "call";
+    if (this.checkpointer !== undefined && typeof this.checkpointer?.claim !== "function") {
+      throw invalid("checkpointer", "must be a saver, such as new MemorySaver()");
+    }
+    if (options.region !== undefined && typeof options.region !== "string") throw invalid("region", "must be a string");
+    if (options.cluster && typeof options.cluster.runner !== "function") {
+      throw invalid("cluster", "must be a ClusterConfig");
+    }
+    if (options.ports !== undefined && typeof options.ports?.clock?.monotonicMs !== "function") {
+      throw invalid("ports", "must have a clock, timers, ids, random and a logger");
+    }
+    if (options.cluster && !this.checkpointer && (checkpointer === false || !options.cluster.defaultSaver)) {
+      throw invalid("checkpointer", "is required with `cluster`; pass a saver for the store that the workers use");
+    }
+    // On a cluster, the plan may be a stand-in for code that only the workers have.
+    if (!options.cluster) registerPlan(plan);
+    options.cluster?.onCompiled?.(this.checkpointer);
+  }
+
+  get name(): string {
+    return this.plan.name;
+  }
+
+  /**
+   * Runs the graph until it completes or is interrupted, in which case the result has `__interrupt__`. Pass `null` to
+   * continue from the thread's latest checkpoint, or `new Command({ resume })` to resume an interrupt. Inside a node,
+   * pass the node's context as `config` to run the graph as a subgraph.
+   *
+   * @throws The run's error, such as `NodeFailed`; `InvalidArgument` for invalid input or options; `ThreadBusy` if the
+   * thread cannot accept another run; `AlreadyExists` if `runId` was used with a different input.
+   * @example
+   * ```ts
+   * const result = await graph.invoke({ topic: "refunds" }, { threadId: "t1" });
+   * if (isInterrupted(result)) await graph.invoke(new Command({ resume: true }), { threadId: "t1" });
+   * ```
+   */
+  invoke(
+    input: GraphInput<S, Input>,
+    config: (InvokeConfig & { context?: Context }) | NodeContext = {},
+  ): Promise<Result<S, Output>> {
+    try {
+      const parent = findParentContext(config, this.#hasCheckpointer);
+      const graph = parent && parent !== config ? withCallOverrides(this, config as InvokeConfig, parent) : this;
+      // Return the engine's promise itself, which causes no unhandled rejection if the node never awaits it.
+      if (parent) return parent.invoke(graph, input) as Promise<Result<S, Output>>;
+    } catch (thrown) {
+      return Promise.reject(thrown);
+    }
+    return this.#invoke(input, config as InvokeConfig & { context?: Context });
+  }
+
+  async #invoke(input: GraphInput<S, Input>, config: InvokeConfig & { context?: Context }): Promise<Result<S, Output>> {
+    if (!this.#hasCheckpointer) {
+      const options = this.#ephemeralOptions(input, config, false);
+      // An unconditional await would let the caller change `input` before it is read.
+      const result = toInvokeResult<S, Output>(
+        this.plan,
+        await runEphemeral(options instanceof Promise ? await options : options),
+      );
+      checkDrained(this.plan, config, result);
+      return result;
+    }
+    if (currentContextOrNone()) await checkNoSelfDeadlock(await this.#openSaver(), config);
+    let end = await (await this.start(input, config, [])).end;
+    while (followsWait(end, config)) {
+      const next = await this.#followWait(end, config, []);
+      if (!next) break;
+      end = await next.end;
+    }
+    const result = decodeRunResult<S, Output>(this.plan, end);
+    checkDrained(this.plan, config, result);
+    return result;
+  }
+
+  /**
+   * Runs the graph and yields its events. A single `streamMode` yields the data, and a list of modes yields `[mode,
+   * data]`. With `subgraphs`, each item starts with the graph's path. Leaving the loop early does not cancel the run;
+   * abort `signal` for that.
+   *
+   * @throws The same errors as `invoke`, and `Unsupported` if called as a subgraph inside a node. With the single
+   * mode `messages`, `DataLoss` after the run has ended if tokens may be missing; a list of modes yields `gap` instead.
+   * @example
+   * ```ts
+   * for await (const update of graph.stream({ topic: "refunds" }, { threadId: "t1" })) console.log(update);
+   * ```
+   */
+  stream<const Mode extends StreamModes = "updates", const Subgraphs extends boolean = false>(
+    input: GraphInput<S, Input>,
+    config?: TypedStreamConfig<Mode, Subgraphs> & { context?: Context },
+  ): AsyncGenerator<StreamChunk<StreamData<S, Output>, Mode, Subgraphs>, void>;
+  async *stream(
+    input: GraphInput<S, Input>,
+    config: StreamConfig & { context?: Context } = {},
+  ): AsyncGenerator<unknown, void> {
+    checkObject("config", config);
+    const format = parseStreamFormat(config);
+    if (findParentContext(config, this.#hasCheckpointer)) {
+      const text =
+        "stream: a subgraph cannot be streamed from inside a node; call invoke() there and stream the parent graph with subgraphs: true";
+      throw new AgentmaticError("Unsupported", text);
+    }
+    if (currentContextOrNone()) await checkNoSelfDeadlock(await this.#openSaver(), config);
+    const streamed = { threadId: parseCheckpointRef(config).threadId };
+    this.#streams.add(streamed);
+    try {
+      yield* this.#streamRuns(input, config, format);
+    } finally {
+      this.#streams.delete(streamed);
+    }
+  }
+
+  async *#streamRuns(
+    input: GraphInput<S, Input>,
+    config: StreamConfig & { context?: Context },
+    format: StreamFormat,
+  ): AsyncGenerator<unknown, void> {
+    const handle = this.#hasCheckpointer
+      ? await this.start(input, config, requiredEventKinds(format), { output: false, earlyUpdates: true })
+      : await this.#startEphemeral(input, config);
+    handle.end.catch(() => undefined);
+    let unreportedGap = yield* toStreamChunks(format, this.plan, handle, this.#ports.clock);
+    let end = await handle.end;
+    while ("type" in end && followsWait(end, config)) {
+      const next = await this.#followWait(end, config, requiredEventKinds(format));
+      if (!next) break;
+      unreportedGap = (yield* toStreamChunks(format, this.plan, next, this.#ports.clock)) ?? unreportedGap;
+      end = await next.end;
+    }
+    const result = "type" in end ? decodeRunResult<S>(this.plan, end) : toInvokeResult<S>(this.plan, end);
+    checkDrained(this.plan, config, result);
+    if (isInterrupted(result)) yield* format.interrupted(result.__interrupt__);
+    if (unreportedGap) reportGap(format, unreportedGap.runId, this.#ports.logger);
+  }
+
+  /**
+   * Starts a run and returns a handle to its raw events and result. Resolves once the run is accepted, even if it is
+   * queued. `delivery` applies to runs on a cluster.
+   */
+  async start(
+    input: GraphInput<S, Input>,
+    config: InvokeConfig & { context?: Context },
+    events: readonly EventKind[],
+    delivery?: SubscriptionOptions,
+    conversation?: ConversationSettings,
+  ): Promise<RunHandle> {
+    const subgraphs = (config as StreamConfig).subgraphs === true;
+    const resumes = input === null || (isCommand(input) && input.answers);
+    const parsed = parseRunSettings(this.plan, config, subgraphs, resumes);
+    // An unconditional await would let the caller change `input` before it is read.
+    const checked = parsed instanceof Promise ? await parsed : parsed;
+    const { tools } = this.plan;
+    // The tool manifest is stored with the run, so that it still applies if the run moves to another release.
+    const stored = tools ? { ...checked, tools } : checked;
+    const settings = encodeSettings(conversation ? { ...stored, ...conversation } : stored);
+    const built = this.#buildRequest(encodeInput(this.plan, input, !this.#cluster), config, events);
+    const { earlyUpdates, packedTokens } = delivery ?? {};
+    const request = delivery ? { ...built, ...pickDelivery(delivery), earlyUpdates, packedTokens } : built;
+    if (config.control && this.#cluster)
+      throw new AgentmaticError(
+        "Unsupported",
+        "control: RunControl only works for in-process runs; on a cluster, drain the workers instead",
+      );
+    return this.#watchForWaits(await this.#startRun(settings ? { ...request, settings } : request, config), config);
+  }
+
+  /**
+   * Sends a signal to a thread, and resolves once it is stored. It is kept until `ctx.waitForSignal(name)` consumes it,
+   * even if the thread has not started yet. Without a cluster, a thread that is waiting for it continues in this process.
+   *
+   * @throws `ResourceExhausted` if the thread would have over 100 unconsumed signals, or over 48 KiB of them;
+   * `InvalidArgument` without a checkpointer; `ResidencyViolation` if this process is outside the thread's regions.
+   * @example
+   * ```ts
+   * await graph.signal("order-7", "payment", { amount: 40 }, { idempotencyKey: event.id });
+   * ```
+   */
+  async signal(threadId: string, name: string, payload?: unknown, options: SignalOptions = {}): Promise<SignalReceipt> {
+    checkId("threadId", threadId);
+    const saver = await this.#saverForReading(threadId);
+    // A thread that has not started has no rule yet, but the graph's rule already covers the payload.
+    const rule = resolveLocalResidency({}, this.plan, this.#location);
+    if (rule) {
+      checkStoreRegion(rule, (await saver.identity(threadId)).region);
+      const { ThreadRuleStore } = await loadStoredThreads();
+      await new ThreadRuleStore(saver, this.#ports.ids).narrow(threadId, undefined, rule);
+    }
+    return await (await this.#openWaits()).signal({ threadId, name, payload, options });
+  }
+
+  /**
+   * Wakes the waiting threads of every graph version with this name, and keeps the process alive until `stopTimers`. Call it
+   * at startup, so that the waits of earlier processes end on time. A cluster's coordinators do this by themselves.
+   *
+   * @throws `InvalidArgument` without a checkpointer.
+   */
+  async startTimers(): Promise<void> {
+    await (await this.#openWaits()).startTimers();
+  }
+
+  /** Stops waking threads in the background. Their waits stay in the store. Call it before closing the checkpointer. */
+  async stopTimers(): Promise<void> {
+    await this.#waits?.stopTimers();
+  }
+
+  /**
+   * Returns the thread's latest state or the state at `checkpointId`, or `undefined` if there is no such checkpoint.
+   * With `subgraphs`, tasks include the state of their subgraphs.
+   *
+   * @throws `InvalidArgument` without a checkpointer or thread ID; `ResidencyViolation` if this process is outside the
+   * thread's regions.
+   */
+  async getState(config: ThreadConfig, options: { subgraphs?: boolean } = {}): Promise<StateSnapshot<S> | undefined> {
+    checkObject("options", options);
+    const { checkpointId, ns } = parseCheckpointRef(config);
+    const plan = this.#planAt(ns);
+    const saver = await this.#saverForReading(requireThreadId(config));
+    const stored = await saver.get(requireThreadId(config), ns, checkpointId);
+    if (!stored) return undefined;
+    const { readStateSnapshot, toHistorySnapshot } = await loadStoredThreads();
+    const snapshot = await readStateSnapshot<S>(plan, stored, options.subgraphs === true ? saver : undefined);
+    return checkpointId === undefined ? snapshot : toHistorySnapshot(snapshot);
+  }
+
+  /**
+   * Yields the thread's checkpoints, newest first.
+   *
+   * @throws The same errors as `getState`.
+   */
+  async *getStateHistory(config: ThreadConfig, options: HistoryOptions = {}): AsyncGenerator<StateSnapshot<S>, void> {
+    checkObject("options", options);
+    const { limit = Number.POSITIVE_INFINITY, filter = {} } = options;
+    checkObject("filter", filter);
+    if (options.limit !== undefined) checkCount("limit", options.limit, 1, Number.MAX_SAFE_INTEGER);
+    const { ns } = parseCheckpointRef(config);
+    const plan = this.#planAt(ns);
+    const wanted = Object.entries(filter);
+    const saver = await this.#saverForReading(requireThreadId(config));
+    const { readStateSnapshot, toHistorySnapshot } = await loadStoredThreads();
+    let before = parseHistoryCursor(options.before);
+    for (let yielded = 0; yielded < limit; ) {
+      const pageSize = wanted.length > 0 ? historyPageSize : Math.min(historyPageSize, limit - yielded);
+      const query = { threadId: requireThreadId(config), ns, limit: pageSize };
+      const page = await saver.list(before === undefined ? query : { ...query, before });
+      for (const stored of page) {
+        const snapshot = toHistorySnapshot(await readStateSnapshot<S>(plan, stored));
+        const metadata: Readonly<Record<string, unknown>> = { ...snapshot.metadata };
+        if (!wanted.every(([key, value]) => metadata[key] === value)) continue;
+        yield snapshot;
+        if (++yielded >= limit) return;
+      }
+      before = page.at(-1)?.checkpoint.checkpointId;
+      if (before === undefined || page.length < pageSize) return;
+    }
+  }
+
+  /**
+   * Updates a thread's state as if `asNode` had returned `values`, and resolves with the new checkpoint's config.
+   * `asNode` defaults to the node that wrote last. If `config` names an earlier checkpoint, the thread forks there; if
+   * it names a paused subgraph, that subgraph is updated in place. `null` copies the checkpoint, and with END as
+   * `asNode` also clears the scheduled tasks.
+   *
+   * @throws `ThreadBusy` while a run is active; `InvalidArgument` if `asNode` is unknown or cannot be inferred.
+   */
+  async updateState(
+    config: ThreadConfig,
+    values: UpdateFor<S> | Command<UpdateFor<S>> | null,
+    asNode?: string,
+  ): Promise<CheckpointConfig> {
+    const ref = parseCheckpointRef(config);
+    const edit = buildStateUpdate(this.plan, ref, values, asNode);
+    if (edit.kind !== "inside") return await this.#submitUpdate(config, edit);
+    const threadId = requireThreadId(config);
+    await this.#submitUpdate({ threadId }, edit, this.#planAt(ref.ns));
+    return checkpointConfig(threadId, ref.ns);
+  }
+
+  /**
+   * Starts a new thread from another thread's checkpoint. The new thread inherits the residency rule.
+   *
+   * @throws `NotFound` if the checkpoint does not exist; `FailedPrecondition` if `threadId` already has checkpoints.
+   */
+  async branch(from: ThreadConfig, threadId: string): Promise<CheckpointConfig> {
+    const { checkpointId } = parseRootCheckpointRef(from);
+    checkCopy(requireThreadId(from), threadId);
+    const saver = await this.#saverForReading(requireThreadId(from));
+    const stored = await saver.get(requireThreadId(from), "", checkpointId);
+    if (!stored)
+      throw new AgentmaticError(
+        "NotFound",
+        `thread ${requireThreadId(from)}: the checkpoint to branch from was not found; getStateHistory() lists the available ones`,
+      );
+    const { buildBranchRequest, forkThreadRecord, ThreadRuleStore } = await loadStoredThreads();
+    const edit = buildBranchRequest(this.plan, stored);
+    const residency = await new ThreadRuleStore(saver, this.#ports.ids).get(requireThreadId(from));
+    const branched = await this.#submitUpdate({ threadId, ...(residency ? { residency } : {}) }, edit);
+    await forkThreadRecord(saver, requireThreadId(from), threadId, this.#ports);
+    return branched;
+  }
+
+  /**
+   * Returns the graph's nodes and edges, which `drawMermaid()` and `drawSvg()` render. `xray` expands all subgraphs, or
+   * the given number of levels. The renderer is loaded on demand and is also exported by `agentmatic/picture`.
+   */
+  async getGraphAsync(options: { xray?: boolean | number } = {}): Promise<DrawableGraph> {
+    const { DrawableGraph } = await import("../../engine/picture/drawable-graph.ts");
+    return new DrawableGraph(this.plan, options);
+  }
+
+  /**
+   * Returns the store and the runner behind a thread, for protocol adapters such as `chatHandler`.
+   *
+   * @throws The same errors as `getState`.
+   */
+  async openThread(threadId: string): Promise<OpenThread> {
+    checkId("threadId", threadId);
+    const saver = await this.#saverForReading(threadId);
+    const runner = this.#runner ?? (await this.#openRunner());
+    return { saver, runner, waits: await this.#openWaits(), ports: this.#ports, cluster: this.#cluster };
+  }
+
+  async #submitUpdate(config: InvokeConfig, edit: StateUpdateRequest, plan = this.plan): Promise<CheckpointConfig> {
+    await this.#requireSaver();
+    const request = this.#buildRequest(encodeRunInput(plan, "update", edit, !this.#cluster), config, []);
+    const { end } = await this.#startRun({ ...request, whenBusy: "reject" });
+    const { checkpointId } = throwIfFailed(await end);
+    return checkpointConfig(request.threadId, "", checkpointId ?? "");
+  }
+
+  async #startRun(request: BoundRequest, { signal, control }: InvokeConfig = {}): Promise<RunHandle> {
+    const parent = ambientRun();
+    const owned = parent ? withInheritedOwner(await parent.resolveOwner(), request) : request;
+    // The runner's connections and timers serve later runs too.
+    return await outsideRun(async () => {
+      const runner = this.#runner ?? (await this.#openRunner());
+      if (this.#cluster && this.#ports.clock.monotonicMs() >= this.#nextAgentCheckMs) void this.#checkAgents();
+      return runner.start(owned, signal, control);
+    });
+  }
+
+  async #checkAgents(): Promise<void> {
+    const { clock, logger } = this.#ports;
+    this.#nextAgentCheckMs = Number.POSITIVE_INFINITY;
+    const check = async () => {
+      const { warnAboutIgnoredSettings } = await loadStoredThreads();
+      return await warnAboutIgnoredSettings(this.plan, await this.#requireSaver(), logger);
+    };
+    // The run itself reports a store that cannot be opened.
+    if (await check().catch(() => true)) this.#nextAgentCheckMs = clock.monotonicMs() + agentCheckIntervalMs;
+  }
+
+  /** A graph without a region learns it from the first run that calls it, since both are in the same process. */
+  get #location(): ProcessResidency {
+    const known = this.#knownLocation;
+    const parent = known.region === "" && !this.#cluster ? ambientRun() : undefined;
+    if (!parent?.region) return known;
+    this.#knownLocation = { ...known, region: parent.region, zones: known.zones ?? parent.zones };
+    (this.#runner as LocalRunner | undefined)?.setLocation(this.#knownLocation);
+    return this.#knownLocation;
+  }
+
+  get #hasCheckpointer(): boolean {
+    return this.checkpointer !== undefined || this.#cluster !== undefined;
+  }
+
+  #buildRequest(encoded: EncodedRunInput, config: InvokeConfig, events: readonly EventKind[]): BoundRequest {
+    const { plan } = this;
+    const { threadId, checkpointId } = parseRootCheckpointRef(config);
+    if (threadId === undefined && this.#hasCheckpointer)
+      throw invalid("threadId", "is required when the graph has a checkpointer");
+    const request: Mutable<BoundRequest> = {
+      threadId: threadId ?? this.#ports.ids.next(),
+      graph: plan.cleanup ? { ...graphRefOf(plan), hasCleanup: true } : graphRefOf(plan),
+      events,
+      kind: encoded.kind,
+      input: encoded.input,
+      ...buildRunContext(config, plan, this.#location),
+    };
+    // A resume without a limit of its own inherits the paused run's.
+    const inheritsLimit = encoded.kind === "resume" || plan.followsDeploys;
+    const maxSteps = config.maxSteps ?? config.recursionLimit ?? (inheritsLimit ? undefined : plan.maxSteps);
+    if (maxSteps !== undefined) request.maxSteps = maxSteps;
+    if (encoded.whole) request.whole = encoded.whole;
+    if (config.runId !== undefined) request.runId = config.runId;
+    if (checkpointId !== undefined) request.fromCheckpointId = checkpointId;
+    if (config.maxAttempts !== undefined) request.maxAttempts = config.maxAttempts;
+    if (config.whenBusy) request.whenBusy = config.whenBusy;
+    if (config.priority !== undefined) request.priority = config.priority;
+    if (config.metadata !== undefined) request.metadata = config.metadata as JsonObject;
+    if (config.key !== undefined) request.key = config.key;
+    if (config.timeout !== undefined) request.deadlineMs = config.timeout;
+    return request;
+  }
+
+  /** Validates the input and builds the options for a run without a checkpointer. */
+  #ephemeralOptions(
+    input: GraphInput<S, Input>,
+    config: InvokeConfig,
+    subgraphs: boolean,
+  ): EphemeralRunOptions | Promise<EphemeralRunOptions> {
+    if (input === null || isCommand(input)) {
+      throw invalid("checkpointer", "is required to resume with null or a Command; use compile({ checkpointer })");
+    }
+    const residency = resolveLocalResidency(config, this.plan, this.#location);
+    checkInput(this.plan, input);
+    const maxSteps = config.maxSteps ?? config.recursionLimit ?? this.plan.maxSteps;
+    checkCount("maxSteps", maxSteps, 1, 1_000_000);
+    if (config.timeout !== undefined) checkCount("timeout", config.timeout, 1, Number.MAX_SAFE_INTEGER);
+    const { ids } = this.#ports;
+    const { threadId } = parseCheckpointRef(config);
+    if (config.runId !== undefined) checkId("runId", config.runId);
+    if (threadId !== undefined) checkId("threadId", threadId);
+    const runId = config.runId ?? ids.next();
+    const settings = parseRunSettings(this.plan, config, subgraphs);
+    const options: Mutable<EphemeralRunOptions> = {
+      plan: this.plan,
+      input,
+      ports: this.#ports,
+      runId,
+      threadId: threadId ?? runId,
+      correlationId: config.correlationId ?? runId,
+      maxSteps,
+      settings: settings instanceof Promise ? {} : settings,
+      spans: installedSpans(),
+      region: this.#location.region,
+      owner: ownerOf(config),
+      openChildRuns,
+    };
+    if (config.signal) options.cancel = config.signal;
+    if (config.control) options.control = config.control;
+    if (config.timeout !== undefined) options.deadlineMs = config.timeout;
+    if (config.trace) options.trace = config.trace;
+    if (residency) options.residency = residency;
+    const { zones } = this.#location;
+    if (residency && zones) options.zones = new Zones(zones);
+    return settings instanceof Promise ? settings.then((checked) => ({ ...options, settings: checked })) : options;
+  }
+
+  async #startEphemeral(input: GraphInput<S, Input>, config: StreamConfig): Promise<EphemeralRunHandle> {
+    const options = await this.#ephemeralOptions(input, config, config.subgraphs === true);
+    const kinds = new Set<EventKind>(requiredEventKinds(parseStreamFormat(config)));
+    const buffer = new EventBuffer();
+    const { emit, backpressure } = buffer;
+    const end = runEphemeral({ ...options, wants: (kind) => kinds.has(kind), emit, backpressure });
+    const close = () => buffer.close();
+    end.then(close, close);
+    return { runId: options.runId, events: buffer.events(), end };
+  }
+
+  #planAt(ns: string): Plan {
+    const plan = findPlanByNamespace(this.plan, ns);
+    if (plan) return plan;
+    throw invalid("configurable.checkpoint_ns", `graph "${this.plan.name}" has no subgraph node at this namespace`);
+  }
+
+  /** Returns the saver, or throws `ResidencyViolation` if this process is outside the thread's regions. */
+  async #saverForReading(threadId: string): Promise<Saver> {
+    const saver = await this.#requireSaver();
+    const { checkReader } = await loadStoredThreads();
+    await checkReader(saver, threadId, this.#location.region, this.#ports.ids);
+    return saver;
+  }
+
+  async #openSaver(): Promise<Saver | undefined> {
+    return this.checkpointer ?? (await this.#cluster?.defaultSaver?.());
+  }
+
+  async #requireSaver(): Promise<Saver> {
+    const saver = await this.#openSaver();
+    if (saver) return saver;
+    throw invalid("checkpointer", "is required to read or update thread state; use compile({ checkpointer })");
+  }
+
+  /** Starts the background timers if the run ends at a wait, because its caller may not stay to follow it. */
+  #watchForWaits(handle: RunHandle, config: InvokeConfig): RunHandle {
+    const end = handle.end.then(async (ended) => {
+      if (ended.status === "interrupted" && endInterrupts(ended).some(({ wait }) => wait))
+        (await this.#openWaits()).onTimersSet(ended);
+      const waits = endedAsHeld(ended) ? await this.#openWaits() : this.#waits;
+      waits?.onRunEnded(requireThreadId(config), ended);
+      return ended;
+    });
+    end.catch(() => undefined);
+    return { ...handle, end };
+  }
+
+  async #followWait(
+    { runId }: RunEnd,
+    config: InvokeConfig,
+    events: readonly EventKind[],
+  ): Promise<RunHandle | undefined> {
+    const next = await (await this.#openWaits()).follow(runId, config, events);
+    return next && this.#watchForWaits(next, config);
+  }
+
+  async #openWaits(): Promise<WaitingRunResumer> {
+    if (this.#waits) return this.#waits;
+    const saver = await this.#requireSaver();
+    const runner = this.#runner ?? (await this.#openRunner());
+    const { WaitingRunResumer } = await import("./waiting-run-resumer.ts");
+    this.#waits ??= new WaitingRunResumer({
+      graph: graphRefOf(this.plan),
+      saver,
+      runner,
+      ports: this.#ports,
+      isInProcess: !this.#cluster,
+      checkChildren: async (parent) => (await this.#children?.fire(parent)) ?? false,
+      isStreamed: (threadId) => [...this.#streams].some((stream) => stream.threadId === threadId),
+      checkThread: (threadId) => this.#saverForReading(threadId),
+    });
+    return this.#waits;
+  }
+
+  /** Loads the runner on the first checkpointed run, which keeps it out of browser bundles that do not need it. */
+  async #openRunner(): Promise<Runner> {
+    const { plan, checkpointer } = this;
+    if (this.#cluster) {
+      const saver = checkpointer ?? (await this.#requireSaver());
+      const graph = graphRefOf(plan);
+      this.#runner ??= this.#cluster.runner({ saver, graph });
+      return this.#runner;
+    }
+    // Cache the import, because each pass through the module loader costs more than a short run.
+    runnerModule ??= Promise.all([import("../../engine/local/local-runner.ts"), import("./local-child-host.ts")]).catch(
+      clearFailedImport,
+    );
+    const [{ LocalRunner }, { LocalChildHost }] = await runnerModule;
+    const { region, zones } = this.#location;
+    const local = { plan, ports: this.#ports, region, ...(zones ? { zones } : {}) };
+    if (!checkpointer) {
+      const { createPrivateSaver } = await import("./create-private-saver.ts");
+      return new LocalRunner({ ...local, saver: createPrivateSaver() });
+    }
+    // Concurrent first calls must share one runner.
+    const openRoot = async () => ({ waits: await this.#openWaits(), runner: this.#runner as LocalRunner });
+    this.#children ??= new LocalChildHost({ ...local, saver: checkpointer, openRoot });
+    this.#runner ??= new LocalRunner({ ...local, saver: checkpointer, children: this.#children });
+    return this.#runner;
+  }
+}
+
+export interface OpenThread {
+  readonly saver: Saver;
+  readonly runner: Runner;
+  readonly waits: Pick<WaitingRunResumer, "chain" | "onTimersSet">;
+  readonly cluster?: ClusterBinding | undefined;
+  readonly ports: Ports;
+}
+
+export interface EphemeralRunHandle {
+  readonly runId: string;
+  readonly events: RunHandle["events"];
+  readonly end: Promise<InvokeOutcome>;
+}
+
+const historyPageSize = 100;
+
+/** @internal */
+export const loadStoredThreads: LazyModule<typeof import("./stored-threads.ts")> = lazyImport(
+  () => import("./stored-threads.ts"),
+);
+
+let runnerModule:
+  | Promise<[typeof import("../../engine/local/local-runner.ts"), typeof import("./local-child-host.ts")]>
+  | undefined;
+
+const openChildRuns: NonNullable<EphemeralRunOptions["openChildRuns"]> = async (scope, region) =>
+  (await import("./ephemeral-children.ts")).openEphemeralChildren(scope, region);
+
+/** Clears a failed import so that the next run retries it, for example after a network error in a browser. */
+function clearFailedImport(thrown: unknown): never {
+  runnerModule = undefined;
+  throw thrown;
+}
+
+/** A run that was loaded from the store after its wake-up has no interrupts left, so an empty list is followed too. */
+function followsWait(end: RunEnd, { onWait }: InvokeConfig): boolean {
+  if (endedAsHeld(end)) return true;
+  return end.status === "interrupted" && onWait !== "return" && !endInterrupts(end).some(needsAnswer);
+}

@@ -1,0 +1,31 @@
+import { ChildLogWriter } from "../../engine/children/child-log-writer.ts";
+import { RunChildren } from "../../engine/children/run-children.ts";
+import type { EphemeralChildRuns } from "../../engine/execution/ephemeral-run.ts";
+import type { RunScope } from "../../engine/execution/run-scope-types.ts";
+import { zoneOf } from "../../run/ids.ts";
+import { ambientRun } from "../../run/residency/ambient-run.ts";
+import { currentTry } from "../../storage/waits/children/child-log-state.ts";
+import { createPrivateSaver } from "./create-private-saver.ts";
+import { LocalChildHost } from "./local-child-host.ts";
+
+/** Gives a run without a checkpointer a private store for its children. It waits for them in memory. */
+export async function openEphemeralChildren(scope: RunScope, region: string): Promise<EphemeralChildRuns> {
+  const { maxStepsPlan: plan, ports, threadId } = scope;
+  const saver = createPrivateSaver({ region, zone: zoneOf(threadId) });
+  const listener = new LocalChildHost({ plan, saver, ports, region, zones: scope.zones?.custom });
+  const owner = await ambientRun()?.resolveOwner();
+  const writer = new ChildLogWriter({ scope: { ...scope, ...owner }, store: saver, listener });
+  const children = new RunChildren(() => writer);
+  return {
+    call: children.call.bind(children),
+    readUncountedUsage: () => writer.readUncountedUsage(),
+    async cancel() {
+      const log = await writer.open();
+      const attached = log.state.children.filter(({ start, end }) => !start.detached && !end);
+      await writer.append(
+        log,
+        attached.map((child) => ({ type: "cancel", ...currentTry(child), cause: "cascade" })),
+      );
+    },
+  };
+}

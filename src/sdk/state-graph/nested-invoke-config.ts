@@ -1,0 +1,128 @@
+/** Resolves the config of an `invoke` inside a node, which runs the graph as a subgraph of that node's run. */
+
+import { getWorkerAccess } from "../../engine/execution/worker-access-for-adapters.ts";
+import type { Plan } from "../../engine/graph/execution-plan.ts";
+import {
+  currentContextOrNone,
+  type Nestable,
+  type NodeContext,
+  originalContext,
+  type SubgraphCallSettings,
+} from "../../engine/graph/nodes/node-context.ts";
+import { AgentmaticError } from "../../errors.ts";
+import { ownerFields } from "../../run/owner.ts";
+import { checkCount, checkObject, checkSignal } from "../../run/request/field-validators.ts";
+import { checkSettings } from "../../run/request/run-settings.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { checkOptions, type InvokeConfig, parseCheckpointRef } from "./invoke-config.ts";
+import { omitCheckpointKeys, parseRunSettings } from "./parse-run-settings.ts";
+
+/**
+ * Returns the calling node's context, from `config` or from the async context enabled by `install()`. Returns
+ * `undefined` for an independent run: one that names a thread, or has a checkpointer and was not passed a context.
+ */
+export function findParentContext(
+  config: InvokeConfig | NodeContext,
+  hasCheckpointer: boolean,
+): NodeContext | undefined {
+  checkObject("config", config);
+  if ("idempotencyKey" in config) return config;
+  if (parseCheckpointRef(config).threadId !== undefined) return undefined;
+  const copied = (config as Partial<NodeContext>)[originalContext];
+  if (copied || hasCheckpointer) return copied;
+  const parent = currentContextOrNone();
+  // A call made after the node has ended, for example from a timer, starts an independent run.
+  return parent && !hasNodeEnded(parent) ? parent : undefined;
+}
+
+/**
+ * Throws `FailedPrecondition` if a node enqueues a run on its own thread, which would deadlock. Detection requires
+ * `install()`.
+ */
+export async function checkNoSelfDeadlock(saver: Saver | undefined, config: InvokeConfig): Promise<void> {
+  const { whenBusy = "enqueue" } = config;
+  const { threadId } = parseCheckpointRef(config);
+  const parent = currentContextOrNone();
+  const queues = whenBusy === "enqueue" || whenBusy === "hold";
+  if (!parent || parent.threadId !== threadId || !queues || hasNodeEnded(parent)) return;
+  const host = getWorkerAccess(parent);
+  if (!host || !saver) return;
+  const [store, parentStore] = await Promise.all([saver.identity(threadId), host.saver.identity(threadId)]);
+  if (store.id !== parentStore.id) return;
+  const text = `threadId: node "${parent.node}" is running on thread ${threadId}, so waiting for another run on that thread would deadlock; use ctx.invoke, or another thread`;
+  throw new AgentmaticError("FailedPrecondition", text, { details: { field: "threadId", node: parent.node } });
+}
+
+/** Options that apply to a whole run and cannot be set for a subgraph call. */
+const runOnlyOptions = [
+  "runId",
+  "maxAttempts",
+  "whenBusy",
+  "onWait",
+  "chainLimits",
+  "priority",
+  "metadata",
+  "key",
+  "durability",
+  "interruptBefore",
+  "interruptAfter",
+  "control",
+  "residency",
+  ...ownerFields,
+  "correlationId",
+  "trace",
+] as const satisfies readonly (keyof InvokeConfig)[];
+
+/** Attaches per-call settings to a subgraph. Throws `Unsupported` or `InvalidArgument` with the offending field. */
+export function withCallOverrides(
+  { plan, subgraphState }: Nestable,
+  config: InvokeConfig,
+  parent: NodeContext,
+): Nestable {
+  const overrides = parseCallOverrides(plan as Plan, config, parent);
+  return overrides ? { plan, subgraphState, own: overrides } : { plan, subgraphState };
+}
+
+/** Returns `undefined` if the config overrides nothing. */
+function parseCallOverrides(plan: Plan, config: InvokeConfig, parent: NodeContext): Nestable["own"] {
+  checkOptions(config);
+  const field = parseCheckpointRef(config).checkpointId === undefined ? undefined : "checkpointId";
+  const unsupported = field ?? runOnlyOptions.find((name) => config[name] !== undefined);
+  if (unsupported) {
+    const text = `${unsupported}: cannot be set on a subgraph call, which is part of the calling node's run; set it on the parent run`;
+    throw new AgentmaticError("Unsupported", text, { details: { field: unsupported } });
+  }
+  const { configurable, context, budget, maxConcurrency, signal, timeout } = config;
+  const maxSteps = config.maxSteps ?? config.recursionLimit;
+  if (maxSteps !== undefined) checkCount("maxSteps", maxSteps, 1, 1_000_000);
+  if (timeout !== undefined) checkCount("timeout", timeout, 1, Number.MAX_SAFE_INTEGER);
+  checkSignal("signal", signal);
+  const limits = {
+    ...(budget === undefined ? {} : { budget }),
+    ...(maxConcurrency === undefined ? {} : { maxConcurrency }),
+  };
+  checkSettings(limits);
+  const overrides: SubgraphCallSettings = {
+    ...limits,
+    ...(signal ? { signal } : {}),
+    ...(timeout === undefined ? {} : { timeout }),
+    ...(maxSteps === undefined ? {} : { maxSteps }),
+  };
+  const added = configurable && omitCheckpointKeys(configurable);
+  // The parent graph has already validated the inherited context.
+  if (!added && context === undefined) return Object.keys(overrides).length === 0 ? undefined : overrides;
+  // As in LangGraph.js, `configurable` extends the parent's context and `context` replaces it.
+  const contextConfig =
+    context === undefined ? { configurable: { ...parent.context, ...added } } : { configurable: { ...added }, context };
+  const settings = parseRunSettings(plan, contextConfig, false);
+  if (settings instanceof Promise) {
+    settings.catch(() => undefined);
+    return settings.then((checked) => ({ ...overrides, ...checked }));
+  }
+  return { ...overrides, ...settings };
+}
+
+/** Whether the node's attempt or run has ended, so that its result would be ignored. */
+function hasNodeEnded(context: NodeContext): boolean {
+  return (context as { readonly isOver?: boolean }).isOver === true;
+}

@@ -1,0 +1,95 @@
+/** Determines a run's residency rule from the graph, the call and the enclosing run. */
+
+import type { Plan } from "../../engine/graph/execution-plan.ts";
+import { currentContextOrNone } from "../../engine/graph/nodes/node-context.ts";
+import { AgentmaticError } from "../../errors.ts";
+import { ambientRun, hasAmbientRuns } from "../../run/residency/ambient-run.ts";
+import { allowsRegion, expandRule, intersectAllRules, narrowRule } from "../../run/residency/rule.ts";
+import { Zones, type ZoneTable } from "../../run/residency/zones.ts";
+import type { ResidencyRule } from "../../run/run-record.ts";
+import type { BoundRequest } from "../../run/runner-interface.ts";
+import type { RunContext } from "../../run/worker-protocol-types.ts";
+import { emitWarning } from "../../util/optional-runtime-apis.ts";
+import type { InvokeConfig } from "./invoke-config.ts";
+
+/** What a graph knows about the process that calls it. */
+export interface ProcessResidency {
+  /** "" if unknown. */
+  readonly region: string;
+  readonly zones: ZoneTable | undefined;
+  readonly defaultRule: ResidencyRule | undefined;
+}
+
+/**
+ * Combines the residency rules of the graph, the caller, the process and the enclosing run, if any. Throws
+ * `ResidencyViolation` if the caller's rule is wider than the graph's or the process's.
+ */
+function resolveResidency(
+  config: InvokeConfig,
+  plan: Plan,
+  { zones, defaultRule }: ProcessResidency,
+): ResidencyRule | undefined {
+  // A runtime without `node:async_hooks` has no ambient run, but may have an installed async context.
+  const inherited = (hasAmbientRuns() ? ambientRun() : currentContextOrNone())?.residency;
+  warnAboutRuleInContext(config, plan);
+  if (config.residency === undefined && !plan.residency && !defaultRule) return inherited;
+  const known = new Zones(zones);
+  const limits = [plan.residency, defaultRule].flatMap((rule) => (rule ? [expandRule(rule, known)] : []));
+  const requested = config.residency === undefined ? undefined : expandRule(config.residency, known);
+  const own = narrowRule(intersectAllRules(limits), requested, `graph "${plan.name}"`)!;
+  return inherited ? intersectAllRules([inherited, own]) : own;
+}
+
+const warnedPlans: WeakSet<Plan> = new WeakSet();
+
+/**
+ * `context: { residency }` sets a rule in the runs API. Here `context` holds the application's own values, which may
+ * include one of that name, so it gets a warning once per graph.
+ */
+export function warnAboutRuleInContext(config: InvokeConfig, plan: Plan): void {
+  const field = config.context?.residency ? "context" : config.configurable?.residency ? "configurable" : undefined;
+  if (!field || config.residency !== undefined || warnedPlans.has(plan)) return;
+  warnedPlans.add(plan);
+  emitWarning(
+    `graph "${plan.name}": ${field}.residency is only a value for nodes to read, and does not restrict the run. To set a residency rule, pass it at the top level: invoke(input, { residency: "eu" }).`,
+  );
+}
+
+/** Returns the residency rule for an in-process run. Throws `ResidencyViolation` if the rule excludes this process. */
+export function resolveLocalResidency(
+  config: InvokeConfig,
+  plan: Plan,
+  location: ProcessResidency,
+): ResidencyRule | undefined {
+  const { region } = location;
+  const rule = resolveResidency(config, plan, location);
+  if (!rule || allowsRegion(rule, region)) return rule;
+  const where = region === "" ? "in no known region" : `in ${region}`;
+  throw new AgentmaticError(
+    "ResidencyViolation",
+    `residency.regions: this process is ${where}, which the run's residency rule does not allow; run it in an allowed region and set the region option or AGENTMATIC_REGION`,
+  );
+}
+
+/**
+ * Builds the context of a checkpointed run. An inherited rule goes in `within`, so that it is not mistaken for a
+ * request to widen the thread's rule.
+ */
+export function buildRunContext(
+  config: InvokeConfig,
+  plan: Plan,
+  location: ProcessResidency,
+): Pick<BoundRequest, "context" | "within"> {
+  const { caller, user, tenant, memoryScope, correlationId, trace } = config;
+  const rule = resolveResidency(config, plan, location);
+  const context: Partial<RunContext> = {
+    ...(caller === undefined ? {} : { caller }),
+    ...(user === undefined ? {} : { user }),
+    ...(tenant === undefined ? {} : { tenant }),
+    ...(memoryScope === undefined ? {} : { memoryScope }),
+    ...(correlationId === undefined ? {} : { correlationId }),
+    ...(rule === undefined || config.residency === undefined ? {} : { residency: rule }),
+    ...(trace === undefined ? {} : { trace }),
+  };
+  return rule === undefined || config.residency !== undefined ? { context } : { context, within: [rule] };
+}

@@ -1,0 +1,269 @@
+/** Continues a compiled graph's waiting runs: for a caller of `invoke` or `stream`, or in the background. */
+
+import { AgentmaticError } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import { endedAsHeld } from "../../run/classify-run-end.ts";
+import type { EventKind } from "../../run/events/run-event.ts";
+import type { SignalReceipt } from "../../run/request/signal-request.ts";
+import { currentGraph, type RunRecord } from "../../run/run-record.ts";
+import type { BoundRequest, RunHandle, Runner } from "../../run/runner-interface.ts";
+import { withStoreClock } from "../../run/store/store-clock.ts";
+import type { Timer } from "../../run/store/timer-documents.ts";
+import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
+import { endInterrupts, type OpenInterrupt } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import type { FollowPolicy } from "../../storage/waits/chain/follow-policy.ts";
+import { RunChain } from "../../storage/waits/chain/run-chain.ts";
+import { HeldRunScheduler } from "../../storage/waits/held/held-run-scheduler.ts";
+import { earliestDueMs } from "../../storage/waits/pending-waits.ts";
+import type { WaitStatus } from "../../storage/waits/read-wait-status.ts";
+import type { WaitRepair } from "../../storage/waits/repair/wait-repair.ts";
+import { type OutgoingSignal, sendSignal } from "../../storage/waits/send-signal.ts";
+import { TimerScheduler, type TimerSchedulerOptions } from "../../storage/waits/timer-scheduler.ts";
+import { buildWakeRequest, wakeInputOf } from "../../storage/waits/wake-run-request.ts";
+import { callerLeft, type InvokeConfig } from "./invoke-config.ts";
+
+export interface WaitingRunResumerOptions extends Pick<TimerSchedulerOptions, "checkChildren"> {
+  readonly graph: GraphRef;
+  readonly saver: Saver;
+  readonly runner: Runner;
+  readonly ports: Ports;
+  /** False on a cluster, whose coordinators fire the timers. */
+  readonly isInProcess: boolean;
+  /** Whether a call of `stream` is open on the thread, and will follow its wait once its reader has caught up. */
+  readonly isStreamed: (threadId: string) => boolean;
+  /** Throws `ResidencyViolation` if this process may not handle the thread. */
+  readonly checkThread: (threadId: string) => Promise<unknown>;
+}
+
+/** Timers pause while this many wake runs are executing. */
+const maxBackgroundRuns = 64;
+
+export class WaitingRunResumer {
+  readonly #options: WaitingRunResumerOptions;
+  readonly chain: RunChain;
+  /** The waiting runs whose wake runs are executing for a timer or signal. */
+  readonly #waking: Map<string, Promise<RunEnd | undefined>> = new Map();
+  #scheduler: TimerScheduler | undefined;
+  #held: HeldRunScheduler | undefined;
+  #repair: WaitRepair | undefined;
+  #wakesAllVersions = false;
+  /** The latest time limit among the waits that began in this process. */
+  #lastWakeMs = 0;
+
+  constructor(options: WaitingRunResumerOptions) {
+    const { saver, runner, graph } = options;
+    const ports = withStoreClock(options.ports, saver);
+    this.#options = { ...options, ports };
+    this.chain = new RunChain({
+      saver,
+      ports,
+      start: async (request) => void (await runner.start({ ...request, graph })).end.catch(() => undefined),
+      cancelRun: async (runId) => await runner.cancel?.(runId),
+      isInRegion: (threadId) => options.checkThread(threadId).then(() => true),
+    });
+  }
+
+  /** Implements `CompiledGraph.startTimers`. */
+  async startTimers(): Promise<void> {
+    const { saver, ports, checkThread } = this.#options;
+    const [{ WaitRepair }] = await Promise.all([import("../../storage/waits/repair/wait-repair.ts"), saver.setup()]);
+    void this.stopTimers();
+    this.#repair = new WaitRepair({
+      saver,
+      ports,
+      isInRegion: (threadId) => checkThread(threadId).then(() => true),
+      fire: (timer) => this.#fire(timer, true),
+      onTimerSet: () => this.#scheduler?.pollNow(),
+    });
+    this.#repair.start();
+    this.#wakesAllVersions = true;
+    this.#pollTimers(true);
+    this.#watchHeldRuns();
+  }
+
+  /** Implements `CompiledGraph.stopTimers`. */
+  async stopTimers(): Promise<void> {
+    await Promise.all([this.#stopScheduler(), this.#stopHeldRuns(), this.#repair?.close()]);
+  }
+
+  /** Gives the thread's next held run its turn. */
+  onRunEnded(threadId: string, end: RunEnd): void {
+    if (!this.#options.isInProcess) return;
+    if (endedAsHeld(end)) this.#watchHeldRuns();
+    if (end.status === "interrupted") this.#repair?.recheck({ runId: end.runId, threadId });
+    void this.#held?.check(threadId);
+  }
+
+  #watchHeldRuns(): void {
+    const { saver, ports, checkThread } = this.#options;
+    this.#held ??= new HeldRunScheduler({
+      saver,
+      ports,
+      isInRegion: (threadId) => checkThread(threadId).then(() => true),
+      fire: (timer) => this.#fire(timer, this.#wakesAllVersions),
+      onIdle: () => {
+        if (!this.#wakesAllVersions) void this.#stopHeldRuns();
+      },
+    });
+    this.#held.start();
+  }
+
+  async #stopHeldRuns(): Promise<void> {
+    const held = this.#held;
+    this.#held = undefined;
+    await held?.close();
+  }
+
+  async #stopScheduler(): Promise<void> {
+    const scheduler = this.#scheduler;
+    this.#scheduler = undefined;
+    this.#wakesAllVersions = false;
+    await scheduler?.close();
+  }
+
+  /** Makes sure that the timers which a run has just set will fire. */
+  onTimersSet(end?: RunEnd): void {
+    if (end) this.#noteWaits(end);
+    if (this.#options.isInProcess) this.#pollTimers(false);
+  }
+
+  /** Like `onTimersSet`, for a run that no caller is following. */
+  onPaused(interrupts: readonly OpenInterrupt[]): void {
+    const dueMs = earliestDueMs(interrupts);
+    if (Number.isFinite(dueMs)) this.#lastWakeMs = Math.max(this.#lastWakeMs, dueMs);
+    if (Number.isFinite(dueMs) || interrupts.some(({ wait }) => wait?.kind === "signal")) this.onTimersSet();
+  }
+
+  /** Wakes a run without a timer, or lets its follower do so. */
+  async wakeIfDue({ runId, threadId }: Timer): Promise<void> {
+    await this.#fire({ runId, threadId }, true);
+    void this.#waking.get(runId)?.then((end) => end && this.onPaused(endInterrupts(end)));
+  }
+
+  /** Implements `CompiledGraph.signal`. */
+  async signal(signal: OutgoingSignal): Promise<SignalReceipt> {
+    const { saver, ports } = this.#options;
+    await ports.clock.sync?.();
+    const { duplicate, runId } = await sendSignal(saver, signal, ports);
+    if (runId === undefined) return { duplicate };
+    // The signal is durable, and its timer fires again if this fails.
+    await this.#fire({ runId, threadId: signal.threadId }, true).catch(() => undefined);
+    this.onTimersSet();
+    return { duplicate };
+  }
+
+  /**
+   * Waits until the run is due, then starts or joins its wake run. Returns undefined if the run is not waiting.
+   *
+   * @throws `Cancelled` if another run takes over the thread, or the thread is deleted.
+   */
+  async follow(runId: string, config: InvokeConfig, events: readonly EventKind[]): Promise<RunHandle | undefined> {
+    const { signal, control, [callerLeft]: left } = config as InvokeConfig & { [callerLeft]?: AbortSignal };
+    const { runner } = this.#options;
+    const cancels = (status: WaitStatus) => signal?.aborted === true && "waits" in status;
+    const policy: FollowPolicy = {
+      answers: "ignore",
+      leaves: (_run, status) => Boolean(left?.aborted || cancels(status) || control?.stopsHere()),
+      signal: signal ?? left,
+    };
+    return await this.chain.follow(runId, policy, async (outcome, hasWaited) => {
+      if (left?.aborted) return undefined;
+      if (outcome.kind === "over") {
+        if (hasWaited) throw takenOverError(runId);
+        return undefined;
+      }
+      const { kind, run, status } = outcome;
+      if (kind === "left" && !cancels(status)) return undefined;
+      if (kind === "continued" && status.kind !== "woken") return await runner.join?.(outcome.next.spec.runId, events);
+      const request = this.#wakeRequest(run, status, cancels(status));
+      return await runner.start({ ...request, events, earlyUpdates: true }, signal, control);
+    });
+  }
+
+  /** Returns the request that starts the wake run, or that joins it if it has been admitted. */
+  #wakeRequest(run: RunRecord, status: WaitStatus, cancel = false): BoundRequest {
+    const { graph } = this.#options;
+    if (status.kind !== "woken") return { ...buildWakeRequest(run, cancel || run.state.cancelRequested), graph };
+    const { spec } = status.wakeRun;
+    return { ...buildWakeRequest(run, wakeInputOf(spec)?.cancel === true), graph, input: spec.input };
+  }
+
+  #noteWaits(end: RunEnd): void {
+    const dueMs = earliestDueMs(endInterrupts(end));
+    if (Number.isFinite(dueMs)) this.#lastWakeMs = Math.max(this.#lastWakeMs, dueMs);
+  }
+
+  #pollTimers(keepAlive: boolean): void {
+    const { saver, ports, checkThread } = this.#options;
+    const fire = async (timer: Timer) => {
+      while (this.#waking.size >= maxBackgroundRuns) await Promise.race(this.#waking.values());
+      return await this.#fire(timer, this.#wakesAllVersions);
+    };
+    // A scheduler that started automatically also stops automatically, so that a discarded graph does not poll forever.
+    const onIdle = (untilMs: number) => {
+      if (!keepAlive && this.#waking.size === 0 && untilMs > this.#lastWakeMs) void this.#stopScheduler();
+    };
+    const isInRegion = (threadId: string) => checkThread(threadId).then(() => true);
+    this.#scheduler ??= new TimerScheduler({
+      saver,
+      ports,
+      keepAlive,
+      isInRegion,
+      fire,
+      onIdle,
+      onDeleted: (timer) => this.#repair?.recheck(timer),
+      checkChildren: this.#options.checkChildren,
+    });
+    this.#scheduler.pollNow();
+  }
+
+  #fire(timer: Timer, anyVersion: boolean): Promise<boolean> {
+    const { graph, isStreamed } = this.#options;
+    const { runId, threadId, cancel } = timer;
+    return this.chain.fireTimer(timer, {
+      serves(run) {
+        // Unnamed graphs on one store share a name, so by default the version must match too.
+        const { name, version } = currentGraph(run);
+        return name === graph.name && (version === graph.version || anyVersion);
+      },
+      execute: async (run, status) => {
+        // A follower starts the wake run itself, so that it receives the events.
+        if (cancel || !(this.chain.isFollowed(runId) || isStreamed(threadId)))
+          await this.#startInBackground(runId, this.#wakeRequest(run, status, cancel));
+      },
+    });
+  }
+
+  async #startInBackground(runId: string, request: BoundRequest): Promise<void> {
+    if (this.#waking.has(runId)) return;
+    const starting = this.#options.runner.start(request);
+    this.#waking.set(runId, this.#watchWakeRun(runId, request.threadId, starting));
+    await starting;
+  }
+
+  /** Logs a failure, since no caller is there to see it. */
+  async #watchWakeRun(runId: string, threadId: string, starting: Promise<RunHandle>): Promise<RunEnd | undefined> {
+    let end: RunEnd | undefined;
+    const warn = (code: string) =>
+      this.#options.ports.logger.log("warn", "A wake run did not succeed", { runId, code });
+    try {
+      end = await (await starting).end;
+      this.#noteWaits(end);
+      // The scheduler may have stopped while this run was held.
+      if (this.#held && end.status === "interrupted") this.onTimersSet();
+      this.onRunEnded(threadId, end);
+      if (end.error) warn(end.error.code);
+    } catch (thrown) {
+      warn(AgentmaticError.from(thrown).code);
+    }
+    this.#waking.delete(runId);
+    this.#scheduler?.pollNow();
+    return end;
+  }
+}
+
+function takenOverError(runId: string): AgentmaticError {
+  const text = `Run ${runId} is no longer waiting: another run took over its thread, or the thread was deleted.`;
+  return new AgentmaticError("Cancelled", text, { details: { runId } });
+}

@@ -1,0 +1,42 @@
+import { AgentmaticError } from "../../errors.ts";
+import type { CompiledGraph } from "../state-graph/compiled-graph.ts";
+import type { RemoteGraph } from "./remote-graph.ts";
+import type { ServerOptions } from "./server-connection.ts";
+
+type RemoteMethods = "name" | "invoke" | "stream" | "getState" | "getStateHistory" | "updateState" | "signal";
+
+/** The methods of a deployed graph or entrypoint that work through a URL. `chatHandler` accepts it. */
+export type RemoteGraphOf<Deployed> = Pick<Deployed, RemoteMethods & keyof Deployed> & Pick<RemoteGraph, "forwardChat">;
+
+/**
+ * Returns a graph or entrypoint that `agentmatic serve` provides. It needs only `fetch`, and does nothing between calls.
+ *
+ * @throws `InvalidArgument` for an invalid option, `Unauthenticated` or `PermissionDenied` for the token, and `NotFound` if
+ * no worker has registered the graph. A server that cannot be reached is reported by each later call instead.
+ * @example
+ * ```ts
+ * import type { refund } from "./graphs.ts";
+ * const graph = await connectGraph<typeof refund>("refund", { url, token });
+ * await graph.invoke({ orderId: "o-7" }, { threadId: "o-7" });
+ * ```
+ */
+export async function connectGraph<Deployed extends { readonly name: string } = CompiledGraph>(
+  name: string,
+  options: ServerOptions,
+): Promise<RemoteGraphOf<Deployed>> {
+  return (await openGraph(name, options, "graph")) as unknown as RemoteGraphOf<Deployed>;
+}
+
+/** An outage must not fail a build, or a module that then stays broken for the life of its instance. */
+export async function openGraph(name: string, options: ServerOptions, kind: "agent" | "graph"): Promise<RemoteGraph> {
+  // Loaded on demand, because programs that run their own graphs need no client.
+  const [{ ServerConnection }, { lastValue, RemoteGraph }] = await Promise.all([
+    import("./server-connection.ts"),
+    import("./remote-graph.ts"),
+  ]);
+  const server = new ServerConnection(name, options);
+  await lastValue(server.call("describe", {}, { kind })).catch((thrown: unknown) => {
+    if (!AgentmaticError.from(thrown).retryable) throw thrown;
+  });
+  return new RemoteGraph(server);
+}

@@ -1,0 +1,127 @@
+import { isCommand, isSend, plainUpdate } from "../../engine/graph/command.ts";
+import { AgentmaticError, invalid } from "../../errors.ts";
+import { systemPorts } from "../../ports.ts";
+import { withRetryRunId } from "../../run/errors/idempotent-retry-advice.ts";
+import { newRunId } from "../../run/ids.ts";
+import { ownerOf } from "../../run/owner.ts";
+import { checkObject, checkSignal, isPlainObject } from "../../run/request/field-validators.ts";
+import type { SignalOptions } from "../../run/request/signal-request.ts";
+import { ambientRun } from "../../run/residency/ambient-run.ts";
+import { inheritOwner } from "../../run/residency/inherit-owner.ts";
+import type { HistoryOptions, InvokeConfig, ThreadConfig } from "../state-graph/invoke-config.ts";
+import type { StreamConfig } from "../state-graph/stream-chunks.ts";
+import type { CallBody, CallName, PlainInput } from "./protocol.ts";
+import { relayChatResponse } from "./relay-chat-response.ts";
+import type { ServerConnection } from "./server-connection.ts";
+
+/** A graph whose methods a server executes on a `CompiledGraph`. `RemoteGraphOf` gives them their types. */
+export class RemoteGraph {
+  readonly #server: ServerConnection;
+
+  constructor(server: ServerConnection) {
+    this.#server = server;
+  }
+
+  get name(): string {
+    return this.#server.graphName;
+  }
+
+  invoke(input: unknown, config: InvokeConfig = {}): Promise<unknown> {
+    return lastValue(this.#run("invoke", input, config));
+  }
+
+  stream(input: unknown, config: StreamConfig = {}): AsyncGenerator<unknown, void> {
+    return this.#run("stream", input, config);
+  }
+
+  getState(config: ThreadConfig, options: { subgraphs?: boolean } = {}): Promise<unknown> {
+    return lastValue(this.#call("getState", config, { options }));
+  }
+
+  getStateHistory(config: ThreadConfig, options: HistoryOptions = {}): AsyncGenerator<unknown, void> {
+    return this.#call("getStateHistory", config, { options });
+  }
+
+  updateState(config: ThreadConfig, values: unknown, asNode?: string): Promise<unknown> {
+    return lastValue(this.#call("updateState", config, { input: toPlainInput(values), asNode }));
+  }
+
+  signal(threadId: string, name: string, payload?: unknown, options: SignalOptions = {}): Promise<unknown> {
+    return lastValue(this.#call("signal", { threadId }, { name, payload, options }));
+  }
+
+  async forwardChat(
+    { config, ...args }: { readonly call: object; readonly config: object; readonly settings: object },
+    request: Request,
+    onError: ((error: unknown) => unknown) | undefined,
+  ): Promise<Response> {
+    const server = this.#server;
+    // The request's signal is not passed on, because a message must be stored even if its sender leaves at once.
+    return relayChatResponse(await server.send("chat", config, args, { request }), {
+      reconnects: request.headers.has("x-agentmatic-reconnect"),
+      onError,
+      lostConnectionError: (cause) => server.lostConnectionError(cause),
+    });
+  }
+
+  async *#call(name: CallName, config: InvokeConfig, args: CallBody["args"]): AsyncGenerator<unknown, void> {
+    checkObject("config", config);
+    // A caller may reuse the options of a run to name its thread.
+    const { signal: _signal, ...plain } = config;
+    yield* this.#server.call(name, plain, args);
+  }
+
+  /** The run's ID is chosen here, so that the caller can cancel the run, or join it again after a lost connection. */
+  async *#run(name: CallName, input: unknown, config: InvokeConfig): AsyncGenerator<unknown, void> {
+    checkObject("config", config);
+    if (!isPlainObject(config) || "idempotencyKey" in config)
+      throw invalid(
+        "config",
+        `must be plain options with a threadId; "${this.name}" is remote and cannot be a subgraph`,
+      );
+    const { signal, control, ...options } = config as InvokeConfig;
+    checkSignal("signal", signal);
+    if (control) throw new AgentmaticError("Unsupported", "control: RunControl only works for in-process runs");
+    if (signal?.aborted) throw new AgentmaticError("Cancelled", "The signal was aborted before the run started.");
+    const threadId = options.threadId ?? options.configurable?.thread_id;
+    if (typeof threadId !== "string") throw invalid("threadId", "is required, and must be a string");
+    const runId = options.runId ?? newRunId(systemPorts.ids, threadId, options.tenant);
+    const parent = ambientRun();
+    const owned = parent ? { ...options, ...inheritOwner(await parent.resolveOwner(), options, threadId) } : options;
+    const failedCancel = new AbortController();
+    const cancel = () =>
+      void lastValue(this.#call("cancel", { ...ownerOf(owned), threadId, runId }, {})).catch((thrown: unknown) =>
+        failedCancel.abort(thrown),
+      );
+    signal?.addEventListener("abort", cancel, { once: true });
+    try {
+      yield* this.#server.call(name, { ...owned, runId }, { input: toPlainInput(input) }, failedCancel);
+    } catch (thrown) {
+      const error = failedCancel.signal.aborted ? failedCancel.signal.reason : thrown;
+      const isOutcomeUnknown =
+        AgentmaticError.is(error, "Unavailable") &&
+        (error.details.reason === "connection" || error.details.reason === "credentials" || "status" in error.details);
+      throw isOutcomeUnknown ? withRetryRunId(error, runId) : error;
+    } finally {
+      signal?.removeEventListener("abort", cancel);
+    }
+  }
+}
+
+export async function lastValue(values: AsyncIterable<unknown>): Promise<unknown> {
+  let last: unknown;
+  for await (last of values);
+  return last;
+}
+
+function toPlainInput(input: unknown): PlainInput {
+  if (!isCommand(input)) return { value: toPlainUpdates(input) };
+  const { graph, answers, resume } = input;
+  const goto = input.goto.map((target) => (isSend(target) ? { ...target } : target));
+  return { command: { graph, goto, update: toPlainUpdates(input.update), ...(answers && { resume }) } };
+}
+
+function toPlainUpdates(update: unknown): unknown {
+  if (!isPlainObject(update) || Object.values(update).every((value) => plainUpdate(value) === value)) return update;
+  return Object.fromEntries(Object.entries(update).map(([name, value]) => [name, plainUpdate(value)]));
+}

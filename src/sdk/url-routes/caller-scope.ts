@@ -1,0 +1,133 @@
+/** Confines a URL client's call to the tenant and user of its credentials. */
+
+import { TenantNamespace } from "../../run/auth/tenant-isolation.ts";
+import { mapErrorRunId } from "../../run/errors/idempotent-retry-advice.ts";
+import { checkId, withoutZone, zoned, zoneOf } from "../../run/ids.ts";
+import { checkTenant, ownerInTenant, ownerOf, tenantOf } from "../../run/owner.ts";
+import { checkObject, isObject } from "../../run/request/field-validators.ts";
+import type { CallerContext } from "../../run/request/normalize-run-context.ts";
+import type { SignalOptions } from "../../run/request/signal-request.ts";
+import type { ResidencyRule } from "../../run/run-record.ts";
+import { loadThreadRecord } from "../../run/store/thread-record.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import type { InvokeConfig } from "../state-graph/invoke-config.ts";
+import { denied, useBackendAdvice } from "./end-user-limits.ts";
+
+/** What the server knows about a caller. */
+export interface Caller {
+  readonly tenant: string | undefined;
+  /** Set if the credentials are an end user's. Other callers are backends, which vouch for the users that they name. */
+  readonly endUser: string | undefined;
+  /** The result of the server's `contextOf`, which overrides the call's options. */
+  readonly context: CallerContext;
+  /** The rules that all of the caller's runs get. */
+  readonly rules: readonly ResidencyRule[];
+  /** The region that the caller reads from. Undefined if it may read everything in the store. */
+  readonly region: string | undefined;
+  /** Aborts when the credentials stop being valid. */
+  readonly revoked: AbortSignal;
+}
+
+/** A call's options, with the IDs and the owner that the store has. */
+export type ScopedConfig = InvokeConfig & { readonly threadId: string; readonly staff?: boolean };
+
+export class CallerScope {
+  readonly #caller: Caller;
+  readonly #namespace: TenantNamespace | undefined;
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
+    if (caller.tenant !== undefined) checkTenant("tenant", caller.tenant);
+    this.#namespace = caller.tenant === undefined ? undefined : new TenantNamespace(caller.tenant);
+  }
+
+  /** Throws `PermissionDenied` if the options name another tenant or user than the credentials allow. */
+  scopeConfig(given: InvokeConfig & { readonly staff?: boolean }): ScopedConfig {
+    const { tenant, endUser, context } = this.#caller;
+    const threadId = given.threadId ?? given.configurable?.thread_id;
+    checkId("threadId", threadId);
+    if (tenant !== undefined && (given.tenant ?? tenant) !== tenant)
+      throw denied("tenant", "these credentials belong to another tenant");
+    if (endUser !== undefined) checkEndUserConfig(given, endUser, tenant);
+    const toStoredId = this.#namespace?.toStoredId ?? ((id: string) => id);
+    const config = {
+      ...given,
+      ...(endUser !== undefined && { caller: endUser, user: endUser, tenant: "", key: endUser }),
+      ...context,
+      threadId: toStoredId(threadId),
+      ...(given.runId !== undefined && { runId: toStoredId(given.runId) }),
+    } as ScopedConfig;
+    return tenant === undefined ? config : { ...config, ...ownerInTenant(tenant, config), key: tenant };
+  }
+
+  /** A signal's options name its sender, for erasure and export. Throws like `scopeConfig`. */
+  scopeSignal(threadId: string, options: SignalOptions): SignalOptions {
+    checkObject("options", options);
+    const { memoryScope: _scope, ...sender } = ownerOf(this.scopeConfig({ ...ownerOf(options), threadId }));
+    const { caller: _caller, tenant: _tenant, ...rest } = options;
+    return { ...rest, ...sender };
+  }
+
+  /**
+   * Throws `PermissionDenied` if the caller is an end user, and the thread is not theirs. They create threads only under their
+   * own prefix, so they can neither race for an ID nor take one that a backend will use for someone else.
+   */
+  async checkThreadOwner(saver: Saver, config: ScopedConfig): Promise<void> {
+    const { threadId } = config;
+    const { endUser } = this.#caller;
+    if (endUser === undefined) return;
+    const tenant = tenantOf(config);
+    // A tenant's name has no colon, so the prefix of a user without a tenant is outside all tenants.
+    const prefix = `${tenant === undefined ? "" : `${tenant}/`}user:${endUser}/`;
+    // Comparing up to the last slash keeps the user "a" out of the threads of the user "a/b".
+    const localId = withoutZone(threadId);
+    if (localId.slice(0, localId.lastIndexOf("/") + 1) === prefix) return;
+    const [record, [run]] = await Promise.all([
+      loadThreadRecord(saver, threadId),
+      saver.listRuns({ threadId, limit: 1 }),
+    ]);
+    const owner = record?.user === undefined ? run?.spec : record;
+    // A user's name is unique only within a tenant.
+    if (owner?.user === endUser && tenantOf(owner) === tenant) return;
+    const example = zoned(zoneOf(threadId), `${prefix}NAME`);
+    const advice = `Name a new one "${this.#namespace?.toTenantId(example) ?? example}", with no slash in NAME`;
+    throw denied("threadId", `this thread does not belong to the user of these credentials. ${advice}`);
+  }
+
+  /** Translates the IDs in a state snapshot, a checkpoint's config or a `checkpoints` event, so that they can be passed back. */
+  toCallerIds(snapshot: unknown): unknown {
+    const toTenantId = this.#namespace?.toTenantId;
+    if (!toTenantId || !isObject(snapshot)) return snapshot;
+    const entries = Object.entries(snapshot).map(([field, value]) => {
+      if (idFields.includes(field) && typeof value === "string") return [field, toTenantId(value)];
+      if (field === "tasks" && Array.isArray(value)) return [field, value.map((task) => this.toCallerIds(task))];
+      return [field, fieldsWithIds.includes(field) ? this.toCallerIds(value) : value];
+    });
+    return Object.fromEntries(entries);
+  }
+
+  toCallerError(thrown: unknown): unknown {
+    return this.#namespace ? mapErrorRunId(thrown, this.#namespace.toTenantId) : thrown;
+  }
+}
+
+const idFields = ["runId", "run_id", "thread_id"];
+const fieldsWithIds = ["config", "parentConfig", "configurable", "metadata", "state"];
+
+function checkEndUserConfig(
+  given: InvokeConfig & { staff?: boolean },
+  endUser: string,
+  tenant: string | undefined,
+): void {
+  if (endUser === "") throw denied("user", `these credentials name no user. ${useBackendAdvice}`);
+  if ((given.user ?? endUser) !== endUser)
+    throw denied("user", `an end user cannot act for another. ${useBackendAdvice}`);
+  if (![undefined, endUser, tenant].includes(given.caller))
+    throw denied("caller", `an end user cannot act for another. ${useBackendAdvice}`);
+  if (given.tenant && given.tenant !== tenant)
+    throw denied("tenant", `an end user cannot choose a tenant. ${useBackendAdvice}`);
+  // It would override `AGENTMATIC_MEMORY_SCOPE`, and let one user write the memories that all others read.
+  if (given.memoryScope === "tenant")
+    throw denied("memoryScope", `an end user cannot choose "tenant". ${useBackendAdvice}`);
+  if (given.staff) throw denied("staff", `an end user cannot act as staff. ${useBackendAdvice}`);
+}

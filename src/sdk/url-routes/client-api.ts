@@ -1,0 +1,275 @@
+/** Executes the calls of URL clients, with the code that an application would run if it embedded the coordinator. */
+
+import { AgentmaticError, type ErrorValue, invalid } from "../../errors.ts";
+import { sleep } from "../../ports.ts";
+import type { Action } from "../../run/auth/grant.ts";
+import { runErrorValue, withoutStacks } from "../../run/errors/serialize-error-cause.ts";
+import { checkId, zoneOf } from "../../run/ids.ts";
+import { checkObject, checkOneOf, isObject } from "../../run/request/field-validators.ts";
+import { checkValueCount } from "../../run/request/input-limits.ts";
+import { checkEachEvent } from "../../run/residency/check-each-event.ts";
+import type { RuleLookup } from "../../run/residency/cross-zone/filter-runs-by-region.ts";
+import { allowsReader, expandRule, formatRegions, intersectAllRules } from "../../run/residency/rule.ts";
+import type { ResidencyRule } from "../../run/run-record.ts";
+import { maskUnexpectedError } from "../../server/http/error-response.ts";
+import { eventStreamHeaders, serverSentEvents } from "../../server/http/server-sent-events.ts";
+import { decodeValue, maxEncodedValueBytes, stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
+import { raceAbort } from "../../util/race-abort.ts";
+import { heartbeatIntervalMs } from "../../util/stream-keepalive.ts";
+import { graphOf } from "../ai-sdk/chat-agent.ts";
+import { ChatCallExecutor } from "../ai-sdk/chat-call-executor.ts";
+import { type ChatCall, readBytes } from "../ai-sdk/chat-request.ts";
+import { readChatSettings } from "../ai-sdk/chat-settings.ts";
+import type { CompiledGraph } from "../state-graph/compiled-graph.ts";
+import { type CallBody, type CallName, errorEvent, type Frame } from "../url-client/protocol.ts";
+import { type Caller, CallerScope, type ScopedConfig } from "./caller-scope.ts";
+import { checkEndUserAgentInput, checkEndUserCall } from "./end-user-limits.ts";
+import { executeGraphCall } from "./execute-graph-call.ts";
+import { type GraphHost, StandInGraphs } from "./stand-in-graphs.ts";
+
+export interface ClientApiHost extends GraphHost {
+  readonly rules: Pick<RuleLookup, "threadRule">;
+  /** Cancels a run wherever its work has got to. */
+  cancel(runId: string): Promise<unknown>;
+  /** Receives the errors that are hidden from callers. */
+  onError(thrown: unknown): void;
+}
+
+/** The permissions that each call needs. One that starts a run also returns its state. */
+export const callPermissions: Readonly<Record<CallName, readonly Action[]>> = {
+  describe: ["read"],
+  getState: ["read"],
+  getStateHistory: ["read"],
+  invoke: ["read", "run"],
+  stream: ["read", "run"],
+  cancel: ["read", "run"],
+  updateState: ["read", "run"],
+  signal: ["read", "run"],
+  chat: ["read", "run"],
+};
+
+/** A cancellation can overtake its run's submission, and waits this long for it. */
+const cancelPolls = { count: 100, intervalMs: 100 };
+
+interface OpenCall {
+  readonly graph: CompiledGraph;
+  readonly config: ScopedConfig;
+  readonly caller: Caller;
+  /** Passes on each item only if the thread's rule still allows the caller's region, since a later run may narrow it. */
+  guard<Item>(items: AsyncIterable<Item>): AsyncIterator<Item>;
+  describeError(thrown: unknown): ErrorValue;
+}
+
+export class ClientApi {
+  readonly #host: ClientApiHost;
+  readonly #graphs: StandInGraphs;
+
+  constructor(host: ClientApiHost) {
+    this.#host = host;
+    this.#graphs = new StandInGraphs(host);
+  }
+
+  /** `caller` must have the call's permissions. Throws if the call is rejected before its response starts. */
+  async serve(name: CallName, request: Request, caller: Caller): Promise<Response> {
+    const body = readCallBody(await readBytes(request, maxEncodedValueBytes));
+    const scope = new CallerScope(caller);
+    if (name === "describe") return await this.#describe(body);
+    if (caller.endUser !== undefined) checkEndUserCall(name, body);
+    const call = await this.#open(body, caller, scope);
+    const { graph, config } = call;
+    if (name === "chat") return await this.#chat(call, body.args);
+    if (name === "cancel") return await this.#cancel(config);
+    const left = new AbortController();
+    const ended = AbortSignal.any([left.signal, caller.revoked]);
+    const values = call.guard(executeGraphCall(graph, { name, config, args: body.args, scope, left: ended }));
+    const events = serverSentEvents({
+      items: withLastItem(values, endOfValues),
+      format: (value) => formatFrame(value === endOfValues ? { end: true } : { value }),
+      formatError: (thrown) => formatFrame({ error: call.describeError(thrown) }),
+      opening: heartbeat.text,
+      heartbeat,
+      timers: this.#host.ports.timers,
+      onDisconnect: () => left.abort(),
+    });
+    return new Response(events, { headers: eventStreamHeaders });
+  }
+
+  async #describe({ graph: name, version, args }: CallBody): Promise<Response> {
+    // Each zone's store has its own catalog, and only a thread says which one applies.
+    if (this.#host.saver.zones) return emptyResponse();
+    const { graph } = await this.#graphs.get({ name, version, threadId: "", rule: undefined, isEndUser: false });
+    if (args.kind === "agent" && !graph.plan.channels.has("messages"))
+      throw new AgentmaticError("NotFound", `"${name}" is not an agent. Call it with connectGraph().`);
+    return emptyResponse();
+  }
+
+  async #open(body: CallBody, caller: Caller, scope: CallerScope): Promise<OpenCall> {
+    const { saver, zones, rules, onError } = this.#host;
+    const config = scope.scopeConfig(body.config);
+    const { threadId, residency } = config;
+    // A signal takes no `residency` option, so the rule from `contextOf` must also be the graph's default.
+    const limits = [...caller.rules, ...body.within, caller.context.residency].filter((each) => each !== undefined);
+    const rule = intersectAllRules(limits.map((each) => expandRule(each, zones)));
+    const isEndUser = caller.endUser !== undefined;
+    const { graph, isAgent } = await this.#graphs.get({
+      name: body.graph,
+      version: body.version,
+      threadId,
+      rule,
+      isEndUser,
+    });
+    if (isEndUser && isAgent()) checkEndUserAgentInput(body);
+    await scope.checkThreadOwner(saver, config);
+    const checkRegion = async () => {
+      if (caller.region === undefined) return;
+      for (const each of [
+        rule,
+        residency,
+        zoneOf(threadId) || undefined,
+        graph.plan.residency,
+        await rules.threadRule(threadId),
+      ])
+        if (each !== undefined) checkCallerRegion(expandRule(each, zones), caller.region);
+    };
+    await checkRegion();
+    return {
+      graph,
+      config,
+      caller,
+      guard: (items) => guardItems(items, checkRegion, caller.revoked),
+      describeError(thrown) {
+        if (!AgentmaticError.is(thrown)) onError(thrown);
+        const error = runErrorValue(maskUnexpectedError(scope.toCallerError(thrown)));
+        return caller.tenant === undefined && caller.endUser === undefined ? error : withoutStacks({ error }).error;
+      },
+    };
+  }
+
+  async #cancel({ threadId, runId }: ScopedConfig): Promise<Response> {
+    const { saver, ports } = this.#host;
+    checkId("runId", runId);
+    for (let poll = 0; (await saver.getRun(runId))?.spec.threadId !== threadId; poll++) {
+      if (poll === cancelPolls.count)
+        throw new AgentmaticError("NotFound", "The run to cancel was not found on its thread.");
+      await sleep(ports.timers, cancelPolls.intervalMs);
+    }
+    await this.#host.cancel(runId);
+    return emptyResponse();
+  }
+
+  async #chat({ graph, config, guard, describeError }: OpenCall, args: CallBody["args"]): Promise<Response> {
+    const errors: unknown[] = [];
+    checkObject("settings", args.settings);
+    const executor = new ChatCallExecutor(
+      readChatSettings(args.settings as object),
+      (thrown) => void errors.push(thrown),
+    );
+    const response = await executor.execute(graphOf(graph), readChatCall(args.call), config);
+    if (!response.body) return response;
+    const isStream = response.headers.get("content-type") === eventStreamHeaders["content-type"];
+    if (!isStream) errors.splice(0).forEach(this.#host.onError);
+    const chunks = guard(readChunks(response.body));
+    const body = new ReadableStream<Uint8Array>({
+      async pull(controller) {
+        const { done, value } = await chunks.next();
+        if (done) return controller.close();
+        // Each chunk holds whole events, and an error is reported before the chunk that shows it.
+        for (const thrown of isStream ? errors.splice(0) : [])
+          controller.enqueue(encoder.encode(`${errorEvent}${JSON.stringify(describeError(thrown))}\n\n`));
+        controller.enqueue(value);
+      },
+      cancel: () => void chunks.return?.(),
+    });
+    return new Response(body, response);
+  }
+}
+
+const heartbeat = { text: ":\n\n", intervalMs: heartbeatIntervalMs };
+const endOfValues = Symbol("endOfValues");
+const encoder = new TextEncoder();
+
+function readCallBody(bytes: Uint8Array): CallBody {
+  checkValueCount("body", bytes);
+  let body: unknown;
+  try {
+    body = decodeValue(bytes);
+  } catch {
+    throw invalid("body", "cannot be decoded with the state codec");
+  }
+  if (!isObject(body) || typeof body.graph !== "string") throw invalid("graph", "must be the name of a graph");
+  if (body.version !== undefined) checkId("version", body.version);
+  if (!Array.isArray(body.within) || body.within.length > 8)
+    throw invalid("within", "must be a list of at most 8 rules");
+  checkObject("config", body.config);
+  checkObject("args", body.args);
+  return body as unknown as CallBody;
+}
+
+function readChatCall(given: unknown): ChatCall {
+  checkObject("call", given);
+  const call = given as ChatCall;
+  checkOneOf("call.action", call.action ?? "", ["send", "messages", "stream", "stop"]);
+  checkObject("call.body", call.body);
+  checkObject("call.headers", call.headers);
+  return call;
+}
+
+function checkCallerRegion(rule: ResidencyRule, region: string): void {
+  if (allowsReader(rule, region)) return;
+  const text = `residency.regions: the calling backend's region is ${region}, and this data must stay in ${formatRegions(rule.regions)}. Run the backend there. On an ordinary server, also set its region option or AGENTMATIC_REGION.`;
+  throw new AgentmaticError("ResidencyViolation", text, { details: { filter: "residency" } });
+}
+
+/** A run's error may quote its content, so it is checked like an item. Revocation also ends a call that is idle. */
+function guardItems<Item>(
+  items: AsyncIterable<Item>,
+  checkRegion: () => Promise<void>,
+  revoked: AbortSignal,
+): AsyncIterator<Item> {
+  const filter = (batch: readonly Item[]) => checkRegion().then(() => batch);
+  const checked = checkEachEvent(items, { filter, isLarge: () => false })[Symbol.asyncIterator]();
+  const close = () => checked.return!();
+  return {
+    next: () =>
+      raceAbort(revoked, checked.next()).catch(async (thrown: unknown) => {
+        close().catch(() => undefined);
+        revoked.throwIfAborted();
+        await checkRegion();
+        throw thrown;
+      }),
+    return: close,
+  };
+}
+
+function formatFrame(frame: Frame): string {
+  return `data: ${stringifyTagged(frame, "result")}\n\n`;
+}
+
+function emptyResponse(): Response {
+  return new Response(formatFrame({ end: true }), { headers: eventStreamHeaders });
+}
+
+/** Not a generator, because returning from one waits for the pending read. */
+function withLastItem(items: AsyncIterator<unknown>, last: unknown): AsyncIterator<unknown> {
+  let hasEnded = false;
+  return {
+    async next() {
+      if (hasEnded) return { done: true, value: undefined };
+      const result = await items.next();
+      hasEnded = result.done === true;
+      return hasEnded ? { value: last } : result;
+    },
+    return: async () => (await items.return?.()) ?? { done: true, value: undefined },
+  };
+}
+
+/** Unlike a stream's own iterator, it can be cancelled during a read. */
+function readChunks(stream: ReadableStream<Uint8Array>): AsyncIterable<Uint8Array> {
+  const reader = stream.getReader();
+  return {
+    [Symbol.asyncIterator]: () => ({
+      next: () => reader.read() as Promise<IteratorResult<Uint8Array>>,
+      return: () => reader.cancel().then(() => ({ done: true, value: undefined })),
+    }),
+  };
+}

@@ -1,0 +1,65 @@
+import { Command, Send, type SendOptions } from "../../engine/graph/command.ts";
+import { checkObject, isObject } from "../../run/request/field-validators.ts";
+import type { CompiledGraph } from "../state-graph/compiled-graph.ts";
+import { callerLeft } from "../state-graph/invoke-config.ts";
+import type { StreamConfig } from "../state-graph/stream-chunks.ts";
+import type { CallBody, CallName, PlainInput } from "../url-client/protocol.ts";
+import type { CallerScope, ScopedConfig } from "./caller-scope.ts";
+
+export interface GraphCall {
+  readonly name: Exclude<CallName, "describe" | "cancel" | "chat">;
+  readonly config: ScopedConfig;
+  readonly args: CallBody["args"];
+  readonly scope: CallerScope;
+  /** Aborts when the client has gone. Its run continues. */
+  readonly left: AbortSignal;
+}
+
+/** Calls the graph's method, which validates the arguments, and yields what it returns or yields. */
+export async function* executeGraphCall(graph: CompiledGraph, call: GraphCall): AsyncGenerator<unknown, void> {
+  const { name, args, scope } = call;
+  const config = { ...call.config, [callerLeft]: call.left };
+  const options = args.options as object;
+  switch (name) {
+    case "invoke":
+      return yield await graph.invoke(toInput(args.input), config);
+    case "stream":
+      for await (const chunk of graph.stream(toInput(args.input), config)) yield withCallerIds(chunk, config, scope);
+      return;
+    case "getState":
+      return yield scope.toCallerIds(await graph.getState(config, options));
+    case "getStateHistory":
+      for await (const snapshot of graph.getStateHistory(config, options)) yield scope.toCallerIds(snapshot);
+      return;
+    case "updateState":
+      return yield scope.toCallerIds(await graph.updateState(config, toInput(args.input), args.asNode as string));
+    case "signal":
+      return yield await graph.signal(
+        config.threadId,
+        args.name as string,
+        args.payload,
+        scope.scopeSignal(config.threadId, options),
+      );
+  }
+}
+
+function toInput(plain: unknown): never {
+  checkObject("input", plain);
+  const input = plain as PlainInput;
+  if (!("command" in input)) return input.value as never;
+  const goto = input.command.goto.map((to) =>
+    typeof to === "string" ? to : new Send(to.node, to.args, { timeout: to.timeout } as SendOptions),
+  );
+  return new Command({ ...(input.command as object), goto }) as never;
+}
+
+/** Only checkpoint events have a config that a caller may pass back. */
+function withCallerIds(chunk: unknown, { streamMode, subgraphs }: StreamConfig, scope: CallerScope): unknown {
+  const hasPrefix = Array.isArray(streamMode) || subgraphs === true;
+  const items = hasPrefix ? (chunk as unknown[]) : [chunk];
+  const [mode, data] = [Array.isArray(streamMode) ? items.at(-2) : streamMode, items.at(-1)];
+  const isDebugCheckpoint = mode === "debug" && isObject(data) && data.type === "checkpoint";
+  if (mode !== "checkpoints" && !isDebugCheckpoint) return chunk;
+  const mapped = isDebugCheckpoint ? { ...data, payload: scope.toCallerIds(data.payload) } : scope.toCallerIds(data);
+  return hasPrefix ? items.with(-1, mapped) : mapped;
+}

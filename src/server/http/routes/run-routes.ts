@@ -1,0 +1,152 @@
+/** The HTTP routes that submit, read, stream and control runs. */
+
+import type { Hono } from "hono";
+import { AgentmaticError, invalid } from "../../../errors.ts";
+import type { Timers } from "../../../ports.ts";
+import { moveRun } from "../../../run/api/move-run-to-version.ts";
+import type { JoinOptions, MoveOptions, OnDisconnect, RunsApi, SubmitRequest } from "../../../run/api/runs-api.ts";
+import type { EventKind } from "../../../run/events/run-event.ts";
+import { checkOneOf } from "../../../run/request/field-validators.ts";
+import type { RunStatus } from "../../../run/run-record.ts";
+import { keepAliveJsonResponse } from "../keep-alive-json-response.ts";
+import {
+  isCompact,
+  parseDelivery,
+  queryOf,
+  queryValues,
+  type RunsContext,
+  type RunsEnv,
+  submitFields,
+  withContext,
+} from "../parse-run-options.ts";
+import { omitUndefined, parseQueryInteger, readBody } from "../request-body.ts";
+import { eventStream, finalEventId } from "../run-event-stream.ts";
+import { eventStreamHeaders } from "../server-sent-events.ts";
+
+interface RunRoutesOptions {
+  readonly timers: Timers;
+  readonly errorResponse: (thrown: unknown) => Response;
+  readonly onError: ((error: unknown) => void) | undefined;
+}
+
+export function addRunRoutes(
+  app: Hono<RunsEnv>,
+  runs: RunsApi,
+  { timers, errorResponse, onError }: RunRoutesOptions,
+): void {
+  app.post("/runs", async (c) => {
+    const body = await readBody<SubmitRequest>(c.req.raw, [...submitFields, "events"]);
+    const { graph } = body;
+    if (typeof graph !== "string" || graph === "") throw invalid("graph", "must be the name of a graph");
+    const isStreaming = wantsEvents(c);
+    const joinOptions = isStreaming ? parseJoinOptions(c, body.events) : {};
+    const run = await runs.submit({
+      ...withContext(c, body),
+      graph,
+      ...parseDelivery(c),
+      ...(isStreaming ? { events: joinOptions.events ?? defaultEventKinds } : {}),
+    });
+    // The location is relative, because the host application may have stripped its mount path from the request.
+    const headers = { location: `runs/${encodeURIComponent(run.runId)}` };
+    if (!isStreaming) return c.json(run, 201, headers);
+    return streamEvents(c, run.runId, { events: defaultEventKinds, ...joinOptions }, headers);
+  });
+
+  app.get("/runs", async (c) => {
+    const { thread, graph, caller, user, after, limit } = queryOf(c);
+    const statuses = queryValues(c, "status") as RunStatus[] | undefined;
+    return c.json(
+      await runs.list(
+        omitUndefined({
+          statuses,
+          threadId: thread,
+          graph,
+          caller,
+          user,
+          after,
+          limit: parseQueryInteger("limit", limit),
+        }),
+      ),
+    );
+  });
+  app.get("/runs/:id", async (c) => c.json(await runs.get(c.req.param("id"), parseFollow(c))));
+  app.delete("/runs/:id", async (c) => c.json(await runs.cancel(c.req.param("id"))));
+  app.post("/runs/:id/move", async (c) => {
+    const options = await readBody<MoveOptions>(c.req.raw, ["version"]);
+    return c.json(await moveRun(runs, c.req.param("id"), options));
+  });
+  app.post("/runs/:id/retry", async (c) => c.json(await runs.retry(c.req.param("id"), parseFollow(c)), 201));
+  app.get("/runs/:id/result", async (c) => {
+    const { onDisconnect, output, follow } = parseJoinOptions(c);
+    const result = runs.wait(c.req.param("id"), omitUndefined({ onDisconnect, output, follow }), requestSignal(c));
+    const response = await keepAliveJsonResponse(result, timers, errorResponse);
+    // Keeps the headers that the application's middleware has set.
+    return c.newResponse(response.body, response);
+  });
+  app.get("/runs/:id/events", async (c) => {
+    const after = c.req.header("last-event-id") || queryOf(c).after;
+    // Status 204 tells an EventSource to stop reconnecting.
+    if (after === finalEventId) return c.body(null, 204);
+    const runId = c.req.param("id");
+    // An EventSource gives up on any status but 200, so a transient error must not become an error status.
+    const willReconnect = after !== undefined || wantsEvents(c);
+    await runs.get(runId).catch((thrown: unknown) => {
+      if (!willReconnect || !AgentmaticError.from(thrown).retryable) throw thrown;
+    });
+    return streamEvents(c, runId, { ...parseJoinOptions(c), ...omitUndefined({ after }) });
+  });
+
+  function streamEvents(
+    c: RunsContext,
+    runId: string,
+    joinOptions: JoinOptions,
+    headers: Record<string, string> = {},
+  ): Response {
+    const disconnected = new AbortController();
+    const signal = AbortSignal.any([requestSignal(c), disconnected.signal]);
+    const frames = runs.join(runId, joinOptions, signal)[Symbol.asyncIterator]();
+    return new Response(
+      eventStream(frames, timers, () => disconnected.abort(), { compact: isCompact(c), onError }),
+      {
+        headers: {
+          ...headers,
+          ...eventStreamHeaders,
+          "content-type": "text/event-stream; charset=utf-8",
+        },
+      },
+    );
+  }
+}
+
+/** The event kinds that are streamed if the request specifies none. */
+const defaultEventKinds: readonly EventKind[] = ["updates", "messages", "custom"];
+
+/** Aborts when the client disconnects or the server shuts down. The abort reason distinguishes the two. */
+function requestSignal({ req, env }: RunsContext): AbortSignal {
+  const { signal } = req.raw;
+  return env?.shutdown ? AbortSignal.any([signal, env.shutdown]) : signal;
+}
+
+function wantsEvents({ req }: RunsContext): boolean {
+  return req.header("accept")?.includes("text/event-stream") === true;
+}
+
+function parseJoinOptions(c: RunsContext, defaultKinds = defaultEventKinds): JoinOptions {
+  const { on_disconnect: onDisconnect } = queryOf(c);
+  const events = queryValues(c, "events")?.join();
+  if (onDisconnect !== undefined && onDisconnect !== "cancel" && onDisconnect !== "continue") {
+    throw invalid("on_disconnect", "must be cancel or continue");
+  }
+  return {
+    events: events ? (events.split(",") as EventKind[]) : defaultKinds,
+    ...(onDisconnect ? { onDisconnect: onDisconnect satisfies OnDisconnect } : {}),
+    ...parseDelivery(c),
+    ...parseFollow(c),
+  };
+}
+
+function parseFollow(c: RunsContext): Pick<JoinOptions, "follow"> | undefined {
+  const { follow = "false" } = queryOf(c);
+  checkOneOf("follow", follow, ["true", "false", "waits"]);
+  return follow === "false" ? undefined : { follow: follow === "waits" ? follow : true };
+}

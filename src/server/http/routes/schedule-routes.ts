@@ -1,0 +1,22 @@
+/** The HTTP routes that manage schedules. */
+import type { Hono } from "hono";
+import { invalid } from "../../../errors.ts";
+import type { RunsApi, ScheduleRequest } from "../../../run/api/runs-api.ts";
+import { checkOptions, type RunsEnv, submitFields } from "../parse-run-options.ts";
+import { checkNestedObject, readBody } from "../request-body.ts";
+
+export function addScheduleRoutes(app: Hono<RunsEnv>, runs: RunsApi): void {
+  app.get("/schedules", async (c) => c.json({ schedules: await runs.schedules() }));
+  app.put("/schedules/:id", async (c) => {
+    const body = await readBody<ScheduleRequest>(c.req.raw, ["cron", "timeZone", "atMs", "run"]);
+    if (!body.run) throw invalid("run", "is required: an object with the graph to run");
+    checkNestedObject("run", body.run, submitFields);
+    checkOptions(body.run, "run.");
+    const run = { ...body.run, context: { ...body.run.context, ...c.get("known") } };
+    return c.json(await runs.putSchedule({ ...body, run, scheduleId: c.req.param("id") }));
+  });
+  app.delete("/schedules/:id", async (c) => {
+    await runs.deleteSchedule(c.req.param("id"));
+    return c.body(null, 204);
+  });
+}

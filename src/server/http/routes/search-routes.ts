@@ -1,0 +1,40 @@
+/** The HTTP routes that search runs, their children and threads. */
+import type { Hono } from "hono";
+import type { ChildOutcome } from "../../../run/api/child-runs-api.ts";
+import type { DataApi, SearchRunsRequest, SearchThreadsRequest } from "../../../run/api/thread-search-and-store-api.ts";
+import { queryOf, queryValues, type RunsEnv } from "../parse-run-options.ts";
+import { parseQueryInteger, readBody } from "../request-body.ts";
+
+const searchFields = [
+  "graph",
+  "statuses",
+  "tenant",
+  "threadId",
+  "metadata",
+  "sinceMs",
+  "untilMs",
+  "after",
+  "limit",
+] as const;
+
+export function addSearchRoutes(app: Hono<RunsEnv>, data: Required<DataApi>): void {
+  app.post("/runs/search", async (c) => {
+    return c.json(
+      await data.searchRuns(await readBody<SearchRunsRequest>(c.req.raw, [...searchFields, "excludeChildren", "user"])),
+    );
+  });
+  app.get("/runs/:id/children", async (c) => {
+    const { after, limit } = queryOf(c);
+    const statuses = queryValues(c, "status") as ChildOutcome[] | undefined;
+    return c.json(
+      await data.listChildren({ runId: c.req.param("id"), statuses, after, limit: parseQueryInteger("limit", limit) }),
+    );
+  });
+  app.post("/threads/search", async (c) => {
+    return c.json(
+      await data.searchThreads(
+        await readBody<SearchThreadsRequest>(c.req.raw, [...searchFields, "inbox", "excludeChildren"]),
+      ),
+    );
+  });
+}

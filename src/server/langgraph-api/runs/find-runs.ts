@@ -1,0 +1,156 @@
+/** Looks up runs, including those delayed by `after_seconds`, which are one-off schedules until they are due. */
+
+import { AgentmaticError } from "../../../errors.ts";
+import { sleep } from "../../../ports.ts";
+import type { RunView, ScheduleHints, ScheduleView } from "../../../run/api/runs-api.ts";
+import { scheduledRunId } from "../../../run/request/normalize-scheduled-run.ts";
+import type { RunStatus } from "../../../run/run-record.ts";
+import { isTerminal } from "../../../run/run-record.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
+import { ignoreNotFound, notFound } from "../request/api-errors.ts";
+import { scanPages } from "../request/paging.ts";
+import { toPublicId, toStoredId } from "../request/zone-prefixed-ids.ts";
+import { authorizeThread } from "../threads/thread-access.ts";
+import { addDueTime } from "./delayed-run-ids.ts";
+import { clientRunId, withLatestStatus } from "./follow-run.ts";
+import { detailsOf, isGraphRun, type RunSummary } from "./run-views.ts";
+
+export interface FoundRun extends RunSummary {
+  /** Set while the run is delayed. */
+  readonly schedule?: ScheduleView;
+  /** Receives the last record that a stream of this run has covered. */
+  readonly onStreamed?: (last: RunView) => void;
+}
+
+export interface RunAddress {
+  readonly threadId?: string | undefined;
+  readonly runId: string;
+}
+
+const minPollMs = 200;
+const maxPollMs = 5_000;
+const maxClockSkewMs = 60_000;
+
+/** Throws `NotFound` unless the run is on the given thread and the user may perform `action` on that thread. */
+export async function authorizeRun(
+  call: ApiCall,
+  { threadId, runId }: RunAddress,
+  action = "read",
+  value: object = {},
+): Promise<FoundRun> {
+  const run = await findRun(call, toStoredId(call, addDueTime(runId)));
+  if (!run || (threadId !== undefined && toStoredId(call, threadId) !== run.threadId)) throw notFound("Run", runId);
+  const thread = await authorizeThread(call, toPublicId(call, run.threadId), action, { ...value, run_id: runId }).catch(
+    ignoreNotFound,
+  );
+  if (!thread) throw notFound("Run", runId);
+  return run;
+}
+
+/** Yields the admitted runs of one thread or of all as clients see them, most recently continued first. */
+export async function* listRuns(
+  call: ApiCall,
+  { threadId, statuses }: { threadId: string | undefined; statuses: readonly RunStatus[] },
+): AsyncGenerator<FoundRun, void> {
+  const seen = new Set<string>();
+  for await (const record of listCandidates(call, threadId, statuses)) {
+    const runId = clientRunId(record);
+    if (seen.has(runId)) continue;
+    seen.add(runId);
+    const first = runId === record.runId ? record : await call.runs.get(runId).catch(ignoreNotFound);
+    const run = await withLatestStatus(call, first ?? record);
+    if (statuses.includes(run.status)) yield run;
+  }
+}
+
+/** The record of a waiting run is `interrupted`, and its wake run's begins as `queued`. */
+async function* listCandidates(
+  call: ApiCall,
+  threadId: string | undefined,
+  statuses: readonly RunStatus[],
+): AsyncGenerator<RunView, void> {
+  if (statuses.every(isTerminal)) return yield* listRunRecords(call, { threadId, statuses });
+  if (threadId !== undefined)
+    return yield* listRunRecords(call, { threadId, statuses: [...statuses, "queued", "interrupted"] });
+  yield* listRunRecords(call, { threadId, statuses: [...statuses, "queued"] });
+  // Most interrupted records were continued long ago, so only those of paused threads are read.
+  const paused = scanPages(async (after) => {
+    const page = await call.data.searchThreads({ statuses: ["interrupted"], after });
+    return [page.threads, page.next];
+  });
+  for await (const thread of paused)
+    yield* listRunRecords(call, { threadId: thread.threadId, statuses: ["interrupted"] });
+}
+
+/** Yields the run records of one thread or of all, newest first. */
+export async function* listRunRecords(
+  { data }: ApiCall,
+  query: { threadId: string | undefined; statuses?: readonly RunStatus[]; limit?: number },
+  includes: (run: RunView) => boolean = isGraphRun,
+): AsyncGenerator<RunView, void> {
+  const runs = scanPages(async (after) => {
+    const page = await data.searchRuns({ ...query, after });
+    return [page.runs, page.next];
+  });
+  for await (const run of runs) if (includes(run)) yield run;
+}
+
+export async function listDelayedRuns({ runs }: ApiCall, hints: ScheduleHints): Promise<FoundRun[]> {
+  const schedules = await runs.schedules(undefined, { ...hints, omitInput: true });
+  return schedules.filter(({ atMs, run }) => atMs !== undefined && run.threadId).map(toDelayedRun);
+}
+
+/** Lists the delayed runs that this API has accepted for one thread or for all, and that have yet to start. */
+export async function listPendingDelayedRuns(call: ApiCall, threadId: string | undefined): Promise<FoundRun[]> {
+  const delayed = await listDelayedRuns(call, { threadId });
+  return delayed.filter(
+    (run) => run.threadId === (threadId ?? run.threadId) && run.status === "queued" && detailsOf(run).assistantId,
+  );
+}
+
+/** Returns the threads that a delayed run keeps busy, as in LangGraph. Without a `threadId`, it reads every schedule. */
+export async function findDelayedThreads(call: ApiCall, threadId?: string): Promise<Set<string>> {
+  const threadIds = new Set<string>();
+  for (const delayed of await listPendingDelayedRuns(call, threadId)) {
+    if (threadIds.has(delayed.threadId)) continue;
+    // A short run can end before its schedule is deleted.
+    const isDue = delayed.createdAtMs <= call.ports.clock.wallMs() + maxClockSkewMs;
+    const admitted = isDue ? await call.runs.get(delayed.runId).catch(ignoreNotFound) : undefined;
+    if (!admitted || !isTerminal(admitted.status)) threadIds.add(delayed.threadId);
+  }
+  return threadIds;
+}
+
+export function toDelayedRun(schedule: ScheduleView): FoundRun {
+  const { scheduleId, atMs = 0, problem, isCancelled, run } = schedule;
+  return {
+    runId: scheduledRunId(scheduleId, atMs),
+    threadId: run.threadId!,
+    graph: { name: run.graph },
+    status: isCancelled ? "cancelled" : problem ? "failed" : "queued",
+    createdAtMs: atMs,
+    metadata: run.metadata ?? {},
+    schedule,
+  };
+}
+
+/** Resolves with true once a delayed run has been admitted or deleted, and with false if it was cancelled before that. */
+export async function waitUntilAdmitted(call: ApiCall, run: FoundRun, signal: AbortSignal): Promise<boolean> {
+  const { timers, clock } = call.ports;
+  for (let { schedule } = run; schedule; schedule = (await findRun(call, run.runId))?.schedule) {
+    if (schedule.isCancelled) return false;
+    if (schedule.problem) throw new AgentmaticError("FailedPrecondition", schedule.problem);
+    await sleep(timers, Math.min(maxPollMs, Math.max(minPollMs, schedule.nextMs - clock.wallMs())), signal);
+  }
+  return true;
+}
+
+async function findRun(call: ApiCall, runId: string): Promise<FoundRun | undefined> {
+  // The schedule is read first, because it is deleted only after its run exists.
+  const [, scheduleId] = /^(.+)@/.exec(runId) ?? [];
+  const delayed = scheduleId
+    ? (await listDelayedRuns(call, { scheduleId })).find((run) => run.runId === runId)
+    : undefined;
+  const run = await call.runs.get(runId).catch(ignoreNotFound);
+  return run ? await withLatestStatus(call, run) : delayed;
+}

@@ -1,0 +1,197 @@
+/** Implements `RunsApi` for a remote coordinator over a Connect transport. */
+import { createClient, type Transport } from "@connectrpc/connect";
+import { AgentmaticError } from "../../../errors.ts";
+import { withCheckedOptionNames } from "../../../run/api/check-option-names.ts";
+import { toGetOptions } from "../../../run/api/get-options.ts";
+import type { RunResult, RunsApi } from "../../../run/api/runs-api.ts";
+import { canRetry } from "../../../run/classify-run-end.ts";
+import { kindsToWire } from "../conversion/common-proto-messages.ts";
+import { statusToWire } from "../conversion/enums.ts";
+import { fromConnectError } from "../conversion/errors.ts";
+import { jsonToWire } from "../conversion/json.ts";
+import { type JoinResponse, RunService } from "../gen/agentmatic/v1/service_pb.ts";
+import { unaryCall, unaryMethod } from "../unary-call.ts";
+import { childrenFromWire } from "./child-runs-conversion.ts";
+import { longTermStoreClient } from "./long-term-store/client.ts";
+import { MultiplexClient, type MultiplexOptions } from "./multiplex-client.ts";
+import {
+  deliveryToWire,
+  fleetFromWire,
+  followToWire,
+  frameFromWire,
+  onDisconnectToWire,
+  optionalString,
+  optionsToWire,
+  resultFromWire,
+  runFromWire,
+  scheduleFromWire,
+  scheduleToWire,
+  stateFromWire,
+  submissionToWire,
+} from "./proto-conversion.ts";
+import { threadClient } from "./threads/client.ts";
+import { searchToWire } from "./threads/proto-conversion.ts";
+import { graphDescriptionFromWire, timelineFromWire } from "./timeline-and-graph-conversion.ts";
+
+/** A larger submission gets its own RPC, so that it cannot delay or fail other multiplexed calls. */
+const maxMultiplexedBytes = 64 * 1024;
+
+/**
+ * Calls throw `AgentmaticError`, but a stream ends normally when its signal aborts. Omit `multiplex` for transports
+ * without bidirectional streaming, such as `fetch`.
+ */
+export function runClient(transport: Transport, multiplex?: MultiplexOptions): Required<RunsApi> {
+  const client = createClient(RunService, transport);
+  const multiplexer = multiplex && new MultiplexClient(client, multiplex);
+  // Conversion to protobuf would drop a misplaced option.
+  return withCheckedOptionNames({
+    ...threadClient(client),
+    ...longTermStoreClient(client),
+    searchRuns: unaryMethod(async ({ statuses = [], excludeChildren = false, user, ...request }, options) => {
+      const message = { ...searchToWire(request), statuses: statuses.map(statusToWire), excludeChildren, user };
+      const page = await client.searchRuns(message, options);
+      // A server before release 0.4 ignores `user`.
+      const runs = page.runs.filter((run) => user === undefined || run.user === user);
+      return { runs: runs.map((run) => runFromWire("run", run)), ...optionalString("next", page.next) };
+    }),
+    getTimeline: unaryMethod(async ({ runId, after = 0 }, options) => {
+      return timelineFromWire(await client.getTimeline({ runId, after }, options));
+    }),
+    getModelCall: unaryMethod(async ({ runId, callId }, options) => {
+      return JSON.parse((await client.getModelCall({ runId, callId }, options)).callJson);
+    }),
+    listChildren: unaryMethod(async ({ runId, statuses = [], after = "", limit }, options) => {
+      return childrenFromWire(await client.listChildren({ runId, statuses: [...statuses], after, limit }, options));
+    }),
+    listGraphs: unaryMethod(async (_request, options) => {
+      return (await client.listGraphs({}, options)).graphs.map(graphDescriptionFromWire);
+    }),
+
+    submit: (request, signal) =>
+      unaryCall(signal, async (options) => {
+        const value = submissionToWire(request);
+        const { input, settings } = request.encoded ?? {};
+        const small = input && input.length + (settings?.length ?? 0) <= maxMultiplexedBytes;
+        const multiplexed = small && (await multiplexer?.call({ case: "submit", value }, signal));
+        return runFromWire("run", (multiplexed || (await client.submit(value, options))).run);
+      }),
+    wait: (runId, { onDisconnect, encoded = false, output, follow } = {}, signal) =>
+      unaryCall(signal, async (options) => {
+        const { omitOutput } = deliveryToWire({ output });
+        const value = {
+          runId,
+          encoded,
+          omitOutput,
+          ...followToWire(follow),
+          onDisconnect: onDisconnectToWire(onDisconnect),
+        };
+        // Only encoded results are multiplexed, because their size is limited.
+        const multiplexed = encoded && (await multiplexer?.call({ case: "wait", value }, signal));
+        if (multiplexed) return resultFromWire("result", multiplexed.result);
+        // Unlike Wait, Join has heartbeats. An older server ignores `resultOnly` and sends events, so ask for few.
+        const request = { ...value, resultOnly: true, events: kindsToWire(["custom"]) };
+        return await readResult(runId, client.join(request, options));
+      }),
+    async *join(runId, { after = "", events = [], encoded = false, onDisconnect, follow, ...delivery } = {}, signal) {
+      const stopped = new AbortController();
+      const combined = signal ? AbortSignal.any([signal, stopped.signal]) : stopped.signal;
+      const request = {
+        runId,
+        after,
+        encoded,
+        ...deliveryToWire(delivery),
+        ...followToWire(follow),
+        events: kindsToWire(events),
+        onDisconnect: onDisconnectToWire(onDisconnect),
+      };
+      try {
+        for await (const message of client.join(request, { signal: combined })) {
+          const frame = frameFromWire(message);
+          if (frame) yield frame;
+        }
+      } catch (thrown) {
+        if (!signal?.aborted) throw fromConnectError(thrown);
+      } finally {
+        stopped.abort();
+      }
+    },
+    get(runId, given) {
+      const { follow, signal } = toGetOptions(given);
+      const request = { runId, ...followToWire(follow) };
+      return unaryCall(signal, async (options) => runFromWire("run", (await client.get(request, options)).run));
+    },
+    list: (request = {}, signal) =>
+      unaryCall(signal, async (options) => {
+        const { statuses = [], ...others } = request;
+        const { runs, next } = await client.list({ ...others, statuses: statuses.map(statusToWire) }, options);
+        const page = { runs: runs.map((run, index) => runFromWire(`runs[${index}]`, run)) };
+        return next === "" ? page : { ...page, next };
+      }),
+    cancel: (runId, signal) =>
+      unaryCall(signal, async (options) => runFromWire("run", (await client.cancel({ runId }, options)).run)),
+    move: (runId, { version = "" } = {}, signal) =>
+      unaryCall(signal, async (options) => runFromWire("run", (await client.move({ runId, version }, options)).run)),
+    retry(runId, given) {
+      const { follow, signal } = toGetOptions(given);
+      return unaryCall(signal, async (options) => {
+        const latest = follow && runFromWire("run", (await client.get({ runId, follow: true }, options)).run);
+        const request = { runId: latest && canRetry(latest.status) ? latest.runId : runId };
+        return runFromWire("run", (await client.retry(request, options)).run);
+      });
+    },
+    resume: (request, signal) =>
+      unaryCall(signal, async (options) => {
+        const { threadId, answer, graph = "" } = request;
+        const message = {
+          threadId,
+          graph,
+          options: optionsToWire(request),
+          ...(answer === undefined ? {} : { answer: jsonToWire("answer", answer) }),
+        };
+        return runFromWire("run", (await client.resume(message, options)).run);
+      }),
+    getState: (request, signal) =>
+      unaryCall(signal, async (options) => stateFromWire("state", (await client.getState(request, options)).state)),
+    getHistory: (request, signal) =>
+      unaryCall(signal, async (options) => {
+        const { states } = await client.getHistory(request, options);
+        return states.map((state, index) => stateFromWire(`states[${index}]`, state));
+      }),
+    updateState: (request, signal) =>
+      unaryCall(signal, async (options) => {
+        const { threadId, values, asNode = "", checkpointId = "", graph = "" } = request;
+        const message = { threadId, asNode, checkpointId, graph, options: optionsToWire(request) };
+        const answer = await client.updateState({ ...message, values: jsonToWire("values", values) }, options);
+        return { threadId, checkpointId: answer.checkpointId };
+      }),
+    fork: (request, signal) =>
+      unaryCall(signal, async (options) => {
+        const { threadId, checkpointId } = await client.fork(request, options);
+        return { threadId, checkpointId };
+      }),
+    threads: (request = {}, signal) =>
+      unaryCall(signal, async (options) => (await client.threads(request, options)).threadIds),
+    putSchedule: (request, signal) =>
+      unaryCall(signal, async (options) => {
+        const answer = await client.putSchedule({ schedule: scheduleToWire(request) }, options);
+        return scheduleFromWire("schedule", answer.schedule);
+      }),
+    deleteSchedule: (scheduleId, signal) =>
+      unaryCall(signal, async (options) => {
+        await client.deleteSchedule({ scheduleId }, options);
+      }),
+    schedules: (signal) =>
+      unaryCall(signal, async (options) => {
+        const { schedules } = await client.listSchedules({}, options);
+        return schedules.map((schedule, index) => scheduleFromWire(`schedules[${index}]`, schedule));
+      }),
+    workers: (signal) => unaryCall(signal, async (options) => fleetFromWire(await client.workers({}, options))),
+  });
+}
+
+async function readResult(runId: string, messages: AsyncIterable<JoinResponse>): Promise<RunResult> {
+  let result: RunResult | undefined;
+  for await (const { frame } of messages) if (frame.case === "end") result = resultFromWire("result", frame.value);
+  if (result) return result;
+  throw new AgentmaticError("Unavailable", `The connection closed before run ${runId} ended. Wait for it again.`);
+}

@@ -1,0 +1,147 @@
+/**
+ * A runs client that repeats calls and resumes streams when a server goes away.
+ *
+ * With a list of coordinators it fails over between them. It then assigns run IDs before the first attempt, so a resent
+ * request cannot create a duplicate.
+ *
+ * A single address may lead to a load balancer or a restarting server. It gets the same retries after its server has
+ * announced a shutdown, and one retry after a lost response, so that a wrong address still fails at once.
+ */
+import { AgentmaticError, type ErrorCode } from "../../../errors.ts";
+import { type Ports, sleep } from "../../../ports.ts";
+import { forward, forwardStream, interceptCalls } from "../../../run/api/middleware.ts";
+import { withRetryKey } from "../../../run/api/retry-keys.ts";
+import type { RunsApi } from "../../../run/api/runs-api.ts";
+import { withRetryRunId, withRetryThreadId } from "../../../run/errors/idempotent-retry-advice.ts";
+import { isShutdownError } from "../../../run/errors/shutdown-error.ts";
+import { type BackoffPolicy, exponentialDelayMs } from "../../../util/backoff.ts";
+import { abortError, isServerResponse } from "../conversion/errors.ts";
+
+/**
+ * The limit on passes over all coordinators. With backoff they take about ten seconds, enough to replace a frozen Raft
+ * leader.
+ */
+const maxPasses = 14;
+const retryBackoff: BackoffPolicy = { initialMs: 100, maxMs: 1_000 };
+const unknownOutcomeCodes: readonly ErrorCode[] = ["Unavailable", "DeadlineExceeded", "Cancelled"];
+
+/** The retry state of one call. */
+interface RetryState {
+  tries: number;
+  /** The last error that a server sent, which is more informative than a connection failure. */
+  serverError?: AgentmaticError;
+  sawShutdown?: boolean;
+}
+
+/** Calls are no longer repeated once `closed` has aborted. */
+export function createFailoverRuns(
+  target: RunsApi | readonly RunsApi[],
+  { ids, timers }: Pick<Ports, "ids" | "timers">,
+  closed?: AbortSignal,
+): Required<RunsApi> {
+  const isSingle = !Array.isArray(target);
+  const clients = [target].flat();
+  let clientIndex = 0;
+  const current = () => clients[clientIndex % clients.length]!;
+
+  /** Moves to the next coordinator. Rethrows if the error is not `Unavailable` or the retries are used up. */
+  const failOver = async (from: RunsApi, thrown: unknown, attempt: RetryState, signal: AbortSignal | undefined) => {
+    if (!AgentmaticError.is(thrown, "Unavailable") || closed?.aborted) throw thrown;
+    attempt.sawShutdown ||= isShutdownError(thrown);
+    if (isSingle && !attempt.sawShutdown && (attempt.tries > 1 || isServerResponse(thrown))) throw thrown;
+    if (thrown.retryAfterMs !== undefined) attempt.serverError = thrown;
+    const tries = attempt.tries++;
+    if (tries >= clients.length * maxPasses) throw attempt.serverError ?? thrown;
+    // A concurrent call may already have switched coordinators.
+    if (current() === from) clientIndex++;
+    const passes = Math.floor(tries / clients.length);
+    if (tries % clients.length !== 0) return;
+    const pauseMs = exponentialDelayMs(retryBackoff, passes - 1);
+    // An abort during backoff throws the same error as an abort during a call.
+    await sleep(timers, pauseMs, signal).catch((reason: unknown) => Promise.reject(abortError(reason)));
+    if (closed?.aborted) throw thrown;
+  };
+  const withFailover = async <T>(signal: AbortSignal | undefined, call: (runs: RunsApi) => Promise<T>): Promise<T> => {
+    for (const attempt: RetryState = { tries: 1 }; ; ) {
+      const runs = current();
+      try {
+        return await call(runs);
+      } catch (thrown) {
+        await failOver(runs, thrown, attempt, signal);
+      }
+    }
+  };
+  /** Finds a reachable coordinator, then sends a non-idempotent call to it once. */
+  const once = <T>(signal: AbortSignal | undefined, call: (runs: RunsApi) => Promise<T>): Promise<T> =>
+    withFailover(signal, async (runs) => {
+      await runs.workers(signal).catch((thrown: unknown) => {
+        // Tenants and callers without `read` may not list workers, but the denial shows that the coordinator is up.
+        if (!AgentmaticError.is(thrown, "PermissionDenied")) throw thrown;
+      });
+      return runs;
+    }).then(call);
+  /** Creates a run or thread. If an attempt may have succeeded, `addId` puts its ID in the error for a safe retry. */
+  const create = async <T>(
+    signal: AbortSignal | undefined,
+    call: (runs: RunsApi) => Promise<T>,
+    addId: (error: AgentmaticError) => AgentmaticError,
+  ): Promise<T> => {
+    let tries = 0;
+    try {
+      return await withFailover(signal, (runs) => {
+        tries++;
+        return call(runs);
+      });
+    } catch (thrown) {
+      // An invalid request failed on every attempt. Other errors prove nothing about earlier attempts.
+      if (!AgentmaticError.is(thrown) || thrown.code === "InvalidArgument") throw thrown;
+      throw tries > 1 || unknownOutcomeCodes.includes(thrown.code) ? addId(thrown) : thrown;
+    }
+  };
+
+  return interceptCalls({
+    unary(call) {
+      const { retry } = call.operation;
+      if (isSingle) {
+        const send = (runs: RunsApi) => forward(runs, call);
+        const isRepeatable = retry === "safe" || (retry !== "never" && retry !== "threadId" && call.request[retry]);
+        return isRepeatable ? withFailover(call.signal, send) : send(current());
+      }
+      const creates = retry === "runId" || retry === "newThreadId";
+      // An empty ID counts as absent on the wire, so each coordinator would generate a different one.
+      const given = creates ? { ...call.request, [retry]: call.request[retry] || undefined } : call.request;
+      const request = withRetryKey({ ...call, request: given }, ids);
+      const send = (runs: RunsApi) => forward(runs, { ...call, request });
+      if (!creates) return retry === "never" ? once(call.signal, send) : withFailover(call.signal, send);
+      const addId = retry === "runId" ? withRetryRunId : withRetryThreadId;
+      return create(call.signal, send, (error) => addId(error, request[retry]!));
+    },
+    async *stream({ request, ...call }) {
+      const { signal } = call;
+      for (let attempt: RetryState = { tries: 1 }; ; ) {
+        const runs = current();
+        try {
+          for await (const frame of forwardStream(runs, { ...call, request })) {
+            attempt = { tries: 1 };
+            if (frame.type === "event" && frame.id !== "") request = { ...request, after: frame.id };
+            yield frame;
+            if (frame.type === "end") return;
+          }
+          if (signal?.aborted) return;
+          throw new AgentmaticError(
+            "Unavailable",
+            `The event stream closed before run ${request.runId} ended. Join the run again.`,
+          );
+        } catch (thrown) {
+          try {
+            await failOver(runs, thrown, attempt, signal);
+          } catch (final) {
+            // A stream ends normally when its signal aborts, even between two connections.
+            if (signal?.aborted && final !== thrown) return;
+            throw final;
+          }
+        }
+      }
+    },
+  });
+}

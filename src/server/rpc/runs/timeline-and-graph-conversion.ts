@@ -1,0 +1,44 @@
+/** Converts timelines and graph descriptions, whose messages have the same fields as the API's types. */
+import type { Message } from "@bufbuild/protobuf";
+import type { GraphDescription, Timeline, TimelineSpan } from "../../../run/api/timeline-and-graph-api.ts";
+import type * as wire from "../gen/agentmatic/v1/service_pb.ts";
+
+type DeepMutable<T> = { -readonly [Key in keyof T]: DeepMutable<T[Key]> };
+
+/** Protobuf's types ask for mutable arrays, although it only reads them. */
+export function asMessageInit<T extends Timeline | GraphDescription>(value: T): DeepMutable<T> {
+  return value as DeepMutable<T>;
+}
+
+export function timelineFromWire({
+  steps,
+  cursor,
+  progress,
+  residency,
+  endedAtMs,
+}: wire.GetTimelineResponse): Timeline {
+  return {
+    cursor,
+    endedAtMs,
+    progress: progress as Timeline["progress"],
+    residency: residency && { ...fieldsOf(residency), entries: residency.entries.map(fieldsOf) },
+    steps: steps.map((step) => ({
+      ...fieldsOf(step),
+      attempt: step.attempt && fieldsOf(step.attempt),
+      spans: step.spans.map(fieldsOf) as TimelineSpan[],
+    })),
+  };
+}
+
+export function graphDescriptionFromWire({ subgraphs, ...graph }: wire.GraphDescription): GraphDescription {
+  const nested = subgraphs.map(({ path, edges }) => ({ path, edges: edges.map(fieldsOf) }));
+  return { ...fieldsOf(graph), edges: graph.edges.map(fieldsOf), ...(nested.length > 0 && { subgraphs: nested }) };
+}
+
+export function fieldsOf<T extends Message>({
+  $typeName: _name,
+  $unknown: _unknown,
+  ...fields
+}: T): Omit<T, keyof Message> {
+  return fields;
+}

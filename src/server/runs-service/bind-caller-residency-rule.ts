@@ -1,0 +1,49 @@
+/**
+ * Wraps the runs service for callers: applies a caller's residency rule, and converts internal errors to caller-facing
+ * ones.
+ */
+
+import { checkOptionNames } from "../../run/api/check-option-names.ts";
+import { forward, forwardStream, interceptCalls } from "../../run/api/middleware.ts";
+import type { RuledRuns, RunsApi } from "../../run/api/runs-api.ts";
+import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";
+import { rethrowAsServiceError } from "../../run/errors/transient-store-errors.ts";
+import type { ResidencyRule } from "../../run/run-record.ts";
+
+/** The caller's residency rule, if it has one. */
+export type CallerRule = ResidencyRule | undefined;
+
+/** Its methods that write take the caller's rule as an extra argument, except those of `data`. */
+type RuleAwareRuns = RunsApi & { data?(callerRule: CallerRule): DataApi };
+
+/** Converts errors so that a rejection of the service's own credentials is not blamed on its caller. */
+export function withServiceErrors(runs: RuleAwareRuns): Required<RunsApi> {
+  return bindCallerRule(runs, () => undefined);
+}
+
+/** `withDefaultRule` adds the service's own rule to a caller's. */
+export function createCallerApi(
+  runs: RuleAwareRuns,
+  withDefaultRule: (rule: CallerRule) => CallerRule = (rule) => rule,
+): RuledRuns & Required<RunsApi> {
+  const under = (rule: CallerRule) => bindCallerRule(runs, () => withDefaultRule(rule));
+  return { ...under(undefined), under };
+}
+
+function bindCallerRule(runs: RuleAwareRuns, resolveRule: () => CallerRule): Required<RunsApi> {
+  return interceptCalls({
+    async unary(call) {
+      const rule = call.operation.permission === "run" ? resolveRule() : undefined;
+      const target = call.name in runs ? runs : (runs.data?.(rule) ?? runs);
+      const extra = rule ? [rule] : [];
+      return await forward(target, checkOptionNames(call), ...extra).catch(rethrowAsServiceError);
+    },
+    async *stream(call) {
+      try {
+        yield* forwardStream(runs, checkOptionNames(call));
+      } catch (thrown) {
+        rethrowAsServiceError(thrown);
+      }
+    },
+  });
+}

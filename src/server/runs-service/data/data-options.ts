@@ -1,0 +1,20 @@
+/** What the operations of the data API need from the runs service. */
+
+import type { Ports } from "../../../ports.ts";
+import type { RunView } from "../../../run/api/run-response-types.ts";
+import type { ResidencyEnforcer } from "../../../run/residency/residency-enforcer.ts";
+import type { ResidencyRule, RunRecord } from "../../../run/run-record.ts";
+import type { Saver } from "../../../storage/checkpoint/saver.ts";
+import type { Schedules } from "../schedules.ts";
+import type { WaitingRuns } from "../waiting-run-operations.ts";
+
+export interface DataOptions {
+  readonly saver: Saver;
+  readonly enforcer: ResidencyEnforcer;
+  readonly ports: Ports;
+  readonly waits: Pick<WaitingRuns, "signal" | "chain">;
+  readonly schedules: Pick<Schedules, "repairIndex">;
+  readonly viewRun: (record: RunRecord) => Promise<RunView>;
+  /** Binds the threads and items that this caller writes. */
+  readonly callerRule: ResidencyRule | undefined;
+}

@@ -1,0 +1,87 @@
+import { invalid } from "../../../errors.ts";
+import type { Ports } from "../../../ports.ts";
+import {
+  type ChildrenPage,
+  type ChildView,
+  childOutcomes,
+  type ListChildrenRequest,
+} from "../../../run/api/child-runs-api.ts";
+import type { RunView } from "../../../run/api/run-response-types.ts";
+import type { TimelineAttempt } from "../../../run/api/timeline-and-graph-api.ts";
+import { submittedRunId } from "../../../run/chain-links.ts";
+import { checkCount, checkOneOf } from "../../../run/request/field-validators.ts";
+import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
+import type { Saver } from "../../../storage/checkpoint/saver.ts";
+import type { RunChain } from "../../../storage/waits/chain/run-chain.ts";
+import { childIdPrefix } from "../../../storage/waits/children/child-documents.ts";
+import { type ListedChild, listChildren } from "../../../storage/waits/children/list-children.ts";
+import { readLastAttempt } from "./read-timeline.ts";
+
+interface Options {
+  readonly saver: Saver;
+  readonly ports: Ports;
+  readonly waits: { readonly chain: Pick<RunChain, "describe"> };
+  readonly viewRun: (record: RunRecord) => Promise<RunView>;
+  /** A child's residency rule may be narrower than its parent's. */
+  readonly mayRead: (record: RunRecord) => Promise<boolean>;
+}
+
+const defaultLimit = 50;
+/** Each child takes several reads. */
+const maxLimit = 200;
+
+/** The caller must have checked the parent's residency rule. */
+export async function listChildViews(
+  options: Options,
+  parent: RunSpec,
+  { statuses = [], after, limit = defaultLimit }: ListChildrenRequest,
+): Promise<ChildrenPage> {
+  const { saver, ports } = options;
+  checkCount("limit", limit, 1, maxLimit);
+  if (!Array.isArray(statuses)) throw invalid("statuses", "must be a list");
+  for (const status of statuses) checkOneOf("statuses", status, childOutcomes);
+  if (after && !/^\d+$/.test(after)) throw invalid("after", "must be the `next` cursor of an earlier page");
+  // Cursors omit this prefix, so that they need no translation for tenants.
+  const prefix = childIdPrefix({ threadId: parent.threadId, runId: submittedRunId(parent) });
+  const { counts, children, next } = await listChildren(
+    saver,
+    parent,
+    { statuses, limit, after: after ? prefix + after : undefined },
+    ports,
+  );
+  const views = await Promise.all(children.map((child) => viewChild(options, child)));
+  const workers = await locateWorkers(
+    saver,
+    children.flatMap(({ run }, index) => (run && views[index]!.run ? run : [])),
+  );
+  const located = views.map((view) => {
+    const worker = workers.get(view.run?.workerId);
+    return worker ? { ...view, workerName: worker.workerName, region: worker.region } : view;
+  });
+  return { counts, children: located, ...(next && { next: next.slice(prefix.length) }) };
+}
+
+async function viewChild({ mayRead, viewRun, waits }: Options, child: ListedChild): Promise<ChildView> {
+  const { runId, graph, status, detached, childCount, run, error } = child;
+  const view = { runId, graph, status, detached, childCount };
+  if (!run) return { ...view, ...(error && { problem: error.message }) };
+  if (!(await mayRead(run)))
+    return { ...view, childCount: 0, problem: "Details are only available inside its regions." };
+  // A child must stay listed when its checkpoint is unreadable.
+  const wait = status === "interrupted" && (await waits.chain.describe(run).catch(() => undefined));
+  return { ...view, run: { ...(await viewRun(run)), ...wait } };
+}
+
+/** Reads one timeline for each worker. Unlike the fleet, timelines also know the workers that have left. */
+async function locateWorkers(
+  saver: Saver,
+  runs: readonly RunRecord[],
+): Promise<Map<string | undefined, TimelineAttempt>> {
+  const workers = new Map<string | undefined, TimelineAttempt>();
+  for (const run of runs) {
+    if (!run.state.owner || workers.has(run.state.owner)) continue;
+    const attempt = await readLastAttempt(saver, run).catch(() => undefined);
+    if (attempt) workers.set(attempt.workerId, attempt);
+  }
+  return workers;
+}

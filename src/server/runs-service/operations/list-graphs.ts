@@ -1,0 +1,35 @@
+import type { GraphDescription } from "../../../run/api/timeline-and-graph-api.ts";
+import { type CatalogEntry, eachCatalogEntry, type GraphOutline } from "../../../run/store/graph-version-catalog.ts";
+import type { Saver } from "../../../storage/checkpoint/saver.ts";
+
+/** Lists the graph versions in the catalog, by name and then in deployment order. */
+export async function listGraphs(saver: Saver): Promise<GraphDescription[]> {
+  const graphs = new Map<string, GraphDescription>();
+  for (const store of saver.zones?.values() ?? [saver]) {
+    for await (const entry of eachCatalogEntry(store)) {
+      if (entry.name !== undefined) graphs.set(`${entry.name}@${entry.version}`, describe(entry.name, entry));
+    }
+  }
+  return [...graphs.values()].sort((a, b) => a.name.localeCompare(b.name));
+}
+
+function describe(
+  name: string,
+  { version, current, pending, retired, parts = [], outline, subgraphs }: CatalogEntry,
+): GraphDescription {
+  return {
+    name,
+    version,
+    current: current === true,
+    ...(pending && { pending }),
+    ...(retired && { retired }),
+    nodes: parts.filter(({ kind, path }) => kind === "node" && path === "").map((part) => part.name),
+    edges: describeEdges(outline?.edges ?? []),
+    inputs: outline?.inputs ?? [],
+    ...(subgraphs && { subgraphs: subgraphs.map(({ path, edges }) => ({ path, edges: describeEdges(edges) })) }),
+  };
+}
+
+function describeEdges(edges: GraphOutline["edges"]): GraphDescription["edges"] {
+  return edges.map(([source, target, conditional]) => ({ source, target, conditional }));
+}

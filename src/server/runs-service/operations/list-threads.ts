@@ -1,0 +1,119 @@
+/** Executes a `ThreadListing` in the store of each zone, and merges the results. */
+
+import type { Ports } from "../../../ports.ts";
+import type {
+  ListedThread,
+  ThreadListing,
+  ThreadListingPage,
+  ThreadListingRequest,
+  ThreadOrder,
+  ThreadRange,
+} from "../../../run/api/thread-listing.ts";
+import { zoned } from "../../../run/ids.ts";
+import { metadataTerms } from "../../../run/request/metadata.ts";
+import type { ResidencyEnforcer } from "../../../run/residency/residency-enforcer.ts";
+import type { ResidencyRule } from "../../../run/run-record.ts";
+import { cachedIdentity } from "../../../run/store/cached-identity.ts";
+import { loadThreadRecord, temporaryKey } from "../../../run/store/thread-record.ts";
+import { compareCodePoints } from "../../../storage/checkpoint/code-point-order.ts";
+import type { Saver } from "../../../storage/checkpoint/saver.ts";
+import type { ListedHit, ThreadFilter, ThreadLister } from "../../../storage/checkpoint/search-index-interface.ts";
+import { reindexThreadRecords } from "./reindex-thread-records.ts";
+
+export interface ListingDependencies {
+  readonly saver: Saver;
+  readonly enforcer: ResidencyEnforcer;
+  readonly ports: Ports;
+  readonly allows: (rule: ResidencyRule | undefined) => boolean;
+  /** Reads the runs that decide the status of an interrupted or failed thread. */
+  readonly viewStopped: (hit: ListedHit) => Promise<ListedThread>;
+}
+
+interface ZoneListing {
+  readonly lister: ThreadLister;
+  readonly filter: ThreadFilter;
+  readonly region: string;
+}
+
+const loadConcurrency = 50;
+/** Merging zones reads every hit up to the page's end. */
+const maxMergedHits = 10_200;
+
+const comparators: Readonly<Record<ThreadOrder["by"], (a: ListedHit, b: ListedHit) => number>> = {
+  createdAt: (a, b) => a.createdAtMs - b.createdAtMs,
+  updatedAt: (a, b) => a.updatedAtMs - b.updatedAtMs,
+  status: (a, b) => compareCodePoints(a.status, b.status),
+  id: (a, b) => compareCodePoints(a.id, b.id),
+};
+
+export async function listThreads(
+  dependencies: ListingDependencies,
+  listing: ThreadListing,
+  { tenant }: ThreadListingRequest,
+): Promise<ThreadListingPage> {
+  const zones = await prepareZones(dependencies, listing, tenant);
+  if (!zones) return { threads: [] };
+  // Every rule in a store allows the store's own region.
+  const mayWithhold = zones.some(({ region }) => region !== "" && !dependencies.allows({ regions: [region] }));
+  const { range } = listing;
+  if (range === "count") {
+    const counts = await Promise.all(zones.map(({ lister, filter }) => lister.count(filter)));
+    if (!counts.every((count) => count !== undefined)) return { threads: [] };
+    return { threads: [], listed: { count: counts.reduce((a, b) => a + b, 0), mayWithhold } };
+  }
+  if (zones.length > 1 && range.offset + range.limit > maxMergedHits) return { threads: [] };
+  const hits = await findHits(zones, range);
+  if (!hits) return { threads: [] };
+  const threads: (ListedThread | undefined)[] = [];
+  for (let start = 0; start < hits.length; start += loadConcurrency)
+    threads.push(
+      ...(await Promise.all(hits.slice(start, start + loadConcurrency).map((hit) => loadThread(dependencies, hit)))),
+    );
+  return { threads: threads.filter((thread) => thread !== undefined), listed: { count: hits.length, mayWithhold } };
+}
+
+/** Resolves with undefined if some zone's store cannot list threads. */
+async function prepareZones(
+  dependencies: ListingDependencies,
+  { terms, statuses, endUserZone }: ThreadListing,
+  tenant: string | undefined,
+): Promise<ZoneListing[] | undefined> {
+  const { saver } = dependencies;
+  const conditions = {
+    termSets: [[...new Set(terms)]],
+    excludedTerms: metadataTerms({ [temporaryKey]: true }),
+    statuses,
+    plainIdsOnly: endUserZone !== undefined,
+  };
+  const zones: ZoneListing[] = [];
+  for (const [zone, store] of saver.zones ?? [[(await cachedIdentity(saver)).zone, saver] as const]) {
+    if (zone !== (endUserZone ?? zone)) continue;
+    const lister = store.searchIndex?.lister;
+    if (!lister) return undefined;
+    const reindex = () => reindexThreadRecords(store, lister, dependencies);
+    const filter = { ...conditions, reindex, tenantPrefix: tenant && zoned(zone, `${tenant}/`) };
+    zones.push({ lister, filter, region: (await cachedIdentity(store)).region });
+  }
+  return zones;
+}
+
+async function findHits(zones: readonly ZoneListing[], range: ThreadRange): Promise<readonly ListedHit[] | undefined> {
+  if (zones.length === 1) return await zones[0]!.lister.list(zones[0]!.filter, range);
+  const { order, offset, limit } = range;
+  const pages = zones.map(({ lister, filter }) => lister.list(filter, { order, offset: 0, limit: offset + limit }));
+  const hits = (await Promise.all(pages)).flat();
+  if (!hits.every((hit) => hit !== undefined)) return undefined;
+  hits.sort((a, b) => comparators[order.by](a, b) || comparators.id(a, b));
+  return (order.isAscending ? hits : hits.reverse()).slice(offset, offset + limit);
+}
+
+async function loadThread(
+  { saver, enforcer, allows, viewStopped }: ListingDependencies,
+  hit: ListedHit,
+): Promise<ListedThread | undefined> {
+  const { id: threadId, graph, lastRunId, ...fields } = hit;
+  if (!allows(await enforcer.threadRule(threadId))) return undefined;
+  if (hit.status === "interrupted" || hit.status === "error") return await viewStopped(hit);
+  const metadata = (await loadThreadRecord(saver, threadId))?.metadata ?? {};
+  return { threadId, ...fields, metadata, ...(graph !== undefined && lastRunId !== undefined && { graph, lastRunId }) };
+}

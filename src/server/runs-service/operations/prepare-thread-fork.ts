@@ -1,0 +1,71 @@
+/** Prepares the run that copies a checkpoint into a new thread. */
+
+import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
+import type { StateUpdateRequest } from "../../../engine/state/state-update-request.ts";
+import { AgentmaticError } from "../../../errors.ts";
+import type { ForkRequest, NewRunOptions } from "../../../run/api/runs-api.ts";
+import { deriveRunId } from "../../../run/derive-run-id.ts";
+import { type Owner, ownerOf } from "../../../run/owner.ts";
+import type { RunRecord } from "../../../run/run-record.ts";
+import type { BoundRequest } from "../../../run/runner-interface.ts";
+import { eachRun } from "../../../run/store/run-store-interface.ts";
+import { distinctOwners, inheritedOwnersOf, ownersOf } from "../../../storage/checkpoint/callers-for-erasure.ts";
+import { decodeValue, encodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
+import { findForkSource } from "../../../storage/checkpoint/langgraph/companion-thread.ts";
+import type { Saver } from "../../../storage/checkpoint/saver.ts";
+import type { CallerRule } from "../bind-caller-residency-rule.ts";
+
+interface Fork {
+  readonly options: NewRunOptions;
+  /** The run that wrote the checkpoint. The new thread uses its graph. */
+  readonly previousRun: RunRecord;
+  readonly runFields: Pick<BoundRequest, "threadId" | "kind" | "input" | "within">;
+}
+
+/** Throws `NotFound`, `FailedPrecondition`, `ResidencyViolation`. */
+export async function prepareFork(
+  { saver, enforcer }: CoordinatorCore,
+  { threadId, checkpointId }: ForkRequest,
+  newThreadId: string,
+  callerRule: CallerRule,
+): Promise<Fork> {
+  const residency = await enforcer.checkThread(threadId);
+  // The run ID is derived from the thread ID so that it keeps the tenant prefix.
+  const runId = deriveRunId(newThreadId, "~fork");
+  // A repeated request copies the same checkpoint, even if the source thread has advanced.
+  const earlier = await saver.getRun(runId);
+  const wanted = checkpointId ?? copiedCheckpointId(earlier, threadId);
+  const { runId: sourceRunId, checkpointId: from } = await findForkSource(saver, threadId, wanted);
+  const previousRun = await saver.getRun(sourceRunId);
+  if (!previousRun)
+    throw new AgentmaticError(
+      "FailedPrecondition",
+      `Cannot fork: run ${sourceRunId}, which wrote checkpoint ${from}, was deleted. Choose another checkpoint.`,
+    );
+  const owners = earlier ? inheritedOwnersOf(earlier.spec) : await findOtherOwners(saver, previousRun);
+  const copy: StateUpdateRequest = { kind: "copy", threadId, checkpointId: from };
+  const input = encodeValue({ ...copy, ...(owners.length > 0 && { owners }) });
+  // A requested rule must not be wider than the caller's, so the two are intersected through `within` instead.
+  const within = callerRule && (residency ? [residency, callerRule] : [callerRule]);
+  const context = { ...ownerOf(previousRun.spec), ...(residency && !callerRule ? { residency } : {}) };
+  return {
+    options: { runId, whenBusy: "reject", context },
+    previousRun,
+    runFields: { threadId: newThreadId, kind: "update", input, ...(within ? { within } : {}) },
+  };
+}
+
+/** Returns the checkpoint ID that the run copies, if it is a fork of this thread. */
+function copiedCheckpointId(record: RunRecord | undefined, threadId: string): string | undefined {
+  const edit = record?.spec.kind === "update" ? (decodeValue(record.spec.input) as StateUpdateRequest | null) : null;
+  return edit?.kind === "copy" && edit.threadId === threadId ? edit.checkpointId : undefined;
+}
+
+/** The copied state may hold the data of everyone who had a run on the thread, so erasing any of them must find the fork. */
+async function findOtherOwners(saver: Saver, source: RunRecord): Promise<Owner[]> {
+  const owners: Owner[] = [];
+  for await (const { spec } of eachRun(saver, { threadId: source.spec.threadId, limit: 100, strict: false }))
+    owners.push(...ownersOf(spec));
+  const own = JSON.stringify(ownerOf(source.spec));
+  return distinctOwners(owners).filter((owner) => JSON.stringify(owner) !== own);
+}

@@ -1,0 +1,135 @@
+/**
+ * Reads a thread's state and history. Every runtime stores ordinary checkpoints on the run's thread. For LangGraph.js
+ * checkpoints that no worker has published there, the read continues in the companion thread.
+ */
+
+import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
+import type { HistoryRequest, StateRequest, ThreadState } from "../../../run/api/runs-api.ts";
+import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
+import { readInterrupts } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
+import {
+  type CompanionToRead,
+  findCompanionToRead,
+  isLangGraphCheckpoint,
+} from "../../../storage/checkpoint/langgraph/companion-thread.ts";
+import { isPublished } from "../../../storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+import { encodeNamespace } from "../../../storage/checkpoint/langgraph/namespace-encoding.ts";
+import type { StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
+import { closesQuestions } from "../../../storage/waits/chain/answer-binding.ts";
+import { readCurrentRun } from "../../../storage/waits/chain/read-chain.ts";
+import { addWrapperState, companionThreadState, publishedThreadState } from "../langgraph-checkpoint-views.ts";
+import { threadState } from "../response-views.ts";
+import { decodeHistoryPage } from "./decode-history-page.ts";
+
+type Store = Pick<CoordinatorCore, "saver" | "enforcer">;
+
+interface Companion extends CompanionToRead {
+  readonly ns: string;
+}
+
+/** Returns undefined if there is no such checkpoint. The caller must have checked the thread's residency rule. */
+export async function readThreadState(store: Store, request: StateRequest): Promise<ThreadState | undefined> {
+  const state = await readStoredState(store, request);
+  if (!state?.interrupts.length || request.checkpointId !== undefined) return state;
+  // The checkpoint keeps the interrupts of cancelled work, but nobody can answer them.
+  const current = await readCurrentRun(store.saver, request.threadId);
+  if (!current || !closesQuestions(current)) return state;
+  return {
+    ...state,
+    interrupts: [],
+    ...(state.tasks && { tasks: state.tasks.map((task) => ({ ...task, interrupts: [] })) }),
+  };
+}
+
+async function readStoredState(
+  store: Store,
+  { threadId, checkpointId, ns = "" }: StateRequest,
+): Promise<ThreadState | undefined> {
+  const { saver } = store;
+  const isHistorical = checkpointId !== undefined;
+  const stored = await saver.get(threadId, ns, checkpointId);
+  if (stored && !isLangGraphCheckpoint(stored.checkpoint))
+    return addInputDefaults(threadState(stored, isHistorical), stored);
+  const companion = await findCompanion(store, threadId, ns, isHistorical ? undefined : stored);
+  if (!companion) return stored && toThreadState(threadId, stored, isHistorical);
+  if (stored && (isHistorical || companion.isPublished)) {
+    return await linkSubgraphs(store, companion, toThreadState(threadId, stored, isHistorical));
+  }
+  const original = await saver.get(companion.threadId, companion.ns, checkpointId);
+  if (!original) return undefined;
+  const state = await linkSubgraphs(store, companion, companionThreadState(threadId, original, isHistorical));
+  return stored && !isPublished(stored.checkpoint) ? addWrapperState(state, stored) : state;
+}
+
+/** Adds the defaults that are stored beside each request for tool approval. */
+function addInputDefaults(state: ThreadState, { writes }: StoredCheckpoint): ThreadState {
+  const raised = writes.filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts);
+  const inputs = new Map(raised.map(({ id, inputWithDefaults }) => [id, inputWithDefaults]));
+  const interrupts = state.interrupts.map((interrupt) => {
+    const input = inputs.get(interrupt.id);
+    return input === undefined ? interrupt : { ...interrupt, inputWithDefaults: toJson(input) };
+  });
+  return { ...state, interrupts };
+}
+
+/** Lists checkpoints, newest first. The caller must have checked the thread's residency rule. */
+export async function readThreadHistory(
+  store: Store,
+  request: HistoryRequest & { readonly limit: number },
+): Promise<ThreadState[]> {
+  const { threadId, before, ns = "", limit } = request;
+  const query = { limit, ...(before === undefined ? {} : { before }) };
+  const page = await store.saver.list({ ...query, threadId, ns });
+  const isNative = page[0] && !isLangGraphCheckpoint(page[0].checkpoint);
+  const companion = isNative
+    ? undefined
+    : await findCompanion(store, threadId, ns, before === undefined ? page[0] : undefined);
+  const decode = (stored: StoredCheckpoint) => toThreadState(threadId, stored, true);
+  if (!companion) return decodeHistoryPage(page, decode);
+  // Only the companion thread is sure to have every checkpoint, so it determines the page.
+  const published = new Map(page.map((stored) => [stored.checkpoint.checkpointId, stored]));
+  const originals = await store.saver.list({ ...query, threadId: companion.threadId, ns: companion.ns });
+  return decodeHistoryPage(
+    originals.map((stored) => published.get(stored.checkpoint.checkpointId) ?? stored),
+    decode,
+  );
+}
+
+function toThreadState(threadId: string, stored: StoredCheckpoint, isHistorical: boolean): ThreadState {
+  if (stored.checkpoint.threadId !== threadId) return companionThreadState(threadId, stored, isHistorical);
+  return isPublished(stored.checkpoint)
+    ? publishedThreadState(stored, isHistorical)
+    : threadState(stored, isHistorical);
+}
+
+/** `known` is the thread's latest checkpoint, if the caller has read it. */
+async function findCompanion(
+  store: Store,
+  runThreadId: string,
+  ns: string,
+  known: StoredCheckpoint | undefined,
+): Promise<Companion | undefined> {
+  const companion = await findCompanionToRead(store.saver, runThreadId, known?.checkpoint);
+  if (!companion) return undefined;
+  await store.enforcer.checkThread(companion.threadId);
+  return { ...companion, ns: ns && ((await findNamespace(store, companion.threadId, ns)) ?? encodeNamespace(ns)) };
+}
+
+/** Returns a subgraph's stored namespace. One with `checkpointer: true` omits the task IDs from it. */
+async function findNamespace({ saver }: Store, threadId: string, ns: string): Promise<string | undefined> {
+  for (const candidate of [ns, ns.replace(/:[^|]*/g, "")].map(encodeNamespace)) {
+    if (await saver.get(threadId, candidate)) return candidate;
+  }
+  return undefined;
+}
+
+/** Finds the subgraphs of interrupted tasks in the store, which also covers those that a node calls without declaring. */
+async function linkSubgraphs(store: Store, companion: Companion, state: ThreadState): Promise<ThreadState> {
+  const tasks = [];
+  for (const task of state.tasks ?? []) {
+    const ns = `${state.ns && `${state.ns}|`}${task.name}:${task.id}`;
+    const isSubgraph = !task.ns && task.interrupts.length > 0 && (await findNamespace(store, companion.threadId, ns));
+    tasks.push(isSubgraph ? { ...task, ns } : task);
+  }
+  return { ...state, tasks };
+}

@@ -1,0 +1,142 @@
+/**
+ * Runs graphs through a remote runs service, with the same results as an in-process coordinator. Runs continue if this
+ * process exits.
+ */
+
+import { AgentmaticError } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import type { JoinedEvent, RunResult, RunsApi } from "../../run/api/runs-api.ts";
+import { annotateAcceptedError } from "../../run/errors/idempotent-retry-advice.ts";
+import { AsyncQueue } from "../../run/events/async-queue.ts";
+import { type DeliveryOptions, pickDelivery } from "../../run/events/delivery-options.ts";
+import { EventBacklog, eventBytes, waitForBoth } from "../../run/events/event-backpressure.ts";
+import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
+import { deployedVersion } from "../../run/graph-version.ts";
+import { cancelOnAbort } from "../../run/lifecycle/cancel-on-abort.ts";
+import { intersectAllRules } from "../../run/residency/rule.ts";
+import type { BoundRequest, RunHandle, Runner } from "../../run/runner-interface.ts";
+import type { RunEnd } from "../../run/worker-protocol-types.ts";
+import { loadRunResult } from "../../storage/checkpoint/load-run-result.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+
+/** Backpressure starts when this many events are unread. */
+const maxUnreadEvents = 256;
+
+export interface RemoteRunnerOptions {
+  readonly runs: RunsApi;
+  /** The store that this process shares with the remote service. */
+  readonly saver: Saver;
+  readonly ports: Pick<Ports, "logger" | "timers">;
+}
+
+export class RemoteRunner implements Runner {
+  readonly #options: RemoteRunnerOptions;
+
+  constructor(options: RemoteRunnerOptions) {
+    this.#options = options;
+  }
+
+  async start(request: BoundRequest, signal?: AbortSignal): Promise<RunHandle> {
+    // The service gives a wake run its link and webhook again.
+    const { chain: _chain, webhook: _webhook, streams: _streams, ...remote } = request;
+    const { graph, kind, input, settings, fromCheckpointId, within = [], ...options } = remote;
+    const residency = options.context?.residency ?? intersectAllRules(within);
+    const { runs, ports } = this.#options;
+    const { runId, correlationId } = await runs.submit({
+      ...options,
+      ...(residency ? { context: { ...options.context, residency } } : {}),
+      graph: graph.name,
+      ...(graph.version !== deployedVersion && { version: graph.version }),
+      encoded: { kind, input, ...(settings ? { settings } : {}) },
+      ...(fromCheckpointId === undefined ? {} : { checkpointId: fromCheckpointId }),
+    });
+    const followed = await this.join(runId, request.events, undefined, pickDelivery(request));
+    const handle = {
+      ...followed,
+      end: followed.end.catch((thrown: unknown) => Promise.reject(annotateAcceptedError(thrown, runId))),
+    };
+    handle.end.catch(() => undefined);
+    if (signal) cancelOnAbort(signal, handle.end, () => runs.cancel(runId), ports, { runId, correlationId });
+    return handle;
+  }
+
+  async join(
+    runId: string,
+    events: readonly EventKind[],
+    _afterSeq?: number,
+    delivery: DeliveryOptions = {},
+  ): Promise<RunHandle> {
+    return events.length > 0 ? this.#subscribe(runId, events, delivery) : this.#wait(runId, delivery);
+  }
+
+  async cancel(runId: string): Promise<void> {
+    await this.#options.runs.cancel(runId);
+  }
+
+  #wait(runId: string, delivery: DeliveryOptions): RunHandle {
+    const end = this.#options.runs
+      .wait(runId, { encoded: true, ...delivery })
+      .then((result) => this.#toRunEnd(result, delivery));
+    return { runId, events: noEvents(), end };
+  }
+
+  #subscribe(runId: string, kinds: readonly EventKind[], delivery: DeliveryOptions): RunHandle {
+    const { runs } = this.#options;
+    const events = new AsyncQueue<RunEvent>(maxUnreadEvents);
+    const backlog = new EventBacklog();
+    const read = async (): Promise<RunEnd> => {
+      for await (const frame of runs.join(runId, { events: kinds, encoded: true, ...delivery })) {
+        if (frame.type === "end") return await this.#toRunEnd(frame, delivery);
+        // The reader has stopped, so only the result is still needed.
+        if (events.closed) return await this.#wait(runId, delivery).end;
+        const event = toRunEvent(runId, frame);
+        backlog.add(eventBytes(event));
+        await waitForBoth(
+          events.send(event).catch(() => undefined),
+          backlog.waitForCapacity(),
+        );
+      }
+      throw new AgentmaticError(
+        "Unavailable",
+        `The event stream closed before run ${runId} ended. The run continues; join it again.`,
+      );
+    };
+    const end = read();
+    end.then(
+      () => events.close(),
+      (thrown: unknown) => events.close(annotateAcceptedError(thrown, runId)),
+    );
+    return { runId, events: trackBacklog(events, backlog), end };
+  }
+
+  async #toRunEnd({ run, encoded = {} }: RunResult, { output = true }: DeliveryOptions): Promise<RunEnd> {
+    const { runId, threadId, attempt, status, checkpointId = null, error } = run;
+    const isComplete = output ? encoded.values : status !== "interrupted" || encoded.interrupts;
+    if (!isComplete && checkpointId !== null) {
+      // The result was too large to send, so it is read from the store.
+      const record = await this.#options.saver.getRun(runId);
+      if (record) return await loadRunResult(this.#options.saver, runId, threadId, record.state);
+    }
+    const result = output || encoded.values ? encoded : { ...encoded, outputOmitted: true };
+    return { type: "end", runId, attempt, epoch: 0, status, checkpointId, ...(error ? { error } : {}), ...result };
+  }
+}
+
+async function* noEvents(): AsyncGenerator<RunEvent, void> {}
+
+async function* trackBacklog(events: AsyncQueue<RunEvent>, backlog: EventBacklog): AsyncGenerator<RunEvent, void> {
+  try {
+    for await (const event of events) {
+      backlog.take(eventBytes(event));
+      yield event;
+    }
+  } finally {
+    backlog.clear();
+  }
+}
+
+function toRunEvent(runId: string, event: JoinedEvent): RunEvent {
+  const { kind, attempt, seq, ns, node, taskId, durable, cached, encoded = new Uint8Array() } = event;
+  const runEvent = { runId, kind, epoch: 0, attempt, seq, ns, node, taskId, data: encoded, ...(cached && { cached }) };
+  return durable === false ? { ...runEvent, durable } : runEvent;
+}

@@ -1,0 +1,122 @@
+/** Converts run records, results, events and checkpoints to their API representations. */
+
+import { END, nodePath } from "../../engine/graph/execution-plan.ts";
+import { sendTaskPath } from "../../engine/tasks/plan-superstep-tasks.ts";
+import type { InterruptView, JoinedEvent, RunResult, RunView, ThreadState } from "../../run/api/runs-api.ts";
+import { linkKindOf, submittedRunId } from "../../run/chain-links.ts";
+import { isObject } from "../../run/request/field-validators.ts";
+import type { Json, JsonObject } from "../../run/request/json-types.ts";
+import { currentGraph } from "../../run/run-record.ts";
+import type { RunSummary } from "../../run/run-summary.ts";
+import type { RunEnd } from "../../run/worker-protocol-types.ts";
+import { decodeBody, selectOutputValues, sendTargets } from "../../storage/checkpoint/checkpoint-body.ts";
+import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import { toJson } from "../../storage/checkpoint/codec/to-lossy-json.ts";
+import { isDone } from "../../storage/checkpoint/commit-types.ts";
+import { decodeChannelValues } from "../../storage/checkpoint/decode-channel-values.ts";
+import { type OpenInterrupt, pendingInterrupts } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import { wrapperOutput } from "../../storage/checkpoint/langgraph/legacy-wrapper-state.ts";
+import { parseSerialized } from "../../storage/checkpoint/langgraph/plain-message-conversion.ts";
+import type { StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
+import { withStoppedMessages } from "../../storage/checkpoint/stopped-messages.ts";
+import type { FeedEvent } from "../../storage/feed/feed-reader.ts";
+
+export function runView({ spec, state, active }: RunSummary): RunView {
+  const { owner, outcome } = state;
+  return {
+    runId: spec.runId,
+    threadId: spec.threadId,
+    graph: currentGraph({ spec, state }),
+    status: state.status,
+    attempt: state.attempt,
+    active,
+    cancelRequested: state.cancelRequested,
+    createdAtMs: spec.createdAtMs,
+    correlationId: spec.correlationId,
+    history: state.history,
+    ...(linkKindOf(spec) && { submittedRunId: submittedRunId(spec) }),
+    ...(spec.parent && { parentRunId: spec.parent.runId }),
+    ...(spec.caller === undefined ? {} : { caller: spec.caller }),
+    ...(spec.user === undefined ? {} : { user: spec.user }),
+    ...(spec.metadata === undefined ? {} : { metadata: JSON.parse(spec.metadata) as JsonObject }),
+    ...(owner === null || owner === "" ? {} : { workerId: owner }),
+    ...(outcome?.checkpointId ? { checkpointId: outcome.checkpointId } : {}),
+    ...(outcome?.error ? { error: outcome.error } : {}),
+  };
+}
+
+/** Applies a reported outcome to an earlier copy of the record. Its worker and hand-off history may be stale. */
+export function withOutcome(record: RunSummary, { status, attempt, checkpointId, error }: RunEnd): RunSummary {
+  const outcome = { checkpointId, ...(error ? { error } : {}) };
+  return { ...record, active: false, state: { ...record.state, status, attempt, outcome } };
+}
+
+/** If `encoded` is true, the payload stays in the state codec instead of becoming JSON. */
+export function joinedEvent({ event, id }: FeedEvent, correlationId: string, encoded: boolean): JoinedEvent {
+  const { kind, attempt, seq, ns, node, taskId, durable, cached, data: bytes } = event;
+  const source = {
+    type: "event",
+    id,
+    kind,
+    attempt,
+    seq,
+    ns,
+    node,
+    taskId,
+    correlationId,
+    ...(cached && { cached }),
+  } as const;
+  const header = durable === false ? { ...source, durable } : source;
+  if (encoded) return { ...header, data: null, encoded: bytes };
+  const value = decodeValue(bytes);
+  return { ...header, data: kind === "values" || kind === "updates" ? stateToJson(value) : toJson(value) };
+}
+
+export function runResult(record: RunSummary, end: RunEnd, encoded: boolean, withOutput = true): RunResult {
+  const { interrupts, live } = end;
+  const values = withOutput ? end.values : undefined;
+  if (encoded) {
+    const bytes = { ...(values ? { values } : {}), ...(interrupts ? { interrupts } : {}) };
+    return { run: runView(record), output: null, interrupts: [], encoded: bytes };
+  }
+  const open = live?.interrupts ?? (interrupts ? (decodeValue(interrupts) as readonly OpenInterrupt[]) : []);
+  const output = (withOutput ? live?.values : undefined) ?? (values ? decodeValue(values) : null);
+  return { run: runView(record), output: stateToJson(output), interrupts: open.map(interruptView) };
+}
+
+/** For a historical checkpoint, `next` ignores pending writes, because which ones were stored depends on timing. */
+export function threadState(stored: StoredCheckpoint, isHistorical: boolean): ThreadState {
+  const { checkpoint, writes } = stored;
+  const { threadId, checkpointId, parentId, runId, step, ns } = checkpoint;
+  const body = decodeBody(checkpoint);
+  const { source, atMs, next, sends } = body;
+  const done = new Set(isHistorical ? [] : writes.filter(isDone).map(({ path }) => path));
+  const scheduled = [
+    ...next.map((name) => ({ name, path: nodePath(name) })),
+    ...sendTargets(sends).map((name, index) => ({ name, path: sendTaskPath(index) })),
+  ];
+  return {
+    threadId,
+    checkpointId,
+    runId,
+    step,
+    source,
+    values: stateToJson(selectOutputValues(body, withStoppedMessages(decodeChannelValues(checkpoint), stored))),
+    next: scheduled.filter(({ path }) => !done.has(path)).map(({ name }) => name),
+    interrupts: pendingInterrupts(stored).map(interruptView),
+    ns,
+    ...(parentId === null ? {} : { parentId }),
+    ...(atMs === undefined ? {} : { createdAtMs: atMs }),
+  };
+}
+
+/** Converts state to JSON. For a functional graph, it unwraps the return value. */
+export function stateToJson(values: unknown): Json {
+  const wrapped = wrapperOutput(values);
+  if (wrapped) return toJson(parseSerialized(wrapped));
+  return toJson(isObject(values) && Object.hasOwn(values, END) ? values[END] : values);
+}
+
+export function interruptView({ id, value }: OpenInterrupt): InterruptView {
+  return { id, value: toJson(value) };
+}

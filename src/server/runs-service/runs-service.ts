@@ -1,0 +1,643 @@
+/**
+ * Implements the runs API on a coordinator and its store, independent of any transport.
+ *
+ * All durable state is in the store, so a client can use any coordinator in the cluster.
+ */
+
+import type { AcceptedRun, CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
+import { type ResumeValues, toResumeValues } from "../../engine/interrupts/resume-values.ts";
+import { encodeRunRequest } from "../../engine/persistence/encode-run-request.ts";
+import type { StateUpdateRequest } from "../../engine/state/state-update-request.ts";
+import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../../errors.ts";
+import { toGetOptions } from "../../run/api/get-options.ts";
+import type {
+  CheckpointRef,
+  FleetStatus,
+  ForkRequest,
+  GetOptions,
+  HistoryRequest,
+  JoinFrame,
+  JoinOptions,
+  ListRunsRequest,
+  MoveOptions,
+  NewRunOptions,
+  ResumeRequest,
+  RuledRuns,
+  RunResult,
+  RunsApi,
+  RunsPage,
+  RunView,
+  ScheduleHints,
+  ScheduleRequest,
+  ScheduleView,
+  StateRequest,
+  SubmitRequest,
+  ThreadState,
+  ThreadsRequest,
+  UpdateStateRequest,
+  WaitOptions,
+} from "../../run/api/runs-api.ts";
+import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";
+import type { ProcessRole } from "../../run/background-job.ts";
+import { isHeldRun, linkKindOf, retryRunId } from "../../run/chain-links.ts";
+import { canRetry, endedAsHeld } from "../../run/classify-run-end.ts";
+import {
+  annotateAcceptedError,
+  annotateForkError,
+  mapErrorRunId,
+  withRetryThreadId,
+} from "../../run/errors/idempotent-retry-advice.ts";
+import { pickDelivery } from "../../run/events/delivery-options.ts";
+import type { EventKind } from "../../run/events/run-event.ts";
+import { checkCopy, checkId, newRunId, newThreadIdInSameZone } from "../../run/ids.ts";
+import { tenantOf } from "../../run/owner.ts";
+import { checkCount, checkKinds, checkOneOf, isPlainObject } from "../../run/request/field-validators.ts";
+import { checkValueCount } from "../../run/request/input-limits.ts";
+import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
+import { pickRunOptions } from "../../run/request/run-options.ts";
+import { checkSettings } from "../../run/request/run-settings.ts";
+import { redactSchedules } from "../../run/residency/cross-zone/redact-schedules.ts";
+import { redactRun } from "../../run/residency/cross-zone/redacted-runs-api.ts";
+import { currentGraph, isTerminal, type RunRecord } from "../../run/run-record.ts";
+import { type RunSummary, type SpecSummary, summarizeRun } from "../../run/run-summary.ts";
+import { type BoundRequest, whenBusyNames } from "../../run/runner-interface.ts";
+import { describeSkew } from "../../run/store/store-clock.ts";
+import { forkThreadRecord } from "../../run/store/thread-record.ts";
+import type { Webhook } from "../../run/store/webhook-documents.ts";
+import type { RunEnd } from "../../run/worker-protocol-types.ts";
+import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import { loadRunResult } from "../../storage/checkpoint/load-run-result.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { readCursor } from "../../storage/feed/cursor.ts";
+import type { FeedEvent } from "../../storage/feed/feed-reader.ts";
+import { FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
+import { lostEventsError } from "../../storage/feed/lost-events-error.ts";
+import { feedDelivery } from "../../storage/feed/run-feed.ts";
+import { isDeletedTick, readDeletionMarkers } from "../../storage/retention/unscheduled-threads.ts";
+import { readAnswer } from "../../storage/waits/chain/approver-documents.ts";
+import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
+import { type BackgroundJobs, closeJobs, startJobs } from "./background-jobs.ts";
+import { type CallerRule, createCallerApi } from "./bind-caller-residency-rule.ts";
+import { ChainFollower, checkFollow, parseChainCursor } from "./chain-follower.ts";
+import { createCleanupJobs } from "./cleanup-jobs.ts";
+import { createDataApi } from "./data/data-api.ts";
+import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";
+import { DisconnectCanceller } from "./disconnect-canceller.ts";
+import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.ts";
+import { listThreadIds } from "./operations/list-thread-ids.ts";
+import { prepareRetryRequest } from "./operations/prepare-retry-request.ts";
+import { prepareFork } from "./operations/prepare-thread-fork.ts";
+import { readThreadHistory, readThreadState } from "./operations/read-thread-state.ts";
+import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
+import { validateEncodedRun } from "./operations/validate-encoded-run.ts";
+import { joinedEvent, runResult, runView, withOutcome } from "./response-views.ts";
+import { Schedules } from "./schedules.ts";
+import { WaitingRuns } from "./waiting-run-operations.ts";
+import { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
+import { storeReplacementTimer } from "./webhooks/replacement-timer.ts";
+import type { WebhookSettings } from "./webhooks/webhook-settings.ts";
+import { type WebhookNetwork, Webhooks } from "./webhooks/webhooks.ts";
+
+const defaultHistoryLimit = 20;
+/** By default, `join` streams every kind except `tasks`. */
+const defaultEventKinds: readonly EventKind[] = ["values", "updates", "messages", "custom", "checkpoints"];
+
+export interface RunsServiceOptions {
+  readonly webhooks?: WebhookSettings;
+  /** Without it, webhook hosts are checked only as they are written. */
+  readonly webhookNetwork?: WebhookNetwork;
+  /** The name of the consensus backend, if this coordinator is a peer. */
+  readonly consensus?: string;
+  /** Returns the Raft leader's address, if one is known. */
+  readonly leader?: () => string | undefined;
+}
+
+export class RunsService implements RunsApi {
+  /** The caller-facing API, with error conversion and per-caller residency rules. */
+  readonly api: RuledRuns & Required<RunsApi> = createCallerApi(this, (rule) =>
+    this.#coordinator.enforcer.withDefaultRule(rule),
+  );
+  readonly #coordinator: CoordinatorCore;
+  readonly #feeds: FeedRegistry;
+  readonly #disconnectCanceller: DisconnectCanceller;
+  readonly #chainCanceller: DisconnectCanceller;
+  readonly #jobs: BackgroundJobs;
+  readonly #schedules: Schedules;
+  readonly #waits: WaitingRuns;
+  readonly #follower: ChainFollower;
+  readonly #webhooks: Webhooks | undefined;
+  readonly #chainWebhooks: ChainWebhooks;
+  readonly #consensus: string | undefined;
+  readonly #leader: RunsServiceOptions["leader"];
+
+  constructor(
+    coordinator: CoordinatorCore,
+    { webhooks, webhookNetwork: network, consensus, leader }: RunsServiceOptions = {},
+  ) {
+    this.#consensus = consensus;
+    this.#leader = leader;
+    const { saver: documents, ports, enforcer } = coordinator;
+    this.#coordinator = coordinator;
+    this.#feeds = new FeedRegistry(coordinator);
+    this.#disconnectCanceller = new DisconnectCanceller(coordinator);
+    this.#chainCanceller = new DisconnectCanceller({ ports, cancel: async (runId) => void (await this.cancel(runId)) });
+    this.#chainWebhooks = new ChainWebhooks(documents, ports);
+    this.#waits = new WaitingRuns(coordinator, this.#chainWebhooks, (request) => this.#accept(request));
+    // These observe one run record, even if it ended as held.
+    const records: Pick<RunsApi, "get" | "wait" | "join"> = {
+      get: async (runId) => await this.#view(await this.#record(runId)),
+      wait: (runId, options = {}, signal) => this.#waitForRecord(runId, options, signal),
+      join: (runId, options = {}, signal) => this.#join(runId, options, signal, false),
+    };
+    this.#follower = new ChainFollower({
+      saver: documents,
+      chain: this.#waits.chain,
+      runs: records,
+      cancel: (spec) => this.#chainCanceller.cancel(spec),
+    });
+    this.#schedules = new Schedules({
+      documents,
+      runs: this,
+      ports,
+      zones: async () => [...(documents.zones?.keys() ?? new Set(["", (await documents.identity()).zone]))],
+      prepareTick: async (schedule, tickId) => {
+        const deletionMarkers = await readDeletionMarkers(documents, schedule, tickId, ports);
+        // The schedule only has to advance.
+        if (deletionMarkers && isDeletedTick(deletionMarkers, tickId)) return async () => {};
+        return deletionMarkers && ((request) => this.#submit(request, { deletionMarkers }));
+      },
+      beforePut: (view) => enforcer.checkSchedule(view),
+    });
+    const route = (webhook: Webhook) => this.#chainWebhooks.route(webhook);
+    coordinator.onEnded((_end, spec) => this.#report(spec));
+    this.#webhooks =
+      webhooks && new Webhooks({ ...webhooks, route, network, documents, runs: records, enforcer, ports });
+    this.#jobs = {
+      ...this.#waits.jobs,
+      ...createCleanupJobs(coordinator, () => this.data(undefined)),
+      schedules: this.#schedules,
+      webhooks: this.#webhooks,
+    };
+  }
+
+  /** Starts the role's jobs. They also handle the timers, schedules and webhooks that other coordinators created. */
+  startBackgroundJobs(role: ProcessRole = "server"): void {
+    startJobs(this.#jobs, role);
+  }
+
+  /** Starts waking the runs whose durable waits are over. */
+  startTimers(): void {
+    this.startBackgroundJobs("application");
+  }
+
+  /** Closes event streams and stops the pollers. Does not close the coordinator. */
+  close(): void {
+    this.#feeds.close();
+    this.#follower.close();
+    this.#disconnectCanceller.close();
+    this.#chainCanceller.close();
+    this.#waits.close();
+    void closeJobs(this.#jobs);
+  }
+
+  /** Returns the methods for thread records, search and the long-term store. */
+  data(callerRule: CallerRule): DataApi {
+    const { saver, enforcer, ports } = this.#coordinator;
+    return createDataApi({
+      schedules: this.#schedules,
+      waits: this.#waits,
+      saver,
+      enforcer,
+      ports,
+      callerRule,
+      viewRun: (record) => this.#view(record),
+    });
+  }
+
+  submit(request: SubmitRequest, _signal?: AbortSignal, callerRule?: CallerRule): Promise<RunView> {
+    return this.#submit(request, callerRule ? { within: [callerRule] } : {});
+  }
+
+  async #submit(
+    request: SubmitRequest,
+    conditions: Pick<BoundRequest, "within" | "deletionMarkers">,
+  ): Promise<RunView> {
+    const { ids } = this.#coordinator.ports;
+    const runId = request.runId ?? (request.threadId === undefined ? newRunId(ids) : undefined);
+    const { threadId = runId!, checkpointId, input = {}, encoded } = request;
+    if (encoded) validateEncodedRun(encoded);
+    return await this.#start({ ...request, ...(runId === undefined ? {} : { runId }) }, undefined, {
+      threadId,
+      ...(encoded ?? { kind: "input", input: encodeValue(input, "input") }),
+      ...(checkpointId === undefined ? {} : { fromCheckpointId: checkpointId }),
+      ...conditions,
+    });
+  }
+
+  async wait(runId: string, options: WaitOptions = {}, signal?: AbortSignal): Promise<RunResult> {
+    checkId("runId", runId);
+    checkFollow(options.follow);
+    if (options.follow) return await this.#follower.wait(runId, options, signal);
+    const result = await this.#waitForRecord(runId, options, signal);
+    return endedAsHeld(result.run) ? await this.#follower.wait(runId, { ...options, follow: "holds" }, signal) : result;
+  }
+
+  async #waitForRecord(runId: string, options: WaitOptions, signal: AbortSignal | undefined): Promise<RunResult> {
+    const { onDisconnect } = options;
+    const { end, record } = await this.#coordinator.subscribe(runId, [], undefined, pickDelivery(options));
+    const disconnect = watchDisconnect(signal);
+    const first = await Promise.race([end, disconnect.promise]).finally(disconnect.cancel);
+    if (first)
+      return (await this.#result(record, first, options)) ?? (await this.#waitForRecord(runId, options, signal));
+    if (onDisconnect === "cancel") await this.#disconnectCanceller.cancel(record.spec);
+    throw new AgentmaticError("Cancelled", "The caller disconnected before the run ended.", { cause: signal?.reason });
+  }
+
+  join(runId: string, options: JoinOptions = {}, signal?: AbortSignal): AsyncGenerator<JoinFrame, void> {
+    return this.#join(runId, options, signal, true);
+  }
+
+  async *#join(
+    runId: string,
+    options: JoinOptions,
+    signal: AbortSignal | undefined,
+    followsHolds: boolean,
+  ): AsyncGenerator<JoinFrame, void> {
+    const { after, events = defaultEventKinds, onDisconnect, encoded = false, awaited } = options;
+    checkId("runId", runId);
+    checkKinds("events", events);
+    checkFollow(options.follow);
+    if (options.follow) return yield* this.#follower.join(runId, options, signal);
+    const joinHeld = () => this.#follower.join(runId, { ...options, follow: "holds" }, signal);
+    if (followsHolds && after && parseChainCursor(after).ticket !== undefined) return yield* joinHeld();
+    const delivery = { ...pickDelivery(options), mergeTokens: options.mergeTokens };
+    const cursor = after === undefined ? { position: undefined } : readCursor("after", after);
+    const hadEnded = this.#feeds.hasResult(runId);
+    // A stream stays open while its run is queued, so it keeps no reference to the whole record.
+    const { record, feedRun } = await this.#record(runId).then((whole) => ({
+      record: summarizeRun(whole),
+      feedRun: toFeedRun(whole.spec),
+    }));
+    if (hadEnded && !isTerminal(record.state.status)) this.#feeds.discardResult(runId);
+    await this.#coordinator.enforcer.checkRunReader(record.spec);
+    let finished = false;
+    try {
+      const convert = (event: FeedEvent) => joinedEvent(event, record.spec.correlationId, encoded);
+      const reading = { kinds: events, cursor, setsPace: encoded && awaited !== false, delivery, convert };
+      const end = yield* this.#feeds.read(feedRun, reading, signal);
+      if (!end) return;
+      const result = await this.#result(record, end, options);
+      if (!result) throw lostEventsError(runId);
+      finished = true;
+      if (followsHolds && endedAsHeld(end)) yield* joinHeld();
+      else yield { type: "end", ...result };
+    } catch (thrown) {
+      // A server-side failure is not a disconnect, so it must not cancel the run.
+      finished = true;
+      throw thrown;
+    } finally {
+      if (!finished && onDisconnect === "cancel" && !isServerShutdown(signal))
+        await this.#disconnectCanceller.cancel(record.spec);
+    }
+  }
+
+  async get(runId: string, options?: GetOptions | AbortSignal): Promise<RunView> {
+    const { follow } = toGetOptions(options);
+    checkId("runId", runId);
+    checkFollow(follow);
+    const record = await this.#follower.latest(await this.#record(runId), follow);
+    // The run must stay readable when its checkpoint is not.
+    const wait =
+      record.state.status === "interrupted" && (await this.#waits.chain.describe(record).catch(() => undefined));
+    const view = { ...(await this.#view(record)), ...wait, ...(!follow && { runId }) };
+    return isHeldRun(record) ? { ...view, status: "queued" } : view;
+  }
+
+  list(request: ListRunsRequest = {}): Promise<RunsPage> {
+    return listRuns(this.#saver, request, (record) => this.#view(record));
+  }
+
+  async cancel(runId: string): Promise<RunView> {
+    checkId("runId", runId);
+    await this.#coordinator.cancel(runId);
+    const latest = await this.#waits.chain.cancel(await this.#record(runId));
+    if (isTerminal(latest.state.status)) this.#report(latest.spec);
+    return await this.#view(latest);
+  }
+
+  async move(runId: string, { version }: MoveOptions = {}): Promise<RunView> {
+    checkId("runId", runId);
+    if (version !== undefined) checkId("version", version);
+    await this.#coordinator.move(await this.#record(runId), version);
+    return await this.get(runId);
+  }
+
+  async retry(runId: string, options?: GetOptions | AbortSignal, callerRule?: CallerRule): Promise<RunView> {
+    const { follow } = toGetOptions(options);
+    checkId("runId", runId);
+    checkFollow(follow);
+    const named = await this.#record(runId);
+    const record = await readLatestRun(this.#saver, named);
+    const { status } = record.state;
+    // Repeating the call returns the same retry, unless the work has failed again further along the chain.
+    const direct = await this.#saver.getRun(retryRunId(runId));
+    if (direct && (!canRetry(status) || (!follow && direct.ticket >= record.ticket))) return this.#view(direct);
+    if (!canRetry(status) && record !== named && linkKindOf(record.spec) === "retry") return this.#view(record);
+    if (!canRetry(status)) {
+      throw new AgentmaticError(
+        "FailedPrecondition",
+        `Cannot retry: run ${runId} is ${status}. Only failed, cancelled or dead runs can be retried.`,
+      );
+    }
+    const request = await prepareRetryRequest(this.#coordinator, record, callerRule);
+    return await this.#accept(request).catch((thrown: unknown) => {
+      // The caller repeats this call with the original run ID, so the error must report that ID.
+      throw mapErrorRunId(thrown, () => runId);
+    });
+  }
+
+  async resume(
+    request: ResumeRequest & Pick<BoundRequest, "subject">,
+    _signal?: AbortSignal,
+    callerRule?: CallerRule,
+  ): Promise<RunView> {
+    const { threadId, answer, subject } = request;
+    const answers: ResumeValues = answer === undefined ? { kind: "none" } : toResumeValues(answer);
+    const runFields = { threadId, kind: "resume", input: encodeRunRequest(answers, "answer") } as const;
+    return await this.#start(request, await this.#lastRun(threadId), {
+      ...runFields,
+      ...(subject && { subject }),
+      ...(callerRule ? { within: [callerRule] } : {}),
+    });
+  }
+
+  async getState(request: StateRequest): Promise<ThreadState> {
+    const { threadId, checkpointId } = request;
+    checkId("threadId", threadId);
+    await this.#coordinator.enforcer.checkThread(threadId);
+    const state = await readThreadState(this.#coordinator, request);
+    if (state) return state;
+    throw new AgentmaticError(
+      "NotFound",
+      checkpointId
+        ? `Thread ${threadId} has no such checkpoint. List its history for valid IDs.`
+        : `Thread ${threadId} has no checkpoint. Check the ID, or submit a run to it first.`,
+    );
+  }
+
+  async getHistory(request: HistoryRequest): Promise<ThreadState[]> {
+    const { threadId, limit = defaultHistoryLimit } = request;
+    checkId("threadId", threadId);
+    checkCount("limit", limit, 1, maxPageSize);
+    await this.#coordinator.enforcer.checkThread(threadId);
+    return await readThreadHistory(this.#coordinator, { ...request, limit });
+  }
+
+  async updateState(
+    request: UpdateStateRequest,
+    _signal?: AbortSignal,
+    callerRule?: CallerRule,
+  ): Promise<CheckpointRef> {
+    const { threadId, values, asNode, checkpointId } = request;
+    if (values !== null && !isPlainObject(values)) throw invalid("values", "must be an object of channels, or null");
+    const edit: StateUpdateRequest = { kind: "update", values, ...(asNode === undefined ? {} : { asNode }) };
+    const run = await this.#start({ whenBusy: "reject", ...request }, await this.#lastRun(threadId), {
+      threadId,
+      kind: "update",
+      input: encodeRunRequest(edit, "values"),
+      ...(checkpointId === undefined ? {} : { fromCheckpointId: checkpointId }),
+      ...(callerRule ? { within: [callerRule] } : {}),
+    });
+    return await this.#waitForUpdate(run);
+  }
+
+  async fork(request: ForkRequest, _signal?: AbortSignal, callerRule?: CallerRule): Promise<CheckpointRef> {
+    const { threadId, checkpointId } = request;
+    checkId("threadId", threadId);
+    if (checkpointId !== undefined) checkId("checkpointId", checkpointId);
+    const newThreadId = request.newThreadId ?? newThreadIdInSameZone(this.#coordinator.ports.ids, threadId);
+    checkCopy(threadId, newThreadId);
+    const { options, previousRun, runFields } = await prepareFork(this.#coordinator, request, newThreadId, callerRule);
+    try {
+      const fork = await this.#waitForUpdate(await this.#start(options, previousRun, runFields));
+      await forkThreadRecord(this.#saver, threadId, newThreadId, this.#coordinator.ports).catch((thrown: unknown) => {
+        throw withRetryThreadId(AgentmaticError.from(thrown), newThreadId);
+      });
+      return fork;
+    } catch (thrown) {
+      throw annotateForkError(thrown, newThreadId);
+    }
+  }
+
+  async threads({ after, limit = defaultPageSize }: ThreadsRequest = {}): Promise<readonly string[]> {
+    checkCount("limit", limit, 1, maxPageSize);
+    return await listThreadIds(this.#saver, limit, after);
+  }
+
+  async workers(): Promise<FleetStatus> {
+    const coordinator = this.#coordinator;
+    await coordinator.connect();
+    const leader = this.#leader?.();
+    return {
+      coordinatorId: coordinator.id,
+      workers: coordinator.workers(),
+      problems: [...coordinator.problems()].map(([address, error]) => ({ address, error: errorValue(error) })),
+      queueDepth: coordinator.queueDepth,
+      activity: coordinator.activity.read(),
+      ...describeSkew(coordinator.ports.clock),
+      ...(leader === undefined ? {} : { leader }),
+      ...(this.#consensus === undefined ? {} : { consensus: this.#consensus }),
+    };
+  }
+
+  async putSchedule(request: ScheduleRequest, _signal?: AbortSignal, callerRule?: CallerRule): Promise<ScheduleView> {
+    const { run } = request;
+    if (run?.webhook !== undefined) this.#webhooks?.checkUrl(run.webhook);
+    if (!callerRule) return await this.#schedules.put(request);
+    // The caller's rule is stored with the schedule, because the caller is unknown when it fires.
+    const given = normalizeRunContext(run?.context ?? {});
+    const context = { ...given, residency: this.#coordinator.enforcer.resolveRule(given.residency, callerRule) };
+    return await this.#schedules.put({ ...request, run: { ...run, context } });
+  }
+
+  deleteSchedule(scheduleId: string): Promise<void> {
+    return this.#schedules.remove(scheduleId);
+  }
+
+  async schedules(_signal?: AbortSignal, hints?: ScheduleHints): Promise<readonly ScheduleView[]> {
+    const { enforcer } = this.#coordinator;
+    return await redactSchedules(await this.#schedules.list(hints), enforcer, (rule) => enforcer.isInside(rule));
+  }
+
+  get #saver(): Saver {
+    return this.#coordinator.saver;
+  }
+
+  /** Returns undefined if a failover has lost the final commit that `end` reports, so that the run executes again (P32). */
+  async #result(
+    before: RunSummary,
+    end: RunEnd,
+    { encoded = false, output = true }: WaitOptions,
+  ): Promise<RunResult | undefined> {
+    // A result that was too large for a message, or omitted for another caller, must be read from the store.
+    const isComplete = end.outputOmitted ? !output : encoded || (end.values ?? end.live) !== undefined;
+    // Callers that request encoded results need only the outcome, which saves a store read.
+    const record = encoded && isComplete ? withOutcome(before, end) : await this.#record(before.spec.runId);
+    const { runId, threadId } = record.spec;
+    if (!isTerminal(record.state.status) || (this.#saver.shared && record.state.attempt > end.attempt)) {
+      this.#feeds.discardResult(runId);
+      return undefined;
+    }
+    const whole = isComplete ? end : await loadRunResult(this.#saver, runId, threadId, record.state);
+    const result = runResult(record, whole, encoded, output);
+    return record.spec.chain?.answer ? { ...result, run: await this.#viewWithAnswer(record) } : result;
+  }
+
+  async #viewWithAnswer(record: RunSummary): Promise<RunView> {
+    // The run must stay readable when its approver's document is not.
+    const answer = await readAnswer(this.#saver, record.spec).catch(() => undefined);
+    return { ...runView(record), ...(answer && { answer }) };
+  }
+
+  async #view(record: RunRecord): Promise<RunView> {
+    const { runId } = record.spec;
+    // The explanation is optional: the run must stay readable when its checkpoint or the workers are not.
+    const waiting =
+      record.state.status === "queued" && (await this.#coordinator.explainWait(record).catch(() => undefined));
+    const view = { ...(await this.#viewWithAnswer(record)), ...(waiting ? { waiting } : {}) };
+    return (await this.#coordinator.enforcer.mayReadRun(record.spec)) ? view : redactRun(view, { runId });
+  }
+
+  async #record(runId: string): Promise<RunRecord> {
+    const record = await this.#saver.getRun(runId);
+    if (record) return record;
+    throw new AgentmaticError(
+      "NotFound",
+      `Run ${runId} was not found. Check the ID; its thread may have been deleted.`,
+    );
+  }
+
+  /** Returns the run that last wrote to the thread. Its graph is the default for the next run. */
+  async #lastRun(threadId: string): Promise<RunRecord | undefined> {
+    checkId("threadId", threadId);
+    const head = await this.#saver.head(threadId);
+    return head?.runId ? await this.#saver.getRun(head.runId) : undefined;
+  }
+
+  async #start(
+    options: NewRunOptions & { readonly graph?: string },
+    previousRun: RunRecord | undefined,
+    runFields: Pick<
+      BoundRequest,
+      "threadId" | "kind" | "input" | "fromCheckpointId" | "settings" | "within" | "subject" | "deletionMarkers"
+    >,
+  ): Promise<RunView> {
+    const { version, settings } = options;
+    const name = options.graph ?? previousRun?.spec.graph.name;
+    if (name === undefined)
+      throw invalid("graph", `is required, because thread ${runFields.threadId} has no previous run`);
+    checkId("threadId", runFields.threadId);
+    if (version !== undefined) checkId("version", version);
+    if (settings !== undefined) checkSettings(settings);
+    checkOneOf("whenBusy", options.whenBusy, whenBusyNames);
+    await this.#coordinator.connect();
+    const last = previousRun?.spec.graph.name === name ? currentGraph(previousRun).version : undefined;
+    const graph =
+      version === undefined
+        ? await resolveGraphVersion(this.#coordinator, name, runFields.threadId, last)
+        : { name, version };
+    const { context, whenBusy, webhook, events = [] } = options;
+    if (webhook !== undefined) this.#requireWebhooks().checkUrl(webhook);
+    checkKinds("events", events);
+    const { runId } = options;
+    const request: BoundRequest = {
+      ...runFields,
+      graph,
+      events,
+      ...pickDelivery(options),
+      ...feedDelivery,
+      ...(runId === undefined ? {} : { runId }),
+      ...(context ? { context: normalizeRunContext(context) } : {}),
+      ...(whenBusy ? { whenBusy } : {}),
+      ...pickRunOptions(options),
+      ...(settings && Object.keys(settings).length > 0 ? { settings: encodeValue(settings, "settings") } : {}),
+    };
+    return await this.#accept(request);
+  }
+
+  #requireWebhooks(): Webhooks {
+    if (this.#webhooks) return this.#webhooks;
+    throw new AgentmaticError(
+      "FailedPrecondition",
+      "webhook: webhooks are disabled. Set webhooks.secret on the coordinator.",
+    );
+  }
+
+  /** Delivers the webhook of a run that has ended, without waiting for the next poll. */
+  #report({ runId, webhook }: SpecSummary): void {
+    if (webhook !== undefined) this.#webhooks?.onRunEnded(runId, webhook);
+  }
+
+  /** Starts input on a thread whose earlier work may then need a final webhook. */
+  async #startReplacing(request: BoundRequest): Promise<AcceptedRun> {
+    const { ports } = this.#coordinator;
+    const previous = await this.#lastRun(request.threadId).catch(() => undefined);
+    if (!previous?.spec.webhook || previous.state.status === "succeeded") return await this.#coordinator.start(request);
+    const { threadId, runId = newRunId(ports.ids, threadId, tenantOf(request.context ?? {})) } = request;
+    checkId("runId", runId);
+    const earlierRunId = previous.spec.runId;
+    const deleteTimer = await storeReplacementTimer(this.#saver, { runId, threadId }, earlierRunId, ports);
+    const handle = await this.#coordinator.start({ ...request, runId });
+    void this.#reportIfReplaced(earlierRunId, { created: handle.created, end: handle.end }, deleteTimer);
+    return handle;
+  }
+
+  /** Waits for the new run's end, because input that turns out to be invalid replaces nothing. */
+  async #reportIfReplaced(
+    runId: string,
+    newRun: Pick<AcceptedRun, "created" | "end">,
+    deleteTimer: () => Promise<void>,
+  ): Promise<void> {
+    try {
+      if (!newRun.created) return await deleteTimer();
+      await newRun.end;
+      const replaced = await this.#chainWebhooks.storeIfReplaced(runId);
+      if (replaced) this.#report(replaced.spec);
+      await deleteTimer();
+    } catch (thrown) {
+      const { code } = AgentmaticError.from(thrown);
+      this.#coordinator.ports.logger.log("warn", "Failed to check whether new input replaced a question", {
+        runId,
+        code,
+      });
+    }
+  }
+
+  async #accept(request: BoundRequest): Promise<RunView> {
+    // A retry repeats an input that was accepted before, perhaps through `invoke`, which has no such limit.
+    if (!request.chain) checkValueCount("input", request.input);
+    const mayReplaceQuestion = this.#webhooks && request.kind === "input" && request.threadId !== request.runId;
+    const handle = await (mayReplaceQuestion ? this.#startReplacing(request) : this.#coordinator.start(request));
+    const { record } = handle;
+    if (request.events.length > 0) {
+      if (handle.created) this.#feeds.record(toFeedRun(record.spec), request, handle);
+      // This is a duplicate submission. Its unread subscription would block the run through backpressure.
+      else await handle.events[Symbol.asyncIterator]().return?.();
+    }
+    const webhook = record.spec.webhook ?? request.webhook;
+    if (webhook !== undefined) this.#webhooks?.watch(record.spec.runId, webhook, handle.end);
+    return isHeldRun(record) ? await this.get(record.spec.runId) : await this.#viewWithAnswer(record);
+  }
+
+  /** Waits for a state update or fork, which executes as a short run. */
+  async #waitForUpdate({ runId, threadId }: RunView): Promise<CheckpointRef> {
+    const ending = this.#coordinator.join(runId).then(({ end }) => end);
+    const { status, checkpointId, error } = await ending.catch((thrown: unknown) => {
+      throw annotateAcceptedError(thrown, runId);
+    });
+    if (status === "succeeded" && checkpointId !== null) return { threadId, checkpointId };
+    throw error
+      ? fromErrorValue(error)
+      : new AgentmaticError("Internal", `The state update ended with status "${status}" and no resulting checkpoint.`);
+  }
+}

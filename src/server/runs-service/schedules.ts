@@ -1,0 +1,250 @@
+/**
+ * Starts runs on a cron pattern or at a fixed time. Every coordinator polls the due ones. The run ID is derived from
+ * the schedule ID and the due time, so each tick creates exactly one run.
+ */
+
+import { AgentmaticError, invalid } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import type { RunsApi, ScheduleHints, ScheduleRequest, ScheduleView, SubmitRequest } from "../../run/api/runs-api.ts";
+import { type BackgroundJob, jobIntervalsMs, type ProcessRole } from "../../run/background-job.ts";
+import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
+import { checkId, zoned, zoneOf } from "../../run/ids.ts";
+import { checkRunOptions } from "../../run/request/build-run-spec.ts";
+import { checkContext, checkCount, checkOneOf } from "../../run/request/field-validators.ts";
+import { normalizeScheduledRun, scheduledRunId } from "../../run/request/normalize-scheduled-run.ts";
+import { checkSettings } from "../../run/request/run-settings.ts";
+import { whenBusyNames } from "../../run/runner-interface.ts";
+import { storeOf } from "../../run/store/document-index.ts";
+import { eachDocument, retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
+import { type DocumentStore, documentConflict, type StoredDocument } from "../../run/store/document-store-interface.ts";
+import type { RunStore } from "../../run/store/run-store-interface.ts";
+import {
+  neverMs,
+  packResume,
+  schedulePrefix,
+  unpackResume,
+  upgradeSchedule,
+  withoutResume,
+} from "../../run/store/schedule-documents.ts";
+import { findDocument, findLinkedDocuments } from "../../storage/retention/declared-documents.ts";
+import { DueDocuments } from "../../storage/retention/due-documents.ts";
+import { IndexRepair } from "../../storage/retention/index-repair.ts";
+import { DocumentCollection, type DocumentEntry } from "./document-collection.ts";
+import { nextTickMs } from "./next-tick.ts";
+import { validateEncodedRun } from "./operations/validate-encoded-run.ts";
+
+type SubmitTick = (request: SubmitRequest) => Promise<unknown>;
+
+export interface SchedulesOptions {
+  readonly documents: DocumentStore & Partial<Pick<RunStore, "getRun">>;
+  readonly runs: Pick<RunsApi, "submit"> & Partial<Pick<RunsApi, "cancel">>;
+  readonly ports: Ports;
+  /** The zones that schedule IDs may have. Without it, a tenant's listing reads all schedules. */
+  readonly zones?: () => Promise<readonly string[]>;
+  /** Returns the function that submits a due run in place of `runs.submit`, or undefined to skip the tick. */
+  readonly prepareTick?: (schedule: StoredDocument, tickId: string) => Promise<SubmitTick | undefined>;
+  /** May throw to reject a valid schedule before it is stored. */
+  readonly beforePut?: (schedule: ScheduleView) => Promise<void>;
+}
+
+/** The largest timestamp that a `Date` can hold. */
+const maxDateMs = 8_640_000_000_000_000;
+
+export class Schedules implements BackgroundJob {
+  readonly #options: SchedulesOptions;
+  readonly #collection: DocumentCollection<ScheduleView>;
+  readonly #due: DueDocuments;
+  /** The repair that requests wait for, which must not load other owners' schedules. */
+  readonly #repair: IndexRepair;
+  #recordsRejections = false;
+
+  constructor(options: SchedulesOptions) {
+    const { documents, ports } = options;
+    this.#options = options;
+    this.#collection = new DocumentCollection<ScheduleView>(documents, ports, "schedule", {
+      isValid: ({ scheduleId, nextMs, run }) =>
+        typeof scheduleId === "string" && typeof nextMs === "number" && typeof run?.graph === "string",
+      logger: ports.logger,
+    });
+    this.#repair = new IndexRepair(schedulePrefix, ports, { onlyUnindexed: true });
+    this.#due = new DueDocuments({
+      documents,
+      collection: "schedule",
+      ports,
+      intervalMs: jobIntervalsMs.schedules,
+      subject: "schedules",
+      repair: new IndexRepair(schedulePrefix, ports),
+      handle: (document) => this.#tick({ document, value: upgradeSchedule(this.#collection.decode(document).value) }),
+    });
+  }
+
+  /** Only a server records a rejected tick. Another process leaves it due, since it may lack the graph or webhook settings. */
+  start(role: ProcessRole = "server"): void {
+    this.#recordsRejections ||= role === "server";
+    this.#due.start();
+  }
+
+  close(): Promise<void> {
+    this.#repair.close();
+    return this.#due.close();
+  }
+
+  /** Creates or replaces a schedule. Throws `InvalidArgument` for an invalid field. */
+  async put(request: ScheduleRequest): Promise<ScheduleView> {
+    const { scheduleId, cron, timeZone, atMs, run } = request;
+    checkId("scheduleId", scheduleId);
+    if ((cron === undefined) === (atMs === undefined)) throw invalid("cron", "set exactly one of cron and atMs");
+    // Croner treats a number as a UTC offset, and a huge offset makes it loop forever.
+    if (timeZone !== undefined && typeof timeZone !== "string")
+      throw invalid("timeZone", 'must be an IANA time zone name, such as "Europe/Berlin"');
+    if (atMs !== undefined) checkCount("atMs", atMs, 0, maxDateMs);
+    checkScheduledRun(run);
+    const nextMs = atMs ?? (await nextTickMs({ cron: cron!, timeZone }, this.#options.ports.clock.wallMs()));
+    if (nextMs === neverMs) throw invalid("cron", `"${cron}" matches no future time`);
+    // Invalid IDs are rejected now, so that they do not fail every tick.
+    checkId("scheduleId", scheduledRunId(scheduleId, nextMs));
+    if (run.threadId !== undefined) checkId("run.threadId", run.threadId);
+    if (run.threadId !== undefined && zoneOf(run.threadId) !== zoneOf(scheduleId)) {
+      throw invalid("scheduleId", "must have the same zone prefix as run.threadId");
+    }
+    const view: ScheduleView = { ...request, run: normalizeScheduledRun(packResume(run)), nextMs };
+    checkContext(view.run.context ?? {});
+    await this.#options.beforePut?.(view);
+    const stored = await retryOnConflict(async () => {
+      const previous = await this.#collection.getVersion(scheduleId);
+      const entry = await this.#collection.put(
+        scheduleId,
+        withEnd(withProgress(view, previous?.value)),
+        previous ?? null,
+      );
+      if (!entry) throw documentConflict(schedulePrefix + scheduleId);
+      return entry.value;
+    });
+    this.#recordsRejections = true;
+    this.#due.onWritten(stored.nextMs);
+    return withoutResume(stored);
+  }
+
+  /** Deletes a schedule without affecting the runs it has started. Throws `NotFound`. */
+  remove(scheduleId: string): Promise<void> {
+    return retryOnConflict(async () => {
+      const entry = await this.#collection.getVersion(scheduleId);
+      if (!entry) throw new AgentmaticError("NotFound", `Schedule ${scheduleId} was not found.`);
+      if (!(await this.#collection.remove(entry))) throw documentConflict(entry.document.key);
+    });
+  }
+
+  /** Call this before looking up a thread's schedules, so that those of earlier releases are indexed too. */
+  async repairIndex(threadId: string): Promise<void> {
+    this.#repair.requireFullScan();
+    await this.#repair.step(storeOf(this.#options.documents, threadId));
+  }
+
+  async list(hints: ScheduleHints = {}): Promise<readonly ScheduleView[]> {
+    const views: ScheduleView[] = [];
+    for await (const stored of this.#collection.decodeEach(this.#find(hints))) {
+      const view = withoutResume(upgradeSchedule(stored));
+      const { input: _input, settings: _settings, ...run } = view.run;
+      views.push(hints.omitInput ? { ...view, run } : view);
+    }
+    return views;
+  }
+
+  async *#find({ scheduleId, threadId, tenant }: ScheduleHints): AsyncGenerator<StoredDocument, void> {
+    const { documents, zones } = this.#options;
+    if (scheduleId !== undefined) {
+      const found = await findDocument(documents, schedulePrefix + scheduleId);
+      if (found) yield found;
+    } else if (threadId !== undefined) {
+      yield* (await findLinkedDocuments(documents, threadId)).filter(({ key }) => key.startsWith(schedulePrefix));
+    } else {
+      const ranges = tenant === undefined || !zones ? [""] : (await zones()).map((zone) => zoned(zone, `${tenant}/`));
+      for (const range of ranges) yield* eachDocument(documents, schedulePrefix + range, { strict: false });
+    }
+  }
+
+  /** Submits the due run, then advances the schedule. After a crash in between, the same run ID is submitted again. */
+  async #tick(entry: DocumentEntry<ScheduleView>): Promise<void> {
+    const { runs, ports, prepareTick, documents } = this.#options;
+    const { scheduleId, nextMs: dueMs, cron, timeZone, run } = entry.value;
+    const { problem: before, ...view } = entry.value;
+    const runId = scheduledRunId(scheduleId, dueMs);
+    // Registering a cron schedule again keeps its due tick, while a one-off schedule that is stored again is new work.
+    const tickId = cron === undefined ? `${runId} ${entry.document.version}` : runId;
+    const submit = prepareTick ? await prepareTick(entry.document, tickId) : runs.submit.bind(runs);
+    if (!submit) return;
+    // Nobody is there to send a tick again, so it queues behind a durable wait too.
+    const queues = run.threadId !== undefined && (run.whenBusy ?? "enqueue") === "enqueue";
+    const submitTick = () =>
+      submit({ ...unpackResume(run), ...(queues && { whenBusy: "hold" }), runId, threadId: run.threadId ?? runId });
+    // A failover can lose the run and keep the later change to its schedule (P32).
+    const submitIfLost = async () => {
+      if (documents.getRun && !(await documents.getRun(runId))) await submitTick();
+    };
+    let problem: string | undefined;
+    try {
+      await submitTick();
+    } catch (thrown) {
+      // The next poll retries the submission.
+      if (isInfrastructureError(thrown) || !this.#recordsRejections) return;
+      problem = AgentmaticError.from(thrown).message;
+      // The schedule stays due, because another coordinator may be in an allowed region.
+      const staysDue = AgentmaticError.is(thrown, "ResidencyViolation");
+      if (!staysDue || problem !== before) {
+        const { code } = AgentmaticError.from(thrown);
+        ports.logger.log("error", "A scheduled run was rejected; see the schedule's problem field", {
+          scheduleId,
+          code,
+        });
+        if (staysDue) await this.#collection.put(scheduleId, { ...view, problem, nextMs: dueMs }, entry);
+      }
+      if (staysDue) return;
+    }
+    if (cron === undefined && problem === undefined) {
+      if (await this.#collection.remove(entry)) return await submitIfLost();
+      // A cancellation that came during the submission found no run to cancel.
+      const current = await this.#collection.getVersion(scheduleId);
+      if (current?.value?.isCancelled) {
+        await runs.cancel?.(runId);
+        await this.#collection.remove(current);
+      }
+      return;
+    }
+    // Ticks that were missed while no coordinator was running result in a single run.
+    const nextMs = cron === undefined ? neverMs : await nextTickMs({ cron, timeZone }, ports.clock.wallMs());
+    const outcome = problem === undefined ? { lastRunId: runId } : { problem };
+    const advanced = await this.#collection.put(scheduleId, withEnd({ ...view, ...outcome, nextMs }), entry);
+    this.#due.onWritten(nextMs);
+    if (advanced && problem === undefined) await submitIfLost();
+  }
+}
+
+/** An invalid option would fail every tick, and break the listing of all schedules over RPC. */
+function checkScheduledRun(run: ScheduleRequest["run"]): void {
+  if (typeof run?.graph !== "string" || run.graph === "") throw invalid("run.graph", "must be the name of a graph");
+  if (run.encoded) {
+    const { kind, input, settings } = run.encoded;
+    if (kind !== "resume" || !(input instanceof Uint8Array) || settings)
+      throw invalid("run.encoded", "cannot be scheduled; pass `input` and `settings` as JSON");
+    validateEncodedRun(run.encoded);
+  }
+  checkRunOptions(run);
+  checkOneOf("whenBusy", run.whenBusy, whenBusyNames);
+  if (run.version !== undefined) checkId("version", run.version);
+  if (run.checkpointId !== undefined) checkId("checkpointId", run.checkpointId);
+  if (run.settings !== undefined) checkSettings(run.settings);
+  if (run.webhook !== undefined && typeof run.webhook !== "string") throw invalid("webhook", "must be a string");
+}
+
+/** An application may register its schedules at every start. A tick that it missed while it was down must stay due. */
+function withProgress(schedule: ScheduleView, stored: ScheduleView | undefined): ScheduleView {
+  const { cron, timeZone = "UTC", nextMs } = schedule;
+  if (cron === undefined || stored?.cron !== cron || (stored.timeZone ?? "UTC") !== timeZone) return schedule;
+  const { lastRunId } = stored;
+  return { ...schedule, nextMs: Math.min(nextMs, stored.nextMs), ...(lastRunId !== undefined && { lastRunId }) };
+}
+
+function withEnd(schedule: ScheduleView): ScheduleView {
+  const { nextMs, untilMs = neverMs, isCancelled } = schedule;
+  return isCancelled || nextMs > untilMs ? { ...schedule, nextMs: neverMs } : schedule;
+}

@@ -1,0 +1,199 @@
+/** Connects run chains to a coordinator: fires their timers, and delivers their signals. */
+
+import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
+import { needsCleanup } from "../../cluster/coordinator/dispatch/needs-cleanup.ts";
+import { linkKindOf } from "../../run/chain-links.ts";
+import { endedAsHeld } from "../../run/classify-run-end.ts";
+import { checkId } from "../../run/ids.ts";
+import { ownerOf } from "../../run/owner.ts";
+import { checkContext } from "../../run/request/field-validators.ts";
+import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
+import type { SignalReceipt, SignalRequest } from "../../run/request/signal-request.ts";
+import { isTerminal, type RunRecord } from "../../run/run-record.ts";
+import type { BoundRequest } from "../../run/runner-interface.ts";
+import { activeRun } from "../../run/store/run-store-interface.ts";
+import type { Timer, TimerTask } from "../../run/store/timer-documents.ts";
+import { endInterrupts } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import { deleteRunIfIdle } from "../../storage/retention/discard-late-tick.ts";
+import { ThreadHistory } from "../../storage/retention/thread-history.ts";
+import { readNextRun } from "../../storage/waits/chain/read-chain.ts";
+import { RunChain } from "../../storage/waits/chain/run-chain.ts";
+import { ChildSupervisor } from "../../storage/waits/children/child-supervisor.ts";
+import { HeldRunScheduler } from "../../storage/waits/held/held-run-scheduler.ts";
+import { WaitRepair } from "../../storage/waits/repair/wait-repair.ts";
+import { sendSignal } from "../../storage/waits/send-signal.ts";
+import { TimerScheduler } from "../../storage/waits/timer-scheduler.ts";
+import type { BackgroundJobs } from "./background-jobs.ts";
+import type { CallerRule } from "./bind-caller-residency-rule.ts";
+import { createChildHost } from "./coordinator-child-host.ts";
+import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
+import type { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
+import { postponeReplacementTimer } from "./webhooks/replacement-timer.ts";
+
+export class WaitingRuns {
+  readonly #coordinator: CoordinatorCore;
+  readonly #scheduler: TimerScheduler;
+  readonly #held: HeldRunScheduler;
+  readonly #repair: WaitRepair;
+  readonly #children: ChildSupervisor;
+  readonly #webhooks: ChainWebhooks;
+  readonly chain: RunChain;
+
+  /** `accept` starts a run and buffers its events. */
+  constructor(
+    coordinator: CoordinatorCore,
+    webhooks: ChainWebhooks,
+    accept: (request: BoundRequest) => Promise<unknown>,
+  ) {
+    const { saver, ports } = coordinator;
+    this.#coordinator = coordinator;
+    this.#webhooks = webhooks;
+    this.chain = new RunChain({
+      saver,
+      ports,
+      isInRegion: (threadId) => this.#isInRegion(threadId),
+      cancelRun: (runId) => this.#cancelRun(runId),
+      async start(request, { spec: { streams = [] } }, cancel) {
+        await coordinator.connect();
+        const graph = await resolveGraphVersion(
+          coordinator,
+          request.graph.name,
+          request.threadId,
+          request.graph.version,
+        );
+        // A cancellation is not dispatched, because an older worker might take it for a resume.
+        if (cancel) await coordinator.accept({ ...request, graph });
+        else
+          await accept({
+            ...request,
+            graph,
+            events: streams.length > 0 ? [...streams, "updates"] : [],
+            earlyUpdates: true,
+          });
+      },
+    });
+    const isInRegion = (threadId: string) => this.#isInRegion(threadId);
+    const fire = (timer: Timer) =>
+      this.chain.fireTimer(timer, {
+        finishTask: (run, task) => this.#finishTask(run, task),
+        onWaitOver: (run) => webhooks.passOn(run),
+      });
+    this.#children = new ChildSupervisor(createChildHost(coordinator, this.chain, accept));
+    this.#repair = new WaitRepair({ saver, ports, isInRegion, fire, onTimerSet: () => this.#scheduler.pollNow() });
+    coordinator.onChildLogChanged((parent) => {
+      void this.#children.sync(parent, "log");
+      this.#repair.recheck({ threadId: parent.threadId, childrenOf: parent.runId });
+    });
+    this.#scheduler = new TimerScheduler({
+      saver,
+      ports,
+      keepAlive: false,
+      isInRegion,
+      fire,
+      checkChildren: (parent) => this.#children.sync(parent, "all"),
+      onDeleted: (timer) => this.#repair.recheck(timer),
+    });
+    this.#held = new HeldRunScheduler({ saver, ports, isInRegion, fire });
+    coordinator.onEnded((end, spec) => {
+      this.#children.onRunEnded(spec, end);
+      const { runId, threadId, chain } = spec;
+      // If the run's place in line was lost, it must be back before another run gets its turn.
+      if (endedAsHeld(end)) void this.#repair.recheckNow({ runId, threadId }).then(() => this.#held.check(threadId));
+      else if (linkKindOf(spec) || spec.displaces || this.#held.holdsRuns(threadId)) void this.#held.check(threadId);
+      if (endInterrupts(end).some(({ wait }) => wait)) this.#repair.recheck({ runId, threadId });
+      // A run that ends a wait early deletes its timer.
+      if (chain) this.#repair.recheck({ runId: chain.after, threadId });
+      // If this fails, a timer repeats it.
+      if (end.status === "dead") this.#cleanUpDeadLetter(end.runId).catch(() => undefined);
+    });
+    coordinator.onInterrupted((end) => {
+      if (endInterrupts(end).some(({ wait }) => wait)) this.#scheduler.pollNow();
+      // If this fails, the record still shows the cancellation, so answers are rejected and a timer ends the wait.
+      this.#completeCancellation(end.runId).catch(() => undefined);
+    });
+  }
+
+  /** These jobs also cover the runs of other coordinators. */
+  get jobs(): Pick<BackgroundJobs, "timers" | "heldRuns" | "waitRepair"> {
+    return { timers: this.#scheduler, heldRuns: this.#held, waitRepair: this.#repair };
+  }
+
+  /** Stops supervising children. The caller closes the jobs. */
+  close(): void {
+    this.#children.close();
+  }
+
+  async signal(request: SignalRequest, callerRule: CallerRule): Promise<SignalReceipt> {
+    const { saver, ports, enforcer } = this.#coordinator;
+    const { threadId, name, payload, idempotencyKey } = request;
+    const context = normalizeRunContext(request.context ?? {});
+    checkId("threadId", threadId);
+    checkContext(context);
+    await this.#coordinator.connect();
+    // The payload becomes part of the thread, so the caller's rule narrows the thread's as it would for a run.
+    await enforcer.checkThread(
+      threadId,
+      callerRule ? enforcer.resolveRule(context.residency, callerRule) : context.residency,
+    );
+    const { duplicate, runId } = await sendSignal(
+      saver,
+      { threadId, name, payload, options: { idempotencyKey, ...ownerOf(context) } },
+      ports,
+    );
+    if (runId !== undefined) {
+      this.#scheduler.pollNow();
+      this.#repair.recheck({ runId, threadId });
+    }
+    return { duplicate };
+  }
+
+  /** A run that no coordinator follows reports no end, so its children and the held runs behind it are checked here. */
+  async #cancelRun(runId: string): Promise<void> {
+    await this.#coordinator.cancel(runId);
+    const run = await this.#coordinator.get(runId);
+    if (!run) return;
+    void this.#held.check(run.spec.threadId);
+    if (run.state.status === "cancelled") this.#children.onRunEnded(run.spec);
+  }
+
+  /** No worker ended the run, so a wake run calls the graph's cleanup handler. It executes no node. */
+  async #cleanUpDeadLetter(runId: string): Promise<void> {
+    const { saver } = this.#coordinator;
+    const run = await saver.getRun(runId);
+    if (run?.state.status !== "dead" || !(await needsCleanup(saver, run))) return;
+    const { kind, threadId, chain } = run.spec;
+    const hasChangedThread = kind === "resume" || (await saver.head(threadId))?.runId === runId;
+    const wasCleanup = chain?.link === "wake" && (await saver.getRun(chain.after))?.state.status === "dead";
+    if (hasChangedThread && !wasCleanup && !(await activeRun(saver, threadId))) await this.chain.wake(run, false);
+  }
+
+  /** Ends the pause of a run whose cancellation arrived just as it paused. */
+  async #completeCancellation(runId: string): Promise<void> {
+    const { saver } = this.#coordinator;
+    const run = await saver.getRun(runId);
+    if (run?.state.cancelRequested && !(await readNextRun(saver, run))) await this.chain.cancel(run);
+  }
+
+  /** Unlike `checkThread`, this does not count as a residency violation in the metrics. */
+  async #isInRegion(threadId: string): Promise<boolean> {
+    const { enforcer } = this.#coordinator;
+    return enforcer.isInside(await enforcer.threadRule(threadId));
+  }
+
+  /** Resolves with false if the timer must fire again. */
+  async #finishTask({ spec, state }: RunRecord, task: TimerTask): Promise<boolean> {
+    const { saver, ports } = this.#coordinator;
+    if (!isTerminal(state.status)) {
+      if (task.kind !== "report-replaced") return false;
+      await postponeReplacementTimer(saver, spec, task, ports.clock.wallMs());
+      return true;
+    }
+    if (task.kind === "cleanup") await this.#cleanUpDeadLetter(spec.runId);
+    if (task.kind === "report-replaced") await this.#webhooks.storeIfReplaced(task.earlierRunId);
+    if (task.kind === "discard" && task.createdAtMs === spec.createdAtMs && state.claimSeq === null)
+      return await deleteRunIfIdle(saver, spec.runId);
+    if (task.kind === "undo" && task.createdAtMs === spec.createdAtMs)
+      return await new ThreadHistory(saver, spec.threadId, ports).finishUndo(spec.runId);
+    return true;
+  }
+}

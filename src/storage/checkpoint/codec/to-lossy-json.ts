@@ -1,0 +1,70 @@
+/**
+ * Converts state to plain JSON for clients without the state codec. The conversion is lossy: dates, for example, become
+ * strings.
+ */
+
+import { AgentmaticError } from "../../../errors.ts";
+import type { Json } from "../../../run/request/json-types.ts";
+import { toBase64 } from "./base64.ts";
+import { maxJsonDepth } from "./from-tagged-json.ts";
+import { decodeValue } from "./state-codec.ts";
+
+export function valueToJson(bytes: Uint8Array): Json {
+  return toJson(decodeValue(bytes));
+}
+
+/**
+ * Parts that are already JSON are shared with `value`, because a copy would double the memory of a wide state. Throws
+ * `DataLoss` for a value nested deeper than the codec allows.
+ */
+export function toJson(value: unknown, depth = 0): Json {
+  if (value === null || typeof value === "boolean" || typeof value === "string") return value;
+  if (typeof value === "number") return Number.isFinite(value) ? value : String(value);
+  if (typeof value !== "object") return value === undefined ? null : String(value);
+  const text = asText(value);
+  if (text !== undefined) return text;
+  if (depth > maxJsonDepth)
+    throw new AgentmaticError("DataLoss", "A stored value is corrupt: it is nested too deeply.");
+  if (Array.isArray(value)) return arrayToJson(value, depth);
+  if (value instanceof Set) return [...value].map((item) => toJson(item, depth + 1));
+  if (value instanceof Map) return [...value].map((pair) => pair.map((item: unknown) => toJson(item, depth + 1)));
+  return objectToJson(value, depth);
+}
+
+function arrayToJson(array: readonly unknown[], depth: number): Json {
+  const items = array.map((item) => toJson(item, depth + 1));
+  return items.every((item, index) => item === array[index]) ? (array as Json) : items;
+}
+
+function objectToJson(value: object, depth: number): Json {
+  const plain = value instanceof Error ? { name: value.name, message: value.message, ...(value as object) } : value;
+  const source = (Object.getPrototypeOf(plain) === Object.prototype ? plain : { ...plain }) as Record<string, unknown>;
+  let result = source;
+  for (const key of Object.keys(source)) {
+    const item = source[key];
+    const converted = toJson(item, depth + 1);
+    if (converted === item) continue;
+    // Spreading makes every key an own property, so that assigning to `__proto__` is safe.
+    if (result === source) result = { ...source };
+    if (item === undefined) delete result[key];
+    else result[key] = converted;
+  }
+  return result as Json;
+}
+
+/** Whether a value is JSON already. Returns false for a cyclic one. */
+export function isJson(value: unknown, depth = 0): value is Json {
+  if (typeof value !== "object")
+    return typeof value === "string" || typeof value === "boolean" || Number.isFinite(value);
+  if (value === null) return true;
+  if (depth > maxJsonDepth || (!Array.isArray(value) && Object.getPrototypeOf(value) !== Object.prototype))
+    return false;
+  return Object.values(value).every((item) => isJson(item, depth + 1));
+}
+
+function asText(value: object): string | undefined {
+  if (value instanceof Date) return Number.isNaN(value.getTime()) ? "Invalid Date" : value.toISOString();
+  if (value instanceof Uint8Array) return toBase64(value);
+  if (value instanceof RegExp || value instanceof URL) return String(value);
+  return undefined;
+}

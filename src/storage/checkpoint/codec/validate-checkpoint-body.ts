@@ -1,0 +1,70 @@
+/** Validates decoded checkpoint data, which may be corrupt or come from an edited import file. */
+import { isObject } from "../../../run/request/field-validators.ts";
+
+const sources: readonly unknown[] = ["input", "loop", "fork", "update"];
+
+/** Whether the value has the structure of a `CheckpointBody`. */
+export function isCheckpointBody(value: unknown): boolean {
+  if (!isObject(value)) return false;
+  const { source, taken, next, sends, joins, output, preserved, held, deferred, caller, call, atMs, updates } = value;
+  return (
+    sources.includes(source) &&
+    typeof taken === "number" &&
+    isNames(next) &&
+    Array.isArray(sends) &&
+    sends.every((send) => isObject(send) && typeof send.node === "string") &&
+    isObject(joins) &&
+    Object.values(joins).every(isNames) &&
+    (output === undefined || isNames(output)) &&
+    (preserved === undefined || isNames(preserved)) &&
+    (value.migrated === undefined || (Array.isArray(value.migrated) && value.migrated.every(isMigrated))) &&
+    (held === undefined || (Array.isArray(held) && held.every(Array.isArray))) &&
+    (deferred === undefined || isNames(deferred)) &&
+    (caller === undefined || typeof caller === "string") &&
+    (call === undefined || isCall(call)) &&
+    (atMs === undefined || typeof atMs === "number") &&
+    (updates === null || (Array.isArray(updates) && updates.every(isUpdate)))
+  );
+}
+
+function isMigrated(value: unknown): boolean {
+  return Array.isArray(value) && typeof value[0] === "string" && isNames(value[1]);
+}
+
+function isCall(value: unknown): boolean {
+  if (!Array.isArray(value) || value.length < 4 || value.length > 5) return false;
+  const [graph, failureCount, inputStep, originalInputStep, failureCountAtStart = 0] = value as unknown[];
+  return (
+    typeof graph === "string" &&
+    [inputStep, originalInputStep].every(Number.isSafeInteger) &&
+    [failureCount, failureCountAtStart].every(isFailureCount)
+  );
+}
+
+function isFailureCount(value: unknown): boolean {
+  return Number.isSafeInteger(value) || (typeof value === "string" && /^\d+(\.\d+)+$/.test(value));
+}
+
+function isUpdate(value: unknown): boolean {
+  if (!Array.isArray(value)) return false;
+  const [node, last, folded, all, items] = value as unknown[];
+  return (
+    typeof node === "string" &&
+    isNames(last) &&
+    isObject(folded) &&
+    (all === undefined || all === null || (Array.isArray(all) && all.every(isWrite))) &&
+    (items === undefined || (isObject(items) && Object.values(items).every(isItemRange)))
+  );
+}
+
+function isWrite(value: unknown): boolean {
+  return Array.isArray(value) && typeof value[0] === "string";
+}
+
+function isItemRange(value: unknown): boolean {
+  return Array.isArray(value) && value.length > 0 && value.every(Number.isSafeInteger);
+}
+
+function isNames(value: unknown): value is readonly string[] {
+  return Array.isArray(value) && value.every((name) => typeof name === "string");
+}

@@ -1,0 +1,86 @@
+/**
+ * Interprets a LangGraph.js checkpoint without its graph, from the channel names that `StateGraph` generates. This serves
+ * the checkpoints that no worker has published: those of subgraphs, imported threads and release 0.1. The values omit
+ * `DeltaChannel`s and pending writes, which need the graph's reducers.
+ */
+import { isObject } from "../../../run/request/field-validators.ts";
+import { applyByteDeltas } from "../../../util/byte-deltas.ts";
+import type { OpenInterrupt } from "../decode-stored-interrupts.ts";
+import type { Checkpoint, StoredCheckpoint, TaskWrites } from "../saver.ts";
+import { unpackValue } from "./channel-value-codec.ts";
+import type { HostedTask } from "./hosted-graph-checkpoint-copy.ts";
+import { unpackEnvelope } from "./multi-value-envelope.ts";
+import { parseSerialized } from "./plain-message-conversion.ts";
+import { unpackWrites } from "./writes-envelope.ts";
+
+export interface InterpretedCheckpoint {
+  readonly source: string;
+  readonly values: Readonly<Record<string, unknown>>;
+  /** A task that has written nothing yet has an empty ID. */
+  readonly tasks: readonly HostedTask[];
+}
+
+const internalChannel = /^(branch:|join:|start:|__(?!end__$|root__$))/;
+
+/** @throws `DataLoss` if the checkpoint is corrupt. */
+export function interpretCheckpoint({ checkpoint, writes }: StoredCheckpoint): InterpretedCheckpoint {
+  const channels = Object.keys(checkpoint.values).map((name) => [name, readChannel(checkpoint, name)] as const);
+  const [serialized] = unpackEnvelope(checkpoint.body, `checkpoint ${checkpoint.checkpointId}`).values;
+  const metadata = serialized && parseSerialized(serialized);
+  const scheduled = channels.flatMap(([name, value]) => scheduledTasks(name, value));
+  return {
+    source: isObject(metadata) ? String(metadata.source) : "loop",
+    values: Object.fromEntries(channels.filter(([name]) => !internalChannel.test(name))),
+    tasks: matchTasks(scheduled, writes),
+  };
+}
+
+function readChannel({ values, pieces }: Checkpoint, name: string): unknown {
+  const packed = applyByteDeltas(values[name]!, Object.hasOwn(pieces, name) ? pieces[name]! : [], name);
+  return parseSerialized(unpackValue(packed, name));
+}
+
+interface ScheduledTask {
+  readonly name: string;
+  /** The second element of LangGraph's task path: the node's name, or the padded index of a `Send`. */
+  readonly pathKey: string;
+}
+
+/** Returns the tasks that a channel's value triggers. */
+function scheduledTasks(channel: string, value: unknown): ScheduledTask[] {
+  const items = Array.isArray(value) ? value.flat() : [];
+  if (channel === "__pregel_tasks") {
+    return items
+      .filter(isObject)
+      .map(({ node }, index) => ({ name: String(node), pathKey: `${index}`.padStart(10, "0") }));
+  }
+  const [kind, sources = "", name = kind!] = channel.split(":");
+  const isJoinComplete = kind === "join" && sources.split("+").every((source) => items.includes(source));
+  return kind === "__start__" || kind === "branch" || isJoinComplete ? [{ name, pathKey: name }] : [];
+}
+
+function matchTasks(scheduled: readonly ScheduledTask[], writes: readonly TaskWrites[]): HostedTask[] {
+  // Imported writes may have no task path, so their interrupts are assigned to the tasks in order.
+  const pathless = writes.filter(({ kind, path }) => kind === "interrupt" && path === "");
+  return scheduled.map(({ name, pathKey }) => {
+    const id = (writes.find(({ path }) => path.split(", ")[1] === pathKey) ?? pathless.shift())?.taskId ?? "";
+    const read = (kind: TaskWrites["kind"]) =>
+      writes.filter((write) => write.taskId === id && write.kind === kind).flatMap(readWrites);
+    const result = read("done");
+    const error = read("error")[0]?.[1];
+    return {
+      id,
+      name,
+      interrupts: read("interrupt").flatMap(([, raised]) => raised as OpenInterrupt),
+      ...(isObject(error) ? { error: String(error.message) } : {}),
+      ...(result.length > 0
+        ? { result: Object.fromEntries(result.filter(([channel]) => !internalChannel.test(channel))) }
+        : {}),
+    };
+  });
+}
+
+function readWrites({ data }: TaskWrites): [channel: string, value: unknown][] {
+  const { head, values } = unpackWrites(data);
+  return head.writes.map(([, channel], index) => [channel, parseSerialized(values[index]!)]);
+}

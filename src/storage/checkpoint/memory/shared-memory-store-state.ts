@@ -1,0 +1,148 @@
+/** Holds the memory saver's data and implements run admission, claim and release. */
+import { invalid } from "../../../errors.ts";
+import { type Ids, systemPorts } from "../../../ports.ts";
+import { claimedState, initialState } from "../../../run/lifecycle/state-transitions.ts";
+import {
+  isTerminal,
+  type RunOutcome,
+  type RunRecord,
+  type RunSpec,
+  type RunState,
+  type RunStatus,
+} from "../../../run/run-record.ts";
+import type { StoredDocument } from "../../../run/store/document-store-interface.ts";
+import type { Admission, RunQuery } from "../../../run/store/run-store-interface.ts";
+import type { Taken } from "../../../run/store/thread-claim-types.ts";
+import { compareCodePoints } from "../code-point-order.ts";
+import type { ClaimRequest, Fence, Releases } from "../saver.ts";
+import { runIdReused, staleAttempt, threadBusy } from "../store-errors.ts";
+import { type MemoryThread, newThread } from "./memory-thread.ts";
+
+interface Run {
+  readonly spec: RunSpec;
+  readonly thread: MemoryThread;
+  state: RunState;
+  readonly ticket: number;
+}
+
+/** In-memory data that several `MemorySaver`s in one process can share, like clients of one database. */
+export class MemoryStore {
+  readonly threads: Map<string, MemoryThread> = new Map();
+  readonly runs: Map<string, Run> = new Map();
+  readonly members: Map<string, number> = new Map();
+  readonly documents: Map<string, StoredDocument> = new Map();
+  readonly #listeners: Set<(threadId: string) => void> = new Set();
+  readonly releases: Releases = {
+    listen: (listener) => {
+      // The wrapper makes each subscription distinct, even for the same function.
+      const subscription = (threadId: string) => listener(threadId);
+      this.#listeners.add(subscription);
+      return () => this.#listeners.delete(subscription);
+    },
+  };
+  readonly id: string;
+
+  constructor(ids: Ids = systemPorts.ids) {
+    this.id = ids.next();
+  }
+
+  existing({ runId, inputHash }: RunSpec): Run | undefined {
+    const existing = this.runs.get(runId);
+    if (!existing || existing.spec.inputHash === inputHash) return existing;
+    throw runIdReused(runId);
+  }
+
+  admit({ spec, coordinator, whenBusy }: Admission): Run {
+    const thread = this.#thread(spec.threadId);
+    if (thread.activeRun !== null && whenBusy === "reject") {
+      throw threadBusy(spec.threadId, thread.activeRun);
+    }
+    const run: Run = {
+      spec: { ...spec, input: new Uint8Array(spec.input) },
+      thread,
+      state: initialState(coordinator),
+      ticket: thread.nextTicket++,
+    };
+    this.runs.set(spec.runId, run);
+    thread.touchedMs = Math.max(thread.touchedMs, spec.createdAtMs);
+    thread.deleted = false;
+    if (thread.activeRun === null) thread.activeRun = spec.runId;
+    else thread.waiting.push(spec.runId);
+    return run;
+  }
+
+  claim(request: ClaimRequest): Taken {
+    if (request.nonce === "") throw invalid("nonce", "must not be empty");
+    const run = this.runs.get(request.runId);
+    const thread = run?.thread;
+    if (!thread || !run || run.spec.threadId !== request.threadId || thread.activeRun !== request.runId) {
+      throw staleAttempt(request, "it is not the thread's active run");
+    }
+    if (isTerminal(run.state.status)) throw staleAttempt(request, `it is ${run.state.status}`);
+    if (run.state.attempt !== request.attempt) throw staleAttempt(request, `its attempt is ${run.state.attempt}`);
+    if (thread.nonce !== request.nonce) {
+      thread.epoch = Math.max(thread.epoch + 1, request.proposedEpoch ?? 0);
+      thread.nonce = request.nonce;
+      run.state = claimedState(run, request.owner, thread.head);
+    }
+    const fence: Fence = { threadId: request.threadId, epoch: thread.epoch, nonce: thread.nonce };
+    return { fence, head: thread.head };
+  }
+
+  finish(run: Run, status: RunStatus, outcome: RunOutcome): void {
+    run.state = { ...run.state, status, outcome, revision: run.state.revision + 1 };
+    this.release(run, false);
+  }
+
+  /** Releases the run's thread. Set `fenceOut` to increment the epoch when the run was not ended by its owner. */
+  release(run: Run, fenceOut: boolean): void {
+    const { thread } = run;
+    if (thread.activeRun !== run.spec.runId) {
+      thread.waiting = thread.waiting.filter((runId) => runId !== run.spec.runId);
+      return;
+    }
+    thread.nonce = "";
+    if (fenceOut) thread.epoch += 1;
+    // Waiting runs are in admission order.
+    const next = thread.waiting.shift();
+    thread.activeRun = next ?? null;
+    if (next !== undefined) this.#notifyRelease(run.spec.threadId);
+  }
+
+  #thread(threadId: string): MemoryThread {
+    let thread = this.threads.get(threadId);
+    if (!thread) {
+      thread = newThread();
+      this.threads.set(threadId, thread);
+    }
+    return thread;
+  }
+
+  /**
+   * Notifies listeners that the thread's next run is active. Uses a microtask so that they cannot re-enter the current
+   * operation.
+   */
+  #notifyRelease(threadId: string): void {
+    for (const listener of this.#listeners) {
+      queueMicrotask(() => {
+        if (this.#listeners.has(listener)) listener(threadId);
+      });
+    }
+  }
+}
+
+export function recordOf(run: Run): RunRecord {
+  const { thread } = run;
+  const active = thread.activeRun === run.spec.runId;
+  const spec = { ...run.spec, input: run.spec.input.slice() };
+  return { spec, state: run.state, ticket: run.ticket, active, headSeq: thread.head.seq };
+}
+
+export function matchesRunQuery({ spec, state }: Run, query: RunQuery): boolean {
+  if (query.statuses && !query.statuses.includes(state.status)) return false;
+  if (query.threadId !== undefined && spec.threadId !== query.threadId) return false;
+  if (!spec.threadId.startsWith(query.threadPrefix ?? "")) return false;
+  if (query.coordinator !== undefined && state.coordinator !== query.coordinator) return false;
+  if (query.notCoordinator !== undefined && state.coordinator === query.notCoordinator) return false;
+  return query.after === undefined || compareCodePoints(spec.runId, query.after) > 0;
+}

@@ -1,0 +1,107 @@
+/** The optional part of the `Saver` interface that answers searches from indexes. A saver without it is scanned. */
+
+import { type AgentmaticError, invalid } from "../../errors.ts";
+import type { ThreadRange } from "../../run/api/thread-listing.ts";
+import type { ThreadStatus } from "../../run/api/thread-search-and-store-api.ts";
+import type { RunStatus } from "../../run/run-record.ts";
+import { compareCodePoints } from "./code-point-order.ts";
+
+/** A run or thread, and its position in the newest-first order. */
+export interface SearchHit {
+  readonly id: string;
+  readonly createdAtMs: number;
+}
+
+/** A thread is as old as its record, or without one as its oldest stored run. */
+export interface ThreadHit extends SearchHit {
+  /** The status that follows from the thread's runs, not counting finished state updates. */
+  readonly status: ThreadStatus;
+  readonly lastRunId: string | undefined;
+}
+
+export interface SearchQuery<Status> {
+  readonly graph?: string | undefined;
+  /** Matches any of these statuses. If given, the list is never empty. */
+  readonly statuses?: readonly Status[] | undefined;
+  /** The zone and tenant that the thread ID starts with, up to and including its first slash. */
+  readonly tenantPrefix?: string | undefined;
+  readonly threadId?: string | undefined;
+  /** Metadata terms that must all be present. */
+  readonly terms: readonly string[];
+  readonly sinceMs?: number | undefined;
+  /** The pagination cursor: the last hit of the previous page. */
+  readonly after?: SearchHit | undefined;
+  readonly limit: number;
+}
+
+export interface NearestQuery {
+  /** Only documents whose key starts with this prefix, which ends with a slash. */
+  readonly keyPrefix: string;
+  readonly embedding: readonly number[];
+  readonly offset: number;
+  readonly limit: number;
+}
+
+export interface ScoredKey {
+  readonly key: string;
+  readonly score: number;
+}
+
+export interface ThreadFilter extends Pick<SearchQuery<ThreadStatus>, "statuses" | "tenantPrefix"> {
+  /** A thread must have all terms of one set. There is a set for each encryption key, and all are equally long. */
+  readonly termSets: readonly (readonly string[])[];
+  readonly excludedTerms: readonly string[];
+  /** Leaves out IDs with a slash or a zone separator after the zone and tenant. */
+  readonly plainIdsOnly: boolean;
+  /** Awaited first if a record is outdated. If it resolves with false, the listing or count resolves with undefined. */
+  readonly reindex: () => Promise<boolean>;
+}
+
+export interface ListedHit extends ThreadHit {
+  readonly updatedAtMs: number;
+  /** The graph of the last run, unless that is a placeholder. */
+  readonly graph: string | undefined;
+  readonly isEmpty: boolean;
+}
+
+/** Sorts, counts and pages threads in the store. Its results are complete only while no record is outdated. */
+export interface ThreadLister {
+  list(filter: ThreadFilter, range: ThreadRange): Promise<readonly ListedHit[] | undefined>;
+  count(filter: ThreadFilter): Promise<number | undefined>;
+  /** Lists, in ID order, the threads whose record was indexed without its lists and update time, as 0.2 does. */
+  outdated(after: string, limit: number): Promise<readonly string[]>;
+}
+
+/** Hits are ordered by `newestFirst`. Placeholder runs and LangGraph companion threads are left out. */
+export interface SearchIndex {
+  runs(query: SearchQuery<RunStatus>): Promise<readonly SearchHit[]>;
+  threads(query: SearchQuery<ThreadStatus>): Promise<readonly ThreadHit[]>;
+  readonly lister?: ThreadLister | undefined;
+  /**
+   * Ranks documents by the cosine similarity of their embeddings. A full page may be approximate, but a shorter one must
+   * reach the last document. Absent if the store has no vector search. A document whose vectors are `[0]` and `[0]` has
+   * yet to be embedded, and comes first with a score of 2, whatever the query.
+   */
+  readonly nearest?: ((query: NearestQuery) => Promise<readonly ScoredKey[]>) | undefined;
+  /** @internal Whether the index has vectors for the document with this key. */
+  readonly hasVectors?: ((key: string) => Promise<boolean>) | undefined;
+}
+
+/** The most items of the long-term store that one search reads. */
+export const maxScannedItems = 250_000;
+
+export function tooManyItems(): AgentmaticError {
+  return invalid("prefix", `covers more than ${maxScannedItems} items; use a longer prefix`);
+}
+
+export function newestFirst(a: SearchHit, b: SearchHit): number {
+  return b.createdAtMs - a.createdAtMs || compareCodePoints(b.id, a.id);
+}
+
+/** Merges the pages of several searches into one. */
+export async function mergeHits<Hit extends SearchHit>(
+  pages: readonly Promise<readonly Hit[]>[],
+  limit: number,
+): Promise<Hit[]> {
+  return (await Promise.all(pages)).flat().sort(newestFirst).slice(0, limit);
+}

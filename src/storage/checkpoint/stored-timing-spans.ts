@@ -1,0 +1,35 @@
+/**
+ * A run's timing is stored inside its commits. It therefore costs no extra write, and is encrypted, pruned and erased
+ * with the state.
+ */
+import type { TimelineAttempt, TimelineSpan } from "../../run/api/timeline-and-graph-api.ts";
+
+/** `agoMs` is how long before the commit the span started. Trailing fields default to "ok" and 0. */
+export type StoredSpan = readonly [
+  kind: TimelineSpan["kind"],
+  name: string,
+  agoMs: number,
+  durationMs: number,
+  outcome?: TimelineSpan["outcome"],
+  inputTokens?: number,
+  outputTokens?: number,
+  details?: StoredSpanDetails,
+];
+
+/** `ns` defaults to the commit's. It can differ, because the next commit of any subgraph stores all spans that have ended. */
+export type StoredSpanDetails = Pick<TimelineSpan, "ns" | "graph" | "node" | "cost" | "callId" | "toolCallId">;
+
+export interface StoredTimeline {
+  readonly attempt?: TimelineAttempt;
+  readonly spans: readonly StoredSpan[];
+}
+
+/** The timing of a run's last superstep if it left no checkpoint. It is stored as a pending write. */
+export interface TimelineTail extends StoredTimeline {
+  readonly atMs: number;
+}
+
+/** Includes the run's ticket, because several runs can stop at one checkpoint. */
+export function timelineTailTaskId(ticket: number): string {
+  return `__timeline_${ticket}__`;
+}

@@ -1,0 +1,25 @@
+/** Garbage collection for the long-term store. */
+
+import { repairIndexEntries } from "../../run/store/document-index.ts";
+import { deleteIfUnchanged, sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
+import { type DocumentStore, itemPrefix } from "../../run/store/document-store-interface.ts";
+import { deleteObsoleteSummaries } from "../../run/store/document-summaries.ts";
+import { threadOfItem } from "./item-owners.ts";
+import { decodeItemRecord, isExpired } from "./item-record.ts";
+
+/**
+ * Deletes the expired items of the long-term store, and resolves with their number. They are already unreadable, so
+ * this only frees their space. A coordinator that serves the runs API does it every hour.
+ */
+export async function deleteExpiredItems(saver: DocumentStore, nowMs: number): Promise<number> {
+  let deleted = 0;
+  await sweepDocuments(saver, itemPrefix, async (document) => {
+    const record = decodeItemRecord(document);
+    // This pass reads every item anyway, so it also links the crons of releases before 0.3 to their threads.
+    if (!isExpired(record, nowMs))
+      await repairIndexEntries(saver, { ...document, threadId: threadOfItem(document.key, record) }, nowMs);
+    else if (await deleteIfUnchanged(saver, document)) deleted++;
+  });
+  await deleteObsoleteSummaries(saver);
+  return deleted;
+}

@@ -1,0 +1,90 @@
+/** Applies the collections' expiry policies on behalf of thread expiry. */
+
+import { documentName } from "../../run/store/collections.ts";
+import { decodeIndexEntry, linkPrefix, writeGraceMs, zoneStores } from "../../run/store/document-index.ts";
+import { sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
+import type { StoredDocument } from "../../run/store/document-store-interface.ts";
+import { loadThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
+import { decodeTimer, timerPrefix } from "../../run/store/timer-documents.ts";
+import { hasRunsOrState } from "../checkpoint/has-runs-or-state.ts";
+import { findCompanionByName } from "../checkpoint/langgraph/companion-thread.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import { eachParent } from "../waits/children/each-parent.ts";
+import { hasPendingChildren } from "./child-logs.ts";
+import { isUnusedSince } from "./collection-policy.ts";
+import { factsOf, isPendingWork, ownedCollections, removeDocument } from "./declared-documents.ts";
+import { deleteChildRuns } from "./delete-thread.ts";
+
+export interface OrphanSweep {
+  readonly nowMs: number;
+  /** Documents that were used since then are kept. */
+  readonly beforeMs: number;
+  /** The result of `findThreadsWithPendingWork`. */
+  readonly pendingThreads: ReadonlySet<string>;
+}
+
+/** Returns the threads that a schedule or similar document will run on. It would recreate them if they expired. */
+export async function findThreadsWithPendingWork(saver: Saver): Promise<Set<string>> {
+  const threadIds = new Set<string>();
+  for (const { owner, deletion, prefix } of ownedCollections()) {
+    if (deletion !== "before-thread" || owner === "run") continue;
+    await sweepDocuments(saver, prefix, async (document) => {
+      const threadId = owner === "thread" ? documentName(document.key) : factsOf(document).threadId;
+      if (threadId !== undefined && isPendingWork(document)) threadIds.add(threadId);
+    });
+  }
+  // Every parent with pending children has a timer, which spares reading the logs of the others.
+  await sweepDocuments(saver, timerPrefix, async (document) => {
+    const timer = decodeTimer(document);
+    const { threadId } = timer;
+    if (
+      timer.runId === undefined &&
+      timer.childrenOf &&
+      (await hasPendingChildren(saver, { threadId, runId: timer.childrenOf }))
+    )
+      threadIds.add(threadId);
+  });
+  return threadIds;
+}
+
+/** Deletes old documents whose run or thread is gone or never started. Returns how many were thread records. */
+export async function deleteOrphanedDocuments(saver: Saver, sweep: OrphanSweep): Promise<number> {
+  let threadRecords = 0;
+  for (const { owner, expiry, prefix, describe } of ownedCollections()) {
+    if (expiry === "keep" || owner === "tenant" || owner === "reference") continue;
+    // A thread's history documents are adjacent, and need only one check.
+    let lastUsedId: string | undefined;
+    await sweepDocuments(saver, prefix, async (document) => {
+      const facts = describe(document);
+      const id = owner === "history" ? facts.threadId! : documentName(document.key);
+      if (!isUnusedSince(facts, sweep.beforeMs) || id === lastUsedId) return;
+      if (await (owner === "run" ? saver.getRun(id) : isInUse(saver, id, sweep))) lastUsedId = id;
+      else if ((await removeDocument(saver, document)) && prefix === threadRecordPrefix) threadRecords++;
+    });
+  }
+  for (const store of zoneStores(saver))
+    for await (const { threadId } of eachParent(store))
+      if (!(await hasRunsOrState(saver, threadId))) await deleteChildRuns(saver, { threadId });
+  // Following the links spares a scan of every memory.
+  for (const store of zoneStores(saver))
+    await sweepDocuments(store, linkPrefix, (link) => expireLinked(store, link, sweep));
+  return threadRecords;
+}
+
+async function expireLinked(store: Saver, link: StoredDocument, sweep: OrphanSweep): Promise<void> {
+  const { key, version, writtenAtMs } = decodeIndexEntry(link);
+  const document = await store.getDocument(key);
+  if (document?.version !== version) {
+    if (writtenAtMs < sweep.nowMs - writeGraceMs) await store.deleteDocument(link.key, link.version);
+    return;
+  }
+  const facts = factsOf(document);
+  if (facts.threadId && isUnusedSince(facts, sweep.beforeMs) && !(await isInUse(store, facts.threadId, sweep)))
+    await removeDocument(store, document);
+}
+
+async function isInUse(saver: Saver, threadId: string, { pendingThreads, beforeMs }: OrphanSweep): Promise<boolean> {
+  if (pendingThreads.has(threadId) || (await hasRunsOrState(saver, threadId))) return true;
+  if (await findCompanionByName(saver, threadId)) return true;
+  return ((await loadThreadRecord(saver, threadId))?.updatedAtMs ?? Number.NEGATIVE_INFINITY) >= beforeMs;
+}

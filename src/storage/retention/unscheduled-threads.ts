@@ -1,0 +1,182 @@
+/**
+ * Reveals that a thread was deleted, or a person erased, while a coordinator was submitting their scheduled run.
+ *
+ * A store cannot admit a run on condition that its schedule still exists. A deletion therefore writes a marker after it has
+ * removed the schedules and before its commit point, and the run records the markers that it saw while its schedule existed.
+ * Deleting a scheduled run leaves a marker too, because only the run's record kept its tick from being submitted again.
+ * A marker holds only a hash and a time.
+ */
+
+import { AgentmaticError } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import { keysOfOwner, tenantPrefixOf } from "../../run/data-subject.ts";
+import { hashJson } from "../../run/request/metadata.ts";
+import { mayBeScheduledRunId, scheduledRunId } from "../../run/request/normalize-scheduled-run.ts";
+import { type DeletionMarkers, isTerminal, type RunRecord } from "../../run/run-record.ts";
+import { type DocumentKey, documentName, writeDocument } from "../../run/store/collections.ts";
+import { storeOf, zoneStores } from "../../run/store/document-index.ts";
+import {
+  deleteIfUnchanged,
+  isUnreadable,
+  readDocumentVersion,
+  readVersionedDocument,
+  retryOnConflict,
+  sweepDocuments,
+} from "../../run/store/document-scans-and-updates.ts";
+import type { StoredDocument } from "../../run/store/document-store-interface.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import { factsOf, findDocument } from "./declared-documents.ts";
+
+type MarkerPorts = Pick<Ports, "clock" | "ids">;
+
+const prefix = "unscheduled/";
+/** Exists while a store's schedules fire. Without it, deletions write no markers. */
+const activityKey = `${prefix}active` as const;
+const tickPrefix = `${prefix}tick-` as const;
+/** A tick's marker has only its run's time at first. Its lifetime starts when a sweep finds it. */
+const undatedVersion = "deleted";
+const format = 1;
+const hashDigits = 32;
+const activityRefreshMs = 60 * 60 * 1000;
+/** Far longer than another coordinator takes to adopt a run. */
+const markerLifetimeMs = 24 * 60 * 60 * 1000;
+
+/** Returns the markers to store with the schedule's due run, or undefined if the schedule has changed or gone. */
+export async function readDeletionMarkers(
+  saver: Saver,
+  schedule: StoredDocument,
+  tickId: string,
+  ports: MarkerPorts,
+): Promise<DeletionMarkers | undefined> {
+  const scheduleId = documentName(schedule.key);
+  const store = storeOf(saver, scheduleId);
+  const { dueMs = 0, threadId = scheduledRunId(scheduleId, dueMs), owners = [] } = factsOf(schedule);
+  await recordActivity(store, ports);
+  // Erasing a tenant covers every ID with its prefix, unless a person has the same name.
+  const tenants = [scheduleId, threadId]
+    .flatMap((id) => tenantPrefixOf(id) ?? [])
+    .filter((name) => !owners.some(({ user }) => user === name));
+  const subjects = [...owners, ...tenants.map((tenant) => ({ tenant }))].flatMap((owner) =>
+    keysOfOwner(owner, threadId),
+  );
+  const keys = [...new Set([tickKey(tickId), threadKey(threadId), ...subjects.map(subjectKey)])];
+  const versions = await Promise.all(keys.map(async (key) => [key, (await readDocumentVersion(store, key)) ?? null]));
+  // If the schedule is still there, its deletion has yet to write a marker.
+  return (await readDocumentVersion(store, schedule.key)) === schedule.version
+    ? Object.fromEntries(versions)
+    : undefined;
+}
+
+/** Whether the tick with these markers has had a run already, which has been deleted since. */
+export function isDeletedTick(markers: DeletionMarkers, tickId: string): boolean {
+  return markers[tickKey(tickId)] !== null;
+}
+
+/** Call this before deleting any run. It does nothing unless the run is a finished tick of a schedule. */
+export async function markTickDeleted(saver: Saver, runId: string): Promise<void> {
+  if (!mayBeScheduledRunId(runId)) return;
+  try {
+    const run = await saver.getRun(runId);
+    const key = Object.keys(run?.spec.deletionMarkers ?? {}).find((name) => name.startsWith(tickPrefix));
+    if (!run || !key || !isTerminal(run.state.status)) return;
+    const marker = { key: key as DocumentKey, value: encodeMarker(run.spec.createdAtMs), version: undatedVersion };
+    await writeDocument(storeOf(saver, runId), { ...marker, expected: null });
+  } catch (thrown) {
+    // A run must be deleted even if it cannot be decrypted. After a conflict, the marker exists.
+    if (!isUnreadable(thrown) && !AgentmaticError.is(thrown, "Conflict")) throw thrown;
+  }
+}
+
+/** Whether this is a scheduled run that has not started, and whose thread or owner was deleted after it became due. */
+export async function isLateTick(saver: Saver, { spec, state }: RunRecord): Promise<boolean> {
+  if (!spec.deletionMarkers || state.claimSeq !== null) return false;
+  const changes = Object.entries(spec.deletionMarkers).map(async ([key, seen]) => {
+    const version = await readDocumentVersion(storeOf(saver, spec.threadId), key);
+    return version !== undefined && version !== seen;
+  });
+  return (await Promise.all(changes)).includes(true);
+}
+
+/** Call this after deleting the thread's schedules. */
+export async function markThreadUnscheduled(saver: Saver, threadId: string, ports: MarkerPorts): Promise<void> {
+  await markIfActive(storeOf(saver, threadId), [threadKey(threadId)], ports);
+}
+
+/** Call this after erasing the subject's schedules. Returns false if none can have been firing. */
+export async function markSubjectUnscheduled(
+  saver: Saver,
+  subjectKeys: readonly string[],
+  ports: MarkerPorts,
+): Promise<boolean> {
+  const marking = zoneStores(saver).map((store) => markIfActive(store, subjectKeys.map(subjectKey), ports));
+  return (await Promise.all(marking)).includes(true);
+}
+
+export async function expireUnscheduledMarkers(saver: Saver, nowMs: number): Promise<void> {
+  for (const store of zoneStores(saver)) {
+    await sweepDocuments(store, prefix, async (marker) => {
+      if (marker.version === undatedVersion) await dateMarker(store, marker.key as DocumentKey, nowMs);
+      else if (writtenAtMs(marker) < nowMs - markerLifetimeMs) await deleteIfUnchanged(store, marker);
+    });
+  }
+}
+
+async function dateMarker(store: Saver, key: DocumentKey, nowMs: number): Promise<void> {
+  try {
+    await writeDocument(store, { key, value: encodeMarker(nowMs), version: "dated", expected: undatedVersion });
+  } catch (thrown) {
+    // Another sweep has dated it.
+    if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
+  }
+}
+
+function recordActivity(store: Saver, ports: MarkerPorts): Promise<void> {
+  return retryOnConflict(async () => {
+    const marker = await findDocument(store, activityKey);
+    if (!marker || writtenAtMs(marker) < ports.clock.wallMs() - activityRefreshMs)
+      await writeMarker(store, activityKey, marker?.version, ports);
+  });
+}
+
+async function markIfActive(store: Saver, keys: readonly DocumentKey[], ports: MarkerPorts): Promise<boolean> {
+  if ((await readDocumentVersion(store, activityKey)) === undefined) return false;
+  for (const key of keys)
+    await retryOnConflict(async () => writeMarker(store, key, await readDocumentVersion(store, key), ports));
+  return true;
+}
+
+function writeMarker(
+  store: Saver,
+  key: DocumentKey,
+  previous: string | undefined,
+  { clock, ids }: MarkerPorts,
+): Promise<void> {
+  const value = encodeMarker(clock.wallMs());
+  return writeDocument(store, { key, value, version: ids.next(), expected: previous ?? null });
+}
+
+function encodeMarker(atMs: number): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify({ format, atMs }));
+}
+
+/** An unreadable marker counts as old. */
+function writtenAtMs(marker: StoredDocument): number {
+  try {
+    return Number(readVersionedDocument(marker, format).atMs);
+  } catch (thrown) {
+    if (isUnreadable(thrown)) return 0;
+    throw thrown;
+  }
+}
+
+function tickKey(tickId: string): DocumentKey {
+  return `${tickPrefix}${hashJson(tickId, hashDigits)}`;
+}
+
+function threadKey(threadId: string): DocumentKey {
+  return `${prefix}${hashJson({ threadId }, hashDigits)}`;
+}
+
+function subjectKey(subject: string): DocumentKey {
+  return `${prefix}${hashJson({ subject }, hashDigits)}`;
+}

@@ -1,0 +1,285 @@
+/** A saver wrapper for encryption at rest. Without the keys, stored content cannot be read, or moved undetected. */
+
+import { AgentmaticError, type ErrorValue, invalid } from "../../../errors.ts";
+import type { Logger } from "../../../ports.ts";
+import { type Owner, ownerOf } from "../../../run/owner.ts";
+import { termLength } from "../../../run/request/metadata.ts";
+import {
+  isTerminal,
+  type RunOutcome,
+  type RunRecord,
+  type RunSpec,
+  type RunState,
+  type RunStatus,
+} from "../../../run/run-record.ts";
+import { fromBase64, toBase64 } from "../../checkpoint/codec/base64.ts";
+import { packValues, unpackValues } from "../../checkpoint/codec/channel-values-blob.ts";
+import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import type { EncodedValues, Saver } from "../../checkpoint/saver.ts";
+import type { BlindTerms } from "../transform/blinded-search-index.ts";
+import { toHex } from "../transform/byte-utils.ts";
+import { type ContentTransform, transformsOf } from "../transform/content-transform-interface.ts";
+import { TransformedSaver } from "../transform/transformed-saver.ts";
+import {
+  errorLocation,
+  inputLocation,
+  outcomeLocation,
+  settingsLocation,
+  type ValueLocation,
+} from "../transform/value-location.ts";
+import { Cipher } from "./cipher.ts";
+import { KeyRing } from "./key-ring.ts";
+
+/** Options for `encrypted`. */
+export interface EncryptedOptions {
+  /** The keys that encrypt and decrypt the data. */
+  readonly keys: KeyRing;
+  /** Logs run records and documents that are omitted from a listing because they cannot be decrypted. Default: no logging. */
+  readonly logger?: Logger;
+}
+
+/**
+ * Wraps a saver so that all content is encrypted with AES-256-GCM: state, task writes, interrupts, resume values,
+ * inputs, settings, callers, users and error messages. IDs, statuses, counters, times, and the names of graphs, nodes,
+ * channels and workers stay readable.
+ *
+ * Reading unencrypted or moved data fails with `DataLoss`, so start with an empty store and copy existing threads into
+ * it. Every process that uses the store needs the keys.
+ *
+ * @throws `InvalidArgument` if the saver is already encrypted or compressed. To use both, write
+ * `compressed(encrypted(saver, { keys }))`.
+ * @example
+ * const saver = encrypted(store, { keys: KeyRing.parse(`k1:${base64Key}`) });
+ */
+export function encrypted(saver: Saver, { keys, logger }: EncryptedOptions): Saver {
+  if (!(keys instanceof KeyRing))
+    throw invalid("keys", "must be a KeyRing; create one with KeyRing.parse() or new KeyRing()");
+  const [outermost] = transformsOf(saver);
+  if (outermost === "encrypted") throw invalid("saver", "is already encrypted; apply encrypted() only once");
+  if (outermost)
+    throw invalid(
+      "saver",
+      `is ${outermost}, but encryption must be the innermost wrapper: ${outermost}(encrypted(saver, { keys }))`,
+    );
+  return new TransformedSaver(saver, new Encryption(keys), logger);
+}
+
+class Encryption implements ContentTransform {
+  readonly name = "encrypted";
+  readonly #ring: KeyRing;
+  readonly #cipher: Cipher;
+  readonly #hashKeys: Map<string, Promise<CryptoKey>> = new Map();
+
+  constructor(ring: KeyRing) {
+    this.#ring = ring;
+    this.#cipher = new Cipher(ring);
+  }
+
+  write(bytes: Uint8Array, location: ValueLocation): Promise<Uint8Array> {
+    return this.#cipher.seal(bytes, location);
+  }
+
+  read(bytes: Uint8Array, location: ValueLocation): Promise<Uint8Array> {
+    return this.#cipher.open(bytes, location);
+  }
+
+  async writeSpec(spec: RunSpec): Promise<RunSpec> {
+    const {
+      caller: _caller,
+      user: _user,
+      tenant: _tenant,
+      memoryScope: _memoryScope,
+      deletionMarkers: _deletionMarkers,
+      key: _key,
+      metadata: _metadata,
+      webhook: _webhook,
+      chain: _chain,
+      parent,
+      terms,
+      trace,
+      ...plainFields
+    } = spec;
+    const [input, settings, inputHash] = await Promise.all([
+      this.write(spec.input, inputLocation(spec)),
+      this.write(packPrivate(spec), settingsLocation(spec)),
+      this.#hash(this.#ring.current, spec),
+    ]);
+    const traced = trace ? { trace: { traceparent: trace.traceparent } } : {};
+    const indexed = terms ? { terms: (await this.#blind(this.#ring.current, terms.split(" "))).join(" ") } : {};
+    const linked = parent ? { parent: { threadId: parent.threadId, runId: parent.runId, depth: parent.depth } } : {};
+    return { ...plainFields, ...traced, ...indexed, ...linked, input, settings, inputHash };
+  }
+
+  async readRecord(record: RunRecord): Promise<RunRecord> {
+    const { spec, isEndSealed } = await this.#readSpec(record.spec);
+    const outcome = await this.#readOutcome(spec.runId, record.state, isEndSealed);
+    return { ...record, spec, state: { ...record.state, outcome } };
+  }
+
+  async #readSpec(stored: RunSpec): Promise<{ spec: RunSpec; isEndSealed: boolean }> {
+    const { settings: sealed = noBytes, trace, ...plainFields } = stored;
+    const [input, packed] = await Promise.all([
+      this.read(stored.input, inputLocation(stored)),
+      this.read(sealed, settingsLocation(stored)),
+    ]);
+    const {
+      inputHash,
+      settings,
+      key,
+      metadata,
+      webhook,
+      chain,
+      terms = "",
+      tracestate,
+      baggage,
+      deletionMarkers,
+      callKey,
+      end,
+      ...owner
+    } = unpackPrivate(packed);
+    const fullTrace = trace && { ...trace, ...(tracestate && { tracestate }), ...(baggage && { baggage }) };
+    const spec = {
+      ...plainFields,
+      input,
+      inputHash,
+      ...(deletionMarkers && { deletionMarkers }),
+      ...(settings && { settings }),
+      ...ownerOf(owner),
+      ...(key === undefined ? {} : { key }),
+      ...(metadata === undefined ? {} : { metadata, terms }),
+      ...(webhook === undefined ? {} : { webhook }),
+      ...(chain && { chain }),
+      ...(stored.parent && callKey !== undefined && { parent: { ...stored.parent, callKey } }),
+      ...(fullTrace && { trace: fullTrace }),
+    };
+    return { spec, isEndSealed: end !== undefined };
+  }
+
+  async writeOutcome(runId: string, status: RunStatus, outcome: RunOutcome): Promise<StoredOutcome> {
+    const { checkpointId, error } = outcome;
+    if (!error)
+      return { checkpointId, seal: toBase64(await this.write(noBytes, outcomeLocation(runId, status, checkpointId))) };
+    const sealed = await this.write(encodeValue(error, "error"), errorLocation(runId, status, outcome));
+    return { ...outcome, error: { code: error.code, message: encryptedErrorPrefix + toBase64(sealed) } };
+  }
+
+  async #readOutcome(runId: string, { status, outcome }: RunState, isEndSealed: boolean): Promise<RunOutcome | null> {
+    if (outcome?.error) {
+      const location = errorLocation(runId, status, outcome);
+      const { message } = outcome.error;
+      const sealed = decodeCiphertext(
+        message.startsWith(encryptedErrorPrefix) ? message.slice(encryptedErrorPrefix.length) : undefined,
+        location,
+      );
+      return { ...outcome, error: decodeValue(await this.read(sealed, location)) as ErrorValue };
+    }
+    const { checkpointId, seal }: StoredOutcome = outcome ?? { checkpointId: null };
+    if (isEndSealed && (outcome || isTerminal(status))) {
+      const location = outcomeLocation(runId, status, checkpointId);
+      await this.read(decodeCiphertext(seal, location), location);
+    }
+    return outcome && { checkpointId };
+  }
+
+  /** Uses the key that the stored hash names, which may have been rotated since. */
+  async rehashInput(spec: RunSpec, stored: string): Promise<string | undefined> {
+    const keyId = stored.slice(0, stored.lastIndexOf(":"));
+    return this.#ring.ids.includes(keyId) ? await this.#hash(keyId, spec) : undefined;
+  }
+
+  /**
+   * Keys the input hash. A plain hash would let an attacker confirm a guessed input, and reveal which runs have equal
+   * inputs.
+   */
+  async #hash(keyId: string, { runId, inputHash }: RunSpec): Promise<string> {
+    return `${keyId}:${await this.#sign(keyId, [runId, inputHash])}`;
+  }
+
+  readonly blindTerms: BlindTerms = (terms) => {
+    const keyIds = new Set([this.#ring.current, ...this.#ring.ids]);
+    return Promise.all([...keyIds].map((keyId) => this.#blind(keyId, terms)));
+  };
+
+  #blind(keyId: string, terms: readonly string[]): Promise<string[]> {
+    return Promise.all(terms.map(async (term) => (await this.#sign(keyId, [term])).slice(0, termLength)));
+  }
+
+  async #sign(keyId: string, fields: readonly string[]): Promise<string> {
+    let key = this.#hashKeys.get(keyId);
+    if (!key) {
+      key = this.#ring.derive(keyId, "hash", noBytes);
+      this.#hashKeys.set(keyId, key);
+    }
+    const bytes = new TextEncoder().encode(JSON.stringify(fields));
+    return toHex(new Uint8Array(await crypto.subtle.sign("HMAC", await key, bytes)));
+  }
+}
+
+const noBytes = new Uint8Array(0);
+/** A stored error's message is this prefix followed by the encrypted error in base64. */
+const encryptedErrorPrefix = "encrypted:";
+
+/** Stores persist an outcome as opaque JSON, so it can carry an extra field. */
+interface StoredOutcome extends RunOutcome {
+  /** Authenticates the outcome, in base64. An outcome with an error is authenticated by the encrypted error instead. */
+  readonly seal?: string;
+}
+
+function decodeCiphertext(base64: string | undefined, { title }: ValueLocation): Uint8Array {
+  try {
+    if (typeof base64 === "string") return fromBase64(base64);
+  } catch {
+    throw new AgentmaticError("DataLoss", `Cannot decrypt ${title}: the stored data is not valid base64.`);
+  }
+  throw new AgentmaticError(
+    "DataLoss",
+    `Cannot read ${title}: it is not encrypted. Every process that writes to this store must use encryption.`,
+    { details: { reason: "not-encrypted" } },
+  );
+}
+
+/** The confidential fields of a run spec, which are encrypted together and stored in its `settings`. */
+interface PrivateFields extends Owner, Pick<RunSpec, "deletionMarkers" | "webhook" | "chain"> {
+  /** The original, unkeyed hash. */
+  readonly inputHash: string;
+  readonly settings?: Uint8Array;
+  readonly key?: string;
+  readonly metadata?: string;
+  readonly terms?: string;
+  readonly tracestate?: string;
+  readonly baggage?: string;
+  /** From `parent`. It is a plain hash of the child's input, and so would confirm a guess. */
+  readonly callKey?: string;
+  /**
+   * Requires the outcome to have a seal, so that removing the seal is detected. Records that predate seals lack this
+   * field.
+   */
+  readonly end?: "sealed";
+}
+
+function packPrivate(spec: RunSpec): Uint8Array {
+  const { inputHash, settings, key, metadata, terms, webhook, chain, trace } = spec;
+  const texts = {
+    inputHash,
+    ...ownerOf(spec),
+    key,
+    metadata,
+    terms,
+    webhook,
+    chain,
+    tracestate: trace?.tracestate,
+    baggage: trace?.baggage,
+    deletionMarkers: spec.deletionMarkers,
+    callKey: spec.parent?.callKey,
+    end: "sealed",
+  };
+  const packed: Record<string, Uint8Array> = settings ? { settings } : {};
+  for (const [name, text] of Object.entries(texts)) if (text !== undefined) packed[name] = encodeValue(text);
+  return packValues(packed);
+}
+
+function unpackPrivate(packed: Uint8Array): PrivateFields {
+  const { settings, ...texts } = unpackValues(packed) as EncodedValues & { readonly settings?: Uint8Array };
+  const decoded = Object.entries(texts).map(([name, bytes]) => [name, decodeValue(bytes!)]);
+  return { ...(Object.fromEntries(decoded) as PrivateFields), ...(settings && { settings }) };
+}

@@ -1,0 +1,94 @@
+/** Finds the runs of a chain. A record names only its predecessor, so later runs are found among those of its thread. */
+
+import { AgentmaticError } from "../../../errors.ts";
+import { groupIntoChains, linkKindOf, submittedRunId, wakeRunId } from "../../../run/chain-links.ts";
+import { zoneOf } from "../../../run/ids.ts";
+import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
+import type { RunSummary } from "../../../run/run-summary.ts";
+import { eachRun, maxRunsPerQuery, type RunStore } from "../../../run/store/run-store-interface.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
+import { wakeInputOf } from "../wake-run-request.ts";
+
+/** Returns the run's whole chain in order. It is empty for a run that belongs to none, such as a rejected answer. */
+export async function readChain(saver: Saver, { spec }: RunSummary): Promise<readonly RunRecord[]> {
+  const chains = groupIntoChains(await readThreadRuns(saver, spec.threadId));
+  return chains.find((chain) => chain.some((run) => run.spec.runId === spec.runId)) ?? [];
+}
+
+/** Returns the run that stands for the work now, which is `run` itself if nothing has continued it. */
+export async function readLatestRun(saver: Saver, run: RunRecord): Promise<RunRecord> {
+  if (!mayBeContinued(run)) return run;
+  const last = await readLastAdmitted(saver, run.spec.threadId);
+  if (last?.ticket === run.ticket) return run;
+  const isInChain = last && submittedRunId(last.spec) === submittedRunId(run.spec);
+  if (isInChain && [run, last].every(tookEffect)) return last;
+  return (await readChain(saver, run)).at(-1) ?? run;
+}
+
+/** Returns the run that continued this one. */
+export async function readNextRun(saver: Saver, run: RunRecord): Promise<RunRecord | undefined> {
+  if (!mayBeContinued(run)) return undefined;
+  const { runId, threadId } = run.spec;
+  const wakeRun = run.state.status === "dead" ? undefined : await saver.getRun(wakeRunId(runId));
+  if (wakeRun?.spec.threadId === threadId && wakeRun.ticket === run.ticket + 1) return wakeRun;
+  if ((await readLastAdmitted(saver, threadId))?.ticket === run.ticket) return undefined;
+  return (await readChain(saver, run)).find(({ ticket }) => ticket > run.ticket);
+}
+
+/** Returns the run whose work a resume of the thread would continue. */
+export async function readCurrentRun(saver: Saver, threadId: string): Promise<RunRecord | undefined> {
+  const last = await readLastAdmitted(saver, threadId);
+  if (last && tookEffect(last)) return last;
+  return currentRunOf(await readThreadRuns(saver, threadId));
+}
+
+/** Like `readCurrentRun`, among the given runs of one thread. */
+export function currentRunOf(runs: readonly RunRecord[]): RunRecord | undefined {
+  // A chain that new input replaced can still get a wake run, which then changes nothing.
+  const changedAt = (chain: readonly RunRecord[]) =>
+    chain.findLast((run) => mayChangeThread(run) && (isTerminal(run.state.status) || !wakeInputOf(run.spec)?.cancel))
+      ?.ticket ?? 0;
+  const [current = []] = groupIntoChains(runs).sort((a, b) => changedAt(b) - changedAt(a));
+  return changedAt(current) > 0 ? current.at(-1) : undefined;
+}
+
+export async function readThreadRuns(saver: RunStore, threadId: string): Promise<RunRecord[]> {
+  const runs: RunRecord[] = [];
+  // An old record that cannot be decrypted must not block the thread.
+  for await (const run of eachRun(saver, { threadId, limit: maxRunsPerQuery, strict: false })) runs.push(run);
+  return runs;
+}
+
+function mayBeContinued({ state: { status } }: RunRecord): boolean {
+  return isTerminal(status) && status !== "succeeded";
+}
+
+function tookEffect(run: RunRecord): boolean {
+  const { status } = run.state;
+  return run.spec.kind !== "update" && (status === "interrupted" || status === "succeeded") && mayChangeThread(run);
+}
+
+/** False for a run that ended before it started, and for input that was never applied. */
+function mayChangeThread({ spec, state: { status, base, outcome } }: RunRecord): boolean {
+  if (!isTerminal(status)) return true;
+  if (status === "succeeded") return !outcome?.skipped;
+  if (base === undefined) return false;
+  if (status === "dead") return true;
+  if (!outcome?.checkpointId) return false;
+  return (
+    status === "interrupted" || outcome.checkpointId !== base || (spec.kind === "resume" && linkKindOf(spec) !== "wake")
+  );
+}
+
+/** Spares reading all of a thread's runs. Returns undefined if the store has no index. */
+export async function readLastAdmitted(saver: Saver, threadId: string): Promise<RunRecord | undefined> {
+  const { searchIndex } = saver.zones?.get(zoneOf(threadId)) ?? saver;
+  try {
+    const [thread] = (await searchIndex?.threads({ threadId, terms: [], limit: 1 })) ?? [];
+    return thread?.lastRunId === undefined ? undefined : await saver.getRun(thread.lastRunId);
+  } catch (thrown) {
+    // The index has not been built, or the record cannot be decrypted.
+    if (AgentmaticError.is(thrown, "FailedPrecondition", "DataLoss")) return undefined;
+    throw thrown;
+  }
+}

@@ -1,0 +1,252 @@
+/**
+ * Follows, wakes, cancels and describes the work that a caller submitted, whichever run record holds it by now. The runs
+ * service, `invoke` and chats all use this. See docs/internals/waits.md.
+ */
+
+import { AgentmaticError } from "../../../errors.ts";
+import { type Ports, sleep } from "../../../ports.ts";
+import type { RunView, RunWait } from "../../../run/api/runs-api.ts";
+import { isResumedByCaller, submittedRunId, wakeRunId } from "../../../run/chain-links.ts";
+import { isInfrastructureError } from "../../../run/errors/transient-store-errors.ts";
+import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
+import type { BoundRequest } from "../../../run/runner-interface.ts";
+import { writeDocument } from "../../../run/store/collections.ts";
+import { encodeTimer, type Timer, type TimerTask } from "../../../run/store/timer-documents.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
+import { deleteCancelledTimer } from "../delete-unused-timer.ts";
+import { earliestDueMs, earliestWakeMs, type WaitInterrupt } from "../pending-waits.ts";
+import { readWaitStatus, type WaitStatus } from "../read-wait-status.ts";
+import { virtualPollIntervalMs } from "../timer-scheduler.ts";
+import { buildWakeRequest } from "../wake-run-request.ts";
+import { decideFollow, type FollowOutcome, type FollowPolicy } from "./follow-policy.ts";
+import { currentRunOf, readChain, readThreadRuns } from "./read-chain.ts";
+
+export interface RunChainOptions {
+  readonly saver: Saver;
+  readonly ports: Ports;
+  /** Admits a wake run. With `cancel`, `cancelRun` follows at once. */
+  readonly start: (request: BoundRequest, waiting: RunRecord, cancel: boolean) => Promise<unknown>;
+  /** Requests the cancellation of one unfinished run. */
+  readonly cancelRun: (runId: string) => Promise<unknown>;
+  /** Whether this process may read the thread's checkpoints. */
+  readonly isInRegion: (threadId: string) => Promise<boolean>;
+}
+
+/** What a process does with a due timer, beyond waking or cancelling its run. */
+export interface TimerHandlers {
+  /** Resolves with false if the timer must fire again. Without it, a timer's task is left to a coordinator. */
+  readonly finishTask?: (run: RunRecord, task: TimerTask) => Promise<boolean>;
+  /** Returns false to leave the run's timer to a process that has its graph. */
+  readonly serves?: (run: RunRecord) => boolean;
+  /**
+   * Starts or takes over the wake run in a process without a coordinator. Nothing else would recover that run after a crash,
+   * so the timer is kept until the run has finished.
+   */
+  readonly execute?: (run: RunRecord, status: WaitStatus) => Promise<void>;
+  /** Called before the timer of a run that no longer waits is deleted. */
+  readonly onWaitOver?: (run: RunRecord) => Promise<void>;
+}
+
+/** A follower checks the store less often the longer it has waited, within these bounds. */
+const minCheckMs = 100;
+const maxCheckMs = 5_000;
+/** A follower gets the error after this many checks in a row have failed. The wait itself continues. */
+const maxFailedChecks = 20;
+/** Each round cancels the runs that started during the previous one. */
+const maxCancelRounds = 20;
+
+export class RunChain {
+  readonly #options: RunChainOptions;
+  /** The followers of each paused run. Aborting one makes it check now. */
+  readonly #followers: Map<string, Set<AbortController>> = new Map();
+
+  constructor(options: RunChainOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Waits until the paused run moves on or the follower leaves, and returns the result of `act`. A transient error, also from
+   * `act`, leads to another check. `hasWaited` tells `act` whether an earlier check found the run waiting.
+   */
+  async follow<T>(
+    runId: string,
+    policy: FollowPolicy,
+    act: (outcome: FollowOutcome, hasWaited: boolean) => Promise<T>,
+  ): Promise<T> {
+    const { signal } = policy;
+    const { saver, ports } = this.#options;
+    const startedMs = ports.clock.monotonicMs();
+    for (let failures = 0, hasWaited = false; ; ) {
+      const check = new AbortController();
+      const followers = this.#followers.get(runId) ?? new Set();
+      this.#followers.set(runId, followers.add(check));
+      const abort = AbortSignal.any(signal?.aborted === false ? [check.signal, signal] : [check.signal]);
+      try {
+        const run = await saver.getRun(runId);
+        const status: WaitStatus = run ? await readWaitStatus(saver, run, ports) : { kind: "none" };
+        const outcome = await decideFollow(saver, run, status, policy);
+        if (outcome) return await act(outcome, hasWaited);
+        hasWaited ||= status.kind === "waiting";
+        failures = 0;
+        await this.#pause(startedMs, status.kind === "waiting" ? status.waits : [], abort);
+      } catch (thrown) {
+        if (!isTransient(thrown) || ++failures >= maxFailedChecks) throw thrown;
+        await this.#pause(startedMs, [], abort);
+      } finally {
+        if (followers.delete(check) && followers.size === 0) this.#followers.delete(runId);
+      }
+    }
+  }
+
+  /** Acts on a due timer. Resolves with true if the timer can be deleted, and with false if it must fire again. */
+  async fireTimer({ runId, threadId, cancel, task }: Timer, handlers: TimerHandlers): Promise<boolean> {
+    const { saver, ports } = this.#options;
+    const { finishTask, serves, execute, onWaitOver } = handlers;
+    const run = await saver.getRun(runId);
+    // The thread is a copy, or it was deleted and the run's ID has been reused.
+    if (run?.spec.threadId !== threadId) return true;
+    if (task) return (await finishTask?.(run, task)) ?? false;
+    if (serves?.(run) === false) return false;
+    if (cancel && !execute) await this.cancel(run);
+    else {
+      const status = await readWaitStatus(saver, run, ports);
+      if (execute && needsExecution(status, cancel)) {
+        await execute(run, status);
+        this.notify(runId);
+        return false;
+      }
+      if (status.kind === "undecided" || status.kind === "waiting") return status.kind === "waiting";
+      if (status.kind === "due") await this.wake(run);
+    }
+    await onWaitOver?.(run);
+    return true;
+  }
+
+  isFollowed(runId: string): boolean {
+    return this.#followers.has(runId);
+  }
+
+  /** Makes this process's followers of the run check now. */
+  notify(runId: string): void {
+    for (const check of this.#followers.get(runId) ?? []) check.abort();
+  }
+
+  /** Admits the run's wake run, unless another process already has. */
+  async wake(run: RunRecord, cancel: boolean = run.state.cancelRequested): Promise<void> {
+    const { saver, start, cancelRun } = this.#options;
+    const { runId, threadId } = run.spec;
+    try {
+      await start(buildWakeRequest(run, cancel), run, cancel);
+    } catch (thrown) {
+      // A wake-up and a cancellation share an ID, and the first to be admitted wins.
+      const winner = AgentmaticError.is(thrown, "AlreadyExists") ? await saver.getRun(wakeRunId(runId)) : undefined;
+      if (winner?.spec.threadId !== threadId) throw thrown;
+    }
+    if (cancel) {
+      await cancelRun(wakeRunId(runId));
+      await deleteCancelledTimer(saver, threadId, this.#options.ports);
+    }
+    this.notify(runId);
+  }
+
+  /**
+   * Ends the work wherever it has got to, and returns its latest run. A finished record cannot change, so a pause is
+   * cancelled by a wake run that ends as `cancelled`.
+   */
+  async cancel(run: RunRecord): Promise<RunRecord> {
+    const { saver, cancelRun } = this.#options;
+    const { runId } = run.spec;
+    if (!isTerminal(run.state.status) && !run.state.cancelRequested) await cancelRun(runId);
+    const named = (await saver.getRun(runId)) ?? run;
+    if (!isTerminal(named.state.status) || named.state.status === "succeeded") return named;
+    const [cancelled, closed] = [new Set<string>(), new Set<string>()];
+    for (let round = 0; round < maxCancelRounds; round++) {
+      const chain = await readChain(saver, named);
+      const latest = chain.at(-1);
+      if (!latest) return named;
+      const live = chain.findLast(({ spec, state }) => !isTerminal(state.status) && !cancelled.has(spec.runId));
+      if (live) {
+        cancelled.add(live.spec.runId);
+        await cancelRun(live.spec.runId);
+      } else if (!closed.has(latest.spec.runId) && (await this.#isOpen(latest, runId))) {
+        closed.add(latest.spec.runId);
+        await this.#close(latest);
+      } else return latest;
+    }
+    throw new AgentmaticError("Conflict", `Run ${runId} kept continuing while it was being cancelled. Try again.`);
+  }
+
+  /** Says what an interrupted run is waiting for, or which wake run continued it. */
+  async describe(run: RunRecord): Promise<Pick<RunView, "waiting" | "nextRunId">> {
+    const { saver, ports, isInRegion } = this.#options;
+    if (!(await isInRegion(run.spec.threadId))) return {};
+    const status = await readWaitStatus(saver, run, ports);
+    if (status.kind === "woken") return { nextRunId: status.wakeRun.spec.runId };
+    return "waits" in status ? { waiting: describeWaits(status.waits) } : {};
+  }
+
+  /** Whether a timer, a signal or an answer could still continue the work after its latest run. */
+  async #isOpen(latest: RunRecord, cancelledId: string): Promise<boolean> {
+    const { saver } = this.#options;
+    const { spec, state } = latest;
+    if (state.status === "interrupted") {
+      // Input that has not been applied yet is not the thread's current work, but it is still pending.
+      if (!state.outcome?.checkpointId) return true;
+    } else {
+      // An answer that was stopped before its first commit may leave its question open.
+      const isStoppedAnswer = isResumedByCaller(spec) && (state.cancelRequested || state.status === "cancelled");
+      if (!isStoppedAnswer || state.status === "succeeded" || spec.runId === cancelledId) return false;
+      if ((await saver.head(spec.threadId))?.runId === spec.runId) return false;
+    }
+    const runs = await readThreadRuns(saver, spec.threadId);
+    const current = currentRunOf(runs.filter((run) => run.ticket <= latest.ticket || isTerminal(run.state.status)));
+    return current !== undefined && submittedRunId(current.spec) === submittedRunId(spec);
+  }
+
+  async #close(latest: RunRecord): Promise<void> {
+    const { saver, ports, isInRegion } = this.#options;
+    const { runId, threadId } = latest.spec;
+    if (await isInRegion(threadId)) return await this.wake(latest, true);
+    // This process may not admit a run to the thread, so one that may completes the cancellation.
+    await writeDocument(saver, encodeTimer({ dueMs: ports.clock.wallMs(), runId, threadId, cancel: true }, ports.ids));
+  }
+
+  async #pause(startedMs: number, waits: readonly WaitInterrupt[], signal: AbortSignal): Promise<void> {
+    const { clock, timers } = this.#options.ports;
+    const delayMs = Math.min(
+      timers.virtual ? virtualPollIntervalMs : maxCheckMs,
+      minCheckMs + (clock.monotonicMs() - startedMs) / 10,
+      Math.max(0, earliestDueMs(waits) - clock.wallMs()),
+    );
+    await sleep(timers, Math.ceil(delayMs), signal).catch(() => undefined);
+  }
+}
+
+/** Whether the wake run should start now, or has started and not finished. */
+function needsExecution(status: WaitStatus, cancel = false): boolean {
+  if (status.kind === "woken") return !isTerminal(status.wakeRun.state.status);
+  return status.kind === "due" || (cancel && status.kind === "waiting");
+}
+
+/** `AlreadyExists` means that a cancellation raced a wake-up. */
+function isTransient(thrown: unknown): boolean {
+  return isInfrastructureError(thrown) || AgentmaticError.is(thrown, "AlreadyExists");
+}
+
+/** Describes the wait that runs out first. */
+function describeWaits(waits: readonly WaitInterrupt[]): RunWait {
+  if (waits.length === 0) return { reason: "thread", message: "An earlier run on the thread is in a durable wait." };
+  const earliestMs = earliestWakeMs(waits);
+  const { wait, node } = waits.find((candidate) => candidate.wait.untilMs === earliestMs) ?? waits[0]!;
+  const { kind, signal, untilMs } = wait;
+  const activity = {
+    sleep: "sleeps",
+    signal: `waits for signal "${signal}"`,
+    deadline: "waits for an answer",
+    child: "waits for child runs",
+  }[kind];
+  const until = untilMs === undefined ? "" : ` until ${new Date(untilMs).toISOString()}`;
+  const others = waits.length > 1 ? ` (first of ${waits.length} waits)` : "";
+  const message = `Node "${node}" ${activity}${until}${others}.`;
+  return { reason: kind, message, ...(untilMs === undefined ? {} : { untilMs }) };
+}

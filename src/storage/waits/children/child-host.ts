@@ -1,0 +1,34 @@
+import type { Ports } from "../../../ports.ts";
+import type { ResidencyRule, RunRecord, RunSpec } from "../../../run/run-record.ts";
+import type { BoundRequest } from "../../../run/runner-interface.ts";
+import type { GraphRef } from "../../../run/worker-protocol-types.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
+
+/** How a `ChildSupervisor` executes runs: on a coordinator, or in this process. The host reports each run's end to it. */
+export interface ChildHost {
+  readonly saver: Saver;
+  readonly ports: Ports;
+  /** Whether stored timers are polled. If not, the supervisor keeps checking its parents from memory. */
+  readonly firesTimers: boolean;
+  /** Whether this process may read the thread. */
+  isInRegion(threadId: string): Promise<boolean>;
+  /** Chooses a version, and returns it with its expanded residency rule. Throws `FailedPrecondition` for an unknown graph. */
+  resolveGraph(
+    name: string,
+    threadId: string,
+    preferredVersion: string | undefined,
+  ): Promise<GraphRef & { readonly residency?: ResidencyRule }>;
+  /** Returns how many more children may be admitted under a queue key, given how many of their graph are in flight. */
+  capacity(queueKey: string, inFlight: number): number;
+  /** Throws if no worker could execute a run with this spec. */
+  checkPlaceable?(spec: RunSpec): void;
+  /** Admits and executes a run. Repeating the call does neither twice. */
+  start(request: BoundRequest): Promise<void>;
+  /** Makes sure that an unfinished or sleeping run continues, although the process that started it may have died. */
+  recover(run: RunRecord): Promise<void>;
+  wake(run: RunRecord): Promise<void>;
+  /** Cancels the run's chain. */
+  cancel(run: RunRecord): Promise<void>;
+  /** Deletes a child that was admitted while its parent was being deleted. A coordinator's dispatcher does that instead. */
+  deleteThread?(threadId: string): Promise<void>;
+}

@@ -1,0 +1,162 @@
+/** The stored entries of a child log. Applying one twice has no effect, so a write with an unknown outcome can be repeated. */
+
+import type { ErrorValue } from "../../../errors.ts";
+import type { Owner } from "../../../run/owner.ts";
+import type { JsonObject } from "../../../run/request/json-types.ts";
+import type { Priority, ResidencyRule, TraceContext } from "../../../run/run-record.ts";
+
+/** A value as the state codec's JSON text, or a reference to the documents that hold a larger one. */
+export type Payload = string | { readonly id: string; readonly parts: number };
+
+export interface Spend {
+  readonly tokens: number;
+  readonly cost: number;
+}
+
+/** What children inherit from their parent. Many children share one. */
+export interface OriginEntry {
+  readonly type: "origin";
+  readonly key: string;
+  readonly owner: Owner;
+  readonly correlationId: string;
+  readonly depth: number;
+  readonly queueKey?: string | undefined;
+  readonly maxAttempts?: number | undefined;
+  readonly residency?: ResidencyRule | undefined;
+  readonly context?: Payload | undefined;
+}
+
+/** The parent's limits at the time of a call. */
+export interface InheritedLimits {
+  /** When the parent's chain times out. */
+  readonly expiresAtMs?: number | undefined;
+  /** The parent's timeout per run. */
+  readonly timeoutMs?: number | undefined;
+  /** The most that all children in the log may have used together. */
+  readonly sharedBudget?: Partial<Spend> | undefined;
+}
+
+export interface StartEntry extends InheritedLimits {
+  readonly type: "start";
+  /** Identifies the call in every replay. */
+  readonly key: string;
+  /** Identifies the calling task and the graph, if every replay of that task must repeat the call. */
+  readonly site?: string | undefined;
+  /** The root checkpoint whose step made the call. */
+  readonly checkpointId?: string;
+  readonly origin: string;
+  readonly atMs: number;
+  readonly graph: string;
+  readonly version?: string | undefined;
+  readonly input: Payload;
+  /** Holds the rarely used `ChildExtras`. */
+  readonly extras?: Payload | undefined;
+  readonly followUp?: Payload | undefined;
+  readonly concurrency?: number | undefined;
+  /** Set if the calling agent adds the child's usage to its own. */
+  readonly isCountedByAgent?: true | undefined;
+  readonly detached?: boolean | undefined;
+  /** A task of the root graph whose result holds the only handle. The child is detached only once that result is stored. */
+  readonly handleTaskId?: string | undefined;
+  readonly priority?: Priority | undefined;
+  readonly trace?: TraceContext | undefined;
+}
+
+export interface ChildExtras {
+  readonly context?: Readonly<Record<string, unknown>>;
+  readonly metadata?: JsonObject;
+  readonly residency?: ResidencyRule;
+  readonly budget?: Partial<Spend>;
+  readonly timeout?: number;
+  readonly maxSteps?: number;
+}
+
+/** Names a child by its position, and one of its tries. An entry for an earlier try is ignored. */
+export interface ChildTry {
+  readonly index: number;
+  readonly retries: number;
+}
+
+export interface EndEntry extends ChildTry {
+  readonly type: "end";
+  readonly status: "succeeded" | "failed" | "cancelled";
+  /** The last run of the child's chain. Absent if it was never admitted. */
+  readonly runId?: string | undefined;
+  /** The output channels, or the `ErrorValue`. */
+  readonly result: Payload;
+  readonly usage?: ChildUsage | undefined;
+  /** The child's rule, if it is stricter than the parent's. See restricted-results.ts. */
+  readonly residency?: ResidencyRule | undefined;
+  /** Set if it ran out of its parent's time. The parent has then failed without receiving this error. */
+  readonly timedOutWithParent?: true;
+}
+
+export interface ChildUsage {
+  readonly calls: number;
+  readonly inputTokens: number;
+  readonly outputTokens: number;
+  readonly cost: number;
+}
+
+/** Starts the ID of the question that stands for a child's breakpoint. Any answer continues the child. */
+export const breakpointPrefix = "breakpoint:";
+
+export interface ChildQuestion {
+  /** The interrupt's ID in the child. */
+  readonly id: string;
+  /** Changes if the child rejects an answer, so that the parent asks again. */
+  readonly key: string;
+  readonly value: Payload;
+  /** Why the child rejected the last answer. */
+  readonly rejection?: string | undefined;
+  /** The child's rule, if it is stricter than the parent's. See restricted-results.ts. */
+  readonly residency?: ResidencyRule | undefined;
+}
+
+/** Work for the supervisor, which it confirms with a `handled` entry. */
+export type CommandEntry = ChildTry & { readonly key: string; readonly value: Payload } & (
+    | { readonly type: "signal"; readonly name: string }
+    | {
+        readonly type: "answer";
+        readonly questions: readonly string[];
+        readonly answeredIn: string;
+        /** The context and limits of the parent's run that answered, which replace those of the call. */
+        readonly inherited?: InheritedLimits & { readonly origin: string };
+      }
+    | { readonly type: "follow-up" }
+  );
+
+export type ChildEntry =
+  | EndEntry
+  | CommandEntry
+  | (ChildTry & { readonly type: "admitted" })
+  /** The attempt that started the child lost its claim before it committed, so replays need not repeat the call. */
+  | (ChildTry & { readonly type: "released" })
+  | (ChildTry & { readonly type: "cancel"; readonly cause: "call" | "cascade" })
+  /** A command cannot be carried out, so the child is cancelled, and then fails with this error. */
+  | (ChildTry & { readonly type: "cancel"; readonly cause: "error"; readonly error: ErrorValue })
+  /** The child's error failed a task of the parent's run with this ticket. */
+  | (ChildTry & { readonly type: "uncaught"; readonly ticket: number })
+  | (ChildTry & InheritedLimits & { readonly type: "retry"; readonly origin?: string })
+  | (ChildTry & {
+      readonly type: "questions";
+      readonly revision: number;
+      readonly atMs: number;
+      readonly questions: readonly ChildQuestion[];
+    });
+
+/** A task of the parent continued after its suspension, so its replays stay in memory. Only release 0.3 reads `graceMs`. */
+export interface ContinuedEntry {
+  readonly type: "continued";
+  readonly task: string;
+  readonly graceMs: number;
+}
+
+export type LogEntry =
+  | ContinuedEntry
+  | OriginEntry
+  | StartEntry
+  | ChildEntry
+  | { readonly type: "handled"; readonly key: string }
+  /** The log is being deleted, so nothing more may be admitted. */
+  | { readonly type: "close" };

@@ -1,0 +1,98 @@
+/** Builds the request that admits, retries or answers a child, with everything that it inherits. */
+
+import { AgentmaticError } from "../../../errors.ts";
+import { retryRunId } from "../../../run/chain-links.ts";
+import { deriveRunId } from "../../../run/derive-run-id.ts";
+import { type ChildOptionName, pickRunOptions, type RunOptions } from "../../../run/request/run-options.ts";
+import { allowsRegion, formatRegions } from "../../../run/residency/rule.ts";
+import type { ResidencyRule, RunRecord } from "../../../run/run-record.ts";
+import type { BoundRequest } from "../../../run/runner-interface.ts";
+import type { GraphRef } from "../../../run/worker-protocol-types.ts";
+import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { inheritOptions } from "../chain/inherit-options.ts";
+import type { ChildHost } from "./child-host.ts";
+import { computeChildLimits } from "./child-limits.ts";
+import type { ChildLog } from "./child-log.ts";
+import type { ChildExtras } from "./child-log-entries.ts";
+import type { Child } from "./child-log-state.ts";
+
+/** The run options that, by the table of run options, depend on the parent. The call's own are in `ChildExtras`. */
+type InheritedOptions = Record<ChildOptionName<"parent" | "both" | "computed"> & keyof RunOptions, unknown>;
+
+/** `failed` is the run to retry. Throws `DeadlineExceeded` if the parent's deadline has passed, or `ResidencyViolation`. */
+export async function buildChildRequest(
+  { saver, ports }: ChildHost,
+  log: ChildLog,
+  child: Child,
+  graph: GraphRef,
+  failed: RunRecord | undefined,
+): Promise<BoundRequest> {
+  const { start } = child;
+  const { owner, correlationId, depth, queueKey, maxAttempts, ...origin } = log.state.origins.get(start.origin)!;
+  const extras = await readExtras(log, child);
+  const { residency = origin.residency } = extras;
+  checkGraphRule(graph, residency);
+  const chain = failed && inheritOptions(failed.spec, "retry").chain;
+  const times = { nowMs: ports.clock.wallMs(), chainStartedAtMs: chain?.startedAtMs };
+  const { deadlineMs, chainLimits } = computeChildLimits(log.state, child, extras, times);
+  const context = await readContext(log, child, extras);
+  const settings = {
+    ...(Object.keys(context).length > 0 && { context }),
+    ...(Object.keys(chainLimits).length > 0 && { chainLimits }),
+  };
+  const inherited = { key: queueKey, maxAttempts, priority: start.priority, deadlineMs } satisfies InheritedOptions;
+  const threadId = log.idOf(child);
+  const hasState = failed && (await saver.head(threadId))?.checkpointId;
+  return {
+    runId: failed ? retryRunId(failed.spec.runId) : threadId,
+    threadId,
+    graph: { name: graph.name, version: graph.version },
+    kind: hasState ? "resume" : "input",
+    input: hasState ? encodeValue({ kind: "none" }) : await log.readEncoded(start.input),
+    events: [],
+    parent: { ...log.parent, depth, callKey: start.key },
+    context: { ...owner, correlationId, ...(start.trace && { trace: start.trace }) },
+    within: residency ? [residency] : [],
+    ...(Object.keys(settings).length > 0 && { settings: encodeValue(settings, "context") }),
+    ...(chain && { chain }),
+    ...pickRunOptions({ ...extras, ...inherited } as RunOptions),
+  };
+}
+
+/** Returns the options of an answer that brings a new context and new limits from the parent. `first` is the child's first run. */
+export async function buildAnswerOptions(
+  { saver, ports }: ChildHost,
+  log: ChildLog,
+  child: Child,
+  first: RunRecord,
+): Promise<Pick<BoundRequest, "settings" | "deadlineMs">> {
+  const extras = await readExtras(log, child);
+  const retry = child.retryOf === undefined ? undefined : await saver.getRun(retryRunId(child.retryOf));
+  const { deadlineMs, chainLimits } = computeChildLimits(log.state, child, extras, {
+    nowMs: ports.clock.wallMs(),
+    admittedAtMs: (retry ?? first).spec.createdAtMs,
+    chainStartedAtMs: first.spec.createdAtMs,
+  });
+  const settings = encodeValue({ chainLimits, context: await readContext(log, child, extras) }, "context");
+  return { settings, ...(deadlineMs && { deadlineMs }) };
+}
+
+export function answerRunId(childId: string, commandKey: string): string {
+  return deriveRunId(childId, `~answer-${commandKey}`);
+}
+
+export async function readExtras(log: ChildLog, { start }: Child): Promise<ChildExtras> {
+  return start.extras ? await log.readPayload<ChildExtras>(start.extras) : {};
+}
+
+async function readContext(log: ChildLog, { origin }: Child, extras: ChildExtras): Promise<object> {
+  const { context } = log.state.origins.get(origin)!;
+  return { ...(context && (await log.readPayload<object>(context))), ...extras.context };
+}
+
+/** The output returns to the parent, so a graph with a stricter rule than the caller's must be called deliberately. */
+function checkGraphRule({ name, residency }: GraphRef, rule: ResidencyRule | undefined): void {
+  if (!residency || rule?.regions.every((region) => allowsRegion(residency, region))) return;
+  const text = `graph "${name}" is restricted to ${formatRegions(residency.regions)}, but its output would return to a parent that is not. Give the parent the same residency, or pass the residency option to allow this.`;
+  throw new AgentmaticError("ResidencyViolation", text, { details: { graph: name } });
+}

@@ -1,0 +1,54 @@
+/** A follow-up is automatically submitted input, so it must not replace work that someone can still continue. */
+
+import { isObject } from "../../../run/request/field-validators.ts";
+import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
+import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
+import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
+import { currentRunOf, readLatestRun, readThreadRuns } from "../chain/read-chain.ts";
+
+/** The `details.reason` of a follow-up run that cancelled itself, and that another will repeat. */
+export const postponedReason = "postponed";
+/** A pending follow-up is polled and delays retention, so it does not wait for ever for a retry. */
+const retryWindowMs = 86_400_000;
+
+/** Whether the thread's work is paused, has failed recently, or is about to be continued. */
+export async function mustPostponeFollowUp(
+  saver: Saver,
+  head: StoredCheckpoint | undefined,
+  nowMs: number,
+): Promise<boolean> {
+  const run = await readLatestWork(saver, head);
+  if (!run) return false;
+  const { spec, state } = run;
+  if (hasFailed(run)) return nowMs < (state.outcome?.atMs ?? spec.createdAtMs) + retryWindowMs;
+  return state.status !== "succeeded" && state.status !== "cancelled";
+}
+
+/**
+ * Whether a follow-up that is no longer postponed must be dropped. An agent's has no data, since its next turn or
+ * retry collects the results. Starting it would replace a failed turn, and a later retry would repeat that turn's tools.
+ */
+export async function mustDropFollowUp(
+  saver: Saver,
+  head: StoredCheckpoint | undefined,
+  input: Uint8Array,
+): Promise<boolean> {
+  const value = decodeValue(input);
+  const isEmpty =
+    isObject(value) && Object.keys(value).length === 1 && Array.isArray(value.messages) && value.messages.length === 0;
+  const run = isEmpty ? await readLatestWork(saver, head) : undefined;
+  return run !== undefined && hasFailed(run);
+}
+
+async function readLatestWork(saver: Saver, head: StoredCheckpoint | undefined): Promise<RunRecord | undefined> {
+  let run = head && (await saver.getRun(head.checkpoint.runId));
+  if (run?.spec.kind === "update")
+    run = currentRunOf(
+      (await readThreadRuns(saver, run.spec.threadId)).filter(({ state }) => isTerminal(state.status)),
+    );
+  return run && (await readLatestRun(saver, run));
+}
+
+function hasFailed({ state }: RunRecord): boolean {
+  return state.status === "failed" || state.status === "dead";
+}

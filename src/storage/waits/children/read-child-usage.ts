@@ -1,0 +1,53 @@
+/** Finds out what a finished child and its descendants have spent on models. */
+
+import type { RunEnd } from "../../../run/worker-protocol-types.ts";
+import { readProperty } from "../../../util/read-property.ts";
+import { decodeChannelValues } from "../../checkpoint/decode-channel-values.ts";
+import { checkpointQueryMax, type Saver } from "../../checkpoint/saver.ts";
+import type { ChildHost } from "./child-host.ts";
+import { ChildLog } from "./child-log.ts";
+import type { ChildTry, ChildUsage } from "./child-log-entries.ts";
+import { addChildUsage } from "./child-log-state.ts";
+
+/** An agent's output has its usage. Finding the agents inside another graph takes reads, which are made only if it matters. */
+export async function readChildUsage(
+  { saver, ports }: ChildHost,
+  log: ChildLog,
+  { index }: ChildTry,
+  end: RunEnd,
+  output: unknown,
+): Promise<ChildUsage | undefined> {
+  const own = usageIn(output);
+  const { limits, start } = log.state.children[index]!;
+  const childId = log.idOf({ index });
+  const isAccounted = limits.sharedBudget || start.isCountedByAgent;
+  // A child that ended in its first run has not waited for children of its own.
+  if (!isAccounted && end.runId === childId) return own;
+  const parts = own ? [own] : isAccounted ? await readNestedAgents(saver, childId) : [];
+  const { state } = await ChildLog.read(saver, { threadId: childId, runId: childId }, ports);
+  for (const usage of state.uncountedUsage) parts.push(usage);
+  return parts.length > 0 ? parts.reduce((sum, part) => addChildUsage(sum, part)) : undefined;
+}
+
+/** Only the outermost agents count, because their usage includes that of the agents which they called. */
+async function readNestedAgents(saver: Saver, threadId: string): Promise<ChildUsage[]> {
+  const found = new Map<string, ChildUsage>();
+  for (let cursor = {}; ; ) {
+    const page = await saver.namespaces({ threadId, afterSeq: 0, limit: checkpointQueryMax, ...cursor });
+    for (const ns of page) {
+      if ([...found.keys()].some((outer) => outer === "" || ns.startsWith(`${outer}|`))) continue;
+      const stored = await saver.get(threadId, ns);
+      const usage = stored && usageIn(decodeChannelValues(stored.checkpoint));
+      if (usage) found.set(ns, usage);
+    }
+    if (page.length < checkpointQueryMax) return [...found.values()];
+    cursor = { after: page.at(-1) };
+  }
+}
+
+function usageIn(values: unknown): ChildUsage | undefined {
+  const channel = readProperty(values, "usage");
+  const { calls, inputTokens, outputTokens, cost } = (readProperty(channel, "total") ?? channel ?? {}) as ChildUsage;
+  const usage = { calls, inputTokens, outputTokens, cost };
+  return Object.values(usage).every(Number.isFinite) ? usage : undefined;
+}

@@ -1,0 +1,81 @@
+/**
+ * Stores again whatever should wake a paused run: its timer, its children's timer, or its place among the held runs. Nothing is
+ * written for a run that has them, and any number of processes may do this at once.
+ */
+
+import type { Ports } from "../../../ports.ts";
+import { isHeldRun, isStrayWake, wakeRunId } from "../../../run/chain-links.ts";
+import { hashJson } from "../../../run/request/metadata.ts";
+import type { ParentRef, RunRecord, RunSpec } from "../../../run/run-record.ts";
+import { putIfAbsent, readDocumentVersion } from "../../../run/store/document-scans-and-updates.ts";
+import { encodeTimer } from "../../../run/store/timer-documents.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
+import { readThreadRuns } from "../chain/read-chain.ts";
+import { childCheckIntervalMs } from "../children/child-check-interval.ts";
+import { ChildLog } from "../children/child-log.ts";
+import { deleteUnusedTimer } from "../delete-unused-timer.ts";
+import { HeldRunQueue } from "../held/held-run-queue.ts";
+import { earliestDueMs, pendingWaits } from "../pending-waits.ts";
+import { readWaitStatus } from "../read-wait-status.ts";
+
+/** Returns whether the run now has a timer that the scheduler does not know of. Throws `ThreadBusy` if it must try again. */
+export async function restoreWakeUp(saver: Saver, runId: string, ports: Ports): Promise<boolean> {
+  const [run, wakeRun] = await Promise.all([saver.getRun(runId), saver.getRun(wakeRunId(runId))]);
+  if (run?.state.status !== "interrupted") return false;
+  if (wakeRun) {
+    if (wakeRun.spec.threadId !== run.spec.threadId || !isStrayWake(run, wakeRun)) return false;
+    await saver.deleteRun(wakeRun.spec.runId);
+  }
+  let status = await readWaitStatus(saver, run, ports);
+  if (status.kind === "none" && isHeldRun(run) && (await restoreHeldRun(saver, run, ports)))
+    status = await readWaitStatus(saver, run, ports);
+  if (!("waits" in status)) return false;
+  const { spec } = run;
+  const { kind, waits } = status;
+  // Derived keys let repeated repairs share a timer.
+  const derivedId = hashJson([spec.threadId, runId], 32);
+  if (kind === "due") return await storeTimer(saver, spec, spec.createdAtMs, derivedId);
+
+  const parentRunIds = new Set(waits.flatMap(({ wait }) => wait.children ?? []).map(({ parentRunId }) => parentRunId));
+  for (const parentRunId of parentRunIds) {
+    const log = await ChildLog.open(saver, { threadId: spec.threadId, runId: parentRunId }, ports);
+    await log.setTimerIfMissing(childCheckIntervalMs(log.state, ports));
+  }
+  // This gives the key of the run's own timer.
+  const [dueMs, id] = [earliestDueMs(waits), waits[0]?.timer?.version ?? derivedId];
+  if (!Number.isFinite(dueMs) || !(await storeTimer(saver, spec, dueMs, id))) return false;
+  // The wait may have ended meanwhile, which is another reason for its timer to be missing.
+  await deleteUnusedTimer(saver, waits, ports);
+  return true;
+}
+
+/** Like `restoreWakeUp`, for a parent's children, which may outlive it, and for the run that awaits them. */
+export async function restoreChildTimer(saver: Saver, parent: ParentRef, ports: Ports): Promise<boolean> {
+  const log = await ChildLog.open(saver, parent, ports);
+  if (!log.state.isSettled) {
+    await log.setTimerIfMissing(childCheckIntervalMs(log.state, ports));
+    return false;
+  }
+  const owner = pendingWaits(await saver.get(parent.threadId, "")).find(({ wait }) => wait.children)?.owner;
+  return owner !== undefined && (await restoreWakeUp(saver, owner, ports));
+}
+
+/** Returns false if the timer was stored already. */
+async function storeTimer(saver: Saver, { runId, threadId }: RunSpec, dueMs: number, id: string): Promise<boolean> {
+  const timer = encodeTimer({ dueMs, runId, threadId }, { next: () => id });
+  return (await readDocumentVersion(saver, timer.key)) === undefined && (await putIfAbsent(saver, timer));
+}
+
+/** Leaves the run alone if a later one has been deleted, because that may have been its wake run. */
+async function restoreHeldRun(saver: Saver, { spec, ticket }: RunRecord, ports: Ports): Promise<boolean> {
+  const { runId, threadId, createdAtMs, deadlineMs } = spec;
+  const head = await saver.head(threadId);
+  const runs = await readThreadRuns(saver, threadId);
+  const later = runs.filter((run) => run.ticket > ticket);
+  const hasGap = later.some((run) => run.ticket > ticket + later.length);
+  if (hasGap || (head?.runId && !runs.some((run) => run.spec.runId === head.runId))) return false;
+  const displaced = later.some((run) => run.spec.displaces) || undefined;
+  const expiresAtMs = deadlineMs === undefined ? undefined : createdAtMs + deadlineMs;
+  await new HeldRunQueue(saver, threadId, ports.ids).restore({ runId, expiresAtMs, ...(displaced && { displaced }) });
+  return true;
+}

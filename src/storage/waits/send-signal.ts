@@ -1,0 +1,63 @@
+import { AgentmaticError, checkNames, invalid } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import { checkZone } from "../../run/ids.ts";
+import { checkContext, checkObject } from "../../run/request/field-validators.ts";
+import type { SignalOptions, SignalReceipt } from "../../run/request/signal-request.ts";
+import { writeDocument } from "../../run/store/collections.ts";
+import { langgraphPrefix, threadOf } from "../../run/store/langgraph-thread-ids.ts";
+import { encodeTimer } from "../../run/store/timer-documents.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import { pendingWaits } from "./pending-waits.ts";
+import { SignalInbox } from "./signal-inbox.ts";
+
+/** Far longer than a send takes, so that the recovery timer does not fire before the signal is stored. */
+const recoveryDelayMs = 30_000;
+
+export interface OutgoingSignal {
+  readonly threadId: string;
+  readonly name: string;
+  readonly payload: unknown;
+  readonly options: SignalOptions;
+}
+
+/**
+ * Stores a signal, and sets a timer for the run that is waiting for it, whose ID it returns. A run that starts waiting
+ * after this has read the thread finds the signal through a timer of its own.
+ */
+export async function sendSignal(
+  saver: Saver,
+  { threadId, name, payload, options }: OutgoingSignal,
+  ports: Ports,
+): Promise<SignalReceipt & { readonly runId: string | undefined }> {
+  checkObject("options", options);
+  checkNames("signal: ", options, { idempotencyKey: true, caller: true, user: true, tenant: true });
+  checkContext(options);
+  // The waits of a companion thread cannot be decoded, so its recovery timer would be retried forever.
+  if (threadOf(threadId) !== undefined)
+    throw invalid("threadId", `must not start with the reserved prefix "${langgraphPrefix}"`);
+  checkZone((await saver.identity(threadId)).zone, "threadId", threadId);
+  // This timer wakes the thread if the process dies after it has stored the signal.
+  const recovery = encodeTimer({ dueMs: ports.clock.wallMs() + recoveryDelayMs, threadId }, ports.ids);
+  await writeDocument(saver, recovery);
+  // If this fails, the timer fires once without effect.
+  const deleteRecovery = () => saver.deleteDocument(recovery.key, recovery.version).catch(() => undefined);
+  try {
+    const isNew = await new SignalInbox(saver, threadId, ports).append(name, payload, options.idempotencyKey, options);
+    // A duplicate sets a timer too, because the first call may have failed before it did.
+    const runId = await setSignalTimer(saver, threadId, ports);
+    await deleteRecovery();
+    return { duplicate: !isNew, runId };
+  } catch (thrown) {
+    if (AgentmaticError.is(thrown, "InvalidArgument", "ResourceExhausted")) await deleteRecovery();
+    throw thrown;
+  }
+}
+
+/** Sets an immediate timer for the run that is waiting for a signal on the thread, if any, and returns its ID. */
+export async function setSignalTimer(saver: Saver, threadId: string, ports: Ports): Promise<string | undefined> {
+  const waits = pendingWaits(await saver.get(threadId, ""));
+  const runId = waits.find(({ wait, owner }) => owner && wait.kind === "signal")?.owner;
+  if (runId !== undefined)
+    await writeDocument(saver, encodeTimer({ dueMs: ports.clock.wallMs(), runId, threadId }, ports.ids));
+  return runId;
+}

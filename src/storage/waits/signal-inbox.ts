@@ -1,0 +1,163 @@
+/** Stores the signals that a thread has received but not consumed, in one document per thread. */
+import { sha256 } from "@noble/hashes/sha2.js";
+import { bytesToHex, utf8ToBytes } from "@noble/hashes/utils.js";
+import { AgentmaticError, invalid } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import { checkName } from "../../run/ids.ts";
+import { type Owned, type Owner, ownerOf } from "../../run/owner.ts";
+import { checkSignalName } from "../../run/request/signal-request.ts";
+import { type DocumentKey, writeDocument } from "../../run/store/collections.ts";
+import { type DocumentStore, damagedDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
+import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
+
+export const inboxPrefix = "signal/";
+export const maxPendingSignals = 100;
+/** Leaves room in the document for the idempotency keys. */
+export const maxPendingBytes = 49_152;
+const maxRememberedKeys = 500;
+/** Each conflict means that another writer succeeded, so this is enough for concurrent senders to fill the inbox. */
+const maxWriteAttempts = 2 * maxPendingSignals;
+
+/** The owner is the sender, by whom erasure finds a signal to a thread that never started. */
+export interface StoredSignal extends Owner {
+  readonly id: string;
+  readonly name: string;
+  readonly payload: unknown;
+  readonly sentAtMs: number;
+  /** Set between the two steps of its removal. */
+  readonly isDelivered?: true;
+}
+
+interface Inbox {
+  readonly format: 1;
+  /** Oldest first. */
+  readonly signals: readonly StoredSignal[];
+  /** Hashes of the latest idempotency keys. They outlive their signals, because a sender may retry late. */
+  readonly keys: readonly string[];
+  readonly lastSentAtMs: number;
+}
+
+const emptyInbox: Inbox = { format: 1, signals: [], keys: [], lastSentAtMs: 0 };
+
+export class SignalInbox {
+  readonly #store: DocumentStore;
+  readonly #key: DocumentKey;
+  readonly #ports: Pick<Ports, "clock" | "ids">;
+
+  constructor(store: DocumentStore, threadId: string, ports: Pick<Ports, "clock" | "ids">) {
+    this.#store = store;
+    this.#key = `${inboxPrefix}${threadId}`;
+    this.#ports = ports;
+  }
+
+  async list(): Promise<readonly StoredSignal[]> {
+    return decodeInbox(await this.#store.getDocument(this.#key)).signals;
+  }
+
+  /** Returns false if the signal was already received. Throws `ResourceExhausted` if the inbox is full. */
+  async append(name: string, payload: unknown, idempotencyKey?: string, sender: Owned = {}): Promise<boolean> {
+    checkSignalName(name);
+    if (idempotencyKey !== undefined) checkIdempotencyKey(idempotencyKey);
+    const signal = {
+      id: this.#ports.ids.next(),
+      name,
+      payload: payload ?? null,
+      sentAtMs: this.#ports.clock.wallMs(),
+      ...ownerOf(sender),
+    };
+    const bytes = encodeValue(signal.payload, "payload").length;
+    if (bytes > maxPendingBytes)
+      throw invalid("payload", `is ${bytes} bytes, which exceeds the limit of ${maxPendingBytes}; send a reference`);
+    // A signal without a key gets one, because a store may report a conflict for a write that it applied and retried.
+    const key = bytesToHex(sha256(utf8ToBytes(`${name}\n${idempotencyKey ?? signal.id}`))).slice(0, 24);
+    let isNew = true;
+    await this.#update((inbox) => {
+      if (inbox.keys.includes(key)) {
+        isNew = idempotencyKey === undefined || inbox.signals.some(({ id }) => id === signal.id);
+        return undefined;
+      }
+      const signals = [...inbox.signals, signal];
+      checkCapacity(signals);
+      return { ...inbox, signals, keys: [...inbox.keys, key].slice(-maxRememberedKeys), lastSentAtMs: signal.sentAtMs };
+    });
+    return isNew;
+  }
+
+  /** Adds an imported thread's signals ahead of those already here. Throws `ResourceExhausted` if they do not fit. */
+  async merge(imported: Inbox): Promise<void> {
+    await this.#update((inbox) => {
+      const known = new Set(inbox.signals.map(({ id }) => id));
+      const signals = [...imported.signals.filter(({ id }) => !known.has(id)), ...inbox.signals];
+      checkCapacity(signals);
+      return { ...inbox, signals, keys: [...new Set([...imported.keys, ...inbox.keys])].slice(-maxRememberedKeys) };
+    });
+  }
+
+  /** Prepares the removal of these signals. Returns false if none of them is here. */
+  async markDelivered(ids: ReadonlySet<string>): Promise<boolean> {
+    let isAnyHere = false;
+    await this.#update((inbox) => {
+      isAnyHere = inbox.signals.some(({ id }) => ids.has(id));
+      const signals = inbox.signals.map((signal) =>
+        ids.has(signal.id) ? { ...signal, isDelivered: true as const } : signal,
+      );
+      return isAnyHere ? { ...inbox, signals } : undefined;
+    });
+    return isAnyHere;
+  }
+
+  /** Removes those of the signals that are marked as delivered. Returns false if others remain. */
+  async removeDelivered(ids: ReadonlySet<string>): Promise<boolean> {
+    let isComplete = true;
+    await this.#update((inbox) => {
+      const signals = inbox.signals.filter(({ id, isDelivered }) => !(isDelivered && ids.has(id)));
+      isComplete = !signals.some(({ id }) => ids.has(id));
+      return signals.length === inbox.signals.length ? undefined : { ...inbox, signals };
+    });
+    return isComplete;
+  }
+
+  /** Applies `change` by compare-and-set, unless it returns undefined. */
+  async #update(change: (inbox: Inbox) => Inbox | undefined): Promise<void> {
+    for (let attempt = 0; attempt < maxWriteAttempts; attempt++) {
+      const stored = await this.#store.getDocument(this.#key);
+      const next = change(decodeInbox(stored));
+      if (!next) return;
+      try {
+        const versions = { version: this.#ports.ids.next(), expected: stored?.version ?? null };
+        await writeDocument(this.#store, { key: this.#key, ...versions, value: encodeValue(next, "signal") });
+        return;
+      } catch (thrown) {
+        if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
+      }
+    }
+    throw new AgentmaticError("Unavailable", "Too many signals are being sent to this thread at once. Try again.");
+  }
+}
+
+/** Returns an inbox's stored value with only the signals of some senders, or undefined if that leaves none. */
+export function filterInbox(document: StoredDocument, keeps: (sender: Owner) => boolean): Uint8Array | undefined {
+  const inbox = decodeInbox(document);
+  const signals = inbox.signals.filter((signal) => keeps(signal));
+  return signals.length > 0 ? encodeValue({ ...inbox, signals }, "signal") : undefined;
+}
+
+/** Throws `DataLoss` if the document is corrupt. */
+export function decodeInbox(document: StoredDocument | undefined): Inbox {
+  if (!document) return emptyInbox;
+  const inbox = decodeValue(document.value) as Inbox | null;
+  if (inbox?.format === 1 && Array.isArray(inbox.signals) && Array.isArray(inbox.keys)) return inbox;
+  throw damagedDocument(document.key);
+}
+
+function checkIdempotencyKey(key: string): void {
+  if (typeof key !== "string" || key === "") throw invalid("idempotencyKey", "must be a non-empty string");
+  checkName("idempotencyKey", key);
+}
+
+function checkCapacity(signals: readonly StoredSignal[]): void {
+  if (signals.length === 1) return;
+  if (signals.length <= maxPendingSignals && encodeValue(signals, "signal").length <= maxPendingBytes) return;
+  const text = `A thread holds at most ${maxPendingSignals} unconsumed signals of ${maxPendingBytes} bytes in total. Send this one again after the graph has consumed some.`;
+  throw new AgentmaticError("ResourceExhausted", text, { details: { limit: "signals" } });
+}

@@ -1,0 +1,75 @@
+/** Fires stored timers. Any number of processes may run it, because firing a timer twice starts the same wake run. */
+
+import type { Ports, Timers } from "../../ports.ts";
+import { type BackgroundJob, jobIntervalsMs } from "../../run/background-job.ts";
+import type { ParentRef } from "../../run/run-record.ts";
+import type { StoredDocument } from "../../run/store/document-store-interface.ts";
+import { DueTimePoller } from "../../run/store/due-time-poller.ts";
+import { decodeTimer, type ThreadTimer, type Timer, timerPrefix } from "../../run/store/timer-documents.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import { setSignalTimer } from "./send-signal.ts";
+
+export interface TimerSchedulerOptions {
+  readonly saver: Saver;
+  readonly ports: Ports;
+  /** Resolves with false, or throws `ResidencyViolation`, if this process is outside the thread's regions. */
+  readonly isInRegion: (threadId: string) => Promise<boolean>;
+  /** Wakes the run if it is due. Resolves with false to keep the timer and be called again later. */
+  readonly fire: (timer: Timer) => Promise<boolean>;
+  /** Like `fire`, for the timer of a run's children. */
+  readonly checkChildren?: ((parent: ParentRef) => Promise<boolean>) | undefined;
+  /** Called once a fired timer has been deleted, or may have been. */
+  readonly onDeleted?: (timer: Timer | ThreadTimer) => void;
+  /** Whether the scheduler keeps the process alive. */
+  readonly keepAlive: boolean;
+  /** Called when there is nothing to do before `untilMs`, which is infinity if no timer is stored. */
+  readonly onIdle?: (untilMs: number) => void;
+}
+
+/** A virtual clock would take minutes of real time to step through days of polls. */
+export const virtualPollIntervalMs = 86_400_000;
+
+export class TimerScheduler implements BackgroundJob {
+  readonly #options: TimerSchedulerOptions;
+  readonly #poller: DueTimePoller;
+
+  constructor(options: TimerSchedulerOptions) {
+    const { saver, ports, keepAlive, onIdle, onDeleted } = options;
+    const timers: Timers = { after: (delayMs, run) => ports.timers.after(delayMs, run, { keepAlive }) };
+    this.#options = options;
+    this.#poller = new DueTimePoller({
+      documents: saver,
+      keyPrefix: timerPrefix,
+      ports: { ...ports, timers },
+      intervalMs: ports.timers.virtual ? virtualPollIntervalMs : jobIntervalsMs.timers,
+      subject: "timers",
+      fire: async (document) => ((await this.#fire(document)) ? "done" : "retry"),
+      onIdle,
+      onDeleted: onDeleted && ((document) => onDeleted(decodeTimer(document))),
+    });
+  }
+
+  start(): void {
+    this.#poller.start();
+  }
+
+  /** Call this after a timer was stored. */
+  pollNow(): void {
+    this.#poller.pollNow();
+  }
+
+  close(): Promise<void> {
+    return this.#poller.close();
+  }
+
+  async #fire(document: StoredDocument): Promise<boolean> {
+    const { saver, ports, isInRegion, fire, checkChildren } = this.#options;
+    const timer = decodeTimer(document);
+    if (!(await isInRegion(timer.threadId))) return false;
+    if (timer.runId !== undefined) return await fire(timer);
+    if (timer.childrenOf !== undefined)
+      return (await checkChildren?.({ threadId: timer.threadId, runId: timer.childrenOf })) ?? false;
+    if (await setSignalTimer(saver, timer.threadId, ports)) this.pollNow();
+    return true;
+  }
+}

@@ -1,0 +1,282 @@
+/** `connectChat` with the AI SDK's own chat client, connected directly to a handler. */
+import { AbstractChat, type ChatInit, type ChatState, isToolUIPart, type UIMessage } from "ai";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { z } from "zod";
+import { Agent, MemorySaver, tool } from "../../../../src/mod.ts";
+import { connectChat } from "../../../../src/sdk/ai-sdk/client/mod.ts";
+import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
+import type { FetchHandler } from "../../../../src/server/http/cors.ts";
+import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
+import { invalidField } from "../../../support/error-matchers.ts";
+import { createResearchTeam } from "../../../support/research-team.ts";
+import { replayable } from "../../../support/seed.ts";
+import { until } from "../../../support/wait.ts";
+import { api, TestChat } from "./test-chat.ts";
+
+class Chat extends AbstractChat<UIMessage> {
+  constructor({ messages = [], ...init }: ChatInit<UIMessage>) {
+    const state: ChatState<UIMessage> = {
+      status: "ready",
+      error: undefined,
+      messages,
+      pushMessage: (message) => void state.messages.push(structuredClone(message)),
+      popMessage: () => void state.messages.pop(),
+      replaceMessage: (index, message) => void state.messages.splice(index, 1, structuredClone(message)),
+      snapshot: (value) => structuredClone(value),
+    };
+    super({ ...init, state });
+  }
+}
+
+async function openPage(handler: FetchHandler, init: ChatInit<UIMessage> = {}) {
+  const closed = new AbortController();
+  onTestFinished(() => closed.abort());
+  const polls: object[] = [];
+  const fetch = async (url: string | URL | Request, options?: RequestInit) => {
+    const response = await handler(new Request(url, options));
+    if (String(url).includes("/messages") && response.ok) polls.push((await response.clone().json()) as object);
+    return response;
+  };
+  const chat = await connectChat(Chat, { ...init, id: "c1", api, fetch, pollMs: 5, signal: closed.signal });
+  const transcript = () => Reflect.get(TestChat.prototype, "transcript", chat);
+  const requests = () =>
+    chat.messages
+      .flatMap(({ parts }) => parts.filter(isToolUIPart))
+      .filter(({ state }) => state === "approval-requested");
+  const decide = (approved: boolean) => chat.addToolApprovalResponse({ id: requests()[0]!.approval!.id, approved });
+  /** The second poll from now has certainly been requested after this call, and the third after its response was applied. */
+  const catchUp = async () => {
+    const count = polls.length + 3;
+    await until(() => polls.length >= count && chat.status !== "streaming", { what: "three polls", everyMs: 2 });
+  };
+  return { chat, transcript, requests, decide, catchUp, polls };
+}
+
+function createDesk() {
+  const paid: string[] = [];
+  const define = (name: string, approver: "staff" | "user") =>
+    tool({ name, description: name, input: z.object({}), approver, execute: () => paid.push(name) && "paid" });
+  const llm = scriptedModel(({ prompt }) => {
+    const { role, content } = prompt.at(-1)!;
+    const text = JSON.stringify(content);
+    if (role === "tool") return text.includes("paid") ? "Paid." : "Declined.";
+    if (text.includes("tips")) return [toolCall("tip", {}), toolCall("tip", {})];
+    return text.includes("refund") ? toolCall("refund", {}) : "Hello.";
+  });
+  const saver = new MemorySaver();
+  const tools = [define("refund", "staff"), define("tip", "user")];
+  const agent = Agent.builder("desk").llm(llm).tools(tools).checkpoint(saver).build();
+  const handlerFor = (staff: boolean) => chatHandler(agent, { authorize: () => ({ staff }), maxWaitMs: 600_000 });
+  return { paid, saver, customer: handlerFor(false), staff: handlerFor(true) };
+}
+
+describe("an idle page", () => {
+  test("does not stay busy for staff, and shows their decision", async () => {
+    const desk = createDesk();
+    const [customer, staff] = [await openPage(desk.customer), await openPage(desk.staff)];
+    await customer.chat.sendMessage({ text: "refund" });
+    expect([customer.chat.status, customer.transcript()]).toEqual([
+      "ready",
+      ["refund", "tool-refund: input-available"],
+    ]);
+    await until(() => staff.requests().length > 0 && staff.chat.status === "ready", { what: "the request" });
+    await staff.decide(true);
+    await expect.poll(customer.transcript).toEqual(["refund", "tool-refund: paid | Paid."]);
+    expect(desk.paid).toEqual(["refund"]);
+  });
+
+  test("equals the history after any sequence of turns and decisions in other pages", () =>
+    replayable(async (random) => {
+      const desk = createDesk();
+      const [watcher, customer, staff] = await Promise.all(
+        [desk.customer, desk.customer, desk.staff].map((handler) => openPage(handler)),
+      );
+      for (let step = 0; step < 12; step++) {
+        const action = ["hi", "refund", "decide", "decide", "stop"][Math.floor(random() * 5)]!;
+        if (action === "stop") await customer!.chat.stop();
+        else if (action !== "decide") await (random() < 0.5 ? watcher : customer)!.chat.sendMessage({ text: action });
+        else if (staff!.requests().length > 0) await staff!.decide(random() < 0.5);
+        await Promise.all([watcher!.catchUp(), customer!.catchUp(), staff!.catchUp()]);
+        const agrees = async () =>
+          expect([watcher!.transcript(), customer!.transcript(), staff!.transcript()]).toEqual(
+            await Promise.all(
+              [desk.customer, desk.customer, desk.staff].map(
+                async (handler) => (await TestChat.load(handler)).transcript,
+              ),
+            ),
+          );
+        await vi.waitFor(agrees, { timeout: 30_000 });
+      }
+    }));
+
+  test("neither reads nor receives a conversation that has not changed", async () => {
+    const desk = createDesk();
+    const page = await openPage(desk.customer);
+    await page.chat.sendMessage({ text: "refund" });
+    await until(() => page.polls.length > 1 && !("messages" in page.polls.at(-1)!), { what: "an unchanged history" });
+    const read = vi.spyOn(desk.saver, "get");
+    await page.catchUp();
+    expect(read).not.toHaveBeenCalled();
+  });
+
+  test("keeps a decision that waits for the rest of its step", async () => {
+    const desk = createDesk();
+    const page = await openPage(desk.customer);
+    await page.chat.sendMessage({ text: "tips" });
+    await page.decide(true);
+    await page.catchUp();
+    expect(page.requests()).toHaveLength(1);
+    await page.decide(true);
+    await expect.poll(() => desk.paid).toEqual(["tip", "tip"]);
+  });
+
+  test("keeps a message that could not be sent, reports a denial once, and recovers", async () => {
+    const desk = createDesk();
+    let [isAllowed, denials] = [true, 0];
+    const denial = () => Response.json({ error: { code: "PermissionDenied", message: "No" } }, { status: 403 });
+    const onError = vi.fn();
+    const page = await openPage(async (request) => (isAllowed || !++denials ? desk.customer(request) : denial()), {
+      onError,
+    });
+    isAllowed = false;
+    await until(() => denials >= 3, { what: "three denials" });
+    expect(onError.mock.calls).toMatchObject([[{ code: "PermissionDenied" }]]);
+    await page.chat.sendMessage({ text: "hi" });
+    isAllowed = true;
+    await page.catchUp();
+    await page.chat.regenerate();
+    expect(page.transcript()).toEqual(["hi", "Hello."]);
+  });
+
+  test("follows a handler that sends only the messages, as release 0.3 does", async () => {
+    const desk = createDesk();
+    const page = await openPage((request) =>
+      desk.customer(request.method === "GET" ? new Request(request.url.split("?")[0]!) : request),
+    );
+    await (await TestChat.load(desk.customer)).sendMessage({ text: "hi" });
+    await expect.poll(page.transcript).toEqual(["hi", "Hello."]);
+  });
+});
+
+describe("a sub-agent's progress", () => {
+  const searching = 'tool-researcher: {"agent":"researcher","text":"","tools":["search"]}';
+  const setUp = (runAs: "child" | "background", sendSubagents = true) => {
+    const team = createResearchTeam();
+    const lead = team.createLead({ runAs }, { checkpointer: new MemorySaver() });
+    return { ...team, handler: chatHandler(lead, { authorize: () => true, sendSubagents }) };
+  };
+
+  test("shows for a child run, also after a reload and with reconnectingFetch alone", async () => {
+    const { handler, finishSearches } = setUp("child");
+    const chat = await TestChat.load(handler, { reconnects: true });
+    const answer = chat.sendMessage({ text: "research tea" });
+    await expect.poll(() => chat.transcript[1]).toBe(searching);
+    const reloaded = await openPage(handler);
+    await expect.poll(() => reloaded.transcript()[1]).toBe(searching);
+    finishSearches();
+    await answer;
+    expect(chat.transcript[1]).toBe("tool-researcher: facts on tea | Re: facts on tea");
+    await expect.poll(reloaded.transcript).toEqual(chat.transcript);
+  });
+
+  test("gives way to the child's approval request and its result", async () => {
+    const { handler, searches, finishSearches } = setUp("child");
+    const page = await openPage(handler);
+    await page.chat.sendMessage({ text: "research paid" });
+    await page.decide(true);
+    await until(() => searches.length > 0, { what: "the search" });
+    await expect.poll(() => page.transcript()[1]).toContain(searching);
+    finishSearches();
+    await expect.poll(page.transcript).toEqual(["research paid", "tool-researcher: facts on paid | Re: facts on paid"]);
+  });
+
+  test("shows for a background task until its result arrives", async () => {
+    const { handler, finishSearches } = setUp("background");
+    const page = await openPage(handler);
+    await page.chat.sendMessage({ text: "research tea" });
+    await expect.poll(() => page.transcript()[1]).toBe(`${searching} | On it.`);
+    finishSearches();
+    await expect
+      .poll(() => page.transcript()[1])
+      .toMatch(/^tool-researcher: Started .* \| On it\. \| News: facts on tea$/);
+  });
+
+  test.each(["child", "background"] as const)("of a %s run stays private without sendSubagents", async (runAs) => {
+    const { handler, searches, finishSearches } = setUp(runAs, false);
+    const seen: string[] = [];
+    const page = await openPage(async (request) => {
+      const response = await handler(request);
+      response
+        .clone()
+        .text()
+        .then(
+          (text) => seen.push(text),
+          () => undefined,
+        );
+      return response;
+    });
+    const answer = page.chat.sendMessage({ text: "research tea" });
+    await until(() => searches.length > 0, { what: "the search" });
+    if (runAs === "background") await page.catchUp();
+    finishSearches();
+    await answer;
+    await expect.poll(() => page.transcript()[1]).toContain("facts on tea");
+    expect(seen.join()).not.toContain("preliminary");
+  });
+});
+
+test.each(["user", "staff"] as const)(
+  "asks the %s again after a deploy has changed the tool's schema",
+  async (approver) => {
+    const [saver, execute] = [new MemorySaver(), vi.fn(() => "paid")];
+    const release = (unit: string) => {
+      const pay = tool({ name: "pay", description: "Pays", input: z.object({}).describe(unit), approver, execute });
+      const llm = scriptedModel(({ prompt }) => (prompt.length === 1 ? toolCall("pay", {}) : "Noted."));
+      return Agent.builder("desk").llm(llm).tools([pay]).checkpoint(saver).build();
+    };
+    let agent = release("cents");
+    const page = await openPage((request) =>
+      chatHandler(agent, { authorize: () => ({ staff: approver === "staff" }) })(request),
+    );
+    await page.chat.sendMessage({ text: "pay" });
+    const [first] = page.requests();
+    agent = release("dollars");
+    if (approver === "staff") {
+      // This turn raises the request again, under the new schema.
+      await (await openPage(chatHandler(agent, { authorize: () => true }))).chat.sendMessage({ text: "news?" });
+      await until(() => page.chat.messages.length > 2 && page.chat.status === "ready", { what: "the later turn" });
+      await page.catchUp();
+    }
+    await page.decide(true);
+    const asksAgain = () =>
+      page.chat.status === "ready" && page.requests().some(({ approval }) => approval?.id !== first?.approval?.id);
+    await until(asksAgain, { what: "the second request" });
+    await page.catchUp();
+    expect(execute).not.toHaveBeenCalled();
+    await page.decide(true);
+    await expect.poll(() => page.transcript().at(-1)).toMatch(/tool-pay: paid \| Noted\.$/);
+    expect(execute).toHaveBeenCalledOnce();
+  },
+);
+
+test("stop() cancels the answer on the server", async () => {
+  const team = createResearchTeam();
+  const saver = new MemorySaver();
+  const page = await openPage(chatHandler(team.createLead({}, { checkpointer: saver }), { authorize: () => true }));
+  void page.chat.sendMessage({ text: "slow" });
+  const statuses = async () => (await saver.listRuns({ limit: 10 })).map(({ state }) => state.status);
+  await expect.poll(statuses).toEqual(["running"]);
+  await page.chat.stop();
+  expect([await statuses(), page.chat.status]).toEqual([["cancelled"], "ready"]);
+});
+
+test("rejects invalid options, and a chat that the user may not read", async () => {
+  await expect(connectChat(Chat, { id: "" })).rejects.toEqual(invalidField("id"));
+  await expect(connectChat(Chat, { id: "c1", pollMs: 0 })).rejects.toEqual(invalidField("pollMs"));
+  // @ts-expect-error The history comes from the handler.
+  await expect(connectChat(Chat, { id: "c1", messages: [] })).rejects.toEqual(invalidField("messages"));
+  const denying = chatHandler(createResearchTeam().createLead({}, { checkpointer: new MemorySaver() }), {
+    authorize: () => false,
+  });
+  await expect(openPage(denying)).rejects.toMatchObject({ code: "PermissionDenied" });
+});

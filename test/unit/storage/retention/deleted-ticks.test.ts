@@ -1,0 +1,57 @@
+/** A tick's run ends and is deleted while its schedule is still due, because the submitting coordinator has stalled. */
+import { describe, expect, test, vi } from "vitest";
+import { MemorySaver, type Ports, type Saver } from "../../../../src/mod.ts";
+import { scheduledRunId } from "../../../../src/run/request/normalize-scheduled-run.ts";
+import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
+import { ThreadHistory } from "../../../../src/storage/retention/thread-history.ts";
+import { expireUnscheduledMarkers } from "../../../../src/storage/retention/unscheduled-threads.ts";
+import { deleteThread } from "../../../../src/storage/savers.ts";
+import { stepsGraph, TestCluster } from "../../cluster/test-cluster.ts";
+
+const dueMs = 60_000;
+const runId = scheduledRunId("s", dueMs);
+const deletions: Record<string, (saver: Saver, ports: Ports) => Promise<unknown>> = {
+  thread: (saver, ports) => deleteThread(saver, runId, { ports }),
+  run: (saver, ports) => new ThreadHistory(saver, runId, ports).deleteRun(runId, expect.unreachable),
+};
+
+describe.each([{ atMs: dueMs }, { cron: "* * * * *" }])("the tick of %o", (timing) => {
+  test.each([
+    ["thread", "dies"],
+    ["thread", "continues"],
+    ["run", "dies"],
+    ["run", "continues"],
+  ])("runs once if its %s is deleted and the coordinator %s", async (deleted, fate) => {
+    const onStep = vi.fn();
+    const cluster = new TestCluster(stepsGraph(onStep));
+    await cluster.addWorker("w0");
+    const saver = new MemorySaver({ store: cluster.world.store });
+    const { coordinator, proc } = cluster.addCoordinator();
+    const stall = Promise.withResolvers<void>();
+    vi.spyOn(coordinator, "start").mockImplementationOnce((request) =>
+      coordinator.start(request).finally(() => stall.promise),
+    );
+    const schedule = { scheduleId: "s", ...timing, run: { graph: "steps" } };
+    await cluster.settle(new RunsService(coordinator).putSchedule(schedule));
+    await cluster.advance(dueMs + 5_000);
+    const stepsPerRun = onStep.mock.calls.length;
+    expect(stepsPerRun).toBeGreaterThan(0);
+
+    await deletions[deleted]!(saver, proc.ports);
+    // A sweep keeps the marker for a day, however old the deleted run was.
+    await expireUnscheduledMarkers(saver, 2 * 86_400_000);
+    if (fate === "dies") proc.kill();
+    else stall.resolve();
+    const successor = new RunsService(cluster.addCoordinator().coordinator);
+    // An application registers its cron schedules again when it restarts.
+    if ("cron" in timing) await cluster.settle(successor.putSchedule(schedule));
+    successor.startBackgroundJobs();
+    await cluster.advance(30_000);
+    expect([onStep.mock.calls.length, await saver.getRun(runId)]).toEqual([stepsPerRun, undefined]);
+
+    // The next tick runs, and so does a one-off schedule that is created again.
+    await cluster.settle(successor.putSchedule(schedule));
+    await cluster.advance(35_000);
+    expect(onStep).toHaveBeenCalledTimes(2 * stepsPerRun);
+  });
+});

@@ -1,0 +1,94 @@
+import { expect, test, vi } from "vitest";
+import { AgentmaticError, Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
+import { ThreadRuleStore } from "../../../../src/run/residency/thread-rule-store.ts";
+import { encodeThreadRecord, loadThreadRecord } from "../../../../src/run/store/thread-record.ts";
+import { copyThread, exportThread, importThread } from "../../../../src/storage/transfer/mod.ts";
+import { SignalInbox } from "../../../../src/storage/waits/signal-inbox.ts";
+import { virtualPorts } from "../../../../src/testing/mod.ts";
+
+const detached = { threadId: "t", onWait: "return" } as const;
+const record = { metadata: { owner: "mia" }, caller: "mia", createdAtMs: 1, updatedAtMs: 1 };
+const builder = new StateGraph({ payload: Annotation<unknown>() })
+  .addNode("wait", async (_, ctx) => {
+    await ctx.sleep(60_000);
+    return { payload: await ctx.waitForSignal("go") };
+  })
+  .addEdge(START, "wait");
+
+/** Leaves thread `t` asleep in the source, with metadata and an unconsumed signal. */
+async function setUp(graph = builder) {
+  const [source, target, ports] = [new MemorySaver(), new MemorySaver(), virtualPorts()];
+  const original = graph.compile({ checkpointer: source, ports });
+  await source.putDocument({ ...encodeThreadRecord("t", record), version: "1", expected: null });
+  await original.invoke({}, detached);
+  await original.signal("t", "go", "first", { idempotencyKey: "k" });
+  return { source, target, ports, original, imported: graph.compile({ checkpointer: target, ports }) };
+}
+
+test("an imported thread keeps its metadata, signals and wake time", async () => {
+  const { source, target, ports, imported } = await setUp();
+  const transfer = () => importThread(target, exportThread(source, "t"), { runId: "import" });
+  expect([await transfer(), await transfer()]).toMatchObject([{ waiting: true }, { waiting: true }]);
+  expect(await loadThreadRecord(target, "t")).toMatchObject(record);
+  expect(await imported.signal("t", "go", "again", { idempotencyKey: "k" })).toEqual({ duplicate: true });
+
+  await ports.advance(50_000);
+  await imported.invoke(null, detached);
+  await ports.advance(20_000);
+  expect((await imported.getState({ threadId: "t" }))?.values).toEqual({ payload: "first" });
+});
+
+test("an import keeps the signals that reached the target first", async () => {
+  const { source, target, ports, imported } = await setUp();
+  await imported.signal("t", "go", "second");
+  await copyThread(source, "t", { to: target });
+  expect(await new SignalInbox(target, "t", ports).list()).toMatchObject([{ payload: "first" }, { payload: "second" }]);
+});
+
+test.each(["getDocument", "head", "listRuns", "commits"] as const)(
+  "a signal that is consumed after the export's first %s call reaches the copy once",
+  async (method) => {
+    const twoSteps = new StateGraph({ payload: Annotation<unknown>() })
+      .addNode("sleep", (_, ctx) => ctx.sleep(60_000))
+      .addNode("receive", async (_, ctx) => ({ payload: await ctx.waitForSignal("go") }))
+      .addEdge(START, "sleep")
+      .addEdge("sleep", "receive");
+    for (const graph of [builder, twoSteps]) {
+      const { source, target, ports, imported } = await setUp(graph as never);
+      vi.spyOn(source, method).mockImplementationOnce(async (...args: unknown[]) => {
+        const result = await Reflect.apply(MemorySaver.prototype[method], source, args);
+        await ports.advance(70_000);
+        return result;
+      });
+      await copyThread(source, "t", { to: target });
+      await imported.invoke(null, detached);
+      await ports.advance(70_000);
+      expect((await imported.getState({ threadId: "t" }))?.values).toEqual({ payload: "first" });
+      for (const saver of [source, target]) expect(await new SignalInbox(saver, "t", ports).list()).toEqual([]);
+    }
+  },
+);
+
+test("a failed import leaves no documents", async () => {
+  const { source, target } = await setUp();
+  vi.spyOn(target, "commit").mockRejectedValue(new AgentmaticError("Unavailable", "down"));
+  await expect(copyThread(source, "t", { to: target })).rejects.toMatchObject({ code: "Unavailable" });
+  for (const key of ["thread/t", "signal/t"]) expect(await target.getDocument(key)).toBeUndefined();
+});
+
+test("signals that a failed import leaves behind keep their residency rule", async () => {
+  const { source, ports } = await setUp();
+  const rule = { regions: ["eu-west-1"] };
+  await new ThreadRuleStore(source, ports.ids).narrow("t", rule);
+  const target = new MemorySaver({ region: "eu-west-1" });
+  await new SignalInbox(target, "t", ports).append("go", "second");
+  vi.spyOn(target, "commit").mockRejectedValue(new AgentmaticError("Unavailable", "down"));
+  await expect(copyThread(source, "t", { to: target })).rejects.toMatchObject({ code: "Unavailable" });
+  expect(await new ThreadRuleStore(target, ports.ids).get("t")).toEqual(rule);
+});
+
+test("a branch inherits its source's metadata", async () => {
+  const { source, original } = await setUp();
+  await original.branch({ threadId: "t" }, "branch");
+  expect(await loadThreadRecord(source, "branch")).toMatchObject({ metadata: record.metadata, caller: "mia" });
+});
