@@ -22,6 +22,26 @@ const rows: Row[] = Object.entries(importRules).map(([folder, { folders = [], pa
 }));
 const files = readSources(["src", "adapters", "bin"]);
 
+describe("the layers in ARCHITECTURE.md", () => {
+  const layers = readFileSync(join(root, "ARCHITECTURE.md"), "utf8").match(/(?<=^\| \[`)\w+/gm) ?? [];
+  const topDown = ["testing", "mod.ts", "deprecated.ts", ...layers, "util", "ports.ts", "errors.ts"];
+  const depthOf = (path: string) => topDown.indexOf(path.split("/")[1]!);
+  const sources = files.filter(({ path }) => path.startsWith("src/"));
+
+  it("cover all of src", () => {
+    expect(new Set(sources.map(({ path }) => path.split("/")[1]))).toEqual(new Set(topDown));
+  });
+
+  it("import nothing from above", () => {
+    const upward = sources.flatMap(({ path, imports }) =>
+      imports
+        .filter(({ specifier }) => specifier.startsWith(".") && depthOf(resolve(path, specifier)) < depthOf(path))
+        .map(({ specifier }) => `${path} imports ${specifier}`),
+    );
+    expect(upward).toEqual([]);
+  });
+});
+
 describe("the table of import rules", () => {
   it("has a row for every folder", () => {
     expect(rows.length).toBeGreaterThan(15);
