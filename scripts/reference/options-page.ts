@@ -42,12 +42,16 @@ function findOptionTypes(types: SourceTypes): OptionType[] {
   return [...found.values()];
 }
 
+/** Required fields come first. The compiler's own order depends on the paths of source files. */
 function listFields(types: SourceTypes, type: Type): TsSymbol[] {
   const fields = (type.isUnionType() ? type.getTypes() : [type])
     .flatMap((variant) => types.checker.getPropertiesOfType(variant))
     .filter(({ declarations: [first] }) => first && !/\.d\.[cm]?ts$/.test(first.path))
     .filter((field) => !field.name.includes("@") && types.tag(field, "internal") === undefined);
-  return [...new Map(fields.map((field) => [declarationOf(field), field])).values()];
+  const isOptional = ({ flags }: TsSymbol) => Number((flags & SymbolFlags.Optional) !== 0);
+  return [...new Map(fields.map((field) => [declarationOf(field), field])).values()].sort(
+    (a, b) => isOptional(a) - isOptional(b) || a.name.localeCompare(b.name, "en"),
+  );
 }
 
 /** Returns the largest other type whose fields are all fields of `type`. */
