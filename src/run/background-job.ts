@@ -25,7 +25,7 @@ export const jobIntervalsMs = {
   waitRepair: 10_000,
   schedules: 10_000,
   webhooks: 10_000,
-  /** A thread's TTL is given in minutes. */
+  /** Once a minute, because the TTLs of single threads are set in minutes. */
   threadExpiry: 60_000,
   cleanup: 3_600_000,
 } as const;

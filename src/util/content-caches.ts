@@ -30,7 +30,7 @@ export function countContentFills(): number {
 const maxUnwatchedMs = 60_000;
 const expiring: WeakSet<Timers> = new WeakSet();
 
-/** For a process without an `ErasureWatcher`. These caches are cheap to refill, so they expire without a request. */
+/** Clears the content caches within a minute. A process without an `ErasureWatcher` relies on this to drop erased data. */
 export function expireContentCaches(timers: Timers): void {
   if (fills === 0 || expiring.has(timers)) return;
   expiring.add(timers);

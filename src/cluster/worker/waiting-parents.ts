@@ -19,7 +19,7 @@ export class WaitingParents {
     return this.#waiting.size;
   }
 
-  /** The runs that have ever released their slot. */
+  /** Counts the unfinished attempts that have released their slot, including those that have taken it again. */
   get size(): number {
     return this.#waiting.size + this.#continued.size;
   }

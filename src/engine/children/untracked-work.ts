@@ -1,7 +1,11 @@
 /**
- * The engine cannot see a plain `fetch` or timer, so it may suspend a task in the middle of one. The task's code then continues,
- * and reveals that with its next call or its end. This is logged, which wakes the parent and pins the task: later executions stay
- * in memory for as long as they wait for children.
+ * Handles work that the engine cannot see, such as a plain `fetch` or timer:
+ *
+ * 1. The engine suspends a task in the middle of such work.
+ * 2. The task's code continues anyway, and makes another call or ends.
+ * 3. The worker records that in the child log, which wakes the parent.
+ *
+ * Later executions of that task are pinned: they stay in memory for as long as they wait for children.
  */
 import type { AwaitedChildren, Wait } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import type { ChildLog } from "../../storage/waits/children/child-log.ts";

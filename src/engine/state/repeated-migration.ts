@@ -49,7 +49,7 @@ export function migrateOnce(
       values: { ...once.values, ...Object.fromEntries(unstable.map((name) => [name, input.values[name]])) },
     };
   } catch {
-    // A function that rejects its own result has just accepted the stored values as unconverted.
+    // `migrate` accepted the stored values but rejects its own output, so the stored values still needed converting.
     return once;
   }
 }

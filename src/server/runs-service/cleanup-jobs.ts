@@ -1,4 +1,7 @@
-/** Deletes what no request will: expired memories and threads, the threads of stateless runs, and the rest of crashed deletions. */
+/**
+ * Creates the jobs that delete expired memories, expired threads and the threads of stateless runs, and that finish deletions
+ * which a crash interrupted.
+ */
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";

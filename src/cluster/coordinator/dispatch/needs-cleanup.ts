@@ -13,7 +13,7 @@ export function hasBegunWork({ spec, state }: RunSummary): boolean {
 }
 
 export async function needsCleanup(saver: Saver, record: RunSummary): Promise<boolean> {
-  // A worker of release 0.2 replaces the catalog entry with one that has no handler.
+  // The run's own flag comes first, because a 0.2 worker replaces the catalog entry with one that has no handler.
   if (record.spec.cleanup) return hasBegunWork(record);
   return hasBegunWork(record) && (await readCatalogEntry(saver, record))?.cleanup === true;
 }

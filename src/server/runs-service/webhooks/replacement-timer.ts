@@ -1,6 +1,6 @@
 /**
- * Reports a replaced question if the coordinator of the new input dies. While that input's run is unfinished, the timer moves
- * ever further ahead, so that a backlog is not polled. Its keys are derived, so that all coordinators move the same document.
+ * Sends a paused run's final webhook if new input replaces its question and that input's coordinator dies. The timer backs off
+ * while the new run is unfinished, so that a backlog is not polled. Its keys are deterministic, so all coordinators write the same one.
  */
 import { AgentmaticError } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";

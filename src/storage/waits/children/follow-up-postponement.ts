@@ -25,8 +25,8 @@ export async function mustPostponeFollowUp(
 }
 
 /**
- * Whether a follow-up that is no longer postponed must be dropped. An agent's has no data, since its next turn or
- * retry collects the results. Starting it would replace a failed turn, and a later retry would repeat that turn's tools.
+ * Whether a follow-up without messages must be dropped because the thread's latest work failed. Starting it would replace the
+ * failed turn, and a later retry would repeat that turn's tools. The agent's next turn or retry collects the results anyway.
  */
 export async function mustDropFollowUp(
   saver: Saver,

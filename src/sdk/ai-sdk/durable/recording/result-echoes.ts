@@ -1,6 +1,8 @@
 /**
  * The SDK must be told at once whether a tool call has preliminary results, before the durable call has run the tool or found its
- * stored result. So a tool that may return an iterable always does. The SDK reports the last item of an iterable twice, as a
+ * stored result. The wrapper therefore returns an iterable whenever the tool might.
+ *
+ * The SDK reports the last item of an iterable twice, as a
  * preliminary and as the final result. If the tool did not yield that item, the first report is an echo and must be removed.
  */
 import type { StreamPart } from "../call-protocol.ts";
