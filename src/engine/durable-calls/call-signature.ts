@@ -8,6 +8,8 @@ export type CallTiming = "delayed" | "overlapping" | "concurrent";
 export interface CallSignature {
   /** A hash of the sequence, name and arguments, numbered among equal calls. Absent without serializable arguments. */
   readonly key?: string;
+  /** The ID of a caught failure. If a retry does not repeat that failure, `key` no longer applies. */
+  readonly keyNeedsFailure?: string;
   readonly timing?: CallTiming;
   /** The `CallTimingTracker.turn` in which the call was made. Absent before release 0.4. */
   readonly turn?: string;

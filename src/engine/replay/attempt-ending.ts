@@ -13,6 +13,7 @@ import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { BlockedCalls } from "./blocked-calls.ts";
 import { pauseTurn } from "./late-calls.ts";
 import { Pauses } from "./pauses.ts";
+import { RaceTrial } from "./race-trial.ts";
 import type { ChildResults, ResultSequencer } from "./result-sequencer.ts";
 import { watchForStuckReplay } from "./stuck-replay.ts";
 
@@ -57,8 +58,6 @@ export class AttemptEnding {
   hasFinished = false;
   /** Whether the function has ignored the interrupt of a wait that lost a hidden race (`pauses.ts`). */
   hasIgnoredWait = false;
-  /** Whether the function is paused by a wait that it either caught or left behind in a hidden race. */
-  mayAwaitRaceLoser = false;
   readonly #attempt: TaskAttempt;
   readonly #sequencer: ResultSequencer;
   readonly #blocked: BlockedCalls;
@@ -77,6 +76,9 @@ export class AttemptEnding {
   #isHandingOff = false;
   /** Whether a wait that may have lost a hidden race has stopped a function that was still running calls. */
   #hasStoppedPossibleWinner = false;
+  /** Whether the function is paused by a wait that it either caught or left behind in a hidden race. */
+  #mayAwaitRaceLoser = false;
+  #trial: RaceTrial | undefined;
   #refusedCalls = 0;
 
   constructor(attempt: TaskAttempt, sequencer: ResultSequencer, blocked: BlockedCalls, onQuestion: () => void) {
@@ -97,6 +99,11 @@ export class AttemptEnding {
     return this.#interrupted !== undefined;
   }
 
+  /** Whether a wait pauses the function although it may have lost a hidden race, and a trial has not shown that. */
+  get keepsPossibleLoser(): boolean {
+    return this.#mayAwaitRaceLoser && this.pauses.isCaught && !this.#trial?.isRequested;
+  }
+
   onStart(): void {
     this.hasFinished = false;
     this.#sequencer.wake();
@@ -105,6 +112,7 @@ export class AttemptEnding {
   /** Notes a call or a result. */
   onProgress(): void {
     this.#isSuspending = false;
+    this.#trial?.stop();
     this.#cancelStuckWatch?.();
     this.#blocked.onBusy();
   }
@@ -123,7 +131,7 @@ export class AttemptEnding {
   refuseQuestion(): GraphInterrupt | undefined {
     const { barrier } = this.pauses;
     if (!barrier || this.hasFinished) return undefined;
-    if (!this.#interrupted || this.#isReleasing) this.pauses.onCaught();
+    if (!this.#interrupted || this.#isReleasing) this.#onCaught();
     if (++this.#refusedCalls === maxRefusedCalls) this.#abandon(barrier);
     return barrier;
   }
@@ -140,7 +148,7 @@ export class AttemptEnding {
   findInterrupt(outcome: Outcome): GraphInterrupt | undefined {
     const thrown = "thrown" in outcome ? outcome.thrown : undefined;
     if (isControlFlowException(thrown)) return isGraphInterrupt(thrown) ? thrown : undefined;
-    if (this.pauses.barrier) this.pauses.onCaught();
+    if (this.pauses.barrier) this.#onCaught();
     return this.pauses.barrier ?? ("thrown" in outcome ? this.#overtaking.get(thrown) : undefined);
   }
 
@@ -211,10 +219,24 @@ export class AttemptEnding {
   }
 
   #mayRelease(isWorking: boolean, isWaiting: boolean): boolean {
+    if (!isWorking && !isWaiting && this.#isOnTrial()) return false;
     if (this.#rounds?.isOver || (isWorking && this.#isHeldTooLong)) return true;
     if (isWorking) return false;
     // A child may still win a race against the pause.
     return !isWaiting || this.#isSuspending || (this.isPausing && !this.children!.isPinned);
+  }
+
+  #isOnTrial(): boolean {
+    if (this.#interrupted || this.pauses.barrier) return false;
+    this.#trial ??= new RaceTrial(this.#attempt, () => this.#sequencer.wake());
+    return this.#trial.holds(this.pauses.awaitedInterrupts);
+  }
+
+  #onCaught(): void {
+    this.pauses.onCaught();
+    // A trial repeats plain I/O and delays the pause, which a lone wait in a `try` block should not pay for.
+    if (this.#mayAwaitRaceLoser && this.pauses.mayHaveLost)
+      this.#trial?.request(this.pauses.waits, this.#sequencer.deliveredCount);
   }
 
   #release(isWorking: boolean, isWaiting: boolean): void {
@@ -236,9 +258,9 @@ export class AttemptEnding {
       const isFree = pauses.onTurnEnd();
       if (this.#interrupted) return;
       if (isFree) this.#continueAfterPause();
-      else if (pauses.wereOvertaken && !pauses.isCaught) {
-        this.#hasStoppedPossibleWinner ||= isWorking;
-        this.mayAwaitRaceLoser ||= !isWorking;
+      else if (!pauses.isCaught) {
+        this.#hasStoppedPossibleWinner ||= isWorking && pauses.wereOvertaken;
+        this.#mayAwaitRaceLoser ||= !isWorking;
       }
     };
     this.#sequencer.atTurnEnd(onTurnEnd);
@@ -278,14 +300,15 @@ export class AttemptEnding {
 
   #finalInterrupts(): Interrupt[] {
     const interrupts = this.pauses.listInterrupts(this.#interrupted?.interrupt);
+    if (this.#trial?.isRequested) return [...interrupts, ...this.#wakeAtOnce("trial")];
     const hasWinner = this.#hasStoppedPossibleWinner || this.pauses.hasThrownLoser;
-    return hasWinner ? [...interrupts, ...this.#wakeAtOnce()] : interrupts;
+    return hasWinner ? [...interrupts, ...this.#wakeAtOnce("continue")] : interrupts;
   }
 
   /** Returns a sleep that is already due, so that a replay continues a race's winner. Without new results it returns none. */
-  #wakeAtOnce(): Interrupt[] {
+  #wakeAtOnce(purpose: "continue" | "trial"): Interrupt[] {
     const { scope, task } = this.#attempt.options;
-    const id = interruptId(`${task.id}!/continue-${this.#sequencer.deliveredCount}`, 0);
+    const id = interruptId(`${task.id}!/${purpose}-${this.#sequencer.deliveredCount}`, 0);
     if (scope.resumeValues.has(id)) return [];
     const untilMs = scope.ports.clock.wallMs();
     return [
@@ -302,7 +325,7 @@ export class AttemptEnding {
 
   /** Pauses a function that has caught a wait's interrupt and does not end. */
   #abandon(interrupt: GraphInterrupt): void {
-    this.pauses.onCaught();
+    this.#onCaught();
     this.#attempt.onContinued = () => undefined;
     void this.pause(interrupt).then((final) => this.#attempt.suspend(final));
   }
@@ -323,6 +346,7 @@ export class AttemptEnding {
   }
 
   #stop(): void {
+    this.#trial?.stop();
     this.#cancelHoldTimer?.();
     this.#cancelStuckWatch?.();
     this.#blocked.onBusy();

@@ -8,9 +8,11 @@
  */
 import { hash } from "../../util/string-hash.ts";
 import { type CallSignature, hashArguments } from "../durable-calls/call-signature.ts";
+import { plainIoTurn } from "../durable-calls/call-timing.ts";
 import type { CallIdentity, CallKind, Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { BorrowedPositions } from "./borrowed-positions.ts";
+import { CallHistory } from "./call-history.ts";
 import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts";
 import { CallSite } from "./call-site.ts";
 import { LateCalls } from "./late-calls.ts";
@@ -21,12 +23,15 @@ export type Identity = CallIdentity<TaskAttempt>;
 
 export interface IdentifierHost extends MatcherHost {
   atTurnEnd(step: () => void): void;
+  /** Whether any call is still without its result. */
+  hasUndelivered(): boolean;
   identifierOf(attempt: TaskAttempt): CallIdentifier;
 }
 
 export class CallIdentifier {
   readonly late: LateCalls;
   readonly shared: SharedCalls;
+  readonly history: CallHistory;
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
   readonly #host: IdentifierHost;
@@ -39,14 +44,15 @@ export class CallIdentifier {
     this.#problems = problems;
     this.#host = host;
     this.late = new LateCalls(attempt, problems, host.atTurnEnd);
-    this.shared = new SharedCalls(attempt);
+    this.history = new CallHistory(attempt, problems);
+    this.shared = new SharedCalls(attempt, this.history);
     this.borrowed = new BorrowedPositions(attempt, this.late.withPositions);
   }
 
   /** Calls `start` with the identity of a task, subgraph or wait, as soon as that is known. Returns a promise if that is later. */
   identify(call: Call, start: (identity: Identity) => Starting): Starting {
     const signature = { turn: this.#attempt.timing.turn };
-    const sharedId = this.shared.find(call);
+    const sharedId = this.shared.find(call) ?? this.#addToHistory(call);
     if (sharedId) return start({ owner: this.#attempt, slot: `shared-${hash(sharedId)}`, sharedId });
     const fixed = this.#findFixedIdentity(call);
     if (fixed) return start({ ...fixed, signature });
@@ -58,7 +64,7 @@ export class CallIdentifier {
       start({
         ...(reserved === undefined ? this.#takePosition(call) : { owner: this.#attempt, slot: reserved }),
         signature: { ...signature, ...matched },
-        verify: (stored) => this.#verify(call, signature.turn, stored),
+        verify: (stored) => this.#verify(call, { ...signature, ...matched }, stored),
       });
     this.#checkLegacyTasks(call);
     const matcher = this.#matcherFor(call);
@@ -66,6 +72,7 @@ export class CallIdentifier {
   }
 
   identifyQuestion(call: Call): Identity {
+    this.#addToHistory(call);
     const fixed = this.#findFixedIdentity(call);
     if (fixed) return fixed;
     const slot = this.late.findQuestion(call) ?? this.#addIfLate(call);
@@ -100,6 +107,13 @@ export class CallIdentifier {
     return slot === undefined ? undefined : { owner, slot };
   }
 
+  #addToHistory(call: Call): string | undefined {
+    const { timing, options } = this.#attempt;
+    if (call.id !== undefined || !options.scope.journal.persists) return undefined;
+    const mayHaveOvertaken = timing.hasPlainIo && this.#host.hasUndelivered();
+    return this.history.onCall(call, !mayHaveOvertaken && !this.late.isPastQuestion);
+  }
+
   #addIfLate(call: Call): Slot | undefined {
     const { options, timing } = this.#attempt;
     if (!this.late.isPastQuestion || !options.scope.journal.persists) return undefined;
@@ -122,10 +136,16 @@ export class CallIdentifier {
   }
 
   /** A call that was made in another turn than the stored one may come from another branch. */
-  #verify(call: Call, turn: string, stored: { readonly name: string } & CallSignature): void {
-    if (!this.#problems.isStrict) return;
-    // After a failure that did not recur, the call that handled it is rightly made in another turn.
+  #verify(call: Call, { turn, key }: CallSignature, stored: { readonly name: string } & CallSignature): void {
     const { after } = stored as { readonly after?: readonly [string, string] };
+    if (!this.#problems.isStrict) {
+      const mayBeReordered = this.#attempt.timing.hasPlainIo || stored.turn === plainIoTurn;
+      if (!mayBeReordered || stored.name !== call.name) return;
+      const hasChanged = after ? after[1] !== hashArguments(call.args) : stored.key && stored.key !== key;
+      if (hasChanged) this.#problems.warn("replay-arguments-changed", call);
+      return;
+    }
+    // After a failure that did not recur, the call that handled it is rightly made in another turn.
     const hasSameArguments = call.args.length > 0 && after?.[1] === hashArguments(call.args);
     const isSameTurn = stored.turn === undefined || stored.turn === turn || hasSameArguments;
     if (stored.name !== call.name || !isSameTurn) this.#problems.fail("replay-order-changed", call);

@@ -97,10 +97,9 @@ export class CallMatcher {
     const created = this.#createSignature(name, args);
     const { key } = created;
     if (!key) this.#checkKeylessCall(name);
-    const storedIndex = key ? this.#signatures.indexByKey.get(key) : undefined;
+    const storedIndex = key ? this.#findIndex(key) : undefined;
     const isInBranch = key !== undefined && this.#dependsOnBranch(storedIndex) && new CallSite().isInBranch;
-    // A retry may rightly make a sequential call after a failure at another position, so its arguments are not stored.
-    const signature = this.#attempt.failures.lastId === undefined || isInBranch ? { ...created, turn } : { turn };
+    const signature = { ...this.#toStoredSignature(created, isInBranch), turn };
     const call = { ...created, name, storedIndex, isFirstAfterIo, isInBranch, batch: this.#joinBatch(storedIndex) };
     // A first call that has waited for its position is no longer the first.
     const timed = () =>
@@ -123,7 +122,7 @@ export class CallMatcher {
   /** Whether an equal call is stored at a position that has not been taken yet. */
   isStoredAhead({ name, args }: CallRequest): boolean {
     const content = this.#contentOf(name, args);
-    const index = content && this.#signatures.indexByKey.get(`${content}.${this.#occurrences.get(content) ?? 0}`);
+    const index = content && this.#findIndex(`${content}.${this.#occurrences.get(content) ?? 0}`);
     return typeof index === "number" && index >= this.#sequence.nextIndex();
   }
 
@@ -233,6 +232,20 @@ export class CallMatcher {
     return { ...(key && { key }), ...(timing && { timing }), ...(isAmongChildren && { isAmongChildren }) };
   }
 
+  /** A retry may rightly make a sequential call after a failure at another position. */
+  #toStoredSignature(signature: CallSignature, isInBranch: boolean): CallSignature {
+    const { lastId } = this.#attempt.failures;
+    if (lastId === undefined || isInBranch) return signature;
+    // A stack trace does not show every branch.
+    return this.#hasPlainIo ? { ...signature, keyNeedsFailure: lastId } : {};
+  }
+
+  #findIndex(key: string): number | undefined {
+    const index = this.#signatures.indexByKey.get(key);
+    const stored = index !== undefined && this.#attempt.failureCount > 0 ? this.#storedAt(index) : undefined;
+    return stored?.keyNeedsFailure && !stored.key ? undefined : index;
+  }
+
   #contentOf(name: string, args: readonly unknown[]): string | undefined {
     const hashed = args.length > 0 && hashArguments(args);
     return hashed ? hash(`${this.#sequence.id}/${name}/${hashed}`) : undefined;
@@ -262,7 +275,12 @@ export class CallMatcher {
   #storedAt(index: number): ReturnType<DurableCalls["stored"]> {
     const { calls } = this.#attempt.options;
     const id = `${this.#sequence.id}/${index}`;
-    return calls.stored(id) ?? calls.stored(id + startedSuffix);
+    const stored = calls.stored(id) ?? calls.stored(id + startedSuffix);
+    const failure = stored?.keyNeedsFailure;
+    if (!failure || failure === this.#attempt.failures.lastId || calls.failureTracker.findCaught(failure))
+      return stored;
+    const { key: _obsolete, ...rest } = stored;
+    return rest;
   }
 
   get mayBeReordered(): boolean {

@@ -9,7 +9,7 @@
  */
 import { hash } from "../../util/string-hash.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import { CallSite, compareSites, type Frame } from "./call-site.ts";
+import { CallSite, compareSites, type Frame, haveOtherCallers } from "./call-site.ts";
 import type { Call } from "./replay-problems.ts";
 
 export interface CallOrigin {
@@ -18,11 +18,15 @@ export interface CallOrigin {
   /** A hash of the source of the task's function. */
   readonly source: string;
   readonly frames: readonly Frame[];
+  /** Set if an `await` lay between the latest unanswered question and the call. */
+  readonly isResumed?: true;
 }
 
 export interface OriginComparison {
   readonly site: ReturnType<typeof compareSites>;
   readonly hasOtherSource: boolean;
+  /** See `haveOtherCallers`. */
+  readonly hasOtherCallers?: boolean;
 }
 
 /** Every attempt with a call pays for this trace, so it ends a few frames beyond the nine or ten of the engine. */
@@ -30,10 +34,12 @@ const firstSiteFrames = 14;
 
 export class CallOrigins {
   readonly #attempt: TaskAttempt;
-  readonly #sites: WeakMap<Call, CallSite> = new WeakMap();
+  readonly #sites: WeakMap<Call, { readonly site: CallSite; readonly isResumed: boolean }> = new WeakMap();
   readonly #origins: WeakMap<Call, CallOrigin> = new WeakMap();
   #firstSite: CallSite | undefined;
   #revision: string | undefined;
+  /** The number of questions that have thrown since the last microtask. */
+  #justThrown = 0;
 
   constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
@@ -42,14 +48,24 @@ export class CallOrigins {
   /** Call this synchronously for every call. A stack trace is taken only for the first one, and where `isNeeded` is set. */
   onCall(call: Call, isNeeded: boolean): void {
     this.#firstSite ??= new CallSite(firstSiteFrames);
-    if (isNeeded) this.#sites.set(call, new CallSite());
+    if (isNeeded) this.#sites.set(call, { site: new CallSite(), isResumed: this.#justThrown === 0 });
+  }
+
+  onUnansweredQuestion(): void {
+    this.#justThrown++;
+    queueMicrotask(() => this.#justThrown--);
   }
 
   originOf(call: Call): CallOrigin | undefined {
-    const site = this.#sites.get(call);
+    const { site, isResumed } = this.#sites.get(call) ?? {};
     if (site && !this.#origins.has(call)) {
       this.#revision ??= hash(`${this.#nodeSource()}/${this.#firstSite!.frames.filter(([, , column]) => column)}`);
-      this.#origins.set(call, { revision: this.#revision, source: hash(String(call.run)), frames: site.frames });
+      this.#origins.set(call, {
+        revision: this.#revision,
+        source: hash(String(call.run)),
+        frames: site.frames,
+        ...(isResumed && { isResumed }),
+      });
     }
     return this.#origins.get(call);
   }
@@ -60,7 +76,8 @@ export class CallOrigins {
     const hasOtherSource = origin.source !== stored.source;
     if (origin.revision !== stored.revision) return { site: "unknown", hasOtherSource };
     const site = compareSites(origin.frames, stored.frames);
-    return { site: site === "unknown" && hasOtherSource ? "other" : site, hasOtherSource };
+    const hasOtherCallers = haveOtherCallers(stored.frames, origin.frames, stored.isResumed === true);
+    return { site: site === "unknown" && hasOtherSource ? "other" : site, hasOtherSource, hasOtherCallers };
   }
 
   #nodeSource(): string {

@@ -63,6 +63,23 @@ export function compareSites(a: readonly Frame[], b: readonly Frame[]): "same" |
   return a.length > 0 && b.length > 0 ? "same" : "unknown";
 }
 
+/**
+ * Whether two traces cannot both come from one `finally` block, whose frames up to the call are the same in each execution. The
+ * block's callers may be running in one trace, and suspended or omitted in the other.
+ *
+ * @param isResumed Whether the block of `earlier` ran after an `await`, so that none of its callers was running.
+ */
+export function haveOtherCallers(earlier: readonly Frame[], later: readonly Frame[], isResumed: boolean): boolean {
+  const index = earlier.findIndex(([label], each) => label !== later[each]?.[0]);
+  if (index < 0 || later.length === 0) return false;
+  const isRunning = (frame: Frame) => frame[2] !== undefined;
+  if (isResumed && isRunning(earlier[index]!)) return true;
+  // A function awaited the earlier call's code, and none awaits the later one's.
+  if (index === later.length)
+    return later.every(isRunning) && earlier.findIndex((frame) => !isRunning(frame)) === index;
+  return earlier.slice(0, index + 1).every((frame, each) => isRunning(frame) === isRunning(later[each]!));
+}
+
 /** A suspended trace omits the functions that do not await, so the comparison continues at its next function. */
 function compareCallers(a: readonly Frame[], b: readonly Frame[]): "other" | "unknown" {
   const [suspended, running] = a[0]![2] === undefined ? [a, b] : [b, a];

@@ -170,6 +170,7 @@ export class LateCalls {
     // A late question that never reached the caller gets a new label in each execution.
     this.#trail = hash(`${this.#trail}/${isAnswered ? slot : ""}`);
     this.isPastQuestion ||= !isAnswered;
+    if (!isAnswered) this.#origins.onUnansweredQuestion();
   }
 
   /** Returns the name of the turn that a call's result starts. Equal late sleeps share one, since they replace each other. */
@@ -232,7 +233,8 @@ export class LateCalls {
 
   /** A `finally` block repeats its call after the answer. A `catch` block does not, so an equal call may only share its name. */
   #checkRepeat(call: Call, late: LateCall): void {
-    const { site, hasOtherSource } = this.#origins.compare(call, late.origin);
+    const { site, hasOtherSource, hasOtherCallers } = this.#origins.compare(call, late.origin);
+    if (late.isUnwinding && hasOtherCallers) this.#problems.fail("replay-ambiguous-call", call);
     if (late.isUnwinding && site === "same") this.#repeatTurns.set(late, this.#attempt.timing.turn);
     const mayBeFromCatch = late.isUnwinding && call.args.length === 0;
     if (mayBeFromCatch && hasOtherSource && site !== "same") this.#problems.fail("replay-ambiguous-call", call);

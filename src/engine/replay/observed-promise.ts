@@ -14,8 +14,8 @@ interface Subscription {
   readonly derived: ObservedPromise<unknown>;
 }
 
-/** The `onFulfilled` callbacks of the races that a member has won. */
-const wonRaces: WeakSet<object> = new WeakSet();
+/** The winner of each race, by its `onFulfilled` callback. */
+const wonRaces: WeakMap<object, object> = new WeakMap();
 /** The `onRejected` callback of a failed member, by its `onFulfilled`. Only the members of `Promise.race` share both. */
 const failedRaces: WeakMap<object, Callback> = new WeakMap();
 
@@ -72,8 +72,15 @@ export class ObservedPromise<T> extends Promise<T> {
   /** Whether only races wait for this promise, and other durable calls have decided all of them. */
   get hasLostRace(): boolean {
     if (this.#awaitCount > 0 || this.#subscriptions.length === 0) return false;
-    const open = this.#subscriptions.filter((each) => !isDecidedRace(each) && !each.derived.hasLostRace);
+    const open = this.#subscriptions.filter((each) => !isLostRace(each, this) && !each.derived.hasLostRace);
     return open.length <= this.#adopters.filter((adopter) => adopter.hasLostRace).length;
+  }
+
+  /** A value that is equal for the members of one race, if nothing else waits for them. */
+  get race(): unknown {
+    const [only, other] = this.#subscriptions;
+    if (!only || other || this.#awaitCount > 0) return undefined;
+    return isBuiltInResolver(only.onFulfilled) ? only.onFulfilled : only.derived.race;
   }
 
   /** The combinator's callback that a rejection would reach, if no other code would see it first. */
@@ -99,7 +106,7 @@ export class ObservedPromise<T> extends Promise<T> {
     this.#report();
     if (isBuiltInResolver(onFulfilled)) {
       const onFailed = (reason: unknown) => isGraphInterrupt(reason) || failedRaces.set(onFulfilled!, onRejected);
-      void this.#derive(Promise, () => wonRaces.add(onFulfilled!), onFailed);
+      void this.#derive(Promise, () => wonRaces.has(onFulfilled!) || wonRaces.set(onFulfilled!, this), onFailed);
     }
     const noteAdoption = (value: T) => {
       const next = onFulfilled!(value);
@@ -148,8 +155,8 @@ export class ObservedPromise<T> extends Promise<T> {
   }
 }
 
-function isDecidedRace({ onFulfilled, onRejected }: Subscription): boolean {
-  if (!onFulfilled) return false;
+function isLostRace({ onFulfilled, onRejected }: Subscription, member: object): boolean {
+  if (!onFulfilled || wonRaces.get(onFulfilled) === member) return false;
   return wonRaces.has(onFulfilled) || (Boolean(onRejected) && failedRaces.get(onFulfilled) === onRejected);
 }
 

@@ -9,6 +9,8 @@
  * 1. In one execution the wait throws, and the function passes that interrupt on in the same turn. So no `catch` block holds it up.
  * 2. In a later execution, another result arrives first.
  * 3. The wait throws again, and the function does not react.
+ *
+ * Without the evidence of step 1, it takes another execution to recognize the loser (`race-trial.ts`).
  */
 import { GraphInterrupt, type Interrupt } from "../graph/nodes/node-context.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
@@ -21,6 +23,8 @@ export interface PausedCall {
   isAwaited(): boolean;
   /** See `ObservedPromise.hasLostRace`. */
   hasLostRace(): boolean;
+  /** See `ObservedPromise.race`. */
+  race(): unknown;
   /** See `ObservedPromise.rejectionHandler`. */
   rejectionHandler(): unknown;
   /** Whether another result has been delivered since code last began to wait for the call. */
@@ -38,6 +42,8 @@ export class Pauses {
   readonly waits: Interrupt[] = [];
   /** Whether every wait of the latest release was overtaken, and so may have lost a hidden race. */
   wereOvertaken = false;
+  /** Whether each was either overtaken, or passed to a combinator whose winner may not be a durable call. */
+  mayHaveLost = false;
   /** Whether the function has continued past the barrier, instead of only running a `finally` block. */
   isCaught = false;
   readonly #attempt: TaskAttempt;
@@ -67,6 +73,10 @@ export class Pauses {
   get hasAwaited(): boolean {
     for (const paused of this.#held) if (isNeeded(paused)) return true;
     return false;
+  }
+
+  get awaitedInterrupts(): Interrupt[] {
+    return [...this.#held].filter(isNeeded).flatMap(({ interrupt }) => interrupt.interrupts);
   }
 
   /** The interrupt of the first awaited call that cannot have lost a race since an earlier execution paused for it. */
@@ -114,8 +124,10 @@ export class Pauses {
     const hasQuestion = waits.length < released.length;
     const newWaits = waits.filter((paused) => !paused.isOvertaken());
     this.wereOvertaken = waits.length > 0 && newWaits.length === 0;
+    this.mayHaveLost = waits.length > 0 && newWaits.every((paused) => paused.race());
     for (const paused of released) this.#held.delete(paused);
     for (const paused of waits) this.#addToBarrier(paused, isIdle);
+    markRivals(waits);
     // Up to release 0.3, only an earlier member could win a race of waits, so the last member is the one to examine.
     const probe = !hasQuestion && newWaits.length > 1 ? newWaits.at(-1) : undefined;
     if (probe) {
@@ -206,6 +218,17 @@ export class Pauses {
     let depth = 0;
     for (let attempt = this.#attempt.outer; attempt; attempt = attempt.outer) depth++;
     return depth;
+  }
+}
+
+/** Lets the store leave the signals of a race's losers in the inbox. */
+function markRivals(waits: readonly PausedCall[]): void {
+  const direct = waits.filter(({ call }) => call.kind === "wait" && call.name !== "raceWaits");
+  for (const [race, members] of Map.groupBy(direct, (paused) => paused.race())) {
+    if (!race || members.length < 2) continue;
+    const interrupts = members.flatMap(({ interrupt }) => interrupt.interrupts);
+    for (const each of interrupts)
+      Object.assign(each, { signature: { ...each.signature, promiseRace: interrupts[0]!.id } });
   }
 }
 

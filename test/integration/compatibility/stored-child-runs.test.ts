@@ -4,9 +4,11 @@ import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
+import { indexQuestions, type StoredQuestion } from "../../../src/engine/interrupts/stored-questions.ts";
 import { Command, type Saver, systemPorts } from "../../../src/mod.ts";
 import { buildGraph } from "../../fixtures/child-runs/graph.ts";
 import { buildGraph as buildCalls } from "../../fixtures/replay-calls/graph.ts";
+import { buildGraph as buildHistory } from "../../fixtures/replay-history/graph.ts";
 import { buildGraph as buildBranches } from "../../fixtures/replay-order/graph.ts";
 import { buildGraph as buildShared } from "../../fixtures/replay-shared/graph.ts";
 import { until } from "../../support/wait.ts";
@@ -67,4 +69,35 @@ test("a new process repeats neither a memoized task nor the task of a finally bl
   const { graph } = await open("replay-shared", (store) => buildShared(store, run));
   expect(await graph.invoke(new Command({ resume: "yes" }), { threadId: "t" })).toEqual(["token", "yes"]);
   expect(run).not.toHaveBeenCalled();
+});
+
+async function readSignatures(saver: Saver, threadId: string) {
+  const questions = new Map<string, StoredQuestion>();
+  indexQuestions(questions, (await saver.get(threadId, ""))!.writes);
+  return [...questions.values()].map(({ signature }) => signature);
+}
+
+test("a new process does not repeat a task that was memoized as a value", async () => {
+  const run = vi.fn((name: string) => name);
+  const { graph, saver } = await open("replay-history", (store) => buildHistory(store, run));
+  expect(await readSignatures(saver, "memoized")).toMatchObject([{ isOutsideBranches: true }]);
+  expect(await graph.invoke(new Command({ resume: "yes" }), { threadId: "memoized" })).toEqual(["token", "yes"]);
+  expect(run).not.toHaveBeenCalled();
+});
+
+test("a new process finishes a stored race", async () => {
+  const { graph, saver } = await open("replay-history", (store) => buildHistory(store, String));
+  const signature = { passedOnAt: [0], promiseRace: expect.any(String) };
+  expect(await readSignatures(saver, "race")).toEqual([signature, signature]);
+  await graph.signal("race", "b", "second");
+  await graph.startTimers();
+  const result = async () => (await graph.getState({ threadId: "race" }))?.values;
+  expect(await until(result, { what: "the race" })).toBe("second");
+});
+
+test("a new process needs no second trial to continue past the loser of a race", async () => {
+  const run = vi.fn((name: string) => name);
+  const { graph } = await open("replay-history", (store) => buildHistory(store, run));
+  expect(await graph.invoke(new Command({ resume: "yes" }), { threadId: "trial" })).toEqual(["after the race", "yes"]);
+  expect(run.mock.calls).toEqual([["after the race"]]);
 });

@@ -50,12 +50,10 @@ export function buildGraph(program: Program, process: SimulatedProcess, world: W
       task(call, args, run) {
         const { name, retriedBy } = call.step;
         const options = { name, ...(retriedBy === "task" && { retryPolicy }) };
-        const performTask = (..._args: string[]) => {
+        const perform = (..._args: string[]) => {
           liveMonitor()?.onTaskStarted(call, program.style === "ctx" ? undefined : getConfig().idempotencyKey);
           return run();
         };
-        // As in handwritten code, the task of a `catch` block has a function of its own.
-        const perform = call.scope.isPauseCleanup ? (..._args: string[]) => performTask() : performTask;
         if (isFree(call)) return task({ ...options, ...(program.hasIds && { id: () => call.id }) }, perform)(...args);
         return ctx.task({ ...options, ...(program.hasIds && { id: call.id }) }, perform, ...args);
       },

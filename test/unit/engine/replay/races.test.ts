@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { type Program, runProgram, setups } from "./program.ts";
 
 describe.each(setups)("in $title", (setup) => {
@@ -32,7 +33,7 @@ describe.each(setups)("in $title", (setup) => {
       await io(10);
       return winner;
     };
-    expect(await runProgram(program, setup)).toMatchObject({ output: 100, warnings: [] });
+    expect(await runProgram(program, setup)).toMatchObject({ output: 100, warnings: ["replay-wait-kept"] });
   });
 
   it("does not take waits that share a callback for a race", async () => {
@@ -41,16 +42,66 @@ describe.each(setups)("in $title", (setup) => {
     expect(await runProgram(program, setup)).toMatchObject({ output: ["done", "done"], elapsedMs: 200 });
   });
 
-  it("delivers a signal to a loser whose promise is still in use, and warns that it was consumed", async () => {
+  it("reports a signal that a loser consumes during a later pause", async () => {
     const program: Program = async (ctx) => {
       const received: unknown[] = [];
       await Promise.race([ctx.waitForSignal("cancel").then((reason) => received.push(reason)), ctx.sleep(20)]);
       await ctx.sleep(200);
       return received;
     };
-    expect(await runProgram(program, { ...setup, signals: [["cancel", "late"]] })).toMatchObject({
-      output: ["late"],
-      warnings: ["replay-signal-unused"],
+    expect(await runProgram(program, { ...setup, signals: [["cancel", "late"]] })).toMatchObject(
+      setup.isStrict
+        ? { error: errorWith("FailedPrecondition", { reason: "replay-signal-unused" }) }
+        : { output: ["late"], warnings: ["replay-signal-unused"] },
+    );
+  });
+
+  it.each(["a new wait", "the loser"])("keeps the buffered signal of a loser for %s", async (reader) => {
+    const program: Program = async (ctx) => {
+      await ctx.sleep(500);
+      const [a, b] = [ctx.waitForSignal("a"), ctx.waitForSignal("b")];
+      return [await Promise.race([a, b]), await (reader === "the loser" ? b : ctx.waitForSignal("b"))];
+    };
+    const signals = [
+      ["a", 1],
+      ["b", 2],
+    ] as const;
+    expect(await runProgram(program, { ...setup, signals })).toMatchObject({ output: [1, 2], warnings: [] });
+  });
+
+  it.each(["a", "b", "c"])("continues with plain I/O after %s has won a race of async functions", async (name) => {
+    const program: Program = async (ctx, { io, effect }) => {
+      const winner = await Promise.race(["a", "b", "c"].map(async (each) => await ctx.waitForSignal<string>(each)));
+      await io(5);
+      await ctx.sleep(10, { id: "rest" });
+      await io(20_000);
+      return await ctx.task({ name: "save", id: "save" }, effect, winner!);
+    };
+    expect(await runProgram(program, { ...setup, signals: [[name, name]] })).toMatchObject({
+      output: name,
+      effects: [name],
+    });
+  });
+
+  it("continues with plain I/O after a plain value has won a race", async () => {
+    const program: Program = async (ctx, { io }) => {
+      const winner = await Promise.race(["cached", ctx.waitForSignal("a")]);
+      return await io(5).then(() => winner);
+    };
+    expect(await runProgram(program, setup)).toMatchObject({ output: "cached", warnings: [] });
+  });
+
+  it("gives a caught wait only one trial, and then pauses for it", async () => {
+    const program: Program = async (ctx, { io, effect }) => {
+      effect("start");
+      const caught = ctx.sleep(3_600_000).catch(() => io(5).then(() => "skipped"));
+      return (await Promise.all([ctx.task("work", () => "done"), caught])).join("");
+    };
+    expect(await runProgram(program, setup)).toEqual({
+      output: "done",
+      effects: ["start", "start", "start"],
+      warnings: ["replay-wait-kept"],
+      elapsedMs: 3_600_000,
     });
   });
 

@@ -110,8 +110,8 @@ describe("a wait that lost a race from inside an async function, followed by pla
     expect(await runProgram(program)).toMatchObject({ output: 100, elapsedMs: 110, warnings: ["replay-wait-ignored"] });
   });
 
-  it("pauses a strict graph with a warning", async () => {
-    expect(await runProgram(program, strict)).toMatchObject({ output: 100, warnings: ["replay-wait-kept"] });
+  it("does not pause a strict graph", async () => {
+    expect(await runProgram(program, strict)).toMatchObject({ output: 100, warnings: [] });
   });
 });
 

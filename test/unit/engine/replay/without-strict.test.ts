@@ -22,6 +22,24 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("in $title", (setup) =
       expect(await runProgram(program, setup)).toMatchObject({ output: "approved", effects: ["failed", "approved"] });
     });
 
+    it("refuses a task that reaches the site of an equal one in the catch block through other callers", async () => {
+      const program: Program = async (ctx, outside) => {
+        const notify = async (text: string) => {
+          await undefined;
+          return await ctx.task("notify", () => outside.effect(text));
+        };
+        try {
+          await ask(ctx, outside);
+          return notify("approved");
+        } catch (error) {
+          await notify("failed");
+          throw error;
+        }
+      };
+      const { error } = await runProgram(program, setup);
+      expect(error).toEqual(errorWith("FailedPrecondition", { reason: "replay-ambiguous-call" }));
+    });
+
     it("runs the task of a finally block once in each round of a loop", async () => {
       const program: Program = async (ctx, outside) => {
         const unlocked: string[] = [];
@@ -114,6 +132,46 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("in $title", (setup) =
     };
     const { effects } = await runProgram(program, { ...setup, maxAttempts: 2 });
     expect(effects.slice(2).toSorted()).toEqual(effects.slice(0, 2));
+  });
+
+  describe("after a caught error, in branches that a stack trace does not show", () => {
+    const payAfter =
+      (slowMs: number): Program =>
+      async (ctx, { io, effect, execution }) => {
+        await ctx.task("try", () => Promise.reject(new Error("declined"))).catch(() => undefined);
+        const [ada, bo] = ["Ada", "Bo"].map(async (name, branch) => {
+          await io(branch === Math.min(execution, 1) ? 10 : slowMs);
+          return await ctx.task("pay", effect, name);
+        });
+        return [await ada, await bo, ctx.interrupt("Done?")];
+      };
+
+    it("keeps distinct tasks apart", async () => {
+      expect(await runProgram(payAfter(20), setup)).toMatchObject({
+        output: ["Ada", "Bo", "no"],
+        effects: ["Ada", "Bo"],
+      });
+    });
+
+    it("warns if a task gives up waiting, and takes a result with other arguments", async () => {
+      expect((await runProgram(payAfter(5_000), setup)).warnings).toContain("replay-arguments-changed");
+    });
+  });
+
+  it("does not delay a retry for the calls that handled a failure which has not recurred", async () => {
+    const program: Program = async (ctx, { io, effect, execution }) => {
+      try {
+        await ctx.task("try", () => execution > 0 || Promise.reject(new Error("timeout")));
+        await io(5);
+        return await ctx.task("step", effect, "pay");
+      } finally {
+        await io(5);
+        await ctx.task("step", effect, "unlock");
+      }
+    };
+    const report = await runProgram(program, { ...setup, maxAttempts: 2 });
+    expect(report).toMatchObject({ output: "pay", effects: ["unlock", "pay", "unlock"], warnings: [] });
+    expect(report.elapsedMs).toBeLessThan(3_000);
   });
 
   it.each([20, 5_000])("keeps distinct tasks apart after a caught error and %i ms of plain I/O", async (slowMs) => {
