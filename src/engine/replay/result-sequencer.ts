@@ -34,6 +34,8 @@ export class ResultSequencer {
   children: ChildResults | undefined;
   /** The number of results so far. */
   deliveredCount = 0;
+  /** Whether any result has arrived while another call was open, and so may have won a race. */
+  hasHadRivals = false;
   readonly #attempt: TaskAttempt;
   readonly #listener: SequencerListener;
   readonly #order: ResultOrder;
@@ -154,6 +156,7 @@ export class ResultSequencer {
       if (!isChild) this.#held.delete(next.key);
       this.#deliver(delivery, isChild);
       const hasRivals = this.#undelivered > 0 || (!isChild && this.children?.hasUndelivered);
+      if (hasRivals) this.hasHadRivals = true;
       if (hasRivals && !next.isStored) this.#storeOrderWithNextCall();
     }
     this.#isRunning = false;

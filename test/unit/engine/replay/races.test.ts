@@ -91,6 +91,18 @@ describe.each(setups)("in $title", (setup) => {
     expect(await runProgram(program, setup)).toMatchObject({ output: "cached", warnings: [] });
   });
 
+  it("continues with plain I/O if the loser begins to wait after the race has ended", async () => {
+    const program: Program = async (ctx, { io }) => {
+      const askAndWait = async () => {
+        await ctx.task("send", () => io(2));
+        return await ctx.waitForSignal("reply");
+      };
+      const winner = await Promise.race([ctx.task("lookUp", () => "found"), askAndWait()]);
+      return await io(5).then(() => winner);
+    };
+    expect(await runProgram(program, setup)).toMatchObject({ output: "found", warnings: [] });
+  });
+
   it("gives a caught wait only one trial, and then pauses for it", async () => {
     const program: Program = async (ctx, { io, effect }) => {
       effect("start");
