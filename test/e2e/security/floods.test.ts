@@ -218,7 +218,10 @@ describe("a worker on Node withstands", () => {
 });
 
 describe("a worker with TLS withstands", () => {
-  useWorkerUnderAttack(() => startWorker(node, { tls: certificate.worker }));
+  // The well-behaved client's handshake queues behind hundreds of others, and counts against the same limit.
+  useWorkerUnderAttack(() =>
+    startWorker(node, { tls: certificate.worker, limits: { ...limits, firstBytesMs: 8_000 } }),
+  );
 
   it("many abandoned handshakes", async () => {
     const hello = await clientHello();
