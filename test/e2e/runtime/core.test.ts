@@ -11,22 +11,11 @@ import { isLong, sampled } from "../../support/seed.ts";
 
 const root = join(import.meta.dirname, "../../..");
 const vitest = join(root, "node_modules", "vitest", "vitest.mjs");
-const lowerLayers = ["engine", "graph", "checkpoint", "policy"];
+const lowerLayers = ["engine", "storage/checkpoint"];
 const upperLayers = [
-  ...[
-    "agent",
-    "api",
-    "coordinator",
-    "functional",
-    "local",
-    "peer",
-    "picture",
-    "placement",
-    "raft",
-    "savers",
-    "service",
-  ],
-  ...["transfer", "worker"],
+  ...["sdk/agent", "sdk/state-graph", "sdk/functional", "server/runs-service"],
+  ...["cluster/coordinator", "cluster/peer", "cluster/placement", "cluster/raft", "cluster/worker"],
+  ...["storage/retention", "storage/saver-wrappers", "storage/transfer"],
 ];
 const folders = [...lowerLayers, ...(isLong ? upperLayers : [])].map((folder) => join("test", "unit", folder));
 
@@ -43,6 +32,7 @@ test.each(sampled(runtimes().filter(({ name }) => name !== "node")))(
       "--reporter=dot",
       "--maxWorkers=1",
       ...(flags[name] ?? []),
+      ...(isLong ? [] : ["--exclude=test/unit/engine/{local,picture}/**"]),
       ...folders,
     ]);
     // Without --bun, Bun would delegate to Node.
