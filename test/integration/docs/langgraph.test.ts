@@ -74,7 +74,7 @@ function methodsOf(type: unknown): string[] {
 function ourNames(): Set<string> {
   const read = (path: string): string => readFileSync(join(root, "src", path), "utf8");
   const names = new Set<string>();
-  const mod = read("mod.ts");
+  const mod = (read("mod.ts") + read("deprecated.ts")).replace(/\/\*\*[\s\S]*?\*\//g, "");
   for (const [, list = ""] of mod.matchAll(/export (?:type )?\{([^}]*)\}/g))
     for (const name of list.split(","))
       names.add(
@@ -84,11 +84,6 @@ function ourNames(): Set<string> {
           .split(" as ")
           .at(-1)!,
       );
-  for (const [, path = ""] of mod.matchAll(/export (?:type )?\* from "\.\/([^"]+)"/g))
-    for (const [, name = ""] of read(path).matchAll(
-      /^export (?:abstract )?(?:interface|type|class|function|const) (\w+)/gm,
-    ))
-      names.add(name);
   return names;
 }
 
