@@ -22,7 +22,7 @@ import type { Starting } from "./call-matcher.ts";
 import { CallSite } from "./call-site.ts";
 import { ObservedPromise } from "./observed-promise.ts";
 import { QuestionCheck } from "./question-check.ts";
-import { type Call, ReplayProblems, replayError } from "./replay-problems.ts";
+import { type Call, ReplayProblems } from "./replay-problems.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
 
 const question = { kind: "wait", name: "interrupt" } as const;
@@ -62,7 +62,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly #identifier: CallIdentifier;
   readonly #questions: QuestionCheck;
   /** The signal waits that received a signal after they had lost a race. */
-  readonly #signalledLosers: { readonly call: Call; readonly result: { readonly hasLostRace: boolean } }[] = [];
+  readonly #signalledLosers: { readonly hasLostRace: boolean }[] = [];
   #waitCount = 0;
 
   constructor(attempt: TaskAttempt) {
@@ -80,7 +80,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     });
     this.#identifier = new CallIdentifier(attempt, this.#problems, {
       atTurnEnd: (step) => this.sequencer.atTurnEnd(step),
-      hasUndelivered: () => this.sequencer.hasUndelivered,
       identifierOf: (other) => replayOf(other).#identifier,
       isAmongChildren: () => this.ending.children?.isInterleaved === true,
     });
@@ -167,13 +166,12 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   settle(given: Outcome): Outcome | Promise<Outcome> {
     if (this.sequencer.isOver) return given;
     const outcome = "thrown" in given ? { thrown: originalError(given.thrown) } : given;
-    this.#reportUnusedSignal("value" in outcome && !this.ending.pauses.barrier);
+    if (this.#signalledLosers.some((result) => result.hasLostRace))
+      this.#problems.warn("replay-signal-unused", signalWait);
     const interrupt = this.#problems.error ? undefined : this.ending.findInterrupt(outcome);
     if (interrupt) {
       if (this.ending.keepsPossibleLoser) this.#problems.warn("replay-wait-kept", wait);
       this.#identifier.late.onInterrupted(interrupt.interrupts);
-      const storing = this.#identifier.history.store();
-      if (storing) void this.#attempt.trackChild(storing);
       return this.ending.pause(interrupt).then((thrown) => {
         this.#reportOutlastedWait(false);
         return { thrown: this.#problems.error ?? thrown };
@@ -220,7 +218,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const attempt = this.#attempt;
     const { call, result } = pending;
     if (call.kind === "task") pending.taskId = identity.sharedId ?? `${identity.owner.taskId}/${identity.slot}`;
-    if (pending.taskId) this.#identifier.history.onTaskStarted(call, pending.taskId);
     const isNewTask = pending.taskId !== undefined && !attempt.options.calls.stored(pending.taskId);
     if (isNewTask && this.ending.handsOff()) return;
     if (isNewTask && !attempt.options.calls.failureTracker.findCaught(pending.taskId!))
@@ -242,7 +239,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         if (isNewTask || call.kind === "subgraph") this.ending.pauses.onWorkFinished();
         deliver(false, () => {
           if (call.name === signalWait.name && value !== undefined && result.hasLostRace)
-            this.#signalledLosers.push(pending);
+            this.#signalledLosers.push(result);
           result.resolve(value);
         });
       },
@@ -311,15 +308,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     // Without an async context, the maker's own code would be taken for the node's.
     if (user === maker.caller || !hasAsyncContext()) return;
     whenStarted(pending, () => replayOf(user).#identifier.shared.onAwaited(pending.call, pending.taskId!, maker));
-  }
-
-  /** A function that pauses may still await the loser later, unless it has begun a new wait for the same signal. */
-  #reportUnusedSignal(hasReturned: boolean): void {
-    const isAwaitedAgain = ({ args }: Call) => this.ending.pauses.waits.some(({ wait }) => wait?.signal === args[0]);
-    if (!this.#signalledLosers.some(({ call, result }) => result.hasLostRace && (hasReturned || isAwaitedAgain(call))))
-      return;
-    if (this.#problems.isStrict) this.#fail(replayError("replay-signal-unused", signalWait));
-    else this.#problems.warn("replay-signal-unused", signalWait);
   }
 
   #reportOutlastedWait(hasReturned: boolean): void {

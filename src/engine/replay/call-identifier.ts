@@ -12,7 +12,6 @@ import { plainIoTurn } from "../durable-calls/call-timing.ts";
 import type { CallIdentity, CallKind, Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { BorrowedPositions } from "./borrowed-positions.ts";
-import { CallHistory } from "./call-history.ts";
 import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts";
 import { CallSite } from "./call-site.ts";
 import { LateCalls } from "./late-calls.ts";
@@ -23,15 +22,12 @@ export type Identity = CallIdentity<TaskAttempt>;
 
 export interface IdentifierHost extends MatcherHost {
   atTurnEnd(step: () => void): void;
-  /** Whether any call is still without its result. */
-  hasUndelivered(): boolean;
   identifierOf(attempt: TaskAttempt): CallIdentifier;
 }
 
 export class CallIdentifier {
   readonly late: LateCalls;
   readonly shared: SharedCalls;
-  readonly history: CallHistory;
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
   readonly #host: IdentifierHost;
@@ -44,15 +40,14 @@ export class CallIdentifier {
     this.#problems = problems;
     this.#host = host;
     this.late = new LateCalls(attempt, problems, host.atTurnEnd);
-    this.history = new CallHistory(attempt, problems);
-    this.shared = new SharedCalls(attempt, this.history);
+    this.shared = new SharedCalls(attempt);
     this.borrowed = new BorrowedPositions(attempt, this.late.withPositions);
   }
 
   /** Calls `start` with the identity of a task, subgraph or wait, as soon as that is known. Returns a promise if that is later. */
   identify(call: Call, start: (identity: Identity) => Starting): Starting {
     const signature = { turn: this.#attempt.timing.turn };
-    const sharedId = this.shared.find(call) ?? this.#addToHistory(call);
+    const sharedId = this.shared.find(call);
     if (sharedId) return start({ owner: this.#attempt, slot: `shared-${hash(sharedId)}`, sharedId });
     const fixed = this.#findFixedIdentity(call);
     if (fixed) return start({ ...fixed, signature });
@@ -72,7 +67,6 @@ export class CallIdentifier {
   }
 
   identifyQuestion(call: Call): Identity {
-    this.#addToHistory(call);
     const fixed = this.#findFixedIdentity(call);
     if (fixed) return fixed;
     const slot = this.late.findQuestion(call) ?? this.#addIfLate(call);
@@ -105,13 +99,6 @@ export class CallIdentifier {
     const key = `${attempt.taskId.slice(owner.taskId.length)}#${this.#callsThroughOuterContext++}`;
     const slot = this.#host.identifierOf(owner).borrowed.lend(call, attempt, key);
     return slot === undefined ? undefined : { owner, slot };
-  }
-
-  #addToHistory(call: Call): string | undefined {
-    const { timing, options } = this.#attempt;
-    if (call.id !== undefined || !options.scope.journal.persists) return undefined;
-    const mayHaveOvertaken = timing.hasPlainIo && this.#host.hasUndelivered();
-    return this.history.onCall(call, !mayHaveOvertaken && !this.late.isPastQuestion);
   }
 
   #addIfLate(call: Call): Slot | undefined {

@@ -127,7 +127,6 @@ export class Pauses {
     this.mayHaveLost = waits.length > 0 && newWaits.every((paused) => paused.race());
     for (const paused of released) this.#held.delete(paused);
     for (const paused of waits) this.#addToBarrier(paused, isIdle);
-    markRivals(waits);
     // Up to release 0.3, only an earlier member could win a race of waits, so the last member is the one to examine.
     const probe = !hasQuestion && newWaits.length > 1 ? newWaits.at(-1) : undefined;
     if (probe) {
@@ -218,17 +217,6 @@ export class Pauses {
     let depth = 0;
     for (let attempt = this.#attempt.outer; attempt; attempt = attempt.outer) depth++;
     return depth;
-  }
-}
-
-/** Lets the store leave the signals of a race's losers in the inbox. */
-function markRivals(waits: readonly PausedCall[]): void {
-  const direct = waits.filter(({ call }) => call.kind === "wait" && call.name !== "raceWaits");
-  for (const [race, members] of Map.groupBy(direct, (paused) => paused.race())) {
-    if (!race || members.length < 2) continue;
-    const interrupts = members.flatMap(({ interrupt }) => interrupt.interrupts);
-    for (const each of interrupts)
-      Object.assign(each, { signature: { ...each.signature, promiseRace: interrupts[0]!.id } });
   }
 }
 

@@ -21,7 +21,6 @@ export type ReplayProblem =
   | "replay-question-changed"
   | "replay-answer-swapped"
   | "replay-duplicate-id"
-  | "replay-memoized-task"
   | "replay-arguments-changed"
   | "replay-wait-ignored"
   | "replay-signal-unused"
@@ -40,8 +39,6 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-question-changed": `asks another question than the one that was answered, so this replay may give it another's answer. ${bothFixes}`,
   "replay-answer-swapped": `was answered, but this replay reached another question in its place. ${bothFixes}`,
   "replay-duplicate-id": "has the same id as an earlier call, so a replay could not tell them apart. Use a new id.",
-  "replay-memoized-task":
-    "is not the call that was made here before, probably because tasks share a memoized task, which a replay reaches from another of them. Call the shared task from the node, and pass its result on.",
   "replay-arguments-changed": `follows plain I/O, and got the stored result of a call with other arguments. ${bothFixes}`,
   "replay-wait-ignored":
     "had not ended, and was taken for the loser of a Promise.race. Use raceWaits for a race, and give other waits an id.",

@@ -60,11 +60,6 @@ export class ResultSequencer {
     return this.#attempt.isAbandoned || this.#attempt.options.scope.cancellation.stopped;
   }
 
-  /** Whether any call is still without its result. */
-  get hasUndelivered(): boolean {
-    return this.#undelivered > 0 || this.children?.hasUndelivered === true;
-  }
-
   /** Whether a call is waiting for the end of the turn. */
   get hasUnfinishedTurn(): boolean {
     return this.#turnEndSteps.length > 0;

@@ -9,7 +9,6 @@
  */
 import { hashArguments } from "../durable-calls/call-signature.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import type { CallHistory } from "./call-history.ts";
 import type { Call } from "./replay-problems.ts";
 import { StoredList } from "./stored-list.ts";
 
@@ -23,13 +22,11 @@ interface SharedCall {
 
 export class SharedCalls {
   readonly #attempt: TaskAttempt;
-  readonly #history: CallHistory;
   readonly #stored: StoredList<SharedCall>;
   /** The IDs of the shared calls that this attempt has made or awaited. */
   readonly #used: Set<string> = new Set();
 
-  constructor(attempt: TaskAttempt, history: CallHistory) {
-    this.#history = history;
+  constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
     this.#stored = StoredList.open(attempt, "shared");
   }
@@ -40,10 +37,8 @@ export class SharedCalls {
     if (this.#used.has(taskId) || attempt.isOver) return;
     this.#used.add(taskId);
     // This attempt made the call in an earlier execution, and its later calls must keep their positions.
-    if (taskId === `${attempt.taskId}/${attempt.positions.task}`) {
-      attempt.positions.task++;
-      this.#history.skip();
-    } else if (!this.#stored.items.some((shared) => shared.taskId === taskId)) {
+    if (taskId === `${attempt.taskId}/${attempt.positions.task}`) attempt.positions.task++;
+    else if (!this.#stored.items.some((shared) => shared.taskId === taskId)) {
       const written = this.#stored.append([{ taskId, content: contentOf(call), position: attempt.positions.task }]);
       for (const { failures } of [attempt, maker]) failures.waitBeforeNextCall(written);
     }

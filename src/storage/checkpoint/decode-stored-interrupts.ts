@@ -51,8 +51,6 @@ export interface QuestionSignature {
   readonly isOutsideBranches?: boolean;
   /** The nesting depths of the functions that have passed this wait's interrupt on at once. The root graph's node has depth 0. */
   readonly passedOnAt?: readonly number[];
-  /** Shared by the waits of one `Promise.race` or `Promise.any`. Unlike those of `Wait.race`, the losers stay open. */
-  readonly promiseRace?: string;
 }
 
 /** An item of an `interrupt` write, raised by the task or one of its subgraphs. */

@@ -36,8 +36,7 @@ export function pendingWaits(stored: StoredCheckpoint | undefined): WaitInterrup
 
 /**
  * Gives each wait the oldest matching signal that no other has taken. A signal counts by when it was sent, so the result
- * is the same if the thread is woken late. Of the waits in a race, only the first to end is returned. Once a member of a
- * `Promise.race` has ended, its later members take no signal, since the function may never read it.
+ * is the same if the thread is woken late. Of the waits in a race, only the first to end is returned.
  */
 export function selectEndedWaits(
   waits: readonly WaitInterrupt[],
@@ -47,27 +46,17 @@ export function selectEndedWaits(
   const available = [...signals];
   // A wait outside a race is a race of one.
   const races = Map.groupBy(waits, ({ id, wait }) => wait.race ?? id);
-  const decided = new Set<string | undefined>();
-  return [...races.values()].flatMap((race) => {
-    const { wait, signature } = race[0]!;
-    if (wait.kind === "signal" && decided.has(signature?.promiseRace)) return [];
-    const ended = endRace(race, available, nowMs);
-    if (ended && signature?.promiseRace) decided.add(signature.promiseRace);
-    return ended ?? [];
+  return [...races.values()].flatMap((race): EndedWait[] => {
+    const untilMs = earliestWakeMs(race);
+    for (const [index, signal] of available.entries()) {
+      const winner = signal.sentAtMs <= untilMs && race.find(({ wait }) => wait.signal === signal.name);
+      if (!winner) continue;
+      available.splice(index, 1);
+      return [{ id: winner.id, wait: winner.wait, signal }];
+    }
+    const expired = untilMs <= nowMs && race.find(({ wait }) => wait.untilMs === untilMs);
+    return expired ? [{ id: expired.id, wait: expired.wait }] : [];
   });
-}
-
-/** Returns the first of the waits to end, and removes its signal from `available`. */
-function endRace(race: readonly WaitInterrupt[], available: StoredSignal[], nowMs: number): EndedWait | undefined {
-  const untilMs = earliestWakeMs(race);
-  for (const [index, signal] of available.entries()) {
-    const winner = signal.sentAtMs <= untilMs && race.find(({ wait }) => wait.signal === signal.name);
-    if (!winner) continue;
-    available.splice(index, 1);
-    return { id: winner.id, wait: winner.wait, signal };
-  }
-  const expired = untilMs <= nowMs && race.find(({ wait }) => wait.untilMs === untilMs);
-  return expired ? { id: expired.id, wait: expired.wait } : undefined;
 }
 
 /** New input replaces an unanswered interrupt whether or not it has a deadline. */

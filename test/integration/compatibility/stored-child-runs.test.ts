@@ -8,8 +8,8 @@ import { indexQuestions, type StoredQuestion } from "../../../src/engine/interru
 import { Command, type Saver, systemPorts } from "../../../src/mod.ts";
 import { buildGraph } from "../../fixtures/child-runs/graph.ts";
 import { buildGraph as buildCalls } from "../../fixtures/replay-calls/graph.ts";
-import { buildGraph as buildHistory } from "../../fixtures/replay-history/graph.ts";
 import { buildGraph as buildBranches } from "../../fixtures/replay-order/graph.ts";
+import { buildGraph as buildRaces } from "../../fixtures/replay-races/graph.ts";
 import { buildGraph as buildShared } from "../../fixtures/replay-shared/graph.ts";
 import { until } from "../../support/wait.ts";
 
@@ -77,17 +77,17 @@ async function readSignatures(saver: Saver, threadId: string) {
   return [...questions.values()].map(({ signature }) => signature);
 }
 
-test("a new process does not repeat a task that was memoized as a value", async () => {
+test("a new process does not repeat a task that followed a caught failure and plain I/O", async () => {
   const run = vi.fn((name: string) => name);
-  const { graph, saver } = await open("replay-history", (store) => buildHistory(store, run));
-  expect(await readSignatures(saver, "memoized")).toMatchObject([{ isOutsideBranches: true }]);
-  expect(await graph.invoke(new Command({ resume: "yes" }), { threadId: "memoized" })).toEqual(["token", "yes"]);
+  const { graph, saver } = await open("replay-races", (store) => buildRaces(store, run));
+  expect(await readSignatures(saver, "failure")).toMatchObject([{ isOutsideBranches: true }]);
+  expect(await graph.invoke(new Command({ resume: "yes" }), { threadId: "failure" })).toEqual(["failed", "yes"]);
   expect(run).not.toHaveBeenCalled();
 });
 
 test("a new process finishes a stored race", async () => {
-  const { graph, saver } = await open("replay-history", (store) => buildHistory(store, String));
-  const signature = { passedOnAt: [0], promiseRace: expect.any(String) };
+  const { graph, saver } = await open("replay-races", (store) => buildRaces(store, String));
+  const signature = { passedOnAt: [0] };
   expect(await readSignatures(saver, "race")).toEqual([signature, signature]);
   await graph.signal("race", "b", "second");
   await graph.startTimers();
@@ -97,7 +97,7 @@ test("a new process finishes a stored race", async () => {
 
 test("a new process needs no second trial to continue past the loser of a race", async () => {
   const run = vi.fn((name: string) => name);
-  const { graph } = await open("replay-history", (store) => buildHistory(store, run));
+  const { graph } = await open("replay-races", (store) => buildRaces(store, run));
   expect(await graph.invoke(new Command({ resume: "yes" }), { threadId: "trial" })).toEqual(["after the race", "yes"]);
   expect(run.mock.calls).toEqual([["after the race"]]);
 });

@@ -1,5 +1,4 @@
 import { describe, expect, it } from "vitest";
-import { errorWith } from "../../../support/error-matchers.ts";
 import { type Program, runProgram, setups } from "./program.ts";
 
 describe.each(setups)("in $title", (setup) => {
@@ -49,24 +48,25 @@ describe.each(setups)("in $title", (setup) => {
       await ctx.sleep(200);
       return received;
     };
-    expect(await runProgram(program, { ...setup, signals: [["cancel", "late"]] })).toMatchObject(
-      setup.isStrict
-        ? { error: errorWith("FailedPrecondition", { reason: "replay-signal-unused" }) }
-        : { output: ["late"], warnings: ["replay-signal-unused"] },
-    );
+    expect(await runProgram(program, { ...setup, signals: [["cancel", "late"]] })).toMatchObject({
+      output: ["late"],
+      warnings: ["replay-signal-unused"],
+    });
   });
 
-  it.each(["a new wait", "the loser"])("keeps the buffered signal of a loser for %s", async (reader) => {
+  it("delivers a buffered signal to a loser whose callback sets a flag", async () => {
     const program: Program = async (ctx) => {
       await ctx.sleep(500);
-      const [a, b] = [ctx.waitForSignal("a"), ctx.waitForSignal("b")];
-      return [await Promise.race([a, b]), await (reader === "the loser" ? b : ctx.waitForSignal("b"))];
+      let status = "shipped";
+      await Promise.race([ctx.waitForSignal("go"), ctx.waitForSignal("cancel").then(() => (status = "cancelled"))]);
+      await ctx.task("prepare", () => 1);
+      return status;
     };
     const signals = [
-      ["a", 1],
-      ["b", 2],
+      ["cancel", 1],
+      ["go", 2],
     ] as const;
-    expect(await runProgram(program, { ...setup, signals })).toMatchObject({ output: [1, 2], warnings: [] });
+    expect(await runProgram(program, { ...setup, signals })).toMatchObject({ output: "cancelled" });
   });
 
   it.each(["a", "b", "c"])("continues with plain I/O after %s has won a race of async functions", async (name) => {
