@@ -192,7 +192,6 @@ async function preloadLazyModules(): Promise<void> {
     import("../sdk/state-graph/create-private-saver.ts"),
     import("../engine/policy/rate-limit/limit-registry.ts"),
     import("../run/residency/langchain/check-langchain-model.ts"),
-    import("../sdk/agent/context/resolve-files.ts"),
     prepareOutboundChecks(),
     loadCacheSupport(),
     loadCroner(),

@@ -7,7 +7,7 @@ import { unwrapBlockedRequest } from "../../../run/residency/outbound/check-requ
 import { noSpan } from "../../../run/telemetry/tracing/tracing-interface.ts";
 import { withoutClientKeys } from "../../../util/client-keys.ts";
 import { hasFiles } from "../context/message-files.ts";
-import type { Download } from "../context/resolve-files.ts";
+import { type Download, resolveFiles } from "../context/resolve-files.ts";
 import { acquirePermit, type SharedModelLimit } from "../shared-rate-limit.ts";
 import { addUsage, type Price, type Usage, usageOfCall } from "../usage/token-usage.ts";
 import { AdaptedRequest, type ModelRequest } from "./adapt-request.ts";
@@ -63,9 +63,7 @@ export async function requestModel(
   const { model, region, price, sharedLimit, alwaysStream, quiet } = target;
   if (context.residency) checkModelRegion(model, region, context);
   const { maxRetries, toolChoice: _toolChoice, activeTools: _activeTools, ...settings } = target.settings ?? {};
-  const prompt = request.prompt.some(hasFiles)
-    ? await (await import("../context/resolve-files.ts")).resolveFiles(request.prompt, target, context)
-    : request.prompt;
+  const prompt = request.prompt.some(hasFiles) ? await resolveFiles(request.prompt, target, context) : request.prompt;
   const adapted = new AdaptedRequest(model, { ...request, prompt });
   const streams = !quiet && (alwaysStream || context.streamsMessages);
   const call = (activity: Activity) => {
