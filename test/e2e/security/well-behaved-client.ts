@@ -30,9 +30,12 @@ export class WellBehavedClient {
     this.#worker = worker;
     this.#initialBytes = residentBytes(worker.child.pid);
     const tls = worker.secure ? { ca: certificate.authority } : undefined;
-    this.#persistentClient = createDialer({ transport: "grpc", pingTimeoutMs: responseTimeoutMs, tls }).dial(
-      worker.address,
-    );
+    this.#persistentClient = createDialer({
+      transport: "grpc",
+      connectTimeoutMs: responseTimeoutMs,
+      pingTimeoutMs: responseTimeoutMs,
+      tls,
+    }).dial(worker.address);
     this.#loop = this.#sendRequests();
   }
 
