@@ -17,7 +17,7 @@ export interface BackgroundJob {
   close(): Promise<void>;
 }
 
-/** The longest time between two polls. A process polls sooner for work that it has stored or seen itself. */
+/** The jobs of the runs service, with the longest time between two polls. A process polls sooner for work that it has stored or seen itself. */
 export const jobIntervalsMs = {
   timers: 15_000,
   heldRuns: 60_000,
@@ -31,3 +31,17 @@ export const jobIntervalsMs = {
 } as const;
 
 export type JobName = keyof typeof jobIntervalsMs;
+
+/** The jobs that run without a runs service. Each starts and stops with the object named here. */
+export const standaloneJobIntervalsMs = {
+  /** `DepthReporter`. Frequent enough for autoscalers, which poll at most every 15 seconds. */
+  queueDepth: 5_000,
+  /** `KeyQuota`, one for each queue key in use. */
+  quotaUpdate: 2_000,
+  /** `ClusterLimits`, which deletes unused quotas. */
+  quotaSweep: 60_000,
+  /** `ErasureWatcher`, which clears the caches of its process. */
+  erasures: 5_000,
+  /** `ThreadExpiry` and `RunExpiry`. A short TTL shortens the interval. */
+  retention: 3_600_000,
+} as const;

@@ -1,13 +1,12 @@
 /** Empties the caches of a long-lived process after another one has erased data, even if it never uses them again. */
 import type { Ports, Timers } from "../../ports.ts";
+import { standaloneJobIntervalsMs } from "../../run/background-job.ts";
 import { zoneStores } from "../../run/store/document-index.ts";
 import { countContentFills } from "../../util/content-caches.ts";
 import { IdlePollingThrottle } from "../../util/idle-polling-throttle.ts";
 import { Poller } from "../../util/poller.ts";
 import { clearCaches, hasNodeCaches, readLastErasure } from "./erasable-caches.ts";
 import type { Saver } from "./saver.ts";
-
-const pollIntervalMs = 5_000;
 
 export class ErasureWatcher {
   readonly #saver: Saver;
@@ -22,11 +21,16 @@ export class ErasureWatcher {
     this.#saver = saver;
     this.#throttle = new IdlePollingThrottle(ports.clock, () => countContentFills() !== this.#lastFills);
     const poll = () => this.#poll();
-    this.#poller = new Poller({ ports: { ...ports, timers }, intervalMs: pollIntervalMs, subject: "erasures", poll });
+    this.#poller = new Poller({
+      ports: { ...ports, timers },
+      intervalMs: standaloneJobIntervalsMs.erasures,
+      subject: "erasures",
+      poll,
+    });
   }
 
   start(): void {
-    this.#poller.start(pollIntervalMs);
+    this.#poller.start(standaloneJobIntervalsMs.erasures);
   }
 
   close(): void {

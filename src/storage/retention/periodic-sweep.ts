@@ -1,5 +1,6 @@
 import { invalid } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
+import { standaloneJobIntervalsMs } from "../../run/background-job.ts";
 import { Poller } from "../../util/poller.ts";
 
 export interface SweepOptions {
@@ -12,7 +13,6 @@ export interface SweepOptions {
 }
 
 const minIntervalMs = 1_000;
-const maxIntervalMs = 3_600_000;
 
 /** The scheduling that thread expiry and run expiry share. Any number of processes may sweep one store. */
 export abstract class PeriodicSweep {
@@ -29,7 +29,7 @@ export abstract class PeriodicSweep {
     this.#subject = subject;
     this.#intervalMs = checkDurationMs(
       "everyMs",
-      everyMs ?? Math.min(maxIntervalMs, Math.max(minIntervalMs, ttlMs / 10)),
+      everyMs ?? Math.min(standaloneJobIntervalsMs.retention, Math.max(minIntervalMs, ttlMs / 10)),
     );
   }
 

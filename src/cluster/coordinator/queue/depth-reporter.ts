@@ -4,6 +4,7 @@
  */
 import { AgentmaticError } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
+import { standaloneJobIntervalsMs } from "../../../run/background-job.ts";
 import { type DocumentKey, writeDocument } from "../../../run/store/collections.ts";
 import type { DocumentStore } from "../../../run/store/document-store-interface.ts";
 import { depthKey, depthValue, type RunNeeds, readQueueDepths } from "../../../run/store/queue-depth-reports.ts";
@@ -22,9 +23,6 @@ export interface QueueDepthReporterOptions {
   readonly isIdle: () => boolean;
 }
 
-/** Frequent enough for autoscalers, which poll at most every 15 seconds. */
-const reportIntervalMs = 5_000;
-
 export class QueueDepthReporter {
   readonly #options: QueueDepthReporterOptions;
   readonly #key: DocumentKey;
@@ -41,14 +39,14 @@ export class QueueDepthReporter {
     const { ports } = options;
     this.#poller = new Poller({
       ports,
-      intervalMs: reportIntervalMs,
+      intervalMs: standaloneJobIntervalsMs.queueDepth,
       subject: "the queue",
       poll: () => this.#report(),
     });
   }
 
   start(): void {
-    this.#poller.start(reportIntervalMs);
+    this.#poller.start(standaloneJobIntervalsMs.queueDepth);
   }
 
   reportNow(): void {

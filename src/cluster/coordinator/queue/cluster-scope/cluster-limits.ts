@@ -1,5 +1,6 @@
 /** Enforces the limits of queue keys over all coordinators of a store (P34). Keys without limits cause no store calls. */
 import { AgentmaticError } from "../../../../errors.ts";
+import { standaloneJobIntervalsMs } from "../../../../run/background-job.ts";
 import { shutdownError } from "../../../../run/errors/shutdown-error.ts";
 import { keyOf, type RunSpec } from "../../../../run/run-record.ts";
 import type { DocumentKey } from "../../../../run/store/collections.ts";
@@ -21,8 +22,6 @@ export interface ClusterLimitsOptions extends QuotaStore {
   };
 }
 
-const sweepIntervalMs = 60_000;
-
 export class ClusterLimits {
   readonly #options: ClusterLimitsOptions;
   readonly #quotas: Map<string, KeyQuota> = new Map();
@@ -41,7 +40,12 @@ export class ClusterLimits {
       );
     this.#options = { ...options, saver: zones[0]! };
     const poll = () => this.#sweep();
-    this.#sweeper = new Poller({ ports, intervalMs: sweepIntervalMs, subject: "unused queue quotas", poll });
+    this.#sweeper = new Poller({
+      ports,
+      intervalMs: standaloneJobIntervalsMs.quotaSweep,
+      subject: "unused queue quotas",
+      poll,
+    });
   }
 
   start(): void {

@@ -3,6 +3,7 @@
  * one repairs a write whose outcome was unknown or that a failover has lost (P32).
  */
 import { AgentmaticError } from "../../../../errors.ts";
+import { standaloneJobIntervalsMs } from "../../../../run/background-job.ts";
 import type { DocumentKey } from "../../../../run/store/collections.ts";
 import { maxDocumentBytes } from "../../../../run/store/document-store-interface.ts";
 import { encodeQuota, type Quota, quotaKey, reclaimPermits } from "../../../../run/store/quota-document.ts";
@@ -45,7 +46,6 @@ interface Decisions {
   readonly needsCleanup: boolean;
 }
 
-const updateIntervalMs = 2_000;
 /** How often a coordinator looks for permits that others have released. */
 const blockedIntervalMs = 250;
 /** Others leave a start to a coordinator that has been blocked this long. Yielding at once would idle permits between polls. */
@@ -76,7 +76,12 @@ export class KeyQuota {
     this.#documentKey = quotaKey(options.key);
     const { ports } = options;
     const poll = () => this.#update();
-    this.#poller = new Poller({ ports, intervalMs: updateIntervalMs, subject: "a queue key's shared limits", poll });
+    this.#poller = new Poller({
+      ports,
+      intervalMs: standaloneJobIntervalsMs.quotaUpdate,
+      subject: "a queue key's shared limits",
+      poll,
+    });
   }
 
   get isThrottled(): boolean {
@@ -217,7 +222,8 @@ export class KeyQuota {
     const hasQueued = this.#hasQueued(isStarting);
     if (!hasQueued) quota.blocked.delete(this.#options.coordinatorId);
     else if (freeStarts === 0) this.#markBlocked(quota, nowMs);
-    const nextUpdateMs = hasQueued && freeStarts === 0 ? this.#blockedDelayMs(quota, nowMs) : updateIntervalMs;
+    const nextUpdateMs =
+      hasQueued && freeStarts === 0 ? this.#blockedDelayMs(quota, nowMs) : standaloneJobIntervalsMs.quotaUpdate;
     const needsCleanup = quota.fullMs > 0 || hasQueued || quota.waiting.has(this.#options.coordinatorId);
     return { requests, admissions, ended: [...this.#ended], freeStarts, nextUpdateMs, needsCleanup };
   }
@@ -231,7 +237,7 @@ export class KeyQuota {
     const isFull = quota.permits.size >= concurrency || this.#freeStarts === 0;
     if (!isFull || ports.clock.monotonicMs() < this.#nextReclaimMs || !this.#hasQueued()) return;
     await reclaimPermits(this.#options.saver, quota, (runId) => this.#held.has(runId) || this.#ended.has(runId));
-    this.#nextReclaimMs = ports.clock.monotonicMs() + updateIntervalMs;
+    this.#nextReclaimMs = ports.clock.monotonicMs() + standaloneJobIntervalsMs.quotaUpdate;
   }
 
   #restatePermits({ permits }: Quota): void {
