@@ -29,6 +29,7 @@ import {
 import { findDocument, findLinkedDocuments } from "../../storage/retention/declared-documents.ts";
 import { DueDocuments } from "../../storage/retention/due-documents.ts";
 import { IndexRepair } from "../../storage/retention/index-repair.ts";
+import { oneOffTickId } from "../../storage/retention/unscheduled-threads.ts";
 import { DocumentCollection, type DocumentEntry } from "./document-collection.ts";
 import { nextTickMs } from "./next-tick.ts";
 import { validateEncodedRun } from "./operations/validate-encoded-run.ts";
@@ -169,8 +170,7 @@ export class Schedules implements BackgroundJob {
     const { scheduleId, nextMs: dueMs, cron, timeZone, run } = entry.value;
     const { problem: before, ...view } = entry.value;
     const runId = scheduledRunId(scheduleId, dueMs);
-    // Registering a cron schedule again keeps its due tick, while a one-off schedule that is stored again is new work.
-    const tickId = cron === undefined ? `${runId} ${entry.document.version}` : runId;
+    const tickId = cron === undefined ? oneOffTickId(runId, entry.document) : runId;
     const submit = prepareTick ? await prepareTick(entry.document, tickId) : runs.submit.bind(runs);
     if (!submit) return;
     // Nobody is there to send a tick again, so it queues behind a durable wait too.

@@ -1,9 +1,11 @@
 /** Applies the collections' expiry policies on behalf of thread expiry. */
 
+import { scheduledRunId } from "../../run/request/normalize-scheduled-run.ts";
 import { documentName } from "../../run/store/collections.ts";
 import { decodeIndexEntry, linkPrefix, writeGraceMs, zoneStores } from "../../run/store/document-index.ts";
 import { sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../../run/store/document-store-interface.ts";
+import { schedulePrefix } from "../../run/store/schedule-documents.ts";
 import { loadThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
 import { decodeTimer, timerPrefix } from "../../run/store/timer-documents.ts";
 import { hasRunsOrState } from "../checkpoint/has-runs-or-state.ts";
@@ -24,12 +26,12 @@ export interface OrphanSweep {
 }
 
 /** Returns the threads that a schedule or similar document will run on. It would recreate them if they expired. */
-export async function findThreadsWithPendingWork(saver: Saver): Promise<Set<string>> {
+export async function findThreadsWithPendingWork(saver: Saver, nowMs: number): Promise<Set<string>> {
   const threadIds = new Set<string>();
   for (const { owner, deletion, prefix } of ownedCollections()) {
     if (deletion !== "before-thread" || owner === "run") continue;
     await sweepDocuments(saver, prefix, async (document) => {
-      const threadId = owner === "thread" ? documentName(document.key) : factsOf(document).threadId;
+      const threadId = owner === "thread" ? documentName(document.key) : threadOfWork(document, nowMs);
       if (threadId !== undefined && isPendingWork(document)) threadIds.add(threadId);
     });
   }
@@ -45,6 +47,13 @@ export async function findThreadsWithPendingWork(saver: Saver): Promise<Set<stri
       threadIds.add(threadId);
   });
   return threadIds;
+}
+
+/** A due tick may have run on a thread of its own. Until its schedule advances, only that run keeps it from being submitted again. */
+function threadOfWork(document: StoredDocument, nowMs: number): string | undefined {
+  const { threadId, dueMs } = factsOf(document);
+  const isDueTick = document.key.startsWith(schedulePrefix) && dueMs !== undefined && dueMs <= nowMs;
+  return threadId ?? (isDueTick ? scheduledRunId(documentName(document.key), dueMs) : undefined);
 }
 
 /** Deletes old documents whose run or thread is gone or never started. Returns how many were thread records. */

@@ -50,7 +50,7 @@ export class ThreadExpiry extends PeriodicSweep {
     await releaseIdleClaims(this.#saver, Math.min(beforeMs, nowMs - defaultReleaseAfterMs));
     await refreshCompanions(this.#saver, beforeMs, nowMs);
     await this.#keepInterruptedThreads(beforeMs, nowMs);
-    const pendingThreads = await findThreadsWithPendingWork(this.#saver);
+    const pendingThreads = await findThreadsWithPendingWork(this.#saver, nowMs);
     for (const threadId of pendingThreads) await touchThread(this.#saver, threadId, nowMs);
     await finishThreadDeletions(this.#saver, nowMs);
     let deleted = 0;

@@ -24,6 +24,7 @@ import {
   sweepDocuments,
 } from "../../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../../run/store/document-store-interface.ts";
+import { schedulePrefix } from "../../run/store/schedule-documents.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { factsOf, findDocument } from "./declared-documents.ts";
 
@@ -65,6 +66,11 @@ export async function readDeletionMarkers(
   return (await readDocumentVersion(store, schedule.key)) === schedule.version
     ? Object.fromEntries(versions)
     : undefined;
+}
+
+/** A one-off schedule that is stored again is new work. A cron schedule keeps its due tick, whose ID is just the run ID. */
+export function oneOffTickId(runId: string, schedule: StoredDocument): string {
+  return `${runId} ${schedule.version}`;
 }
 
 /** Whether the tick with these markers has had a run already, which has been deleted since. */
@@ -114,11 +120,28 @@ export async function markSubjectUnscheduled(
 
 export async function expireUnscheduledMarkers(saver: Saver, nowMs: number): Promise<void> {
   for (const store of zoneStores(saver)) {
+    let pendingTicks: Promise<Set<string>> | undefined;
+    const isNeeded = async ({ key }: StoredDocument) => {
+      if (!key.startsWith(tickPrefix)) return false;
+      pendingTicks ??= readPendingTickKeys(store);
+      return (await pendingTicks).has(key);
+    };
     await sweepDocuments(store, prefix, async (marker) => {
       if (marker.version === undatedVersion) await dateMarker(store, marker.key as DocumentKey, nowMs);
-      else if (writtenAtMs(marker) < nowMs - markerLifetimeMs) await deleteIfUnchanged(store, marker);
+      else if (writtenAtMs(marker) < nowMs - markerLifetimeMs && !(await isNeeded(marker)))
+        await deleteIfUnchanged(store, marker);
     });
   }
+}
+
+/** Returns the marker keys of each schedule's next tick. Such a marker must outlast any outage of the coordinators. */
+async function readPendingTickKeys(store: Saver): Promise<Set<string>> {
+  const keys = new Set<string>();
+  await sweepDocuments(store, schedulePrefix, async (schedule) => {
+    const runId = scheduledRunId(documentName(schedule.key), factsOf(schedule).dueMs ?? 0);
+    keys.add(tickKey(runId)).add(tickKey(oneOffTickId(runId, schedule)));
+  });
+  return keys;
 }
 
 async function dateMarker(store: Saver, key: DocumentKey, nowMs: number): Promise<void> {

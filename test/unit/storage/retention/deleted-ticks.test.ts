@@ -3,6 +3,7 @@ import { describe, expect, test, vi } from "vitest";
 import { MemorySaver, type Ports, type Saver } from "../../../../src/mod.ts";
 import { scheduledRunId } from "../../../../src/run/request/normalize-scheduled-run.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
+import { ThreadExpiry } from "../../../../src/storage/retention/thread-expiry.ts";
 import { ThreadHistory } from "../../../../src/storage/retention/thread-history.ts";
 import { expireUnscheduledMarkers } from "../../../../src/storage/retention/unscheduled-threads.ts";
 import { deleteThread } from "../../../../src/storage/savers.ts";
@@ -13,12 +14,14 @@ const runId = scheduledRunId("s", dueMs);
 const deletions: Record<string, (saver: Saver, ports: Ports) => Promise<unknown>> = {
   thread: (saver, ports) => deleteThread(saver, runId, { ports }),
   run: (saver, ports) => new ThreadHistory(saver, runId, ports).deleteRun(runId, expect.unreachable),
+  "expired thread": (saver, ports) => new ThreadExpiry(saver, { ttlMs: 1, ports }).sweep(),
 };
 
 describe.each([{ atMs: dueMs }, { cron: "* * * * *" }])("the tick of %o", (timing) => {
   test.each([
     ["thread", "dies"],
     ["thread", "continues"],
+    ["expired thread", "dies"],
     ["run", "dies"],
     ["run", "continues"],
   ])("runs once if its %s is deleted and the coordinator %s", async (deleted, fate) => {
@@ -38,8 +41,8 @@ describe.each([{ atMs: dueMs }, { cron: "* * * * *" }])("the tick of %o", (timin
     expect(stepsPerRun).toBeGreaterThan(0);
 
     await deletions[deleted]!(saver, proc.ports);
-    // A sweep keeps the marker for a day, however old the deleted run was.
-    await expireUnscheduledMarkers(saver, 2 * 86_400_000);
+    // A sweep keeps the marker while the tick is due, however long the outage lasts.
+    for (const days of [2, 4]) await expireUnscheduledMarkers(saver, days * 86_400_000);
     if (fate === "dies") proc.kill();
     else stall.resolve();
     const successor = new RunsService(cluster.addCoordinator().coordinator);
@@ -47,11 +50,15 @@ describe.each([{ atMs: dueMs }, { cron: "* * * * *" }])("the tick of %o", (timin
     if ("cron" in timing) await cluster.settle(successor.putSchedule(schedule));
     successor.startBackgroundJobs();
     await cluster.advance(30_000);
+    // Expiry deletes the thread only once its schedule has advanced.
+    if (deleted === "expired thread") await deletions[deleted]!(saver, proc.ports);
     expect([onStep.mock.calls.length, await saver.getRun(runId)]).toEqual([stepsPerRun, undefined]);
 
     // The next tick runs, and so does a one-off schedule that is created again.
     await cluster.settle(successor.putSchedule(schedule));
     await cluster.advance(35_000);
     expect(onStep).toHaveBeenCalledTimes(2 * stepsPerRun);
+    await expireUnscheduledMarkers(saver, 6 * 86_400_000);
+    expect(await saver.listDocuments({ prefix: "unscheduled/", limit: 9 })).toEqual([]);
   });
 });
