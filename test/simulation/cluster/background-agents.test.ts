@@ -1,7 +1,15 @@
 /** The delivery of background results in virtual time: under crashes, beside unfinished turns, and after a stop. */
 import { expect, test } from "vitest";
 import { z } from "zod";
-import { Agent, type AgentMessage, Command, createReactAgent, MemorySaver, tool } from "../../../src/mod.ts";
+import {
+  Agent,
+  type AgentMessage,
+  Command,
+  createReactAgent,
+  entrypoint,
+  MemorySaver,
+  tool,
+} from "../../../src/mod.ts";
 import { isFollowUpRun } from "../../../src/run/child-ids.ts";
 import { textOf } from "../../../src/sdk/agent/messages.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
@@ -73,6 +81,24 @@ test.each([
   expect(await repliesAfter(29 * 3_600_000)).toBe("OK.");
   await invoke(input);
   expect(await repliesAfter(30_000)).toBe(replies);
+});
+
+test("a follow-up with data waits a day for the retry of a failed run, and then runs once", async () => {
+  const [checkpointer, ports] = [new MemorySaver(), virtualPorts()];
+  const child = entrypoint("child", (_: unknown, ctx) => ctx.sleep(10_000));
+  const inputs: string[] = [];
+  const parent = entrypoint({ name: "parent", checkpointer, ports }, async (text: string, ctx) => {
+    inputs.push(text);
+    if (text === "start") await ctx.startChild(child, 0, { detached: true, followUp: "collect" });
+    if (text === "fail") throw new Error("planned");
+  });
+  await ports.settle(parent.invoke("start", thread));
+  await expect(ports.settle(parent.invoke("fail", thread))).rejects.toThrow("planned");
+  await ports.advance(23 * 3_600_000);
+  expect(inputs).toEqual(["start", "fail"]);
+  await ports.advance(6 * 3_600_000);
+  expect(inputs).toEqual(["start", "fail", "collect"]);
+  expect(await checkpointer.listRuns({ ...thread, statuses: ["failed"], limit: 9 })).toHaveLength(1);
 });
 
 test("a follow-up that another turn overtakes leaves that turn paused, and is repeated", async () => {
