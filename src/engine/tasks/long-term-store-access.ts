@@ -1,13 +1,18 @@
+import { AgentmaticError } from "../../errors.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import type { LongTermStore } from "../../storage/long-term-store/long-term-store.ts";
-import { storeForRun } from "../../storage/long-term-store/store-for-run.ts";
+import { type StoreCallGuard, storeForRun } from "../../storage/long-term-store/store-for-run.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import type { TaskAttempt } from "./task-attempt.ts";
 
 /** Creates `ctx.store`. A task that was stopped or has lost its lease starts no more writes. */
 export function createTaskStore(scope: RunScope, task: TaskAttempt): LongTermStore {
-  return storeForRun(scope, async (call, access) => {
+  const checkWriter = async () => {
+    await checkAttempt(scope);
+    task.signal.throwIfAborted();
+  };
+  const guard: StoreCallGuard = async (call, access) => {
     if (access === "write") {
       await scope.checkLease();
       task.signal.throwIfAborted();
@@ -15,8 +20,10 @@ export function createTaskStore(scope: RunScope, task: TaskAttempt): LongTermSto
     try {
       return await call();
     } catch (thrown) {
-      if (!isInfrastructureError(thrown)) throw thrown;
-      // The store failed, not the node, so another attempt continues the run.
+      // A task's own timeout has the same code as a store's.
+      if (thrown === task.signal.reason) throw thrown;
+      if (!isInfrastructureError(thrown) && !AgentmaticError.is(thrown, "FencedOut")) throw thrown;
+      // The node is not at fault, so another attempt continues the run.
       const reason = new InfrastructureError(thrown);
       scope.cancellation.root.stop(reason);
       throw reason;
@@ -24,5 +31,19 @@ export function createTaskStore(scope: RunScope, task: TaskAttempt): LongTermSto
       // An in-memory store answers too quickly for this to be detected, so tests would accept what production refuses.
       task.caller.timing.onPlainIo();
     }
-  });
+  };
+  return storeForRun(scope, guard, checkWriter);
+}
+
+/**
+ * Throws `FencedOut` if the run has been handed off, cancelled or deleted. A worker's lease cannot tell, because an erasure does
+ * not wait for it. An attempt that finished the run itself passes, so that a write which its node did not await is stored.
+ */
+async function checkAttempt({ saver, runId, attempt }: RunScope): Promise<void> {
+  const state = (await saver?.getRun(runId))?.state;
+  if (state?.attempt === attempt && state.status !== "cancelled" && state.status !== "dead") return;
+  throw new AgentmaticError(
+    "FencedOut",
+    `Cannot write to long-term memory: run ${runId} was handed off, cancelled or deleted.`,
+  );
 }

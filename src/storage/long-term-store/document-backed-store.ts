@@ -65,6 +65,11 @@ export interface ItemAccess extends Owned {
   readonly zones?: Zones | undefined;
   /** The rule that written items are bound to. */
   readonly residency?: ResidencyRule | undefined;
+  /**
+   * Throws if the writer may no longer write. It runs between reading an item's version and the conditional write, so a
+   * successor's write either precedes the check or causes a conflict, which repeats the check.
+   */
+  readonly checkWriter?: (() => Promise<void>) | undefined;
 }
 
 /** The shared items of one tenant, or the private items of one of its users, in one zone's store. */
@@ -154,6 +159,7 @@ export class DocumentBackedStore implements ItemsApi {
       };
       const versions = { version: ports.ids.next(), expected: document?.version ?? null };
       const fields = { threadId: threadOfItem(documentKey, record) };
+      await this.#access.checkWriter?.();
       const version = await writeIndexedDocument(
         saver,
         {
@@ -194,6 +200,7 @@ export class DocumentBackedStore implements ItemsApi {
       const document = await this.#loadOrReject(partition, address);
       const record = this.#open(partition, document);
       if (!document) return;
+      await this.#access.checkWriter?.();
       await saver.deleteDocument(document.key, document.version);
       await deleteIndexEntries(saver, { ...document, threadId: record && threadOfItem(document.key, record) });
       if (hasSummary(partition, address)) await deleteSummary(saver, document.key);
@@ -282,17 +289,14 @@ export class DocumentBackedStore implements ItemsApi {
   }
 
   /**
-   * Embeds and saves an item that was written with `reembed`. A search that cannot do so skips a new item, like any that was never
-   * indexed, but throws `FailedPrecondition` for an edited one, which would otherwise vanish from its results.
+   * Embeds and saves an item that was written with `reembed`. A search that cannot do so throws `FailedPrecondition`,
+   * because the item would otherwise be missing from its results.
    */
   async #embedAndScore(
     { source, document, record }: FoundItem,
     { embedder, embedding }: SearchItemsRequest,
   ): Promise<number | undefined> {
-    if (!record.embedded || !embedder || !this.#mayEmbed(record, embedder.region)) {
-      if (record.embedded === "default") return undefined;
-      throw editNotEmbedded(record.item);
-    }
+    if (!record.embedded || !embedder || !this.#mayEmbed(record, embedder.region)) throw notEmbedded(record.item);
     const { fields, separateFields } = record.embedded === "default" ? embedder : record.embedded;
     const texts = embeddingTexts(record.item.value, fields, separateFields);
     const vectors = texts.length > 0 ? await embedder.embed(texts) : [];
@@ -517,8 +521,8 @@ function unknownIndexedFields(): AgentmaticError {
   return new AgentmaticError("FailedPrecondition", text, { details: { field: "reembed" } });
 }
 
-function editNotEmbedded({ namespace, key }: ItemAddress): AgentmaticError {
-  const text = `Item "${key}" in ${JSON.stringify(namespace)} was edited, and this search cannot embed its new value. Put the item again, or search once from a process that has the store, with an index.region that the item's residency rule allows.`;
+function notEmbedded({ namespace, key }: ItemAddress): AgentmaticError {
+  const text = `Item "${key}" in ${JSON.stringify(namespace)} was saved without an embedding model, and this search cannot embed it. Put the item again, or search once from a process that has the store, with an index.region that the item's residency rule allows.`;
   return new AgentmaticError("FailedPrecondition", text);
 }
 

@@ -26,7 +26,11 @@ export interface StoreRun extends ScopedRun {
 /** Wraps each store call, so that the engine can check its lease and handle outages. */
 export type StoreCallGuard = <T>(call: () => Promise<T>, access: "read" | "write") => Promise<T>;
 
-export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => call()): LongTermStore {
+export function storeForRun(
+  run: StoreRun,
+  guard: StoreCallGuard = (call) => call(),
+  checkWriter?: () => Promise<void>,
+): LongTermStore {
   const { saver, ports, threadId, residency, metrics = noMetrics } = run;
   // An item that a run reads can end up in its state, so its own rule must be at least as strict as the item's.
   const allows = (rule: ResidencyRule) => residency?.regions.every((region) => allowsRegion(rule, region)) ?? false;
@@ -49,7 +53,9 @@ export function storeForRun(run: StoreRun, guard: StoreCallGuard = (call) => cal
         writer = await findWriter(saver, run, tenant);
         owner = { tenant, user: memoryUserOf(writer) };
       }
-      return await call(new DocumentBackedStore(saver, { ports, allows, zones: run.zones, residency, ...writer }));
+      return await call(
+        new DocumentBackedStore(saver, { ports, allows, zones: run.zones, residency, checkWriter, ...writer }),
+      );
     }, access);
   };
   const items: ItemsApi = {

@@ -64,14 +64,14 @@ async function expectEditsEmbedded(saver: Saver): Promise<void> {
   const before = await store.get(["n"], "edited");
   embedded.length = 0;
   const searchByVector = (filter = {}) => items.searchItems({ tenant, embedding: [1, 0], filter });
-  await expect(searchByVector()).rejects.toThrow('Item "edited" in ["n"] was edited');
+  await expect(searchByVector()).rejects.toThrow('Item "edited"');
   expect(await searchByVector({ text: "tea in the rain" })).toMatchObject([{ key: "mixed" }]);
   expect(await rank("tea", 1)).toEqual(["mixed"]);
   expect(await rank("rain")).toEqual(["edited", "mixed"]);
   expect(await store.get(["n"], "edited")).toEqual(before);
   await edit("created", { text: "snow" });
   await edit("created", { text: "tea" });
-  expect(await searchByVector()).toMatchObject([{ key: "mixed" }, { key: "edited" }]);
+  await expect(searchByVector()).rejects.toThrow('Item "created"');
   await items.putItem({ tenant, namespace: ["n"], key: "remote", value: { text: "secret" }, embedding: [-1, 0] });
   await expect(edit("remote", { text: "new secret" })).rejects.toThrow("which of its fields are indexed");
   expect(await rank("tea")).toEqual(["created", "mixed", "edited", "remote"]);

@@ -32,7 +32,8 @@ test("sends an edited item only to an embedding model that its residency rule al
   await editor.putItem({ namespace: ["n"], key: "k", value: { notes: [{ text: "tea" }] }, reembed: true });
   const searchWithModelIn = (modelRegion?: string) =>
     longTermStore(saver, { region, index: { ...index, region: modelRegion } }).search([], { query: "tea" });
-  for (const elsewhere of ["us-east-1", undefined]) expect(await searchWithModelIn(elsewhere)).toEqual([]);
+  for (const elsewhere of ["us-east-1", undefined])
+    await expect(searchWithModelIn(elsewhere)).rejects.toMatchObject({ code: "FailedPrecondition" });
   expect(await searchWithModelIn(region)).toMatchObject([{ key: "k", score: 1 }]);
 });
 

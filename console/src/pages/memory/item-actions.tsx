@@ -12,7 +12,7 @@ export interface MemoryLocation {
 }
 
 export function NewItem({ scope, prefix }: MemoryLocation): ReactNode {
-  const create = ({ labels = "", key, value = "", ...fields }: Fields) => {
+  const create = ({ labels = "", key, value = "", isSearchable, ...fields }: Fields) => {
     const namespace = [
       ...prefix,
       ...labels
@@ -22,7 +22,10 @@ export function NewItem({ scope, prefix }: MemoryLocation): ReactNode {
     ];
     const { context } = toRunOptions(fields);
     const request = { scope, namespace, key, value: parseJsonObject("The value", value), context, ifUpdatedAtMs: 0 };
-    return putItem({ ...request, reembed: true }, `Item ${key} already exists. Edit it, or choose another key.`);
+    return putItem(
+      { ...request, reembed: Boolean(isSearchable) },
+      `Item ${key} already exists. Edit it, or choose another key.`,
+    );
   };
   const title = scope.user ? `New item for ${scope.user}` : "New shared item";
   return (
@@ -36,6 +39,13 @@ export function NewItem({ scope, prefix }: MemoryLocation): ReactNode {
       <TextField label="Key" name="key" required />
       <JsonField label="Value" name="value" />
       <ResidencyField />
+      <label className="row">
+        <input type="checkbox" name="isSearchable" defaultChecked />
+        Include in semantic search
+      </label>
+      <p className="muted">
+        The next semantic search in a run embeds the item. Until then, those of remote clients fail if they match it.
+      </p>
     </ActionDialog>
   );
 }
