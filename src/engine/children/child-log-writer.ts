@@ -4,7 +4,7 @@ import { AgentmaticError, invalid } from "../../errors.ts";
 import { graphRefOf } from "../../run/graph-version.ts";
 import { scopedOwnerOf } from "../../run/memory-scope.ts";
 import { chainExpiryMs } from "../../run/request/chain-limits.ts";
-import { maxChildDepth, maxChildren } from "../../run/request/child-options.ts";
+import { maxChildDepth, maxChildren, pickParentOptions } from "../../run/request/child-options.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import { type ParentRef, priorities, type RunSpec } from "../../run/run-record.ts";
 import type { ZonedDocuments } from "../../run/store/document-index.ts";
@@ -335,14 +335,14 @@ export class ChildLogWriter {
   }
 
   async #appendOrigin(log: ChildLog, scope: RunScope): Promise<string> {
-    const { key: queueKey, maxAttempts } = this.#options.spec ?? {};
+    const { key: queueKey, ...options } = pickParentOptions(this.#options.spec ?? {});
     const { correlationId, residency, settings } = scope;
     const fields = {
       owner: scopedOwnerOf({ ...this.#options.scope, graphMemoryScope: scope.graphMemoryScope }),
       correlationId,
       depth: this.#depth,
       queueKey,
-      maxAttempts,
+      ...options,
       residency,
     };
     const json = settings.context && stringifyTagged(settings.context, "context");

@@ -2,7 +2,7 @@
 
 import { checkRunBudget } from "./chain-limits.ts";
 import { checkCount } from "./field-validators.ts";
-import { type ChildOptionName, runOptions, runSettings } from "./run-options.ts";
+import { type ChildOptionName, type RunOptions, runOptionNames, runOptions, runSettings } from "./run-options.ts";
 
 export const maxChildDepth = 8;
 export const maxChildren = 20_000;
@@ -14,6 +14,14 @@ type ChildRunOptionName = ChildOptionName<"call" | "both"> | "concurrency" | "ti
 export const childRunOptionNames = Object.fromEntries(
   ["concurrency", "timeout", "residency", ...namesSetByCall()].map((name) => [name, true]),
 ) as Readonly<Record<ChildRunOptionName, true>>;
+
+/** The run options that a child takes unchanged from its parent. */
+export type ParentOptions = Pick<RunOptions, ChildOptionName<"parent">>;
+
+export function pickParentOptions(source: ParentOptions): ParentOptions {
+  const names = runOptionNames.filter((name): name is keyof ParentOptions => runOptions[name][1] === "parent");
+  return Object.fromEntries(names.map((name) => [name, source[name]]));
+}
 
 /** Throws `InvalidArgument`, naming the field. */
 export function checkChildLimits(

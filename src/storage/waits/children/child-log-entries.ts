@@ -2,7 +2,8 @@
 
 import type { ErrorValue } from "../../../errors.ts";
 import type { Owner } from "../../../run/owner.ts";
-import type { JsonObject } from "../../../run/request/json-types.ts";
+import type { ParentOptions } from "../../../run/request/child-options.ts";
+import type { ChildOptionName, RunOptions } from "../../../run/request/run-options.ts";
 import type { Priority, ResidencyRule, TraceContext } from "../../../run/run-record.ts";
 
 /** A value as the state codec's JSON text, or a reference to the documents that hold a larger one. */
@@ -14,14 +15,14 @@ export interface Spend {
 }
 
 /** What children inherit from their parent. Many children share one. */
-export interface OriginEntry {
+export interface OriginEntry extends Omit<ParentOptions, "key"> {
   readonly type: "origin";
   readonly key: string;
   readonly owner: Owner;
   readonly correlationId: string;
   readonly depth: number;
+  /** The run option `key`, whose name this entry uses for itself. */
   readonly queueKey?: string | undefined;
-  readonly maxAttempts?: number | undefined;
   readonly residency?: ResidencyRule | undefined;
   readonly context?: Payload | undefined;
 }
@@ -62,13 +63,11 @@ export interface StartEntry extends InheritedLimits {
   readonly trace?: TraceContext | undefined;
 }
 
-export interface ChildExtras {
+export interface ChildExtras extends Pick<RunOptions, ChildOptionName<"call">> {
   readonly context?: Readonly<Record<string, unknown>>;
-  readonly metadata?: JsonObject;
   readonly residency?: ResidencyRule;
   readonly budget?: Partial<Spend>;
   readonly timeout?: number;
-  readonly maxSteps?: number;
 }
 
 /** Names a child by its position, and one of its tries. An entry for an earlier try is ignored. */

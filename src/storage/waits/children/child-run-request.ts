@@ -3,6 +3,7 @@
 import { AgentmaticError } from "../../../errors.ts";
 import { retryRunId } from "../../../run/chain-links.ts";
 import { deriveRunId } from "../../../run/derive-run-id.ts";
+import { pickParentOptions } from "../../../run/request/child-options.ts";
 import { type ChildOptionName, pickRunOptions, type RunOptions } from "../../../run/request/run-options.ts";
 import { allowsRegion, formatRegions } from "../../../run/residency/rule.ts";
 import type { ResidencyRule, RunRecord } from "../../../run/run-record.ts";
@@ -16,8 +17,8 @@ import type { ChildLog } from "./child-log.ts";
 import type { ChildExtras } from "./child-log-entries.ts";
 import type { Child } from "./child-log-state.ts";
 
-/** The run options that, by the table of run options, depend on the parent. The call's own are in `ChildExtras`. */
-type InheritedOptions = Record<ChildOptionName<"parent" | "both" | "computed"> & keyof RunOptions, unknown>;
+/** The run options that, by the table of run options, depend on both the parent and the call. The call's own are in `ChildExtras`. */
+type DerivedOptions = Record<ChildOptionName<"both" | "computed"> & keyof RunOptions, unknown>;
 
 /** `failed` is the run to retry. Throws `DeadlineExceeded` if the parent's deadline has passed, or `ResidencyViolation`. */
 export async function buildChildRequest(
@@ -28,7 +29,7 @@ export async function buildChildRequest(
   failed: RunRecord | undefined,
 ): Promise<BoundRequest> {
   const { start } = child;
-  const { owner, correlationId, depth, queueKey, maxAttempts, ...origin } = log.state.origins.get(start.origin)!;
+  const { owner, correlationId, depth, queueKey, ...origin } = log.state.origins.get(start.origin)!;
   const extras = await readExtras(log, child);
   const { residency = origin.residency } = extras;
   checkGraphRule(graph, residency);
@@ -40,7 +41,8 @@ export async function buildChildRequest(
     ...(Object.keys(context).length > 0 && { context }),
     ...(Object.keys(chainLimits).length > 0 && { chainLimits }),
   };
-  const inherited = { key: queueKey, maxAttempts, priority: start.priority, deadlineMs } satisfies InheritedOptions;
+  const inherited = { ...pickParentOptions(origin), key: queueKey };
+  const derived = { priority: start.priority, deadlineMs } satisfies DerivedOptions;
   const threadId = log.idOf(child);
   const hasState = failed && (await saver.head(threadId))?.checkpointId;
   return {
@@ -55,7 +57,7 @@ export async function buildChildRequest(
     within: residency ? [residency] : [],
     ...(Object.keys(settings).length > 0 && { settings: encodeValue(settings, "context") }),
     ...(chain && { chain }),
-    ...pickRunOptions({ ...extras, ...inherited } as RunOptions),
+    ...pickRunOptions({ ...extras, ...inherited, ...derived } as RunOptions),
   };
 }
 
