@@ -12,6 +12,7 @@ import { AgentmaticError, invalid } from "../src/errors.ts";
 import { MemorySaver } from "../src/storage/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../src/storage/checkpoint/saver.ts";
 import { handleClosedPipes } from "./closed-pipes.ts";
+import { formatCount } from "./commands/format-count.ts";
 import { createImportCommand, type Flags } from "./import-cli/flags.ts";
 
 // Setting the title hides the arguments, which may contain passwords, from the process list.
@@ -48,14 +49,14 @@ async function main(): Promise<number> {
       onThread({ threadId, outcome, checkpoints: count, error }) {
         const result = error
           ? `failed: ${error.message}`
-          : `${outcome}${outcome === "imported" ? `, ${count} checkpoints` : ""}`;
+          : `${outcome}${outcome === "imported" ? `, ${formatCount(count, "checkpoint")}` : ""}`;
         process.stdout.write(`${escapeLine(threadId)}: ${escapeLine(result)}\n`);
       },
     });
     const { imported, there, taken, empty, failed } = threads;
     const verb = flags.dryRun ? "would be imported" : "imported";
     process.stdout.write(
-      `${imported} threads ${verb} with ${checkpoints} checkpoints and ${writes} writes; ${there} already imported, ${taken} with a conflicting ID, ${empty} empty, ${failed} failed\n`,
+      `${formatCount(imported, "thread")} ${verb} with ${formatCount(checkpoints, "checkpoint")} and ${formatCount(writes, "write")}; ${there} already imported, ${taken} with a conflicting ID, ${empty} empty, ${failed} failed\n`,
     );
     return taken + failed > 0 ? 1 : 0;
   } finally {

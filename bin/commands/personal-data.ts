@@ -11,6 +11,7 @@ import { omitUndefined } from "../../src/server/http/request-body.ts";
 import { type Erased, erase } from "../../src/storage/retention/erasure.ts";
 import { exportPersonalData, onlyInTenantsError } from "../../src/storage/retention/personal-export.ts";
 import { withConfiguredStore } from "../settings/configured-store.ts";
+import { formatCount } from "./format-count.ts";
 import { outputFor } from "./output.ts";
 
 interface Options {
@@ -76,7 +77,7 @@ async function write(text: string): Promise<void> {
 
 function formatResult({ threads, runs, documents, mentions, foundInTenants = [] }: Erased, dryRun: boolean): string {
   return [
-    `${dryRun ? "would remove" : "removed"} ${threads} threads, ${runs} runs and ${documents} documents`,
+    `${dryRun ? "would remove" : "removed"} ${formatCount(threads, "thread")}, ${formatCount(runs, "run")} and ${formatCount(documents, "document")}`,
     ...foundInTenants.map(
       (tenant) => `a user of this name in tenant ${tenant} is kept; add --tenant ${tenant} to erase them`,
     ),

@@ -17,6 +17,7 @@ import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.
 import { storeSetting, withConfiguredStore } from "../settings/configured-store.ts";
 import { timeOption } from "../settings/option-parsers.ts";
 import { addAllowList } from "./allow-list.ts";
+import { formatCount } from "./format-count.ts";
 import { formatTable, outputFor } from "./output.ts";
 
 interface Options {
@@ -78,7 +79,7 @@ export function addResidency(program: Command): void {
     .action(async ({ before, ...options }: Options & { readonly before: number }, command: Command) => {
       await withStoreAndAuditKey(options, async (store) => {
         const records = await pruneAuditRecords(store, before);
-        outputFor(command).print({ records }, () => `${records} records deleted`);
+        outputFor(command).print({ records }, () => `${formatCount(records, "record")} deleted`);
       });
     });
 
@@ -107,7 +108,7 @@ export function addResidency(program: Command): void {
         }
         const unseen = [...runsByMode].map(([guard, count]) => ({ guard, runs: count, what: listBlindSpots(guard) }));
         output.print({ runs, problems: problems.length, ...(unseen.length > 0 && { unseen }) }, () => {
-          const total = `${runs} runs with a residency rule, ${problems.length} problems in what was recorded`;
+          const total = `${formatCount(runs, "run")} with a residency rule, ${formatCount(problems.length, "problem")} in what was recorded`;
           const limits = unseen.map((each) => formatUnseen(each.guard, each.runs === runs ? "all" : each.runs));
           return [...problems, total, ...limits].join("\n");
         });
@@ -138,7 +139,7 @@ async function withStoreAndAuditKey(
 function formatFinding({ runId, status, regions, hosts, handoffs, refusals }: AuditFinding): string {
   const more = [
     ...(handoffs > 0 ? [`${handoffs} hand-offs`] : []),
-    ...(refusals > 0 ? [`${refusals} rejections`] : []),
+    ...(refusals > 0 ? [formatCount(refusals, "rejection")] : []),
     ...(hosts ? [`contacted ${hosts.join(", ")}`] : []),
   ];
   return [runId, status, regions.join(", ") || "on no worker", ...more].join("  ");

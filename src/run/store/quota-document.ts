@@ -68,7 +68,7 @@ export function changeQuota<T>(
 
 /**
  * Removes the permits of runs that have ended or were handed off before they started. The records decide, not a timeout,
- * because a run goes on executing after its coordinator has died.
+ * because a run continues to execute after its coordinator has died.
  */
 export async function reclaimPermits(
   store: RunStore,
