@@ -234,9 +234,9 @@ export class AttemptEnding {
 
   #onCaught(): void {
     this.pauses.onCaught();
-    // A trial repeats plain I/O and delays the pause, which a lone wait in a `try` block should not pay for.
-    const mayHaveLost = this.pauses.mayHaveLost || this.#sequencer.hasHadRivals;
-    if (this.#mayAwaitRaceLoser && mayHaveLost) this.#trial?.request(this.pauses.waits, this.#sequencer.deliveredCount);
+    // A trial repeats plain I/O and delays the pause, which a wait that is known to be awaited need not pay for.
+    if (this.#mayAwaitRaceLoser && this.pauses.mayHaveLost)
+      this.#trial?.request(this.pauses.waits, this.#sequencer.deliveredCount);
   }
 
   #release(isWorking: boolean, isWaiting: boolean): void {

@@ -19,15 +19,19 @@ import { AttemptEnding, type AwaitedChildRuns } from "./attempt-ending.ts";
 import { BlockedCalls } from "./blocked-calls.ts";
 import { CallIdentifier, type Identity } from "./call-identifier.ts";
 import type { Starting } from "./call-matcher.ts";
-import { CallSite } from "./call-site.ts";
+import { CallSite, traceAwaiters } from "./call-site.ts";
 import { ObservedPromise } from "./observed-promise.ts";
 import { QuestionCheck } from "./question-check.ts";
 import { type Call, ReplayProblems } from "./replay-problems.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
+import { type PausePoint, SkippedTasks } from "./skipped-tasks.ts";
 
 const question = { kind: "wait", name: "interrupt" } as const;
 const signalWait = { kind: "wait", name: "waitForSignal" } as const;
 const wait = { kind: "wait", name: "sleep() or waitForSignal" } as const;
+
+/** Each is reported once per process, because a node that adds its own suffix to the key is right. */
+const nodesSharingKeys: WeakSet<object> = new WeakSet();
 
 /** A call, with the promise that the function holds for it. */
 interface PendingCall<T> {
@@ -39,6 +43,7 @@ interface PendingCall<T> {
   work?: Promise<T>;
   /** Set once a task has started. */
   taskId?: string;
+  point?: PausePoint | undefined;
   /** The number of results that had been delivered when code last began to wait for `result`. */
   awaitedAt?: number;
   /** What has to happen once the call has started. */
@@ -61,9 +66,12 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly #problems: ReplayProblems;
   readonly #identifier: CallIdentifier;
   readonly #questions: QuestionCheck;
+  readonly #skipped: SkippedTasks;
   /** The signal waits that received a signal after they had lost a race. */
   readonly #signalledLosers: { readonly hasLostRace: boolean }[] = [];
   #waitCount = 0;
+  /** The ID of the first task that has read this attempt's idempotency key. */
+  #keyReader: string | undefined;
 
   constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
@@ -71,6 +79,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.blocked = new BlockedCalls(attempt, this.outer?.blocked);
     this.#problems = new ReplayProblems(attempt, (error) => this.#fail(error));
     this.#questions = new QuestionCheck(attempt, this.#problems);
+    this.#skipped = new SkippedTasks(attempt, this.#problems);
     this.sequencer = new ResultSequencer(attempt, {
       onTurn: (turn) => {
         this.#identifier.late.onTurn(turn);
@@ -121,6 +130,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
     try {
       const starting = this.#identifier.identify(call, (identity) => {
+        pending.point = this.#skipped.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
         const run = () => this.#start(pending, identity, start);
         const mayFollowCaughtQuestion = call.id === undefined && this.#identifier.late.isPastQuestion;
         return mayFollowCaughtQuestion ? this.#startUnlessCaught(run) : run();
@@ -148,6 +158,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const isAnswered = resumeValues.has(id);
     if (!isAnswered) this.#identifier.checkLegacyAnswer();
     if (typeof identity.slot === "number") this.#questions.check(call, id, signature);
+    const point = this.#skipped.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
+    if (!isAnswered) this.#skipped.onPause(point);
     this.#identifier.late.onQuestion(identity.slot, isAnswered);
     const open = isAnswered && identity.owner === attempt ? questions?.get(id)?.open : undefined;
     if (open && !open.signature) this.#identifier.adoptLegacyCalls();
@@ -157,6 +169,14 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       if (isGraphInterrupt(thrown)) Object.assign(thrown.interrupts[0]!, { signature });
       throw thrown;
     }
+  }
+
+  onKeyRead({ taskId, options }: TaskAttempt): void {
+    const { node } = this.#attempt.root.options.task;
+    this.#keyReader ??= taskId;
+    if (this.#keyReader === taskId || nodesSharingKeys.has(node)) return;
+    nodesSharingKeys.add(node);
+    this.#problems.warn("replay-key-shared", { kind: "task", name: options.task.node.name });
   }
 
   onStart(): void {
@@ -222,6 +242,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (isNewTask && this.ending.handsOff()) return;
     if (isNewTask && !attempt.options.calls.failureTracker.findCaught(pending.taskId!))
       this.#identifier.checkLegacyAnswer();
+    const checked = pending.taskId && this.#skipped.checkTask(call, pending.taskId, identity.slot, pending.point);
     const key = this.#resultKey(call, identity);
     const index = attempt.children?.length ?? 0;
     this.sequencer.onCalled(key);
@@ -233,7 +254,9 @@ export class AttemptReplay implements Replay<TaskAttempt> {
           return this.#identifier.late.onDelivered(call.kind, identity.slot, key);
         },
       });
-    pending.work = attempt.trackChild(start(identity));
+    pending.work = attempt.trackChild(
+      start(checked ? { ...identity, signature: { ...identity.signature, ...checked } } : identity),
+    );
     pending.work.then(
       (value) => {
         if (isNewTask || call.kind === "subgraph") this.ending.pauses.onWorkFinished();
@@ -276,12 +299,13 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       attempt.options.scope.childRuns!.defer!(attempt, thrown.interrupts);
       return;
     }
+    this.#skipped.onPause(pending.point);
     this.ending.pauses.hold({
       call,
       interrupt: thrown,
       isAwaited: () => pending.awaitedAt !== undefined,
       rejectionHandler: () => result.rejectionHandler,
-      race: () => result.race,
+      traceAwaiters: (report) => traceAwaiters(result.builtInResolve, attempt.functionEnd, report),
       hasLostRace: () => result.hasLostRace,
       isOvertaken: () => this.sequencer.deliveredCount > (pending.awaitedAt ?? 0),
       isReported: () => index < (attempt.reportedChildren ?? Number.POSITIVE_INFINITY),

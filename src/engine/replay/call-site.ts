@@ -32,6 +32,12 @@ export class CallSite {
     return this.#read().some((frame) => typeof frame.getPromiseIndex?.() === "number");
   }
 
+  /** Whether a chain of `await`s leads to a function that `traceAwaiters` has marked. `Promise.any` can end without any one member. */
+  get reachesMarker(): boolean {
+    const names = this.#read().map((frame) => frame.getFunctionName());
+    return names.includes(marker.awaitTracedFunction.name) && !names.includes("any");
+  }
+
   /** The frames from the call up to the start of the node or task. */
   get frames(): readonly Frame[] {
     const frames = this.#read();
@@ -50,6 +56,39 @@ export class CallSite {
       .slice(0, start < 0 ? undefined : start)
       .filter((frame) => !/^(node|ext):/.test(frame.getFileName() ?? ""));
   }
+}
+
+/** A method keeps its name in a minified bundle. */
+const marker = {
+  async awaitTracedFunction(end: Promise<unknown>): Promise<void> {
+    await end;
+  },
+};
+/** A trace stops at a promise with two subscribers, so each is marked once. */
+const markedEnds: WeakSet<object> = new WeakSet();
+
+/**
+ * Reports in the next microtask whether a function awaits a pending promise. False means only that the runtime cannot show it.
+ * A trace in a `then` callback lists the functions that await the callback's result, up to the first promise that has settled, such
+ * as a decided race.
+ *
+ * @param resolve The promise's built-in resolving function, which links the callback to it. It is never called.
+ * @param functionEnd A promise that follows the function's, and has no subscriber.
+ */
+export function traceAwaiters(
+  resolve: (value: never) => void,
+  functionEnd: Promise<unknown> | undefined,
+  report: (isAwaited: boolean) => void,
+): void {
+  if (functionEnd && !markedEnds.has(functionEnd)) {
+    markedEnds.add(functionEnd);
+    void marker.awaitTracedFunction(functionEnd);
+  }
+  const trace = (): Promise<never> => {
+    report(new CallSite().reachesMarker);
+    return new Promise(() => undefined);
+  };
+  void Promise.resolve().then(trace).then(resolve);
 }
 
 /** Two sites are `other` only if they pass through different statements of one function. */

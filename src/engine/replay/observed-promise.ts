@@ -24,6 +24,8 @@ export class ObservedPromise<T> extends Promise<T> {
   reject!: (reason: unknown) => void;
   /** Like the callback of `create`, but also called after the promise has settled. */
   onUsed: (() => void) | undefined;
+  /** The runtime's own function, which `traceAwaiters` needs. Use `resolve` to settle the promise. */
+  builtInResolve!: (value: T) => void;
   #onAwaited: (() => void) | undefined;
   #original: ObservedPromise<unknown> = this as ObservedPromise<unknown>;
   readonly #subscriptions: Subscription[] = [];
@@ -56,6 +58,7 @@ export class ObservedPromise<T> extends Promise<T> {
       settlers = { resolve, reject };
     });
     promise.#onAwaited = onAwaited;
+    promise.builtInResolve = settlers.resolve;
     promise.resolve = (value) => {
       promise.#onAwaited = undefined;
       settlers.resolve(value);
@@ -74,13 +77,6 @@ export class ObservedPromise<T> extends Promise<T> {
     if (this.#awaitCount > 0 || this.#subscriptions.length === 0) return false;
     const open = this.#subscriptions.filter((each) => !isLostRace(each, this) && !each.derived.hasLostRace);
     return open.length <= this.#adopters.filter((adopter) => adopter.hasLostRace).length;
-  }
-
-  /** A value that is equal for the members of one race, if nothing else waits for them. */
-  get race(): unknown {
-    const [only, other] = this.#subscriptions;
-    if (!only || other || this.#awaitCount > 0) return undefined;
-    return isBuiltInResolver(only.onFulfilled) ? only.onFulfilled : only.derived.race;
   }
 
   /** The combinator's callback that a rejection would reach, if no other code would see it first. */

@@ -23,8 +23,8 @@ export interface PausedCall {
   isAwaited(): boolean;
   /** See `ObservedPromise.hasLostRace`. */
   hasLostRace(): boolean;
-  /** See `ObservedPromise.race`. */
-  race(): unknown;
+  /** See `traceAwaiters`. */
+  traceAwaiters(report: (isAwaited: boolean) => void): void;
   /** See `ObservedPromise.rejectionHandler`. */
   rejectionHandler(): unknown;
   /** Whether another result has been delivered since code last began to wait for the call. */
@@ -42,7 +42,7 @@ export class Pauses {
   readonly waits: Interrupt[] = [];
   /** Whether every wait of the latest release was overtaken, and so may have lost a hidden race. */
   wereOvertaken = false;
-  /** Whether each was either overtaken, or passed to a combinator whose winner may not be a durable call. */
+  /** Whether a wait has been thrown that the function was not seen to await. */
   mayHaveLost = false;
   /** Whether the function has continued past the barrier, instead of only running a `finally` block. */
   isCaught = false;
@@ -124,7 +124,6 @@ export class Pauses {
     const hasQuestion = waits.length < released.length;
     const newWaits = waits.filter((paused) => !paused.isOvertaken());
     this.wereOvertaken = waits.length > 0 && newWaits.length === 0;
-    this.mayHaveLost = waits.length > 0 && newWaits.every((paused) => paused.race());
     for (const paused of released) this.#held.delete(paused);
     for (const paused of waits) this.#addToBarrier(paused, isIdle);
     // Up to release 0.3, only an earlier member could win a race of waits, so the last member is the one to examine.
@@ -134,14 +133,14 @@ export class Pauses {
       this.#firstNew = newWaits[0];
       this.#deferred = released.filter((paused) => paused !== probe);
     }
-    for (const paused of probe ? [probe] : released) paused.release();
+    for (const paused of probe ? [probe] : released) this.#throw(paused);
     return hasQuestion;
   }
 
   /** Throws the rest of the latest release. Returns false if nothing was left. */
   releaseDeferred(): boolean {
     const deferred = this.#deferred.splice(0);
-    for (const paused of deferred) paused.release();
+    for (const paused of deferred) this.#throw(paused);
     return deferred.length > 0;
   }
 
@@ -187,6 +186,13 @@ export class Pauses {
     const first = passedOn === this.#probe?.interrupt ? this.#firstNew?.interrupt : passedOn;
     const all = [...(first?.interrupts ?? []), ...this.waits];
     return [...new Map(all.map((interrupt) => [interrupt.id, interrupt])).values()];
+  }
+
+  #throw(paused: PausedCall): void {
+    paused.traceAwaiters((isAwaited) => {
+      this.mayHaveLost ||= !isAwaited && hasWait(paused.interrupt);
+      paused.release();
+    });
   }
 
   #addToBarrier(paused: PausedCall, isIdle: boolean): void {

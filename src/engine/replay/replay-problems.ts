@@ -27,6 +27,8 @@ export type ReplayProblem =
   | "replay-wait-kept"
   | "replay-wait-outlasted"
   | "replay-call-changed"
+  | "replay-task-skipped"
+  | "replay-key-shared"
   | "replay-interrupt-caught";
 
 /** Each text follows the name of the call. */
@@ -49,6 +51,10 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-wait-outlasted":
     "cannot win a race against a running task, because the run pauses only after its tasks. Give the task a timeout, or race a child run instead.",
   "replay-call-changed": `ran while a question was open, and was then called with other arguments or from other code. A replay cannot be sure whether both are the same call. ${questionFixes}`,
+  "replay-task-skipped":
+    "was not called here before. A replay skips finished tasks, and so loses what they cached in outer variables. Call it outside other tasks, or pass the value through the enclosing task's result.",
+  "replay-key-shared":
+    'reads the same idempotency key as another task, so a service could drop one of their requests. Give each task an id, or use replay: "strict".',
   "replay-interrupt-caught":
     "was caught before it was answered, so no replay will return its answer. Rethrow the error if isGraphInterrupt(error) is true, and use Promise.all instead of Promise.allSettled.",
 };

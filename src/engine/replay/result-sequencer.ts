@@ -34,8 +34,6 @@ export class ResultSequencer {
   children: ChildResults | undefined;
   /** The number of results so far. */
   deliveredCount = 0;
-  /** Whether any result has arrived while another call was open, and so may have won a race. */
-  hasHadRivals = false;
   readonly #attempt: TaskAttempt;
   readonly #listener: SequencerListener;
   readonly #order: ResultOrder;
@@ -151,7 +149,6 @@ export class ResultSequencer {
       if (!isChild) this.#held.delete(next.key);
       this.#deliver(delivery, isChild);
       const hasRivals = this.#undelivered > 0 || (!isChild && this.children?.hasUndelivered);
-      if (hasRivals) this.hasHadRivals = true;
       if (hasRivals && !next.isStored) this.#storeOrderWithNextCall();
     }
     this.#isRunning = false;

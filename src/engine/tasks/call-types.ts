@@ -42,6 +42,8 @@ export interface Replay<Attempt> {
   call<T>(request: CallRequest<Attempt>, start: (identity: CallIdentity<Attempt>) => Promise<T>): Promise<T>;
   /** Like `call`, for the synchronous `ctx.interrupt`. */
   ask<T>(request: CallRequest<Attempt>, start: (identity: CallIdentity<Attempt>) => T): T;
+  /** Called when one of the attempt's tasks gets the attempt's idempotency key instead of its own. */
+  onKeyRead(task: Attempt): void;
   /** Called before a function of the attempt starts: the node, an edge or a tool. */
   onStart(): void;
   /** Takes what that function returned or threw, and returns what counts as its outcome. */

@@ -97,6 +97,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   readonly timing: CallTimingTracker = new CallTimingTracker();
   /** The next position of each kind of call. */
   readonly positions: Record<CallKind, number> = { task: 0, subgraph: 0, wait: 0 };
+  /** Resolves when the attempt's latest async function has returned or thrown. */
+  functionEnd: Promise<void> | undefined;
   onChildSettled: (() => void) | undefined;
   /** Set once the attempt is suspended to wait for children. Called if its function still makes a call or ends. */
   onContinued: (() => void) | undefined;
@@ -457,19 +459,15 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   /** Calls user code in such a way that `suspend` can end the call from outside. */
   runSuspendable(run: () => unknown): unknown {
     const { openReplay, waits } = this.options.scope;
-    const outer = executing;
     let result: unknown;
     this.continueInOrder();
     // A parent may get stuck before its first call.
     (waits?.hasAwaitedChildren ? openReplay?.(this) : this.replay)?.onStart();
-    executing = this;
     try {
-      result = run();
+      result = this.#execute(run);
     } catch (thrown) {
       if (!this.replay) throw thrown;
       result = Promise.reject(thrown);
-    } finally {
-      executing = outer;
     }
     const isOutermost = !this.#reject;
     const settle = (outcome: Outcome) => {
@@ -477,7 +475,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
       return this.replay?.settle(outcome) ?? outcome;
     };
     // A thenable, such as a query builder, runs only once it is awaited.
-    if (isThenable(result)) result = Promise.resolve(result);
+    if (isThenable(result)) result = this.#execute(() => Promise.resolve(result));
     const early = result instanceof Promise ? undefined : settle({ value: result });
     if (early && "value" in early) return early.value;
     return new Promise((resolve, reject) => {
@@ -494,13 +492,25 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
         finish(settle(outcome));
       };
       this.#reject = reject;
-      if (early) finish(early);
-      else
+      if (early) return finish(early);
+      // The function may have returned a nested call's own promise, which notes who waits for it.
+      this.functionEnd = this.#execute(() =>
         (result as Promise<unknown>).then(
           (value) => onSettled({ value }),
           (thrown: unknown) => onSettled({ thrown }),
-        );
+        ),
+      );
     });
+  }
+
+  #execute<T>(run: () => T): T {
+    const outer = executing;
+    executing = this;
+    try {
+      return run();
+    } finally {
+      executing = outer;
+    }
   }
 
   /** Makes the attempt's function appear to have thrown. Code of it that is still running can start no more work. */

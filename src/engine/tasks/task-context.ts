@@ -102,7 +102,9 @@ export class TaskContext implements NodeContext, ChildRunContext {
     const thread = this.threadId.replace(/[%/]/g, encodeURIComponent);
     // Older programs that read the node's key inside a task must keep getting it.
     const { caller } = this.#attempt;
-    return `${thread}/${(this.#options.scope.isStrict || caller.options.hasId ? caller : this.#attempt).firstTaskId}`;
+    const owner = this.#options.scope.isStrict || caller.options.hasId ? caller : this.#attempt;
+    if (owner.taskId !== caller.taskId) owner.replay?.onKeyRead(caller);
+    return `${thread}/${owner.firstTaskId}`;
   }
   get idempotencyUuid(): string {
     return toIdempotencyUuid(this.idempotencyKey);

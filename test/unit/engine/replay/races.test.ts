@@ -91,6 +91,46 @@ describe.each(setups)("in $title", (setup) => {
     expect(await runProgram(program, setup)).toMatchObject({ output: "cached", warnings: [] });
   });
 
+  it.each(["race", "any"])(
+    "continues with plain I/O after a plain value has won Promise.%s against an async function",
+    async (method) => {
+      const program: Program = async (ctx, { io }) => {
+        const members = ["cached", (async () => await ctx.waitForSignal("a"))()];
+        const winner = await (method === "race" ? Promise.race(members) : Promise.any(members));
+        return await io(5).then(() => winner);
+      };
+      expect(await runProgram(program, setup)).toMatchObject({ output: "cached", warnings: [] });
+    },
+  );
+
+  it("lets plain I/O win Promise.any against an async function", async () => {
+    const program: Program = async (ctx, { io }) =>
+      await Promise.any([io(5).then(() => "fetched"), (async () => await ctx.waitForSignal("a"))()]);
+    expect(await runProgram(program, setup)).toMatchObject({ output: "fetched" });
+  });
+
+  it.each(["alone", "in a branch", "in a task"])(
+    "gives no trial to a caught wait that is awaited %s",
+    async (place) => {
+      const program: Program = async (ctx, { io, effect }) => {
+        const collect = async () => {
+          try {
+            return await ctx.waitForSignal("paid");
+          } catch {
+            return await io(5).then(() => effect("caught"));
+          }
+        };
+        if (place === "in a branch") return (await Promise.all([ctx.task("work", () => 1), collect()]))[1];
+        return place === "alone" ? collect() : ctx.task("collect", collect);
+      };
+      expect(await runProgram(program, { ...setup, signals: [["paid", 20]] })).toMatchObject({
+        output: 20,
+        effects: ["caught"],
+        elapsedMs: 100,
+      });
+    },
+  );
+
   it("continues with plain I/O if the loser begins to wait after the race has ended", async () => {
     const program: Program = async (ctx, { io }) => {
       const askAndWait = async () => {

@@ -187,3 +187,15 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("in $title", (setup) =
     expect(await runProgram(program, setup)).toMatchObject({ output: ["Ada", "Bo"], effects: ["Ada", "Bo"] });
   });
 });
+
+it.each([
+  { tasks: 2, isStrict: false, keys: 1, warnings: ["replay-key-shared"] },
+  { tasks: 1, isStrict: false, keys: 1, warnings: [] },
+  { tasks: 2, isStrict: true, keys: 2, warnings: [] },
+])("warns only if tasks share an idempotency key: $tasks tasks, strict $isStrict", async (each) => {
+  const program: Program = async (ctx) => {
+    const charges = Array.from({ length: each.tasks }, () => ctx.task("charge", () => ctx.idempotencyUuid));
+    return new Set(await Promise.all(charges)).size;
+  };
+  expect(await runProgram(program, each)).toMatchObject({ output: each.keys, warnings: each.warnings });
+});
