@@ -300,13 +300,13 @@ export class AttemptEnding {
 
   #finalInterrupts(): Interrupt[] {
     const interrupts = this.pauses.listInterrupts(this.#interrupted?.interrupt);
-    if (this.#trial?.isRequested) return [...interrupts, ...this.#wakeAtOnce("trial")];
+    if (this.#trial?.isRequested) return [...interrupts, ...this.#wakeAtOnce(`trial${this.#trial.count}`)];
     const hasWinner = this.#hasStoppedPossibleWinner || this.pauses.hasThrownLoser;
     return hasWinner ? [...interrupts, ...this.#wakeAtOnce("continue")] : interrupts;
   }
 
   /** Returns a sleep that is already due, so that a replay continues a race's winner. Without new results it returns none. */
-  #wakeAtOnce(purpose: "continue" | "trial"): Interrupt[] {
+  #wakeAtOnce(purpose: "continue" | `trial${number}`): Interrupt[] {
     const { scope, task } = this.#attempt.options;
     const id = interruptId(`${task.id}!/${purpose}-${this.#sequencer.deliveredCount}`, 0);
     if (scope.resumeValues.has(id)) return [];

@@ -98,7 +98,7 @@ export class BorrowedPositions {
    * 2. The node asks at position 1, and pauses.
    * 3. The replay skips the task, so the node's question takes position 0 and gets the task's answer.
    *
-   * At step 3 this looks like a node that asks one question twice. It shows when the node goes on without reaching position 1.
+   * At step 3 this looks like a node that asks one question twice. It shows when the node continues without reaching position 1.
    */
   onOwnWait(call: Call): void {
     if (call.name === "sleep" || call.name === "raceWaits" || this.#attempt.positions.task === 0 || !this.isLegacy)

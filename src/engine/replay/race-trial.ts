@@ -13,13 +13,15 @@ import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { StoredList } from "./stored-list.ts";
 
 interface Trial {
-  /** The number of results that the function had received. Each number gets one trial, so trials cannot repeat for ever. */
+  /** The number of results that the function had received. */
   readonly resultCount: number;
   readonly interruptIds: readonly string[];
   /** How long the waits stay pending while the function is silent. */
   readonly holdMs: number;
 }
 
+/** Without a new result, only a wait that has had no trial gets one. This limit is for waits whose IDs change in each execution. */
+const maxTrialsPerResult = 8;
 /** Added to twice the time for which the function was silent. */
 const minHoldMs = 3_000;
 /** The part of an enclosing timeout that a trial may use. */
@@ -41,12 +43,15 @@ export class RaceTrial {
     this.#onTimeout = onTimeout;
   }
 
+  get count(): number {
+    return this.#stored.items.length;
+  }
+
   /** Call this when only plain I/O could continue the function. Returns whether the waits should stay pending for now. */
   holds(waits: readonly Interrupt[]): boolean {
     const { clock, timers } = this.#attempt.options.scope.ports;
     this.#silentSinceMs ??= clock.monotonicMs();
-    const ids = new Set(this.#stored.items.flatMap(({ interruptIds }) => interruptIds));
-    if (ids.size === 0 || this.#hasTimedOut || !waits.every(({ id }) => ids.has(id))) return false;
+    if (this.#hasTimedOut || !coverAll(this.#stored.items, waits)) return false;
     this.#cancelTimer ??= timers.after(this.#holdMs(waits), () => {
       this.#hasTimedOut = true;
       this.#onTimeout();
@@ -57,7 +62,8 @@ export class RaceTrial {
   /** Call this when the function has continued, after a silence, past waits that were thrown at it. */
   request(waits: readonly Interrupt[], resultCount: number): void {
     const { items } = this.#stored;
-    if (this.isRequested || items.some((trial) => trial.resultCount === resultCount)) return;
+    const earlier = items.filter((trial) => trial.resultCount === resultCount);
+    if (this.isRequested || coverAll(earlier, waits) || earlier.length >= maxTrialsPerResult) return;
     this.isRequested = true;
     const nowMs = this.#attempt.options.scope.ports.clock.monotonicMs();
     const heldMs = this.#hasTimedOut ? items.at(-1)!.holdMs : 0;
@@ -83,4 +89,9 @@ export class RaceTrial {
       if (attempt.timeout?.limitMs) holdMs = Math.min(holdMs, attempt.timeout.limitMs * maxTimeoutShare);
     return Math.max(0, holdMs);
   }
+}
+
+function coverAll(trials: readonly Trial[], waits: readonly Interrupt[]): boolean {
+  const ids = new Set(trials.flatMap(({ interruptIds }) => interruptIds));
+  return ids.size > 0 && waits.every(({ id }) => ids.has(id));
 }

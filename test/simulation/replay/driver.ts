@@ -40,13 +40,28 @@ export async function runDurably(program: Program, reference: Reference, schedul
   else install();
   const monitor = new Monitor(program, reference);
   const world = new World(schedule.seed, schedule.crashes, monitor);
-  const client = new Client(world, (process) => buildGraph(program, process, world, monitor));
+  const trial = await drive(
+    world,
+    (process) => buildGraph(program, process, world, monitor),
+    reference.signals,
+    schedule,
+  );
+  return { ...trial, violation: monitor.violation };
+}
+
+export async function drive(
+  world: World,
+  build: (process: SimulatedProcess) => RootGraph,
+  signals: readonly Signal[],
+  schedule: Schedule,
+): Promise<Omit<Trial, "violation">> {
+  const client = new Client(world, build);
   // Signals are either all there from the start, or arrive one at a time while the program waits.
-  client.scheduleSignals(reference.signals, schedule.seed % 3 === 0 ? 0 : 700);
+  client.scheduleSignals(signals, schedule.seed % 3 === 0 ? 0 : 700);
   const choices: number[] = [];
   const outcome = await answerUntilDone(client, schedule, choices);
   client.stop();
-  return { outcome, violation: monitor.violation, warnings: world.warnings, writes: world.writes, choices };
+  return { outcome, warnings: world.warnings, writes: world.writes, choices };
 }
 
 async function answerUntilDone(client: Client, schedule: Schedule, choices: number[]): Promise<Outcome | undefined> {

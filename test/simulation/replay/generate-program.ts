@@ -140,8 +140,7 @@ class ProgramGenerator {
       }
       case "race": {
         const winner = this.#chance(0.5) ? this.#pause("sleep") : { ...this.#taskAround([]), isSlow: true };
-        // The loser of a hidden race may pause a run that continues with plain I/O.
-        const isWrapped = place.depth === 0 && !this.#kinds.includes("io") && this.#chance(0.5);
+        const isWrapped = this.#chance(0.5);
         const method = this.#pick(["race", "race", "any"]);
         return { kind, site: this.#sites++, method, winner, isLoserFirst: this.#chance(0.5), isWrapped };
       }

@@ -39,7 +39,7 @@ export class World {
   readonly failedOnce: Set<string> = new Set();
   readonly #store: MemoryStore = new MemoryStore();
   readonly #timers: Set<Timer> = new Set();
-  readonly #monitor: Monitor;
+  readonly #monitor: Pick<Monitor, "onStored">;
   readonly #crashes: readonly Crash[];
   readonly #random: () => number;
   readonly #seededPorts: Ports;
@@ -47,7 +47,7 @@ export class World {
   readonly #hasSlowStore: boolean;
   #pendingIo = 0;
 
-  constructor(seed: number, crashes: readonly Crash[], monitor: Monitor) {
+  constructor(seed: number, crashes: readonly Crash[], monitor: Pick<Monitor, "onStored">) {
     this.#monitor = monitor;
     this.#crashes = crashes;
     this.#random = generator(seed);

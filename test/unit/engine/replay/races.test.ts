@@ -196,3 +196,15 @@ it("continues with plain I/O after a Promise.all of waits has lost a race", asyn
   };
   expect(await runProgram(program)).toMatchObject({ elapsedMs: 25, warnings: ["replay-wait-ignored"] });
 });
+
+it("gives a second trial to a hidden loser that the first one did not cover", async () => {
+  const program: Program = async (ctx, { io }) => {
+    const winners: unknown[] = [];
+    for (const id of ["a", "b"]) {
+      winners.push(await Promise.race([id, (async () => await ctx.waitForSignal(id, { id }))()]));
+      await io(5);
+    }
+    return winners;
+  };
+  expect(await runProgram(program)).toMatchObject({ output: ["a", "b"] });
+});
