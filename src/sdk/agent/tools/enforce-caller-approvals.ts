@@ -26,7 +26,7 @@ export function needsStaff(tool: Tool, agent: string, caller: ToolManifest | und
   return tool.approver === "staff" || (caller !== undefined && callerModes(tool, agent, caller).includes("staff"));
 }
 
-function callerModes(tool: Tool, agent: string, caller: ToolManifest): ApprovalMode[] {
+export function callerModes(tool: Pick<Tool, "name">, agent: string, caller: ToolManifest): ApprovalMode[] {
   const definitions = caller.agents.filter(({ name }) => name === agent);
   // An unknown agent may have been renamed, so the settings of all the caller's agents apply to it.
   return (definitions.length > 0 ? definitions : caller.agents)

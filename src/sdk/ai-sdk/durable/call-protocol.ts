@@ -31,12 +31,17 @@ export type CallEvent =
   | { readonly type: "part"; readonly index: number; readonly part: StreamPart }
   /** The type of each tool, on which the form of UI chunks depends. */
   | { readonly type: "tools"; readonly tools: Readonly<Record<string, { readonly type?: string }>> }
-  /** Precedes the callback events of each execution. */
-  | { readonly type: "callbacks-start" }
   /** `key` is the same in each execution that sends the event. */
-  | { readonly type: "callback"; readonly name: string; readonly event: unknown; readonly key?: string }
+  | { readonly type: "callback"; readonly name: string; readonly event: unknown; readonly key: string }
   /** `error` is what the SDK's call, or the promises of its stream, rejected with. */
   | { readonly type: "end"; readonly result?: CallResult; readonly error?: unknown; readonly isStreamBroken?: boolean };
+
+/** The callbacks that the SDK takes for one call of an agent. A replay reproduces their events, unlike those of `onChunk` or `onError`. */
+export const callCallbacks: ReadonlySet<string> = new Set([
+  ...["onStart", "onStepStart", "onToolExecutionStart", "onToolExecutionEnd", "onStepEnd", "onEnd"],
+  ...["onStepFinish", "onFinish", "experimental_onStart", "experimental_onStepStart"],
+  ...["experimental_onToolCallStart", "experimental_onToolCallFinish"],
+]);
 
 /** A caller in the executing process, which gets the SDK's own objects instead of copies. */
 export interface LocalCaller {

@@ -1,5 +1,6 @@
 import type { ToolSet } from "ai";
 import { Send } from "../../../engine/graph/command.ts";
+import { createToolManifest } from "../../../engine/graph/compiler/tool-manifest.ts";
 import { type AgentDescription, END, START } from "../../../engine/graph/execution-plan.ts";
 import { ephemeral } from "../../../engine/graph/state/specialized-channels.ts";
 import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
@@ -10,6 +11,7 @@ import { usageChannel } from "../../agent/usage/token-usage.ts";
 import { CompiledGraph } from "../../state-graph/compiled-graph.ts";
 import { StateGraph, type StateGraphCompileOptions } from "../../state-graph/state-graph.ts";
 import type { DurableChannels, DurableState, OpenCall } from "./agent-state.ts";
+import { listApprovalModes } from "./approval-modes.ts";
 import {
   checkModelOptions,
   checkSettings,
@@ -82,8 +84,9 @@ export function durable<Source extends AgentShape & { readonly settings: object 
     .addConditionalEdges("agent", routeStep, ["agent", "tools", END])
     .addEdge("tools", "agent")
     .compile({ ...compile, maxSteps });
+  const tools = createToolManifest([{ name: plan.name, tools: listApprovalModes(settings) }], []);
   const graph = new CompiledGraph(
-    { ...plan, input: ["messages", "usage", "call"], agent: describeAgent(settings) },
+    { ...plan, tools, input: ["messages", "usage", "call"], agent: describeAgent(settings) },
     compile,
   );
   const location = compile.cluster ? "remote" : graph.checkpointer ? "local" : "memory";

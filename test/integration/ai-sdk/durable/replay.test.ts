@@ -50,12 +50,45 @@ describe.each(["generate", "stream"])("tool input in %s", (mode) => {
   test("keeps its class, or fails the call if the instance differs", async () => {
     class Amount {
       cents = 0;
+      toJSON() {
+        return { cents: this.cents };
+      }
     }
     let count = 0;
     const [{ output }] = await run(z.object({}).transform(() => new Amount()));
     expect(output).toBeInstanceOf(Amount);
     const changing = z.object({}).transform(() => Object.assign(new Amount(), { cents: ++count }));
     await expect(run(changing)).rejects.toEqual(failedWith("FailedPrecondition"));
+  });
+
+  test("is refused before the tool runs if a replay could not compare it", async () => {
+    class Key {
+      readonly #value = Math.random();
+      read() {
+        return this.#value;
+      }
+    }
+    for (const create of [() => new Key(), () => new Set([new Key()]), () => Math.random]) {
+      const execute = vi.fn();
+      const inputSchema = z.object({}).transform(() => ({ key: create() }));
+      await expect(run(inputSchema, { tools: { refund: { inputSchema, execute } } })).rejects.toEqual(
+        failedWith("Unsupported"),
+      );
+      expect(execute).not.toHaveBeenCalled();
+    }
+    const comparable = { url: new URL("https://example.org"), tags: new Map([["a", new Uint8Array(1)]]) };
+    expect(await run(z.object({}).transform(() => comparable))).toMatchObject([{ output: comparable }]);
+  });
+
+  test("of a provider-executed tool keeps a generated default", async () => {
+    let count = 0;
+    const inputSchema = z.object({}).transform(() => ({ n: ++count }));
+    const search = { type: "provider", id: "mock.search", args: {}, isProviderExecuted: true, inputSchema };
+    const result = { type: "tool-result", toolCallId: "s", toolName: "search", result: "found" };
+    const first = [call("s", "search", {}, { providerExecuted: true }), result, call("a", "refund")];
+    const model = mockModel([first, [say("Done.")]]);
+    await run(inputSchema, { model, tools: { search, refund: { inputSchema: z.object({}), execute: sleepAndEcho } } });
+    expect(model.requests[1].prompt[1].content[0].input).toEqual({ n: 1 });
   });
 
   test.each([
@@ -78,8 +111,8 @@ describe.each(["generate", "stream"])("tool input in %s", (mode) => {
 describe.each(["generate", "stream"] as const)("the callbacks of a remote %s", (mode) => {
   const names = ["onStart", "onStepStart", "onToolExecutionStart", "onToolExecutionEnd", "onStepEnd", "onEnd"];
   /** Drops the first event of one callback, as a worker does that dies before it has sent the event. */
-  const connect = async (lost?: string) => {
-    const { graph } = (await deploy(createShop(sleepAndEcho).plain)).agent;
+  const connect = async (lost?: string, settings: Wire = {}) => {
+    const { graph } = (await deploy(createShop(sleepAndEcho, settings).plain)).agent;
     let losses = 0;
     async function* stream(input: Wire, config: Wire) {
       for await (const chunk of graph.stream(input, config))
@@ -104,6 +137,36 @@ describe.each(["generate", "stream"] as const)("the callbacks of a remote %s", (
     await expect(ask({ runId: "r" })).rejects.toEqual(
       errorWith("FailedPrecondition", { reason: "callbacks-missed", threadId: "r" }),
     );
+  });
+
+  test("fail a call that joins its run too late for their events", async () => {
+    const { graph } = (await deploy(createShop(String).plain)).agent;
+    // Once the worker has forgotten a run, only its stored state is left.
+    const stream = (input: Wire, config: Wire) => graph.stream(input, { ...config, streamMode: ["updates"] });
+    const target: Wire = { graph: { name: "shop", stream }, location: "remote" };
+    await expect(callAgent(target, mode, { prompt, runId: "r", onEnd: String })).rejects.toEqual(
+      errorWith("FailedPrecondition", { reason: "callbacks-missed" }),
+    );
+  });
+
+  if (mode === "stream")
+    test("are checked if a failed call still has a result", async () => {
+      const model = mockModel([[call("a", "refund")], [{ type: "error", error: new Error("Down") }]]);
+      const { doStream } = model;
+      const omitFinish = () =>
+        new TransformStream<Wire, Wire>({
+          transform: (part, out) => (part.finishReason?.unified === "stop" ? undefined : out.enqueue(part)),
+        });
+      model.doStream = async (options) => ({ stream: (await doStream(options)).stream.pipeThrough(omitFinish()) });
+      expect(await (await connect(undefined, { model }))()).toContain("onEnd");
+      const ask = await connect("onEnd", { model });
+      await expect(ask()).rejects.toEqual(errorWith("FailedPrecondition", { reason: "callbacks-missed" }));
+    });
+
+  test("are refused if the SDK does not declare them for a call", async () => {
+    const ask = await connect();
+    for (const field of ["onChunk", "onWarning", "onError", "onAbort"])
+      await expect(ask({ [field]: String })).rejects.toEqual(errorWith("Unsupported", { field }));
   });
 });
 

@@ -7,7 +7,7 @@ import { isObject } from "../../../../run/request/field-validators.ts";
 import { encodeValue } from "../../../../storage/checkpoint/codec/state-codec.ts";
 import type { InvokeConfig } from "../../../state-graph/invoke-config.ts";
 import type { CallRequest } from "../agent-state.ts";
-import { type CallEvent, type CallResult, callEventType, localCallers } from "../call-protocol.ts";
+import { type CallEvent, type CallResult, callCallbacks, callEventType, localCallers } from "../call-protocol.ts";
 import { checkSettings, unsupportedSetting } from "../check-settings.ts";
 import type { Fields } from "../fields.ts";
 import { type AiSdk, loadAiSdk } from "../load-ai-sdk.ts";
@@ -66,6 +66,9 @@ function splitParameters(given: Fields): { parameters: Fields; functions: Fields
     Object.entries(rest).filter(([, value]) => value !== undefined),
     ([name]) => (isCallbackName(name) || name === "experimental_transform" ? "functions" : "config"),
   );
+  for (const [name] of functions)
+    if (isCallbackName(name) && !callCallbacks.has(name))
+      throw unsupportedSetting(name, "a single call could miss its events. Set it on the agent, or read result.stream");
   const parameters = Object.entries({ prompt, messages, options, timeout }).filter(([, value]) => value !== undefined);
   // A function or a client in the options would silently be missing from their stored form.
   encodeValue(options, "options");

@@ -26,23 +26,19 @@ export class CallFollower implements LocalCaller {
   #callbackError: AgentmaticError | undefined;
   #callbacks: Promise<unknown> = Promise.resolve();
   readonly #receivedKeys: Set<string> = new Set();
-  /** False while the call may be one that repeats a `runId`, which only reads the result of another call. */
-  #expectsCallbacks: boolean;
 
-  constructor(functions: Fields, options: RestoreOptions, { runId, threadId }: InvokeConfig) {
+  constructor(functions: Fields, options: RestoreOptions, { threadId }: InvokeConfig) {
     const { promise, resolve } = Promise.withResolvers<void>();
     this.started = promise;
     this.#onStarted = resolve;
     this.functions = functions;
     this.#options = options;
-    this.#expectsCallbacks = runId === undefined;
     this.#threadId = threadId;
   }
 
   receive(event: CallEvent): void {
     if (event.type === "end") this.#end = event;
     else if (event.type === "tools") this.tools = event.tools as ToolSet;
-    else if (event.type === "callbacks-start") this.#expectsCallbacks = true;
     else if (event.type === "callback") this.#notify(event.name, event.event as Fields, event.key);
     else this.#addPart(event.index, event.part);
   }
@@ -55,8 +51,7 @@ export class CallFollower implements LocalCaller {
       for (const part of toStreamParts(result)) this.log.add(restorePart(part, this.#options));
     }
     await this.#callbacks;
-    if (this.#callbackError) throw this.#callbackError;
-    if (this.#expectsCallbacks) this.#checkCallbacks(result);
+    this.#checkCallbacks(result);
     this.log.close({});
     return restoreResult(result, this.#options);
   }
@@ -71,8 +66,9 @@ export class CallFollower implements LocalCaller {
     }
     await this.#callbacks;
     this.log.close(end?.isStreamBroken ? { error } : {});
-    if (end?.result && !signal?.aborted) return restoreResult(end.result, this.#options);
-    throw error;
+    if (!end?.result || signal?.aborted) throw error;
+    this.#checkCallbacks(end.result);
+    return restoreResult(end.result, this.#options);
   }
 
   #addPart(index: number, part: StreamPart): void {
@@ -87,18 +83,19 @@ export class CallFollower implements LocalCaller {
 
   /** No execution follows the last one, so nothing sends its lost events again. */
   #checkCallbacks({ callbackKeys = [] }: CallResult): void {
+    if (this.#callbackError) throw this.#callbackError;
     const field = callbackKeys.find((key) => !this.#receivedKeys.has(key))?.split("/")[0];
     if (!field) return;
-    const text = `${field}: the run has succeeded, but an event for this callback was lost on its way from the worker. Do not repeat the call: its messages are on thread "${this.#threadId}". Set callbacks that must not miss events on the agent.`;
+    const text = `${field}: the run has ended, but this callback has missed an event, which was lost with a worker or sent to an earlier call with this runId. Do not repeat the call: its messages are on thread "${this.#threadId}". Set callbacks that must not miss events on the agent.`;
     throw new AgentmaticError("FailedPrecondition", text, {
       details: { reason: "callbacks-missed", field, ...(this.#threadId && { threadId: this.#threadId }) },
     });
   }
 
   /** As in the SDK, callbacks run in order, and their own errors do not affect the call. */
-  #notify(name: string, event: Fields, key: string | undefined): void {
-    if (key && this.#receivedKeys.has(key)) return;
-    if (key) this.#receivedKeys.add(key);
+  #notify(name: string, event: Fields, key: string): void {
+    if (this.#receivedKeys.has(key)) return;
+    this.#receivedKeys.add(key);
     const callback = this.functions[name] as (event: Fields) => unknown;
     this.#callbacks = this.#callbacks
       .then(() => callback(restoreEvent(event, this.#options)))

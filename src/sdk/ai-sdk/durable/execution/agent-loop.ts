@@ -1,11 +1,13 @@
 /** One execution of a call to a `ToolLoopAgent`. The SDK's loop is held between its steps, so that each can be committed. */
 import type { GenerateTextResult, ModelMessage, StreamTextResult, ToolSet } from "ai";
+import type { TaskContext } from "../../../../engine/tasks/task-context.ts";
 import { AgentmaticError } from "../../../../errors.ts";
 import type { CallRequest } from "../agent-state.ts";
 import {
   type CallEvent,
   type CallParameters,
   type CallResult,
+  callCallbacks,
   callEventType,
   findRawInputKey,
   type LocalCaller,
@@ -16,9 +18,10 @@ import type { Fields } from "../fields.ts";
 import { omitLocalFields } from "../local-fields.ts";
 import { type CallRecorder, initialStep } from "../recording/call-recorder.ts";
 import { type Prepare, recordPrepareCall } from "../recording/record-overrides.ts";
-import { forwardCallback, isCallbackName, wrapCallbacks } from "../recording/wrap-callbacks.ts";
+import { forwardCallback, wrapCallbacks } from "../recording/wrap-callbacks.ts";
 import { type StepOptions, wrapSettings } from "../recording/wrap-settings.ts";
 import { mapValues, toStored } from "../stored-values.ts";
+import { applyCallerApprovals } from "./apply-caller-approvals.ts";
 
 export interface SdkAgent {
   readonly settings: Fields;
@@ -86,8 +89,11 @@ export class AgentLoop {
         : given;
       this.tools = (prepared.tools ?? {}) as ToolSet;
       hasOutput = prepared.output != null;
-      const recorded = wrapSettings({ ...prepared, timeout: timeout ?? prepared.timeout }, recorder, (step) =>
-        this.#beforeStep(step),
+      const toolApproval = applyCallerApprovals(settings, prepared, recorder.context as TaskContext);
+      const recorded = wrapSettings(
+        { ...prepared, toolApproval, timeout: timeout ?? prepared.timeout },
+        recorder,
+        (step) => this.#beforeStep(step),
       );
       if (prepared.tools === settings.tools) this.ownSettings = { ...settings, tools: recorded.tools };
       if (stopsBeforeTools) await this.#hold({ nextStep: initialStep, responseMessages: [], steps: [] });
@@ -127,7 +133,7 @@ export class AgentLoop {
         .then(undefined, (error) => this.#fail({ error }, failure?.error ?? error));
     const output = hasOutput ? await settleOutput(() => stream.output) : { value: ended.text };
     const result = toCallResult(ended, output, initialParts);
-    return failure ? this.#fail({ result }, failure.error) : this.#succeed(result);
+    return failure ? this.#fail({ result: this.#withCallbackKeys(result) }, failure.error) : this.#succeed(result);
   }
 
   async #generate(agent: SdkAgent, call: object): Promise<CallResult> {
@@ -186,11 +192,10 @@ export class AgentLoop {
     if (this.#local) return wrapCallbacks(this.#local.functions, "caller", this.recorder);
     const forward = (name: string) =>
       forwardCallback(name, this.recorder, (event, key) => {
-        if (key) this.#callbackKeys.push(key);
+        this.#callbackKeys.push(key);
         this.#send({ type: "callback", name, event, key });
       });
-    const names = this.#request.caller?.callbacks.filter(isCallbackName) ?? [];
-    if (names.length > 0) this.#send({ type: "callbacks-start" });
+    const names = this.#request.caller?.callbacks.filter((name) => callCallbacks.has(name)) ?? [];
     return Object.fromEntries(names.map((name) => [name, forward(name)]));
   }
 
@@ -198,6 +203,10 @@ export class AgentLoop {
     if (this.recorder.isCommitted) throw this.recorder.divergenceError("the call ends there");
     // Another process reads the result from the thread's state.
     if (this.#local) this.#send({ type: "end", result });
+    return this.#withCallbackKeys(result);
+  }
+
+  #withCallbackKeys(result: CallResult): CallResult {
     return this.#callbackKeys.length > 0 ? { ...result, callbackKeys: this.#callbackKeys } : result;
   }
 

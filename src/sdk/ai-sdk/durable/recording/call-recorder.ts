@@ -57,6 +57,8 @@ export class CallRecorder {
   isReplaying: boolean;
   /** The tool call IDs that occur more than once in the current response. */
   repeatedCallIds: ReadonlySet<string> = new Set();
+  /** If the current response comes from the store, the approval modes that its tools had then. */
+  storedApprovalModes: Fields | undefined;
   #context!: NodeContext;
   #usageBefore!: Usage;
   #usage!: Usage;
@@ -141,6 +143,7 @@ export class CallRecorder {
   /** Starts a model request. What is decided about one response must not apply to that of a retry. */
   startAttempt(): void {
     this.#attempt++;
+    this.storedApprovalModes = undefined;
     this.#generatedIds = 0;
   }
 

@@ -17,6 +17,7 @@ import { assembleResponse } from "../../../agent/model/response/assemble-respons
 import { AssistantMessageStream } from "../../../agent/model/response/assistant-message-stream.ts";
 import { checkPrice, type Price, usageOfCall } from "../../../agent/usage/token-usage.ts";
 import { TurnUsage } from "../../../agent/usage/turn-usage.ts";
+import { readApprovalMode } from "../approval-modes.ts";
 import type { PerModel } from "../check-settings.ts";
 import type { Fields } from "../fields.ts";
 import { PushStream } from "../push-stream.ts";
@@ -134,12 +135,18 @@ export class ModelRecorder {
     summarize: (response: Response) => Summary,
   ): Promise<Outcome<Response>> {
     const recorder = this.#recorder;
+    const select = (response: Response) => ({
+      ...this.#omitBodies(response),
+      approvalModes: this.#readApprovalModes(summarize(response)),
+    });
     for (;;) {
       recorder.startAttempt();
       const budget = recorder.isCommitted
         ? undefined
         : await this.#admit(target, options).catch((thrown) => recorder.halt(thrown));
-      const outcome = await recorder.attempt("model", "", send, { select: (response) => this.#omitBodies(response) });
+      const outcome = await recorder.attempt("model", "", send, { select });
+      if ("value" in outcome)
+        recorder.storedApprovalModes = (outcome.value as { approvalModes?: Fields }).approvalModes;
       const {
         usage,
         content = [],
@@ -214,6 +221,13 @@ export class ModelRecorder {
     await this.#trace(target, options, true, context, request, span).catch((thrown: unknown) => {
       if (!isRead) throw thrown;
     });
+  }
+
+  /** Covers the tools that a response calls. See `wrap-approvals.ts`. */
+  #readApprovalModes({ content }: Summary): Fields {
+    const names = content.flatMap((part) => (part.type === "tool-call" ? part.toolName : []));
+    const known = names.filter((name) => Object.hasOwn(this.#settings.tools ?? {}, name));
+    return Object.fromEntries(known.map((name) => [name, readApprovalMode(this.#settings, name)]));
   }
 
   /** A request's body repeats the whole prompt, and the SDK discards both bodies unless `include` asks for them. */

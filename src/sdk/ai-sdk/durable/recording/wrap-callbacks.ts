@@ -42,14 +42,13 @@ export function wrapTelemetry(telemetry: TelemetryOptions | undefined, recorder:
 
 /**
  * Returns a callback that sends its events to a caller in another process. An event can be lost with its worker, so every execution
- * sends it again, with a key by which the caller recognizes it. Events that a replay does not reproduce have no key.
+ * sends it again, with a key by which the caller recognizes it.
  */
 export function forwardCallback(
   name: string,
   recorder: CallRecorder,
-  send: (event: Fields, key?: string) => void,
+  send: (event: Fields, key: string) => void,
 ): Callback {
-  if (unstoredCallbacks.has(name) || name === "onAbort") return wrapCallback(name, send, "caller", recorder);
   const counts = new Map<string, number>();
   const forward: Callback = (event) => {
     const place = `${name}/${event.stepNumber ?? recorder.step}/${toolCallIdOf(event)}`;

@@ -9,6 +9,7 @@ import { omitChunkTimeouts } from "./chunk-timeout.ts";
 import { ModelRecorder } from "./model-recorder.ts";
 import { type Prepare, recordPrepareStep } from "./record-overrides.ts";
 import { recordConversion } from "./record-tool-input.ts";
+import { wrapToolApproval } from "./wrap-approvals.ts";
 import { wrapCallbacks, wrapTelemetry } from "./wrap-callbacks.ts";
 import { wrapTool } from "./wrap-tool.ts";
 
@@ -36,18 +37,10 @@ export function wrapSettings(
     ...options,
     tools: mapValues(options.tools as Fields, (tool, name) => (tools as Fields)[name] ?? tool),
   });
-  const wrapApproval = (rule: unknown) =>
-    typeof rule === "function"
-      ? (input: unknown, options: Fields) =>
-          recorder.decide("toolApproval", String(options.toolCallId), () => rule(input, options))
-      : rule;
   return {
     ...wrapCallbacks(settings, "settings", recorder),
     tools: tools && mapValues(tools as Record<string, object>, (tool, name) => wrapTool(name, tool, recorder)),
-    toolApproval:
-      typeof toolApproval === "function"
-        ? (options: Fields) => recorder.decide("toolApproval", idOfCall(options), () => toolApproval(options))
-        : toolApproval && mapValues(toolApproval as Fields, wrapApproval),
+    toolApproval: wrapToolApproval(toolApproval, recorder),
     repairToolCall:
       repair &&
       ((options: Fields) => recorder.record("repairToolCall", idOfCall(options), () => repair(withOwnTools(options)))),

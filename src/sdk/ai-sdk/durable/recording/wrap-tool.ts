@@ -12,6 +12,7 @@ import { toStored } from "../stored-values.ts";
 import { toolContextKey } from "../tool-context.ts";
 import { type CallRecorder, type Outcome, settle, unwrap } from "./call-recorder.ts";
 import { wrapInputSchema } from "./record-tool-input.ts";
+import { wrapNeedsApproval } from "./wrap-approvals.ts";
 import { wrapCallbacks } from "./wrap-callbacks.ts";
 
 type CallOptions = Fields & { readonly toolCallId: string; readonly abortSignal?: AbortSignal };
@@ -44,12 +45,9 @@ export function wrapTool(name: string, source: object, recorder: CallRecorder): 
   const { inputSchema, isProviderExecuted, execute, needsApproval, toModelOutput, [searchFunction]: search } = tool;
   return {
     ...wrapCallbacks(tool, name, recorder),
-    ...(inputSchema && !isProviderExecuted && { inputSchema: wrapInputSchema(name, inputSchema, recorder) }),
+    ...(inputSchema && { inputSchema: wrapInputSchema(name, inputSchema, recorder, isProviderExecuted) }),
     ...(execute && { execute: wrapExecute(name, tool, recorder) }),
-    ...(typeof needsApproval === "function" && {
-      needsApproval: (input: unknown, options: CallOptions) =>
-        recorder.decide("needsApproval", options.toolCallId, () => needsApproval.call(tool, input, options)),
-    }),
+    ...(Boolean(needsApproval) && { needsApproval: wrapNeedsApproval(name, tool, recorder) }),
     ...(toModelOutput && {
       toModelOutput: (options: CallOptions) =>
         recorder.decide("toModelOutput", options.toolCallId, () => toModelOutput.call(tool, options)),
