@@ -1,5 +1,7 @@
-import { AgentmaticError } from "../../errors.ts";
+import { AgentmaticError, invalid } from "../../errors.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
+import type { OpenInterrupt } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import { readProperty } from "../../util/read-property.ts";
 import { throwIfFailed } from "../state-graph/invoke-result.ts";
 
 /** Passes the errors of answers to the application's `onError`, and chooses the text that users see. */
@@ -20,6 +22,22 @@ export class AnswerErrorReporter {
       this.#texts.set(end, this.#report(thrown, summarizeFailure(thrown), end.runId));
     }
     return this.#texts.get(end);
+  }
+
+  /** A child run that rejects a reply fails no run of the chat. It asks again, and the parent's wait for it has the reason. */
+  reportChildRejection(
+    questions: readonly OpenInterrupt[],
+    waits: readonly OpenInterrupt[],
+    runId: string,
+  ): string | undefined {
+    for (const { value } of waits.filter(({ wait }) => wait?.kind === "child"))
+      for (const { id } of questions) {
+        const reason = readProperty(readProperty(value, "rejectedAnswers"), id);
+        if (typeof reason !== "string") continue;
+        const error = invalid(`resume.${id}`, reason);
+        return this.#report(error, summarizeFailure(error), runId);
+      }
+    return undefined;
   }
 
   reportStreamError(thrown: unknown, runId: string | undefined): string {

@@ -8,15 +8,18 @@ import { isObject } from "../../../run/request/field-validators.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { langgraphDetails } from "../../../run/store/langgraph-thread-ids.ts";
+import { decodeBody } from "../../../storage/checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
+import { isDone } from "../../../storage/checkpoint/commit-types.ts";
 import { decodeChannelValues } from "../../../storage/checkpoint/decode-channel-values.ts";
 import {
   HostedTextRecorder,
   toHostedStoppedMessage,
 } from "../../../storage/checkpoint/langgraph/hosted-text-recorder.ts";
-import type { Saver, TaskWrites } from "../../../storage/checkpoint/saver.ts";
-import { buildStoppedWrite } from "../../../storage/checkpoint/stopped-messages.ts";
+import type { Saver, StoredCheckpoint, TaskWrites } from "../../../storage/checkpoint/saver.ts";
+import { buildStoppedWrite, isStoppedWrite } from "../../../storage/checkpoint/stopped-messages.ts";
 import { StreamedText, toStoppedMessage } from "../../../storage/checkpoint/streamed-text.ts";
+import { decodeSettings } from "../../../storage/waits/chain/inherit-options.ts";
 import { readCatalogEntry } from "./needs-cleanup.ts";
 import type { TrackedRun } from "./tracked-run.ts";
 
@@ -45,7 +48,9 @@ export async function saveStoppedText(
 async function buildWrite(saver: Saver, tracked: TrackedRun, record: RunRecord): Promise<TaskWrites | undefined> {
   const { runId, threadId } = record.spec;
   const received = tracked.events.uncommitted?.events.filter(({ attempt }) => attempt === record.state.attempt) ?? [];
-  const stored = received.length > 0 && (await saver.get(threadId, ""));
+  // A coordinator that has adopted the run has none of its text. A chat still shows that its answer was stopped.
+  const marksStop = (tracked.settings.keepStoppedText ?? "none") !== "none" && decodeSettings(record.spec).chat;
+  const stored = (received.length > 0 || marksStop) && (await saver.get(threadId, ""));
   if (!stored) return undefined;
   const { checkpointId, seq } = stored.checkpoint;
   const values = decodeChannelValues(stored.checkpoint);
@@ -53,8 +58,18 @@ async function buildWrite(saver: Saver, tracked: TrackedRun, record: RunRecord):
   if (!isHosted && !(await readCatalogEntry(saver, record))?.messages) return undefined;
   const events = received.filter(({ stamp }) => stamp!.afterSeq >= seq);
   const drafts = collectText(events, isHosted, tracked.settings.keepStoppedText === "all").draftsAfter(values.messages);
-  if (drafts.length === 0) return undefined;
-  return buildStoppedWrite(checkpointId, runId, drafts.map(isHosted ? toHostedStoppedMessage : toStoppedMessage));
+  if (drafts.length > 0)
+    return buildStoppedWrite(checkpointId, runId, drafts.map(isHosted ? toHostedStoppedMessage : toStoppedMessage));
+  if (!marksStop || stored.checkpoint.runId !== runId || !awaitsModel(stored, values.messages)) return undefined;
+  const marker = { id: `${checkpointId}/stopped`, role: "assistant", content: [], stopped: true };
+  return buildStoppedWrite(checkpointId, runId, [marker]);
+}
+
+/** A message must not come between tool calls and their results, or replace text that another coordinator has stored. */
+function awaitsModel({ checkpoint, writes }: StoredCheckpoint, messages: unknown): boolean {
+  const role = Array.isArray(messages) && messages.at(-1)?.role;
+  if (decodeBody(checkpoint).sends.length > 0 || writes.some(isStoppedWrite)) return false;
+  return role === "user" || (role === "tool" && !writes.some(isDone));
 }
 
 function collectText(events: readonly RunEvent[], isHosted: boolean, includesSubgraphs: boolean): StreamedText {

@@ -73,6 +73,9 @@ export class AssistantAnswerStream {
   /** Whether the last run paused for staff, and whether this answer's question still waits behind such a pause. */
   #awaitsStaff = false;
   #isHeldForStaff = false;
+  /** The questions that were open when this response began, and why a child run has asked another again. */
+  readonly #earlierInterruptIds: ReadonlySet<string>;
+  #rejectionText: string | undefined;
   readonly #reading: AbortController = new AbortController();
 
   constructor(thread: ChatThread, conversation: ChatConversation, options: AnswerOptions) {
@@ -81,6 +84,7 @@ export class AssistantAnswerStream {
     this.#thread = thread;
     this.#options = options;
     this.#answerId = cursor.answerId;
+    this.#earlierInterruptIds = new Set(conversation.interrupts.map(({ id }) => id));
     if (!undeliveredQuestion(conversation, cursor.answerId)) this.#questionIds = deliveredQuestionIds(conversation);
     const encoder = new AnswerEncoder(cursor, options, options.reconnects);
     if (submission) {
@@ -159,7 +163,7 @@ export class AssistantAnswerStream {
     if (this.#isHeldForStaff && reconnects && !watches && maxWaitMs > 0) return;
     const errorText = end && this.#options.errors.reportFailure(end);
     if (end?.status === "cancelled") encoder.writer.abort();
-    else if (errorText === undefined) encoder.writer.finish();
+    else if (errorText === undefined) encoder.writer.finish(this.#rejectionText);
     else encoder.writer.fail(errorText);
     yield encoder.take() + doneEvent;
   }
@@ -229,6 +233,8 @@ export class AssistantAnswerStream {
     this.#encoder.discardDrafts();
     this.#encoder.writer.writeInterrupts(interrupts);
     this.#encoder.writer.writeWaits(waits);
+    const asked = interrupts.filter(({ id }) => !this.#earlierInterruptIds.has(id));
+    this.#rejectionText = this.#options.errors.reportChildRejection(asked, waits, runId);
     this.#awaitsStaff = waits.some(isStaffApproval);
     if (status === "succeeded" || interrupts.length > 0) return undefined;
     if (this.#awaitsStaff && this.#options.watches) return undefined;

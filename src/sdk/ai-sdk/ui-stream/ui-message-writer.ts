@@ -179,7 +179,8 @@ export class UIMessageWriter {
     for (const wait of waits) this.#write(toWaitPart(wait));
   }
 
-  finish(): void {
+  /** With `errorText`, the page shows an error, and the open questions and calls can still be answered. */
+  finish(errorText?: string): void {
     this.#step?.reset();
     if (!this.#isWaiting) {
       this.#closeNestedCalls();
@@ -190,7 +191,8 @@ export class UIMessageWriter {
       // The client publishes a new step only with its next change.
       this.#write({ type: "message-metadata", messageMetadata: {} });
     }
-    this.#write({ type: "finish", finishReason: this.#isWaiting ? "tool-calls" : (this.#finishReason ?? "stop") });
+    if (errorText !== undefined) this.#write({ type: "error", errorText });
+    else this.#write({ type: "finish", finishReason: this.#isWaiting ? "tool-calls" : (this.#finishReason ?? "stop") });
   }
 
   abort(): void {
