@@ -12,3 +12,8 @@ export function deriveRunId(base: string, suffix: string, maxBaseBytes: number =
   const short = bytes.length > maxBaseBytes ? prefixPattern.exec(base)![0] + bytesToHex(sha256(bytes)) : base;
   return short + suffix;
 }
+
+/** Returns the ID of the run that asks staff again after this run of a chat was cut off. */
+export function reminderRunId(runId: string): string {
+  return deriveRunId(runId, "~reminder");
+}

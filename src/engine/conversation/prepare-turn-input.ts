@@ -6,8 +6,10 @@
 import { isApprovalRequest, isStaffApproval } from "../../run/approval-request.ts";
 import { listStaffRequests, repeatStaffRequests } from "../../run/repeat-staff-requests.ts";
 import { isObject } from "../../run/request/field-validators.ts";
+import { hashJson } from "../../run/request/metadata.ts";
 import type { RunRecord } from "../../run/run-record.ts";
 import { hasSameAuthority } from "../../run/same-authority.ts";
+import { storeNextTimer } from "../../run/store/backoff-timer.ts";
 import type { CallMessage } from "../../run/unfinished-calls.ts";
 import { decodeBody } from "../../storage/checkpoint/checkpoint-body.ts";
 import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
@@ -67,10 +69,20 @@ export async function prepareTurnInput(
   if (changes.length > 0) loop.addPendingWrites([], [{ ...emptyResult, updates: [["messages", changes]] }]);
 
   if (!scope.settings.chat || !isObject(input) || !Array.isArray(input.messages)) return { input };
+  if (turn && !isReminder && !context.isInProcess && listStaffRequests(settled).length > 0)
+    await storeReminderTimer(context);
   const reminder = { id: `${scope.runId}/reminder`, role: "assistant", content: [] };
   const own = isReminder ? [repeatStaffRequests(settled, reminder)] : input.messages;
   const kept = keptBefore === undefined ? [] : await callStore(context, () => readKeptWrites(context, keptBefore));
   return { input: { ...input, messages: omitUnknownRemovals(settled, [...kept, ...own]) } };
+}
+
+/** See `staff-reminder.ts`. */
+function storeReminderTimer(context: RuntimeContext): Promise<void> {
+  const { saver, claim, scope } = context;
+  const { spec } = claim.record;
+  const task = { kind: "remind-staff", id: hashJson(spec.runId, 32), storedAtMs: spec.createdAtMs } as const;
+  return callStore(context, () => storeNextTimer(saver, spec, task, scope.ports.clock.wallMs()));
 }
 
 async function readReplacedTurn(

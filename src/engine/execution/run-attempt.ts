@@ -290,9 +290,9 @@ class RunAttempt {
   }
 
   #createRuntime(): GraphRuntime {
-    const { plan, saver, claim, fullInput } = this.#options;
+    const { plan, saver, claim, fullInput, live } = this.#options;
     const input = () => fullInput ?? decodeValue(claim.record.spec.input);
-    const context = { plan, saver, claim, scope: this.#scope, input, infrastructureError };
+    const context = { plan, saver, claim, scope: this.#scope, input, infrastructureError, isInProcess: live };
     return isHostedPlan(plan)
       ? plan.createRuntime(context)
       : new NativeRuntime(context, this.#resumeValues, this.#approvals, this.#questions);

@@ -35,6 +35,8 @@ export type TimerTask =
       readonly id: string;
       readonly storedAtMs: number;
     }
+  /** Asks staff again if this turn of a chat ends without having done so. */
+  | { readonly kind: "remind-staff"; readonly id: string; readonly storedAtMs: number }
   /** Deletes the run. `createdAtMs` tells it from a later run with its ID. */
   | { readonly kind: "undo"; readonly createdAtMs: number }
   /** Deletes the record of a run that never started. */

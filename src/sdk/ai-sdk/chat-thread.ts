@@ -3,7 +3,7 @@ import { Command } from "../../engine/graph/command.ts";
 import type { RemoveMessage } from "../../engine/graph/state/messages-channel.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { isHeldRun, submittedRunId } from "../../run/chain-links.ts";
-import { deriveRunId } from "../../run/derive-run-id.ts";
+import { reminderRunId } from "../../run/derive-run-id.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import { graphRefOf } from "../../run/graph-version.ts";
 import { ownerOf } from "../../run/owner.ts";
@@ -132,7 +132,7 @@ export class ChatThread {
     const { caller: _caller, user: _user, tenant: _tenant, memoryScope: _scope, ...options } = this.#config;
     const inherited = spec && {
       ...ownerOf(spec),
-      ...(once && { runId: deriveRunId(spec.runId, "~reminder") }),
+      ...(once && { runId: reminderRunId(spec.runId) }),
       context: decodeSettings(spec).context ?? {},
       ...(spec.residency && { residency: spec.residency.regions }),
     };

@@ -11,6 +11,7 @@ import { normalizeRunContext } from "../../run/request/normalize-run-context.ts"
 import type { SignalReceipt, SignalRequest } from "../../run/request/signal-request.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
+import { storeNextTimer } from "../../run/store/backoff-timer.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
 import type { Timer, TimerTask } from "../../run/store/timer-documents.ts";
 import { endInterrupts } from "../../storage/checkpoint/decode-stored-interrupts.ts";
@@ -20,6 +21,7 @@ import { readNextRun } from "../../storage/waits/chain/read-chain.ts";
 import { RunChain } from "../../storage/waits/chain/run-chain.ts";
 import { ChildSupervisor } from "../../storage/waits/children/child-supervisor.ts";
 import { HeldRunScheduler } from "../../storage/waits/held/held-run-scheduler.ts";
+import { remindStaffAfter } from "../../storage/waits/held/staff-reminder.ts";
 import { WaitRepair } from "../../storage/waits/repair/wait-repair.ts";
 import { sendSignal } from "../../storage/waits/send-signal.ts";
 import { TimerScheduler } from "../../storage/waits/timer-scheduler.ts";
@@ -28,7 +30,6 @@ import type { CallerRule } from "./bind-caller-residency-rule.ts";
 import { createChildHost } from "./coordinator-child-host.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
 import type { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
-import { postponeReplacementTimer } from "./webhooks/replacement-timer.ts";
 
 export class WaitingRuns {
   readonly #coordinator: CoordinatorCore;
@@ -37,6 +38,7 @@ export class WaitingRuns {
   readonly #repair: WaitRepair;
   readonly #children: ChildSupervisor;
   readonly #webhooks: ChainWebhooks;
+  readonly #accept: (request: BoundRequest) => Promise<unknown>;
   readonly chain: RunChain;
 
   /** `accept` starts a run and buffers its events. */
@@ -48,25 +50,19 @@ export class WaitingRuns {
     const { saver, ports } = coordinator;
     this.#coordinator = coordinator;
     this.#webhooks = webhooks;
+    this.#accept = accept;
     this.chain = new RunChain({
       saver,
       ports,
       isInRegion: (threadId) => this.#isInRegion(threadId),
       cancelRun: (runId) => this.#cancelRun(runId),
       async start(request, { spec: { streams = [] } }, cancel) {
-        await coordinator.connect();
-        const graph = await resolveGraphVersion(
-          coordinator,
-          request.graph.name,
-          request.threadId,
-          request.graph.version,
-        );
+        const deployed = await withDeployedGraph(coordinator, request);
         // A cancellation is not dispatched, because an older worker might take it for a resume.
-        if (cancel) await coordinator.accept({ ...request, graph });
+        if (cancel) await coordinator.accept(deployed);
         else
           await accept({
-            ...request,
-            graph,
+            ...deployed,
             events: streams.length > 0 ? [...streams, "updates"] : [],
             earlyUpdates: true,
           });
@@ -181,11 +177,19 @@ export class WaitingRuns {
   }
 
   /** Resolves with false if the timer must fire again. */
-  async #finishTask({ spec, state }: RunRecord, task: TimerTask): Promise<boolean> {
+  async #finishTask(run: RunRecord, task: TimerTask): Promise<boolean> {
     const { saver, ports } = this.#coordinator;
+    const { spec, state } = run;
+    if (task.kind === "remind-staff") {
+      const isDone = await remindStaffAfter(saver, run, async (request) =>
+        this.#accept(await withDeployedGraph(this.#coordinator, request)),
+      );
+      if (!isDone) await storeNextTimer(saver, spec, task, ports.clock.wallMs());
+      return true;
+    }
     if (!isTerminal(state.status)) {
       if (task.kind !== "report-replaced") return false;
-      await postponeReplacementTimer(saver, spec, task, ports.clock.wallMs());
+      await storeNextTimer(saver, spec, task, ports.clock.wallMs());
       return true;
     }
     if (task.kind === "cleanup") await this.#cleanUpDeadLetter(spec.runId);
@@ -196,4 +200,11 @@ export class WaitingRuns {
       return await new ThreadHistory(saver, spec.threadId, ports).finishUndo(spec.runId);
     return true;
   }
+}
+
+/** The version of the run that a request follows may no longer have workers. */
+async function withDeployedGraph(coordinator: CoordinatorCore, request: BoundRequest): Promise<BoundRequest> {
+  const { name, version } = request.graph;
+  await coordinator.connect();
+  return { ...request, graph: await resolveGraphVersion(coordinator, name, request.threadId, version) };
 }

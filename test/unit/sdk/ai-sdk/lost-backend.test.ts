@@ -1,0 +1,111 @@
+/** What the cluster does for a chat whose backend or coordinator has died. */
+import { expect, it, onTestFinished, vi } from "vitest";
+import { z } from "zod";
+import { saveStoppedText } from "../../../../src/cluster/coordinator/dispatch/save-stopped-text.ts";
+import { Command, createReactAgent, MemorySaver, MemoryStore, systemPorts, tool } from "../../../../src/mod.ts";
+import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
+import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
+import { type Script, scriptedModel, toolCall } from "../../../../src/testing/model/scripted-model.ts";
+import { InProcessCluster } from "../../../integration/features/in-process-cluster.ts";
+import { TestChat } from "./test-chat.ts";
+
+const threadId = "c1";
+const region = "eu-west-1";
+const access = { user: "ann", tenant: "shop", residency: "eu", context: { order: 8 } };
+const eventually = <T>(read: () => T) => expect.poll(read, { timeout: 10_000, interval: 10 });
+
+async function setUp(script: Script) {
+  const common = { description: "A tool.", input: z.object({}) };
+  const refund = vi.fn((_input: unknown, { context }: { context: unknown }) => context);
+  const tools = [
+    tool({ ...common, name: "refund", approver: "staff", execute: refund }),
+    tool({ ...common, name: "wait", execute: (_input, context) => context.interrupt("Continue?") }),
+  ];
+  const llm = scriptedModel(script, { by: "call" });
+  const agent = createReactAgent({ name: "desk", llm, llmRegion: region, tools });
+  vi.stubEnv("AGENTMATIC_REGION", region);
+  const store = new MemoryStore();
+  const cluster = await InProcessCluster.start([agent.plan], {
+    worker: { region },
+    saver: () => new MemorySaver({ store, region }),
+  });
+  const { saver, coordinator } = cluster;
+  const graph = cluster.bind(agent);
+  const { clock } = coordinator.ports;
+  const wallMs = clock.wallMs.bind(clock);
+  const now = vi.spyOn(clock, "wallMs");
+  onTestFinished(async () => {
+    now.mockRestore();
+    vi.unstubAllEnvs();
+    await cluster[Symbol.asyncDispose]();
+  });
+  const handler = chatHandler(graph, { authorize: () => access, maxWaitMs: 0 });
+  const listTimers = async () => (await saver.listDocuments({ prefix: "timer/", limit: 9 })).map(({ key }) => key);
+  return {
+    ...{ cluster, graph, handler, llm, refund, saver, listTimers },
+    /** Submits a turn as a chat handler does, with nobody left to see it end. */
+    start: (content: string) =>
+      graph.start({ messages: [{ role: "user", content }] }, { ...access, threadId }, [], undefined, {
+        chat: true,
+        keepStoppedText: "root",
+      }),
+    async fireTimers(afterMs: number) {
+      const due = await listTimers();
+      now.mockImplementation(() => wallMs() + afterMs);
+      const service = new RunsService(coordinator);
+      service.startTimers();
+      await eventually(async () => (await listTimers()).filter((key) => due.includes(key))).toEqual([]);
+      await service.close();
+    },
+  };
+}
+
+it.each([false, true])(
+  "returns a staff request to the Inbox if a later turn fails (after a pause: %s)",
+  async (waits) => {
+    const t = await setUp([toolCall("refund"), ...(waits ? [toolCall("wait")] : []), new Error("no credit"), "Done."]);
+    await (await t.start("Refund")).end;
+    const { interrupts } = (await t.graph.getState({ threadId }))!;
+    await (await t.start("News?")).end;
+    if (waits) {
+      await t.fireTimers(60_000);
+      await expect(t.graph.invoke(new Command({ resume: "go" }), { threadId })).rejects.toThrow("no credit");
+    }
+    const readStatus = async () => (await t.saver.getRun((await t.saver.head(threadId))!.runId!))!.state.status;
+    expect(await readStatus()).toBe("failed");
+    await t.fireTimers(180_000);
+    await eventually(readStatus).toBe("interrupted");
+    await t.graph.invoke(new Command({ resume: { [interrupts[0]!.id]: true } }), { threadId });
+    expect(t.refund.mock.results).toMatchObject([{ value: { order: 8 } }]);
+    expect(await t.listTimers()).toEqual([]);
+  },
+);
+
+it("starts no reminder after a turn that has asked staff again", async () => {
+  const t = await setUp([toolCall("refund"), "Not yet."]);
+  for (const text of ["Refund", "News?"]) await (await t.start(text)).end;
+  await t.fireTimers(60_000);
+  expect(await t.listTimers()).toEqual([]);
+  expect(await t.saver.listRuns({ threadId, limit: 9 })).toHaveLength(2);
+});
+
+it("marks an answer as stopped if its text was lost with the worker and the coordinator", async () => {
+  const t = await setUp(["Fine."]);
+  const requested = Promise.withResolvers<void>();
+  const { doGenerate, doStream } = t.llm;
+  const hang = () => new Promise<never>(() => requested.resolve());
+  Object.assign(t.llm, { doGenerate: hang, doStream: hang });
+  const { runId, end } = await t.start("Go");
+  await requested.promise;
+  Object.assign(t.llm, { doGenerate, doStream });
+  // A coordinator that adopts the run has none of its events. Its claim fences out the worker.
+  const adopted = { events: {}, settings: { keepStoppedText: "root" } };
+  await saveStoppedText(t.saver, systemPorts.ids, adopted as never, (await t.saver.getRun(runId))!);
+  await t.cluster.coordinator.cancel(runId);
+  await end;
+  const page = await TestChat.load(t.handler);
+  expect(page.lastMessage).toMatchObject({ role: "assistant", metadata: { stopped: true } });
+  await page.sendMessage({ text: "Again" });
+  expect((await TestChat.load(t.handler)).transcript).toEqual(["Go", "", "Again", "Fine."]);
+  expect(JSON.stringify(t.llm.calls.at(-1)!.prompt)).toMatch(/Go.*was stopped.*Again/);
+});
