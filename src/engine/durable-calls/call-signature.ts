@@ -10,8 +10,8 @@ export interface CallSignature {
   readonly key?: string;
   /** The ID of a caught failure. If a retry does not repeat that failure, `key` no longer applies. */
   readonly keyNeedsFailure?: string;
-  /** A hash of the arguments alone. Set only in a node with nested tasks (`skipped-tasks.ts`). */
-  readonly argsHash?: string;
+  /** A hash of the name, arguments, `id` and function. Set only in a node with nested tasks (`skipped-tasks.ts`). */
+  readonly fingerprint?: string;
   readonly timing?: CallTiming;
   /** The `CallTimingTracker.turn` in which the call was made. Absent before release 0.4. */
   readonly turn?: string;

@@ -48,6 +48,7 @@ export class CallResults {
   readonly #stored: ReadonlyMap<string, TaskWrites>;
   #recent: Map<string, () => StoredCall> | undefined;
   #signatures: Map<string, StoredSignatures> | undefined;
+  #idsByParent: Map<string, string[]> | undefined;
 
   constructor(stored: ReadonlyMap<string, TaskWrites>) {
     this.#stored = stored;
@@ -58,6 +59,22 @@ export class CallResults {
     if (recent) return recent();
     const stored = this.#stored.get(id);
     return stored && (decodeValue(stored.data) as StoredCall);
+  }
+
+  idsInside(taskId: string): readonly string[] {
+    if (!this.#idsByParent) {
+      this.#idsByParent = new Map();
+      for (const [id, { kind }] of this.#stored) if (kind === "done") this.#addToParent(id);
+      for (const id of this.#recent?.keys() ?? []) this.#addToParent(id);
+    }
+    return this.#idsByParent.get(taskId) ?? [];
+  }
+
+  #addToParent(id: string): void {
+    const parent = id.slice(0, id.lastIndexOf("/"));
+    const siblings = this.#idsByParent?.get(parent);
+    if (siblings) siblings.push(id);
+    else this.#idsByParent?.set(parent, [id]);
   }
 
   signaturesOf(sequenceId: string): StoredSignatures {
@@ -91,6 +108,7 @@ export class CallResults {
   remember(id: string, read: () => StoredCall): void {
     this.#recent ??= new Map();
     this.#recent.set(id, read);
+    this.#addToParent(id);
   }
 }
 
@@ -100,6 +118,7 @@ export function createDurableCalls(
 ): DurableCalls {
   return {
     stored: (id) => options.results.find(id),
+    storedInside: (taskId) => options.results.idsInside(taskId),
     signaturesOf: (sequenceId) => options.results.signaturesOf(sequenceId),
     saveSignatures: (path, calls) => {
       const { ns, checkpointId } = options.location;

@@ -134,6 +134,10 @@ export class Superstep implements DurableCalls {
     return this.#durableCalls.call(from, attempt, index, options, args, work);
   }
 
+  storedInside(taskId: string): Iterable<string> {
+    return this.#durableCalls.storedInside(taskId);
+  }
+
   signaturesOf(sequenceId: string): ReturnType<DurableCalls["signaturesOf"]> {
     return this.#durableCalls.signaturesOf(sequenceId);
   }

@@ -30,9 +30,6 @@ const question = { kind: "wait", name: "interrupt" } as const;
 const signalWait = { kind: "wait", name: "waitForSignal" } as const;
 const wait = { kind: "wait", name: "sleep() or waitForSignal" } as const;
 
-/** Each is reported once per process, because a node that adds its own suffix to the key is right. */
-const nodesSharingKeys: WeakSet<object> = new WeakSet();
-
 /** A call, with the promise that the function holds for it. */
 interface PendingCall<T> {
   readonly call: Call;
@@ -172,11 +169,9 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   }
 
   onKeyRead({ taskId, options }: TaskAttempt): void {
-    const { node } = this.#attempt.root.options.task;
     this.#keyReader ??= taskId;
-    if (this.#keyReader === taskId || nodesSharingKeys.has(node)) return;
-    nodesSharingKeys.add(node);
-    this.#problems.warn("replay-key-shared", { kind: "task", name: options.task.node.name });
+    if (this.#keyReader !== taskId)
+      this.#problems.warnOncePerNode("replay-key-shared", { kind: "task", name: options.task.node.name });
   }
 
   onStart(): void {
@@ -242,7 +237,9 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (isNewTask && this.ending.handsOff()) return;
     if (isNewTask && !attempt.options.calls.failureTracker.findCaught(pending.taskId!))
       this.#identifier.checkLegacyAnswer();
-    const checked = pending.taskId && this.#skipped.checkTask(call, pending.taskId, identity.slot, pending.point);
+    const checked =
+      pending.taskId &&
+      this.#skipped.checkTask(call, pending.taskId, typeof identity.slot === "number" ? pending.point : undefined);
     const key = this.#resultKey(call, identity);
     const index = attempt.children?.length ?? 0;
     this.sequencer.onCalled(key);

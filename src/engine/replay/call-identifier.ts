@@ -40,7 +40,7 @@ export class CallIdentifier {
     this.#problems = problems;
     this.#host = host;
     this.late = new LateCalls(attempt, problems, host.atTurnEnd);
-    this.shared = new SharedCalls(attempt);
+    this.shared = new SharedCalls(attempt, problems);
     this.borrowed = new BorrowedPositions(attempt, this.late.withPositions);
   }
 

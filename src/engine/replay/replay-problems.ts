@@ -11,6 +11,8 @@ export type CallName = Pick<Call, "kind" | "name">;
 
 const bothFixes = "Give each call an id, or put each fetch, timer or other plain I/O in a task.";
 const questionFixes = "Give each call an id, or put each branch's question in a task.";
+const cacheFixes =
+  "A replay skips finished tasks, and so loses what they cached in outer variables. Call it outside other tasks, or pass its value through the enclosing task's result.";
 
 /** The `details.reason` of an error or warning. */
 export type ReplayProblem =
@@ -28,6 +30,7 @@ export type ReplayProblem =
   | "replay-wait-outlasted"
   | "replay-call-changed"
   | "replay-task-skipped"
+  | "replay-task-repeated"
   | "replay-key-shared"
   | "replay-interrupt-caught";
 
@@ -51,8 +54,8 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-wait-outlasted":
     "cannot win a race against a running task, because the run pauses only after its tasks. Give the task a timeout, or race a child run instead.",
   "replay-call-changed": `ran while a question was open, and was then called with other arguments or from other code. A replay cannot be sure whether both are the same call. ${questionFixes}`,
-  "replay-task-skipped":
-    "was not called here before. A replay skips finished tasks, and so loses what they cached in outer variables. Call it outside other tasks, or pass the value through the enclosing task's result.",
+  "replay-task-skipped": `may not have been called here before. ${cacheFixes}`,
+  "replay-task-repeated": `runs again, although a finished task has made an equal call. Ignore this unless the call is memoized. ${cacheFixes}`,
   "replay-key-shared":
     'reads the same idempotency key as another task, so a service could drop one of their requests. Give each task an id, or use replay: "strict".',
   "replay-interrupt-caught":
@@ -65,6 +68,9 @@ export function replayError(reason: ReplayProblem, call: CallName): AgentmaticEr
     details,
   });
 }
+
+/** What `warnOncePerNode` has reported in this process. */
+const warnedByNode: WeakMap<object, Set<ReplayProblem>> = new WeakMap();
 
 /** Decides for one attempt whether a problem is an error or a warning. Each kind of warning is given once. */
 export class ReplayProblems {
@@ -96,6 +102,14 @@ export class ReplayProblems {
 
   warn(reason: ReplayProblem, call: CallName): void {
     if (this.#isNew(reason)) this.#report(reason, call, undefined);
+  }
+
+  /** For a pattern that correct programs also have, and would show in every run. */
+  warnOncePerNode(reason: ReplayProblem, call: CallName): void {
+    const { node } = this.#attempt.root.options.task;
+    const warned = warnedByNode.get(node) ?? new Set<ReplayProblem>();
+    if (!warned.has(reason)) this.warn(reason, call);
+    warnedByNode.set(node, warned.add(reason));
   }
 
   /** For a call that could be confused in a later replay. Without `strict`, only `dev` and `checkCrashes` report it. */

@@ -6,18 +6,19 @@
  * 3. The replay skips A's function, so B now makes the call.
  *
  * At step 1, B stores that it has used A's call. At step 3, B's call takes the ID of that call instead of one of B's positions.
+ * Only the `await` can be seen, and not when B took the promise from the cache, so B's call fails if it could be any of several.
  */
 import { hashArguments } from "../durable-calls/call-signature.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import type { Call } from "./replay-problems.ts";
+import type { Call, ReplayProblems } from "./replay-problems.ts";
 import { StoredList } from "./stored-list.ts";
 
 interface SharedCall {
   readonly taskId: string;
   /** A hash of the name, the arguments and the `id`. */
   readonly content: string;
-  /** How many positions the user's own tasks had taken. An equal call that comes earlier is one of those. */
-  readonly position: number;
+  /** Whether the awaiting attempt had already made an equal call of its own. */
+  readonly followsEqualCall?: boolean;
 }
 
 export class SharedCalls {
@@ -25,8 +26,11 @@ export class SharedCalls {
   readonly #stored: StoredList<SharedCall>;
   /** The IDs of the shared calls that this attempt has made or awaited. */
   readonly #used: Set<string> = new Set();
+  readonly #ownTasks: Call[] = [];
+  readonly #problems: ReplayProblems;
 
-  constructor(attempt: TaskAttempt) {
+  constructor(attempt: TaskAttempt, problems: ReplayProblems) {
+    this.#problems = problems;
     this.#attempt = attempt;
     this.#stored = StoredList.open(attempt, "shared");
   }
@@ -39,20 +43,22 @@ export class SharedCalls {
     // This attempt made the call in an earlier execution, and its later calls must keep their positions.
     if (taskId === `${attempt.taskId}/${attempt.positions.task}`) attempt.positions.task++;
     else if (!this.#stored.items.some((shared) => shared.taskId === taskId)) {
-      const written = this.#stored.append([{ taskId, content: contentOf(call), position: attempt.positions.task }]);
+      const content = contentOf(call);
+      const followsEqualCall = this.#ownTasks.some((own) => own.name === call.name && contentOf(own) === content);
+      const written = this.#stored.append([{ taskId, content, followsEqualCall }]);
       for (const { failures } of [attempt, maker]) failures.waitBeforeNextCall(written);
     }
   }
 
   /** Returns the ID of the other task's call that this call repeats, if there is one. */
   find(call: Call): string | undefined {
-    if (call.kind !== "task" || this.#stored.items.length === 0) return undefined;
-    const content = contentOf(call);
-    const next = this.#attempt.positions.task;
-    const shared = this.#stored.items.find(
-      (each) => each.content === content && each.position <= next && !this.#used.has(each.taskId),
-    );
+    if (call.kind !== "task") return undefined;
+    const unused = this.#stored.items.filter(({ taskId }) => !this.#used.has(taskId));
+    const content = unused.length > 0 && contentOf(call);
+    const [shared, other] = unused.filter((each) => each.content === content);
+    if (other || shared?.followsEqualCall) this.#problems.fail("replay-task-skipped", call);
     if (shared) this.#used.add(shared.taskId);
+    else this.#ownTasks.push(call);
     return shared?.taskId;
   }
 }

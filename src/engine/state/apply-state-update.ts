@@ -156,6 +156,7 @@ function startRoutingAttempt(node: string, from: Snapshot, scope: RunScope, plan
       failureTracker: new FailureTracker([]),
       countFailure: () => Promise.resolve(),
       stored: () => undefined,
+      storedInside: () => [],
       signaturesOf: emptySignatures,
       saveSignatures: () => Promise.resolve(),
       isOver: () => false,

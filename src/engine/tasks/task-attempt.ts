@@ -50,6 +50,8 @@ export interface DurableCalls {
   ): Promise<unknown>;
   /** Returns the record with this ID, if an earlier attempt or run stored one. */
   stored(id: string): ({ readonly name: string; readonly result: unknown } & CallSignature) | undefined;
+  /** Lists the IDs of the records directly inside a task. */
+  storedInside(taskId: string): Iterable<string>;
   signaturesOf(sequenceId: string): StoredSignatures;
   /** Stores the signatures of calls that have no result here: unfinished tasks, and subgraphs. */
   saveSignatures(path: string, calls: readonly StartedCall[]): Promise<void>;

@@ -50,8 +50,49 @@ describe.each(setups)("in $title", (setup) => {
           await price();
         }
       };
-      expect(await runProgram(program, setup)).toMatchObject({ effects: Array(6).fill("tea"), warnings: [] });
+      expect(await runProgram(program, setup)).toMatchObject({
+        effects: Array(6).fill("tea"),
+        warnings: ["replay-task-repeated"],
+      });
     });
+  });
+
+  it.each([{}, { id: "order" }])(
+    "warns if a memoized task with options %o is first reused after a pause",
+    async (options) => {
+      const program: Program = async (ctx, { effect }) => {
+        const order = memoize((item) => ctx.task({ name: "order", ...options }, effect, item));
+        await ctx.task("quote", () => order("tea"));
+        return ctx.interrupt("Pay Ada?") && (await order("tea"));
+      };
+      expect(await runProgram(program, setup)).toMatchObject({ warnings: ["replay-task-repeated"] });
+    },
+  );
+
+  describe.each([[["tea"]], [["gold", "tea"]]])("with cached promises for %j", (cached) => {
+    it.each(["arguments", "closures"])("never swaps calls with %s", async (style) => {
+      const program: Program = async (ctx, { effect }) => {
+        const cache: Record<string, Promise<string>> = {};
+        const price = (item: string) =>
+          (cache[item] ??=
+            style === "arguments" ? ctx.task("price", effect, item) : ctx.task("price", () => effect(item)));
+        await ctx.task("quote", () => Promise.all(cached.map(price)));
+        return [await Promise.all(["tea", "gold"].map(price)), await ctx.sleep(10)][0];
+      };
+      const report = await runProgram(program, setup);
+      expect(report).toMatchObject(style === "arguments" ? { output: ["tea", "gold"] } : { error: refusal });
+      expect(report.effects).toHaveLength(2);
+    });
+  });
+
+  it("accepts a replay that leaves out a sleep whose time has passed", async () => {
+    const program: Program = async (ctx, { effect, execution }) => {
+      await ctx.task("start", () => ctx.task("log", effect, "a"));
+      await ctx.task("log", effect, "b");
+      if (execution === 0) await ctx.sleep(10);
+      return await ctx.task("log", effect, "c");
+    };
+    expect(await runProgram(program, setup)).toMatchObject({ output: "c", warnings: [] });
   });
 
   it("refuses a shifted call in a retry", async () => {
