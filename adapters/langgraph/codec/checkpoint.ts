@@ -35,6 +35,8 @@ interface BodyHeader {
    * so it is given this ID there, and the copy's own ID in the tuple's config.
    */
   readonly originalId?: string;
+  /** The hosted run that wrote the checkpoint. The stored row names only a claim, which a copy of the thread replaces. */
+  readonly runId?: string | undefined;
 }
 
 /** A checkpoint's stored channels, which its children reuse or extend with deltas. */
@@ -64,7 +66,7 @@ export async function serializeCheckpoint(
   metadata: CheckpointMetadata,
   newVersions: ChannelVersions,
   serde: SerializerProtocol,
-  originalId?: string,
+  origin: Pick<BodyHeader, "originalId" | "runId"> = {},
 ): Promise<SerializedCheckpoint> {
   const { v, id, ts, channel_values: values, channel_versions: versions, versions_seen: seen } = checkpoint;
   const changed = new Map<string, Uint8Array>();
@@ -77,7 +79,7 @@ export async function serializeCheckpoint(
       else changed.set(channel, packValue(await serde.dumpsTyped(value)));
     }),
   );
-  const head: BodyHeader = { v, ts, versions, seen, ...(originalId === undefined ? {} : { originalId }) };
+  const head: BodyHeader = { v, ts, versions, seen, ...origin };
   const body = packEnvelope(head, [await serde.dumpsTyped(metadata)]);
   const step = Math.max(0, (metadata.step ?? -1) + 1);
   return { checkpointId: id, step, versions, body, changed, unchanged, emptied, isCopy: metadata.source === "fork" };

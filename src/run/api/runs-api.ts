@@ -201,6 +201,11 @@ export interface ThreadState {
   readonly checkpointId: string;
   readonly parentId?: string;
   readonly runId: string;
+  /**
+   * For a LangGraph.js graph, the run that wrote the checkpoint, if `runId` is empty or only copied it. It may belong to the
+   * thread that this one was forked from.
+   */
+  readonly originalRunId?: string;
   readonly step: number;
   /** `input`, `loop`, `fork` or `update`. */
   readonly source: string;

@@ -86,6 +86,7 @@ function tenantResults({ has, toTenantId, run, thread, schedule }: TenantNamespa
     ...stored,
     threadId: toTenantId(stored.threadId),
     runId: toTenantId(stored.runId),
+    ...(stored.originalRunId && { originalRunId: toTenantId(stored.originalRunId) }),
   });
   return {
     ...mapRunViews(run),

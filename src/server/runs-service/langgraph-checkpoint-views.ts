@@ -12,7 +12,11 @@ import {
   readPendingState,
   readPublishedDetails,
 } from "../../storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
-import { interpretCheckpoint } from "../../storage/checkpoint/langgraph/interpret-checkpoint.ts";
+import {
+  interpretCheckpoint,
+  readOrigin,
+  readTaskResult,
+} from "../../storage/checkpoint/langgraph/interpret-checkpoint.ts";
 import { wrapperOutput } from "../../storage/checkpoint/langgraph/legacy-wrapper-state.ts";
 import { decodeNamespace } from "../../storage/checkpoint/langgraph/namespace-encoding.ts";
 import { parseSerialized } from "../../storage/checkpoint/langgraph/plain-message-conversion.ts";
@@ -38,15 +42,26 @@ export function publishedThreadState(stored: StoredCheckpoint, isHistorical: boo
   };
 }
 
-/** Presents a checkpoint of the companion thread as one of `threadId`. No run of that thread is known to have written it. */
+/** Adds what only the companion's original of a published checkpoint has: its first writer, and its tasks' results. */
+export function addOriginalDetails(state: ThreadState, { checkpoint, writes }: StoredCheckpoint): ThreadState {
+  const { runId } = readOrigin(checkpoint);
+  const tasks = state.tasks?.map((task) => {
+    const result = task.result === undefined && readTaskResult(writes, task.id);
+    return result ? { ...task, result: stateToJson(result) } : task;
+  });
+  return { ...state, ...(tasks && { tasks }), ...(runId && runId !== state.runId && { originalRunId: runId }) };
+}
+
+/** Presents a checkpoint of the companion thread as one of `threadId`. No run has published it there. */
 export function companionThreadState(threadId: string, stored: StoredCheckpoint, isHistorical: boolean): ThreadState {
-  const { checkpointId, parentId, step, ns, atMs } = stored.checkpoint;
-  const { source, values, tasks } = interpretCheckpoint(stored);
+  const { checkpointId, parentId, step, ns } = stored.checkpoint;
+  const { source, runId, atMs, values, tasks } = interpretCheckpoint(stored);
   const unfinished = tasks.filter(({ result }) => result === undefined);
   return {
     threadId,
     checkpointId,
     runId: "",
+    ...(runId && { originalRunId: runId }),
     step,
     source,
     values: stateToJson(values),

@@ -33,7 +33,8 @@ export async function forkForResume(
   const metadata = { ...tuple.metadata!, source: "fork" } as const;
   const atMs = ports.clock.wallMs();
   const copy = { ...tuple.checkpoint, id: uuid6(metadata.step), ts: new Date(atMs).toISOString() };
-  const serialized = await serializeCheckpoint(copy, metadata, {}, serde, tuple.checkpoint.id);
+  const origin = { originalId: tuple.checkpoint.id, runId: holder?.runId };
+  const serialized = await serializeCheckpoint(copy, metadata, {}, serde, origin);
   const parentId = tuple.parentConfig?.configurable?.checkpoint_id ?? null;
   const build: CheckpointFactory = async ({ seq, runId }) =>
     (await buildCheckpoint(serialized, { ns: "", parentId, runId, atMs }, seq, undefined, serde)).checkpoint;

@@ -57,7 +57,11 @@ export function detailsOf({ metadata }: Pick<RunSummary, "metadata">): RunDetail
 
 /** State updates and copies execute as runs here, but not in LangGraph. */
 export function isGraphRun(run: RunSummary): boolean {
-  return !detailsOf(run).isStateUpdate && !run.runId.endsWith("~fork");
+  return !detailsOf(run).isStateUpdate && !isCopyRun(run.runId);
+}
+
+export function isCopyRun(runId: string): boolean {
+  return runId.endsWith("~fork");
 }
 
 export function requestedAtMs(run: RunSummary): number {

@@ -2,6 +2,7 @@ import { Hono } from "hono";
 import { AgentmaticError, fromErrorValue, invalid } from "../../../errors.ts";
 import type { CheckpointRef, UpdateStateRequest } from "../../../run/api/runs-api.ts";
 import type { ThreadView } from "../../../run/api/thread-search-and-store-api.ts";
+import { zoneOf } from "../../../run/ids.ts";
 import type { Json, JsonObject } from "../../../run/request/json-types.ts";
 import { encodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { omitUndefined } from "../../http/request-body.ts";
@@ -135,17 +136,23 @@ async function readHistory(call: ApiCall, thread: ThreadView, fields: RequestFie
   const filter = fields.object("metadata") ?? {};
   const runMetadata = new Map<string, JsonObject>();
   for await (const state of states) {
-    const { runId } = state;
+    const runId = state.originalRunId ?? state.runId;
     // Only a filter justifies a read for each run.
-    if (Object.keys(filter).length > 0 && runId && !runMetadata.has(runId)) {
-      const { [detailsKey]: _details, ...own } = (await call.runs.get(runId).catch(ignoreNotFound))?.metadata ?? {};
-      runMetadata.set(runId, own);
-    }
+    if (Object.keys(filter).length > 0 && runId && !runMetadata.has(runId))
+      runMetadata.set(runId, await readRunMetadata(call, thread, runId));
     const wire = await toWireState(call, thread, state);
     const metadata = { ...runMetadata.get(runId), ...wire.metadata };
     if (hasEntries(metadata, filter) && history.push({ ...wire, metadata }) === limit) break;
   }
   return history;
+}
+
+/** A copied or imported checkpoint names a run of another thread or zone, which the user may not be allowed to read. */
+async function readRunMetadata({ runs }: ApiCall, { threadId }: ThreadView, runId: string): Promise<JsonObject> {
+  const run = zoneOf(runId) === zoneOf(threadId) ? await runs.get(runId).catch(ignoreNotFound) : undefined;
+  if (run?.threadId !== threadId) return {};
+  const { [detailsKey]: _details, ...metadata } = run.metadata ?? {};
+  return metadata;
 }
 
 /** Clients send an ID, a checkpoint or a config. */

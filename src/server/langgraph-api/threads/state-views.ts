@@ -11,6 +11,7 @@ import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
 import { isQuestion } from "../runs/follow-run.ts";
+import { isCopyRun } from "../runs/run-views.ts";
 import { regenerateFields } from "./stopped-answers.ts";
 import { graphOfThread } from "./thread-access.ts";
 
@@ -56,6 +57,7 @@ export async function toWireState(
   const threadId = toPublicId(call, thread.threadId);
   const graph = graphOfThread(call, thread);
   const { graph_id, assistant_id } = thread.metadata;
+  const runId = state.originalRunId ?? state.runId;
   const tasks = tasksOf(state).map(async ({ ns, error = null, result = null, ...task }) => ({
     ...task,
     path: ["__pregel_pull", task.name],
@@ -74,7 +76,7 @@ export async function toWireState(
       step: toWireStep(state.step, state.tasks !== undefined),
       parents: {},
       thread_id: threadId,
-      run_id: toPublicId(call, baseRunId(state.runId)),
+      ...(runId && !isCopyRun(runId) && { run_id: toPublicId(call, baseRunId(runId)) }),
       graph_id,
       assistant_id,
     },

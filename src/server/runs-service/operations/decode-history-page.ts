@@ -26,7 +26,9 @@ export function decodeHistoryPage(
       throw new AgentmaticError("InvalidArgument", message, { details: { field: "limit", maxLimit: index } });
     }
     const state = decode(stored);
-    const size = measureJson(state.values);
+    const size = measureJson(
+      state.tasks ? [state.values, ...state.tasks.map(({ result = null }) => result)] : state.values,
+    );
     values += size.values;
     chars += size.chars;
     return state;

@@ -12,12 +12,20 @@ import {
   findCompanionToRead,
   isLangGraphCheckpoint,
 } from "../../../storage/checkpoint/langgraph/companion-thread.ts";
-import { isPublished } from "../../../storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+import {
+  isPublished,
+  readPublishedDetails,
+} from "../../../storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import { encodeNamespace } from "../../../storage/checkpoint/langgraph/namespace-encoding.ts";
 import type { StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
 import { closesQuestions } from "../../../storage/waits/chain/answer-binding.ts";
 import { readCurrentRun } from "../../../storage/waits/chain/read-chain.ts";
-import { addWrapperState, companionThreadState, publishedThreadState } from "../langgraph-checkpoint-views.ts";
+import {
+  addOriginalDetails,
+  addWrapperState,
+  companionThreadState,
+  publishedThreadState,
+} from "../langgraph-checkpoint-views.ts";
 import { threadState } from "../response-views.ts";
 import { decodeHistoryPage } from "./decode-history-page.ts";
 
@@ -53,12 +61,27 @@ async function readStoredState(
   const companion = await findCompanion(store, threadId, ns, isHistorical ? undefined : stored);
   if (!companion) return stored && toThreadState(threadId, stored, isHistorical);
   if (stored && (isHistorical || companion.isPublished)) {
-    return await linkSubgraphs(store, companion, toThreadState(threadId, stored, isHistorical));
+    return await linkSubgraphs(store, companion, await readPublishedState(store, companion, stored, isHistorical));
   }
   const original = await saver.get(companion.threadId, companion.ns, checkpointId);
   if (!original) return undefined;
   const state = await linkSubgraphs(store, companion, companionThreadState(threadId, original, isHistorical));
   return stored && !isPublished(stored.checkpoint) ? addWrapperState(state, stored) : state;
+}
+
+/** Reads the original only if it can add something, which it cannot for the checkpoint at which a run has just ended. */
+async function readPublishedState(
+  { saver }: Store,
+  companion: Companion,
+  stored: StoredCheckpoint,
+  isHistorical: boolean,
+): Promise<ThreadState> {
+  const { threadId, checkpointId } = stored.checkpoint;
+  const state = toThreadState(threadId, stored, isHistorical);
+  const lacksResults = isHistorical && checkpointId !== companion.latestCheckpointId && state.next.length > 0;
+  if (!lacksResults && !readPublishedDetails(stored.checkpoint)?.adopted) return state;
+  const original = await saver.get(companion.threadId, companion.ns, checkpointId);
+  return original ? addOriginalDetails(state, original) : state;
 }
 
 /** Adds the defaults that are stored beside each request for tool approval. */
@@ -89,10 +112,10 @@ export async function readThreadHistory(
   // Only the companion thread is sure to have every checkpoint, so it determines the page.
   const published = new Map(page.map((stored) => [stored.checkpoint.checkpointId, stored]));
   const originals = await store.saver.list({ ...query, threadId: companion.threadId, ns: companion.ns });
-  return decodeHistoryPage(
-    originals.map((stored) => published.get(stored.checkpoint.checkpointId) ?? stored),
-    decode,
-  );
+  return decodeHistoryPage(originals, (original) => {
+    const copy = published.get(original.checkpoint.checkpointId);
+    return copy ? addOriginalDetails(decode(copy), original) : decode(original);
+  });
 }
 
 function toThreadState(threadId: string, stored: StoredCheckpoint, isHistorical: boolean): ThreadState {

@@ -19,6 +19,7 @@ import { hasWrapperChannels } from "./legacy-wrapper-state.ts";
 
 export interface CompanionToRead {
   readonly threadId: string;
+  readonly latestCheckpointId: string | null;
   /** Whether the run's thread has the latest state, or is about to get it from a worker. */
   readonly isPublished: boolean;
 }
@@ -78,7 +79,11 @@ export async function findCompanionToRead(
   const latest = known ?? (await saver.get(threadId, ""))?.checkpoint;
   if (latest && !isLangGraphCheckpoint(latest)) return undefined;
   const isCurrent = latest?.checkpointId === companion.head.checkpointId || isHostedClaim(companion.head.runId);
-  return { threadId: companion.threadId, isPublished: latest !== undefined && isPublished(latest) && isCurrent };
+  return {
+    threadId: companion.threadId,
+    latestCheckpointId: companion.head.checkpointId,
+    isPublished: latest !== undefined && isPublished(latest) && isCurrent,
+  };
 }
 
 /** Finds the checkpoint to fork from, and a run that knows its graph. Throws `NotFound`. */

@@ -13,8 +13,14 @@ import { unpackEnvelope } from "./multi-value-envelope.ts";
 import { parseSerialized } from "./plain-message-conversion.ts";
 import { unpackWrites } from "./writes-envelope.ts";
 
-export interface InterpretedCheckpoint {
+export interface CheckpointOrigin {
   readonly source: string;
+  /** The run that wrote the checkpoint. Workers before release 0.4 did not record it. */
+  readonly runId: string | undefined;
+  readonly atMs: number | undefined;
+}
+
+export interface InterpretedCheckpoint extends CheckpointOrigin {
   readonly values: Readonly<Record<string, unknown>>;
   /** A task that has written nothing yet has an empty ID. */
   readonly tasks: readonly HostedTask[];
@@ -25,14 +31,32 @@ const internalChannel = /^(branch:|join:|start:|__(?!end__$|root__$))/;
 /** @throws `DataLoss` if the checkpoint is corrupt. */
 export function interpretCheckpoint({ checkpoint, writes }: StoredCheckpoint): InterpretedCheckpoint {
   const channels = Object.keys(checkpoint.values).map((name) => [name, readChannel(checkpoint, name)] as const);
-  const [serialized] = unpackEnvelope(checkpoint.body, `checkpoint ${checkpoint.checkpointId}`).values;
-  const metadata = serialized && parseSerialized(serialized);
   const scheduled = channels.flatMap(([name, value]) => scheduledTasks(name, value));
   return {
-    source: isObject(metadata) ? String(metadata.source) : "loop",
+    ...readOrigin(checkpoint),
     values: Object.fromEntries(channels.filter(([name]) => !internalChannel.test(name))),
     tasks: matchTasks(scheduled, writes),
   };
+}
+
+/** @throws `DataLoss` if the checkpoint is corrupt. */
+export function readOrigin({ body, checkpointId, atMs }: Checkpoint): CheckpointOrigin {
+  const { head, values } = unpackEnvelope<{ ts: string; runId?: string }>(body, `checkpoint ${checkpointId}`);
+  const metadata = values[0] && parseSerialized(values[0]);
+  // A checkpoint that was imported from LangGraph's server names its run in the metadata.
+  const { source = "loop", run_id } = isObject(metadata) ? metadata : {};
+  return {
+    source: String(source),
+    runId: head.runId ?? (typeof run_id === "string" ? run_id : undefined),
+    atMs: Date.parse(head.ts) || atMs,
+  };
+}
+
+/** Returns what a task wrote to the state, or undefined if it has not finished. */
+export function readTaskResult(writes: readonly TaskWrites[], taskId: string): object | undefined {
+  const written = writes.filter((write) => write.taskId === taskId && write.kind === "done").flatMap(readWrites);
+  if (written.length === 0) return undefined;
+  return Object.fromEntries(written.filter(([channel]) => !internalChannel.test(channel)));
 }
 
 function readChannel({ values, pieces }: Checkpoint, name: string): unknown {
@@ -66,16 +90,14 @@ function matchTasks(scheduled: readonly ScheduledTask[], writes: readonly TaskWr
     const id = (writes.find(({ path }) => path.split(", ")[1] === pathKey) ?? pathless.shift())?.taskId ?? "";
     const read = (kind: TaskWrites["kind"]) =>
       writes.filter((write) => write.taskId === id && write.kind === kind).flatMap(readWrites);
-    const result = read("done");
+    const result = readTaskResult(writes, id);
     const error = read("error")[0]?.[1];
     return {
       id,
       name,
       interrupts: read("interrupt").flatMap(([, raised]) => raised as OpenInterrupt),
       ...(isObject(error) ? { error: String(error.message) } : {}),
-      ...(result.length > 0
-        ? { result: Object.fromEntries(result.filter(([channel]) => !internalChannel.test(channel))) }
-        : {}),
+      ...(result && { result }),
     };
   });
 }
