@@ -19,8 +19,8 @@ interface ModelCall {
  * LangGraph itself leaves them beside the retry's.
  */
 export function retractionCallbacks(scope: RunScope, { client, stream }: HostedSettings): InlineCallbackHandler[] {
-  const hasTokens = stream.modes?.some((mode) => mode === "messages" || mode === "protocol");
-  const notifies = client ? client.retracts && (hasTokens || stream.modes?.includes("events")) : hasTokens;
+  const hasTokens = stream.modes?.some((mode) => mode === "messages" || mode === "protocol" || mode === "events");
+  const notifies = hasTokens && (!client || client.retracts);
   if (!notifies && !scope.streamedText) return [];
   const calls = new Map<string, ModelCall>();
   const tasksByChain = new Map<string | undefined, string>();

@@ -16,10 +16,17 @@ import { ChunkDecoder, type DecodedChunk, type MessageTuple } from "../chunk-dec
 import type { ServerSentEvent } from "../event-stream-response.ts";
 import { FlatMessageTracker, type FlatUpdate } from "../flat-message-tracker.ts";
 import { mergeMessageChunks } from "../merge-message-chunks.ts";
+import { type CallbackEvent, ModelCallTracker } from "./model-call-tracker.ts";
 
 interface Origin {
   readonly path: readonly string[];
   readonly metadata: MessageTuple[1];
+}
+
+/** Has neither ID if a whole attempt was lost. */
+interface Retraction {
+  readonly messageId?: string;
+  readonly callId?: string;
 }
 
 export class V1EventEncoder {
@@ -29,6 +36,7 @@ export class V1EventEncoder {
   readonly #decoder: ChunkDecoder;
   readonly #isResumed: boolean;
   readonly #tracker: FlatMessageTracker = new FlatMessageTracker();
+  readonly #modelCalls: ModelCallTracker = new ModelCallTracker();
   /** Each draft's latest chunk, or for the mode `messages` all of its chunks merged. */
   readonly #drafts: Map<string, Origin & { readonly message: FlatMessage }> = new Map();
   /** True if the client may show drafts from an earlier connection that this encoder does not know. */
@@ -75,7 +83,10 @@ export class V1EventEncoder {
     const { mode, path, data } = chunk;
     switch (mode) {
       case "retract":
-        return this.#retract(event.attempt, (data as { messageId?: string }).messageId);
+        return this.#retract(event.attempt, data as Retraction);
+      case "events":
+        if (!this.#modes.includes(mode)) return [];
+        return [...this.#modelCalls.observe(data as CallbackEvent, event.attempt), ...this.#encodeIfRequested(chunk)];
       case "gap":
         this.#isDisrupted = true;
         this.#tracker.gap(event.attempt);
@@ -152,19 +163,22 @@ export class V1EventEncoder {
   #endStep(): void {
     this.#tracker.markStored(this.#tracker.endStep());
     this.#drafts.clear();
+    this.#modelCalls.endStep();
     this.#commitSeq = 0;
     this.#hasUnknownDrafts = false;
     this.#isDisrupted = false;
   }
 
   /** Resending `metadata` announces the new attempt, and resending `values` removes drafts whose IDs are unknown. */
-  #retract(attempt: number, messageId: string | undefined): ServerSentEvent[] {
+  #retract(attempt: number, { messageId, callId }: Retraction): ServerSentEvent[] {
     this.#isDisrupted = true;
     const resets = this.#tracker.retract(messageId);
-    if (resets.length === 0 && !this.#hasUnknownDrafts) return [];
+    const calls = this.#modelCalls.retract(callId);
+    if (resets.length === 0 && calls.length === 0 && !this.#hasUnknownDrafts) return [];
     return [
       ...this.#encodeUpdates(resets, { path: [], metadata: {} }),
       this.metadata(attempt),
+      ...calls,
       ...(this.#lastValues ? this.#encodeIfRequested({ path: [], mode: "values", data: this.#lastValues }) : []),
     ];
   }

@@ -1,6 +1,7 @@
 import { isObject } from "../../../../run/request/field-validators.ts";
 import type { MessageTuple } from "../chunk-decoder.ts";
 import type { ServerSentEvent } from "../event-stream-response.ts";
+import { retractionEvent } from "./model-call-tracker.ts";
 
 const modelEnd: ServerSentEvent = {
   event: "events",
@@ -26,7 +27,8 @@ export class ModelEndSynthesizer {
     // A repeated `metadata` event announces a retraction.
     const hasRetraction = events.some(({ event }) => event === "metadata");
     const state = events.filter(({ event }) => event === "values");
-    const refresh = hasRetraction ? [retractionMarker("retract|retract"), ...state, retractionMarker("")] : [];
+    // AG-UI cannot withdraw text, but its adapter replaces all messages with the state when a subgraph starts or ends.
+    const refresh = hasRetraction ? [retractionEvent("retract|retract"), ...state, retractionEvent("")] : [];
     return [...events, ...refresh].flatMap((event) => {
       const isEndDue = this.#isOpen && this.#endsMessage(event);
       if (isEndDue) this.#isOpen = false;
@@ -50,10 +52,4 @@ export class ModelEndSynthesizer {
     this.#isOpen = true;
     this.#hasModelEvents = true;
   }
-}
-
-/** AG-UI cannot withdraw text, but its adapter replaces all messages with the state when a subgraph starts or ends. */
-function retractionMarker(langgraph_checkpoint_ns: string): ServerSentEvent {
-  const fields = { name: "retract", run_id: "", tags: [], metadata: { langgraph_checkpoint_ns }, data: {} };
-  return { event: "events", data: { event: "on_custom_event", ...fields } };
 }

@@ -47,7 +47,8 @@ export async function* streamRun(
     : undefined;
   const earlierMessages = modes.some(isMessagesMode) ? new EarlierMessageReader(call, run) : undefined;
   const events = toEventKinds(modes);
-  if (earlierMessages && after && readCursor("Last-Event-ID", after).open)
+  const hasTokens = earlierMessages !== undefined || (isHosted && modes.includes("events"));
+  if (hasTokens && after && readCursor("Last-Event-ID", after).open)
     await restoreDrafts(encoder, joinRun(call, run, { after: rewindToStart(after), events }, signal), after);
   const frames = joinRun(call, run, omitUndefined({ after, onDisconnect, events }), signal);
   // Joining precedes the first event, so that a client that disconnects right after it still cancels the run.

@@ -1,0 +1,24 @@
+import { expect, test } from "vitest";
+import { V1EventEncoder } from "../../../../../../src/server/langgraph-api/streams/protocol-v1/event-encoder.ts";
+
+test("a hand-off retracts unfinished model calls at once, and a finished one only if its task runs again", () => {
+  const call = { zone: "", graphs: new Map([["g", { plan: { hosted: true } }]]) };
+  const run = { runId: "r", threadId: "t", graph: { name: "g" } };
+  const encoder = new V1EventEncoder(call as never, run as never, ["events"], undefined);
+  const retractedBy = (kind: string, attempt: number, data: object) =>
+    encoder
+      .encode({ id: "", ns: "", seq: 0, kind, attempt, data } as never)
+      .map((event) => event.data as { name?: string; run_id: string })
+      .flatMap(({ name, run_id }) => (name === "retract" ? run_id : []));
+  const send = (event: string, task: string, attempt: number) => {
+    const data = { event, run_id: `${task}-${attempt}`, metadata: { langgraph_checkpoint_ns: task }, data: {} };
+    return retractedBy("custom", attempt, { langgraph: [[], "events", data] });
+  };
+  for (const task of ["streaming", "repeated", "stored"]) send("on_chat_model_stream", task, 1);
+  for (const task of ["repeated", "stored"]) send("on_chat_model_end", task, 1);
+  expect(retractedBy("retract", 2, {})).toEqual(["streaming-1"]);
+  expect(send("on_chain_start", "streaming", 2)).toEqual([]);
+  expect(send("on_chain_start", "repeated", 2)).toEqual(["repeated-1"]);
+  expect(send("on_chat_model_stream", "repeated", 2)).toEqual([]);
+  expect(send("on_chain_start", "repeated", 2)).toEqual([]);
+});
