@@ -229,6 +229,7 @@ function createAuthenticator(
       reauthorize,
       maySeeStructure: async (graph) => tenant === undefined || (await hasRun(runs, tenant, graph)),
       findCheckpointBeforeUpdate: createCheckpointFinder(saver, tenant),
+      readRunInput: createInputReader(saver, tenant),
       historyOf: (threadId) => openHistory(coordinator, tenant, threadId),
       checkRegion(modelRegion) {
         const all = [...rules, principal.callingRule, zone ? [zone] : undefined];
@@ -263,6 +264,13 @@ function createCheckpointFinder(
     const toStoredId = withTenantPrefix(tenant);
     const location = { threadId: toStoredId(threadId), runId: toStoredId(runId), seq };
     return await findCheckpointBeforeUpdate(history, location).catch(rethrowAsServiceError);
+  };
+}
+
+function createInputReader(saver: ServedRuns["saver"], tenant: string | undefined): CallerScope["readRunInput"] {
+  return async (runId) => {
+    if (!saver || !("getRun" in saver)) return undefined;
+    return (await (saver as Saver).getRun(withTenantPrefix(tenant)(runId)).catch(rethrowAsServiceError))?.spec;
   };
 }
 

@@ -5,6 +5,7 @@ import type { RunsApi } from "../../../run/api/runs-api.ts";
 import type { DataApi } from "../../../run/api/thread-search-and-store-api.ts";
 import type { JsonObject } from "../../../run/request/json-types.ts";
 import type { CallerContext } from "../../../run/request/normalize-run-context.ts";
+import type { RunSpec } from "../../../run/run-record.ts";
 import type { ThreadTtl } from "../../../run/store/thread-record.ts";
 import type { UpdateLocation } from "../../../storage/checkpoint/find-checkpoint-before-update.ts";
 import type { EmbeddingIndex, StoreTtl } from "../../../storage/long-term-store/long-term-store.ts";
@@ -32,6 +33,8 @@ export interface CallerScope {
   readonly findCheckpointBeforeUpdate: (update: UpdateLocation) => Promise<string | undefined>;
   /** Checks no access, so pass only a thread that `data` has returned. */
   readonly historyOf: (threadId: string) => Pick<ThreadHistory, "prune" | "deleteRun">;
+  /** Checks no access, so pass only a run that `runs` or `data` has returned with its metadata. */
+  readonly readRunInput: (runId: string) => Promise<Pick<RunSpec, "kind" | "input"> | undefined>;
   /** Throws if the caller's token is no longer valid. */
   readonly reauthorize?: (() => Promise<void>) | undefined;
 }

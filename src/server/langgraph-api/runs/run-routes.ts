@@ -26,6 +26,7 @@ import {
   waitUntilAdmitted,
 } from "./find-runs.ts";
 import { followWaits } from "./follow-run.ts";
+import { toWireRunsWithInput } from "./pending-inputs.ts";
 import { requestedAtMs, runPath, toWireOutput, toWireRun, wireStatuses } from "./run-views.ts";
 
 type CancelAction = "interrupt" | "rollback";
@@ -52,7 +53,10 @@ export function runRoutes(): Hono<ApiEnv> {
       return respond(c.var.call, c.req.raw, run, { onDisconnect });
     });
   }
-  runs.get("/:runId", async (c) => Response.json(toWireRun(c.var.call, await authorizeRun(c.var.call, c.req.param()))));
+  runs.get("/:runId", async (c) => {
+    const [run] = await toWireRunsWithInput(c.var.call, [await authorizeRun(c.var.call, c.req.param())]);
+    return Response.json(run);
+  });
   for (const [name, respond] of [
     ["join", waitResponse],
     ["stream", streamResponse],
@@ -86,8 +90,10 @@ export function runRoutes(): Hono<ApiEnv> {
     const { limit, offset } = readPage(query);
     const { threadId } = await authorizeThread(c.var.call, c.req.param("threadId"));
     const found = await take(runsWithStatus(c.var.call, threadId, query.strings("status")), offset + limit + 1);
+    const page = found.slice(offset, offset + limit);
+    const showsInput = query.strings("select")?.includes("kwargs") ?? true;
     return pageResponse(
-      found.slice(offset, offset + limit).map((run) => toWireRun(c.var.call, run)),
+      showsInput ? await toWireRunsWithInput(c.var.call, page) : page.map((run) => toWireRun(c.var.call, run)),
       found.length,
       query,
     );

@@ -68,7 +68,7 @@ export function requestedAtMs(run: RunSummary): number {
   return detailsOf(run).requestedAtMs ?? run.createdAtMs;
 }
 
-export function toWireRun(call: ApiCall, run: RunSummary): JsonObject {
+export function toWireRun(call: ApiCall, run: RunSummary, kwargs: object = {}): JsonObject {
   const { [detailsKey]: _details, ...metadata } = run.metadata ?? {};
   const { assistantId = defaultAssistantId(run.graph.name), strategy = "enqueue", streamModes = [] } = detailsOf(run);
   return {
@@ -77,7 +77,7 @@ export function toWireRun(call: ApiCall, run: RunSummary): JsonObject {
     assistant_id: assistantId,
     status: wireStatuses[run.status],
     metadata,
-    kwargs: { stream_mode: streamModes },
+    kwargs: { ...kwargs, stream_mode: streamModes },
     multitask_strategy: strategy,
     created_at: toTimestamp(requestedAtMs(run)),
     updated_at: toTimestamp(requestedAtMs(run)),
