@@ -31,7 +31,7 @@ const describeState = ({ values, next, tasks, metadata, parent_checkpoint }: Wir
   hasParent: Boolean(parent_checkpoint),
   ...pick(metadata ?? {}, "step", "source"),
   tasks: tasks.map((task: Wire) => ({
-    ...pick(task, "name", "interrupts"),
+    ...pick(task, "name", "interrupts", "result"),
     state: task.state && describeState(task.state),
   })),
 });
