@@ -111,8 +111,16 @@ interface NestedGraph extends Pick<GraphInterface, "path" | "state"> {
   readonly plan: Plan;
 }
 
-function interfaceOf({ plan: { output, contextSchema }, ...location }: NestedGraph): GraphInterface {
-  return { ...location, ...(output && { output }), ...(contextSchema && { hasContextSchema: true }) };
+function interfaceOf({
+  plan: { output, hasDeclaredInterface, contextSchema },
+  ...location
+}: NestedGraph): GraphInterface {
+  return {
+    ...location,
+    ...(output && { output }),
+    ...(hasDeclaredInterface && { isDeclared: true }),
+    ...(contextSchema && { hasContextSchema: true }),
+  };
 }
 
 function* withSubgraphs(plan: Plan, path: string, state?: GraphInterface["state"]): Generator<NestedGraph> {

@@ -187,6 +187,8 @@ export interface Plan {
   readonly input?: readonly string[];
   /** The channels included in the result. Defaults to all channels. */
   readonly output?: readonly string[];
+  /** Set if the graph's author chose both `input` and `output`. Private channels give them defaults. */
+  readonly hasDeclaredInterface?: true;
   readonly inputSchema?: StandardSchema;
   readonly contextSchema?: StandardSchema;
   readonly migrate?: Migrate;

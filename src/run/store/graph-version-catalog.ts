@@ -38,6 +38,8 @@ export interface GraphOutline {
 export interface GraphInterface {
   readonly path: string;
   readonly output?: readonly string[];
+  /** Set if the graph's author chose its input and output channels, which opens it to end users. */
+  readonly isDeclared?: true;
   readonly hasContextSchema?: true;
   /** How long a subgraph keeps its checkpoints. */
   readonly state?: "call" | "thread" | "none";

@@ -7,7 +7,7 @@ import { checkTenant, ownerInTenant, ownerOf, tenantOf } from "../../run/owner.t
 import { checkObject, isObject } from "../../run/request/field-validators.ts";
 import type { CallerContext } from "../../run/request/normalize-run-context.ts";
 import type { SignalOptions } from "../../run/request/signal-request.ts";
-import type { ResidencyRule } from "../../run/run-record.ts";
+import type { ResidencyRule, RunRecord } from "../../run/run-record.ts";
 import { loadThreadRecord } from "../../run/store/thread-record.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import type { InvokeConfig } from "../state-graph/invoke-config.ts";
@@ -69,26 +69,34 @@ export class CallerScope {
   }
 
   /**
-   * Throws `PermissionDenied` if the caller is an end user, and the thread is not theirs. They create threads only under their
-   * own prefix, so they can neither race for an ID nor take one that a backend will use for someone else.
+   * Throws `PermissionDenied` if the caller is an end user, and the thread is not theirs or not this graph's. A channel that is
+   * private in one graph may be public in another.
    */
-  async checkThreadOwner(saver: Saver, config: ScopedConfig): Promise<void> {
+  async checkThread(saver: Saver, config: ScopedConfig, graph: string): Promise<void> {
+    if (this.#caller.endUser === undefined) return;
+    const [run] = await saver.listRuns({ threadId: config.threadId, limit: 1 });
+    await this.#checkThreadOwner(saver, config, run);
+    if (run && run.spec.graph.name !== graph)
+      throw denied("threadId", `this thread belongs to another graph than "${graph}". Use a new thread`);
+  }
+
+  /**
+   * End users create threads only under their own prefix, so they can neither race for an ID nor take one that a backend will
+   * use for someone else.
+   */
+  async #checkThreadOwner(saver: Saver, config: ScopedConfig, run: RunRecord | undefined): Promise<void> {
     const { threadId } = config;
     const { endUser } = this.#caller;
-    if (endUser === undefined) return;
     const tenant = tenantOf(config);
     // A tenant's name has no colon, so the prefix of a user without a tenant is outside all tenants.
     const prefix = `${tenant === undefined ? "" : `${tenant}/`}user:${endUser}/`;
     // Comparing up to the last slash keeps the user "a" out of the threads of the user "a/b".
     const localId = withoutZone(threadId);
     if (localId.slice(0, localId.lastIndexOf("/") + 1) === prefix) return;
-    const [record, [run]] = await Promise.all([
-      loadThreadRecord(saver, threadId),
-      saver.listRuns({ threadId, limit: 1 }),
-    ]);
+    const record = await loadThreadRecord(saver, threadId);
     const owner = record?.user === undefined ? run?.spec : record;
-    // A user's name is unique only within a tenant.
-    if (owner?.user === endUser && tenantOf(owner) === tenant) return;
+    // A user's name is unique only within a tenant. A child's thread is as private as a subgraph's state.
+    if (owner && owner.user === endUser && !run?.spec.parent && tenantOf(owner) === tenant) return;
     const example = zoned(zoneOf(threadId), `${prefix}NAME`);
     const advice = `Name a new one "${this.#namespace?.toTenantId(example) ?? example}", with no slash in NAME`;
     throw denied("threadId", `this thread does not belong to the user of these credentials. ${advice}`);

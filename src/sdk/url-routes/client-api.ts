@@ -24,6 +24,7 @@ import type { CompiledGraph } from "../state-graph/compiled-graph.ts";
 import { type CallBody, type CallName, errorEvent, type Frame } from "../url-client/protocol.ts";
 import { type Caller, CallerScope, type ScopedConfig } from "./caller-scope.ts";
 import { checkEndUserAgentInput, checkEndUserCall } from "./end-user-limits.ts";
+import { checkEndUserView, toEndUserResults } from "./end-user-view.ts";
 import { executeGraphCall } from "./execute-graph-call.ts";
 import { type GraphHost, StandInGraphs } from "./stand-in-graphs.ts";
 
@@ -75,13 +76,14 @@ export class ClientApi {
     const scope = new CallerScope(caller);
     if (name === "describe") return await this.#describe(body);
     if (caller.endUser !== undefined) checkEndUserCall(name, body);
-    const call = await this.#open(body, caller, scope);
+    const call = await this.#open(name, body, caller, scope);
     const { graph, config } = call;
     if (name === "chat") return await this.#chat(call, body.args);
     if (name === "cancel") return await this.#cancel(config);
     const left = new AbortController();
     const ended = AbortSignal.any([left.signal, caller.revoked]);
-    const values = call.guard(executeGraphCall(graph, { name, config, args: body.args, scope, left: ended }));
+    const results = executeGraphCall(graph, { name, config, args: body.args, scope, left: ended });
+    const values = call.guard(caller.endUser === undefined ? results : toEndUserResults(results, name, config, graph));
     const events = serverSentEvents({
       items: withLastItem(values, endOfValues),
       format: (value) => formatFrame(value === endOfValues ? { end: true } : { value }),
@@ -103,7 +105,7 @@ export class ClientApi {
     return emptyResponse();
   }
 
-  async #open(body: CallBody, caller: Caller, scope: CallerScope): Promise<OpenCall> {
+  async #open(name: CallName, body: CallBody, caller: Caller, scope: CallerScope): Promise<OpenCall> {
     const { saver, zones, rules, onError } = this.#host;
     const config = scope.scopeConfig(body.config);
     const { threadId, residency } = config;
@@ -119,7 +121,8 @@ export class ClientApi {
       isEndUser,
     });
     if (isEndUser && isAgent()) checkEndUserAgentInput(body);
-    await scope.checkThreadOwner(saver, config);
+    if (isEndUser) checkEndUserView(name, body, graph.plan, isAgent());
+    await scope.checkThread(saver, config, body.graph);
     const checkRegion = async () => {
       if (caller.region === undefined) return;
       for (const each of [

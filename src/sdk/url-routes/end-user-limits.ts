@@ -3,8 +3,9 @@
  * its context, state and signals, so those need a backend.
  */
 
+import { isOverwrite, plainUpdate } from "../../engine/graph/command.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { isObject } from "../../run/request/field-validators.ts";
+import { isObject, isPlainObject } from "../../run/request/field-validators.ts";
 import { readProperty } from "../../util/read-property.ts";
 import type { StreamConfig } from "../state-graph/stream-chunks.ts";
 import type { CallBody, CallName } from "../url-client/protocol.ts";
@@ -21,7 +22,9 @@ const allowedOptions: readonly string[] = [
 const checkpointOptions = ["checkpointId", "configurable.checkpoint_id", "configurable.checkpoint_ns"];
 
 /** Throws `PermissionDenied` for a call that only a backend may make. */
-export function checkEndUserCall(name: CallName, { config, args }: CallBody): void {
+export function checkEndUserCall(name: CallName, { version, config, args }: CallBody): void {
+  // An earlier version may have a wider input or output.
+  if (version !== undefined) throw needsBackend("version", "choose a graph's version");
   if (name === "updateState" || name === "signal") throw needsBackend(name, "make this call");
   const isRead = name === "getState" || name === "getStateHistory";
   const allowed = [...allowedOptions, "configurable.thread_id", ...(isRead ? checkpointOptions : [])];
@@ -32,7 +35,10 @@ export function checkEndUserCall(name: CallName, { config, args }: CallBody): vo
   const command = readProperty(args.input, "command");
   if (readProperty(command, "update") !== undefined || readProperty(readProperty(command, "goto"), "length"))
     throw needsBackend("input", "send a Command with update or goto");
-  checkNewUserMessages("input.messages", readProperty(readProperty(args.input, "value"), "messages"));
+  const input = readProperty(args.input, "value");
+  checkNewUserMessages("input.messages", readProperty(input, "messages"));
+  for (const [channel, update] of isPlainObject(input) ? Object.entries(input) : [])
+    if (isOverwrite(plainUpdate(update))) throw needsBackend(`input.${channel}`, "bypass a reducer with Overwrite");
 }
 
 /** Throws `PermissionDenied` unless the input only adds user messages. An agent has no `input` schema to protect its other channels. */
@@ -97,7 +103,7 @@ export function denied(field: string, problem: string): AgentmaticError {
   return new AgentmaticError("PermissionDenied", `${field}: ${problem}.`, { details: { field } });
 }
 
-function needsBackend(field: string, action: string): AgentmaticError {
+export function needsBackend(field: string, action: string): AgentmaticError {
   return denied(field, `an end user cannot ${action}. ${useBackendAdvice}`);
 }
 

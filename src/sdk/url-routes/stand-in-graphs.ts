@@ -6,13 +6,14 @@ import type { RunSettings } from "../../run/request/run-settings.ts";
 import type { Zones } from "../../run/residency/zones.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 import type { BoundRequest, Runner } from "../../run/runner-interface.ts";
-import { readCatalog } from "../../run/store/graph-version-catalog.ts";
+import { defaultEntry, readCatalog } from "../../run/store/graph-version-catalog.ts";
 import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../util/override-methods.ts";
 import { emptyIfNotSetUp } from "../agent/connect-agent.ts";
 import { DeployFollowingGraph } from "../agent/deploy-following-graph.ts";
 import { type ClusterBinding, CompiledGraph } from "../state-graph/compiled-graph.ts";
+import { toEndUserPlan } from "./end-user-view.ts";
 import { buildStandInPlan } from "./stand-in-plan.ts";
 
 /** The coordinator that executes the calls of URL clients. */
@@ -31,7 +32,7 @@ export interface GraphSelector {
   readonly threadId: string;
   /** The rule that all of the caller's runs get. */
   readonly rule: ResidencyRule | undefined;
-  /** Whether the caller is an end user, who may not give staff approvals. */
+  /** Whether the caller is an end user, who sees only public channels and may not give staff approvals. */
   readonly isEndUser: boolean;
 }
 
@@ -52,7 +53,7 @@ export class StandInGraphs {
     this.#host = host;
   }
 
-  /** Throws `NotFound` if no worker has registered the graph. */
+  /** Throws `NotFound` if no worker has registered the graph, and `PermissionDenied` if it is closed to the caller. */
   async get({ name, version, threadId, rule, isEndUser }: GraphSelector): Promise<StandIn> {
     const { saver, runner, ports, region, zones } = this.#host;
     const zone = saver.zones ? zoneOf(threadId) : "";
@@ -66,7 +67,8 @@ export class StandInGraphs {
       const matching = catalog.filter((entry) => version === undefined || servesVersion(entry.version, version));
       parsesContext = matching.some(({ agent, interfaces }) => !agent && interfaces?.[0]?.hasContextSchema);
       isAgent = matching.some(({ agent }) => agent);
-      return buildStandInPlan(name, matching, version);
+      const plan = buildStandInPlan(name, matching, version);
+      return isEndUser ? toEndUserPlan(plan, defaultEntry(matching)!) : plan;
     };
     const cluster: ClusterBinding = {
       region,

@@ -46,13 +46,38 @@ function buildOrders(checkpointer?: MemorySaver) {
     secret: Annotation<string>(),
   };
   const { secret: _secret, ...output } = state;
-  return new StateGraph({ state, output, context: z.object({ currency: z.string().default("EUR") }) })
+  return new StateGraph({
+    state,
+    input: ["log", "due"],
+    output,
+    context: z.object({ currency: z.string().default("EUR") }),
+  })
     .addNode("price", (_state, { context }) => ({ log: [context.currency], secret: "hidden" }))
     .addNode("review", review)
     .addEdge(START, "price")
     .addEdge("price", "review")
     .compile({ name: "orders", ...(checkpointer && { checkpointer }) });
 }
+
+/** A node's private channel gives the plan an input and an output, which its author has not chosen. */
+const undeclared = new StateGraph({ isAdmin: Annotation<boolean>() })
+  .addNode("check", () => ({}), { input: { scratch: Annotation<string>() } })
+  .addEdge(START, "check")
+  .compile({ name: "undeclared" });
+const scoring = new StateGraph({ score: Annotation<string>() }, { input: [], output: [] })
+  .addNode("rate", () => ({ score: "hidden" }))
+  .addNode("ask", (_state, context) => void context.interrupt("Sure?"))
+  .addEdge(START, "rate")
+  .addEdge(START, "ask")
+  .compile({ name: "scoring" });
+const briefed = durable(
+  new ToolLoopAgent({
+    model: scriptedModel(({ prompt }) => (prompt.at(-1)!.role === "tool" ? "Done." : toolCall("look", {}))),
+    tools: { look: { inputSchema: z.object({}), execute: () => "seen" } },
+    prepareStep: () => ({ instructions: "hidden instructions", runtimeContext: { key: "hidden context" } }),
+  }),
+  { name: "briefed" },
+);
 
 const sleeper = entrypoint("sleeper", async (ms: number, context) => {
   await context.sleep(ms);
@@ -102,7 +127,7 @@ async function startServer(
   const saver = new MemorySaver({ store, region, zone });
   const graphs = [buildOrders(), sleeper, support.graph, euOnly.graph, refunds.graph, bookings.graph];
   const worker = await serveWorker({
-    graphs,
+    graphs: [...graphs, undeclared, scoring, briefed.graph],
     region,
     store: new MemorySaver({ store, region, zone }),
     listen: "127.0.0.1:0",
@@ -376,6 +401,65 @@ describe("credentials", () => {
     await expect(ilse.graph.updateState({ threadId }, forged)).rejects.toThrow(denied);
     await expect(ilse.signal(threadId, "paid", 1)).rejects.toThrow(denied);
     expect(await runs()).toEqual([]);
+  });
+
+  it("let an end user call only a graph that declares its input and output", async () => {
+    const { options, runs } = await startServer(byName);
+    const threadId = "user:ilse/t1";
+    const graph = await connectGraph("undeclared", { ...options, token: "ilse" });
+    await expect(graph.invoke({ isAdmin: true }, { threadId })).rejects.toThrow(denied);
+    await expect(graph.getState({ threadId })).rejects.toThrow(denied);
+    const orders = await connectGraph("orders", { ...options, token: "ilse" });
+    await expect(orders.invoke({ secret: "mine" }, { threadId })).rejects.toThrow(invalidField("input.secret"));
+    await expect(orders.invoke({ log: new Overwrite([]) }, { threadId })).rejects.toThrow(denied);
+    const pinned = await connectGraph("scoring", { ...options, token: "ilse", version: scoring.plan.version });
+    await expect(pinned.getState({ threadId })).rejects.toThrow(denied);
+    expect(await runs()).toEqual([]);
+  });
+
+  it("let an end user read only a graph's output", async () => {
+    const { options } = await startServer(byName);
+    const threadId = "user:ilse/t1";
+    const graph = await connectGraph("scoring", { ...options, token: "ilse" });
+    const seen = JSON.stringify([
+      await collect(graph.stream({}, { threadId, streamMode: ["values", "custom"] })),
+      await graph.getState({ threadId }),
+      await collect(graph.getStateHistory({ threadId })),
+    ]);
+    expect(seen).toContain("Sure?");
+    expect(seen).not.toContain("hidden");
+    for (const streamMode of ["updates", "tasks", "checkpoints", "debug", "messages"] as const)
+      await expect(collect(graph.stream({}, { threadId, streamMode }))).rejects.toThrow(denied);
+    await expect(collect(graph.stream({}, { threadId, streamMode: "values", subgraphs: true }))).rejects.toThrow(
+      denied,
+    );
+    await expect(graph.getState({ threadId }, { subgraphs: true })).rejects.toThrow(denied);
+    await expect(graph.getState({ configurable: { thread_id: threadId, checkpoint_ns: "a" } })).rejects.toThrow(denied);
+  });
+
+  it("let an end user neither read nor continue a thread through another graph", async () => {
+    const { options } = await startServer(byName);
+    const threadId = "user:ilse/t1";
+    await (await connectGraph("scoring", { ...options, token: "ilse" })).invoke({}, { threadId });
+    const other = await connectGraph("orders", { ...options, token: "ilse" });
+    await expect(other.getState({ threadId })).rejects.toThrow(denied);
+    await expect(other.invoke({}, { threadId })).rejects.toThrow(denied);
+  });
+
+  it("keep a durable agent's instructions and context from an end user", async () => {
+    const { options } = await startServer(byName);
+    let received = "";
+    const fetch: ServerOptions["fetch"] = async (...args) => {
+      const response = await options.fetch(...args);
+      received += await response.clone().text();
+      return response;
+    };
+    const ilse = await connectDurable("briefed", { ...options, fetch, token: "ilse" });
+    const threadId = "user:ilse/t1";
+    expect((await ilse.generate({ prompt: "Hi", threadId })).text).toBe("Done.");
+    expect(await (await ilse.stream({ prompt: "Hi", threadId })).text).toBe("Done.");
+    await collect(ilse.graph.getStateHistory({ threadId }));
+    expect(received.match(/.{0,200}hidden \w+/g)).toBeNull();
   });
 
   it("let an end user send an agent only new user messages", async () => {

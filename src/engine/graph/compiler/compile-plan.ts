@@ -64,6 +64,7 @@ export function compilePlan(drafted: Draft, options: CompileOptions): Plan {
     ...(maxConcurrency === undefined ? {} : { maxConcurrency }),
     ...(input ? { input: input.names } : {}),
     ...(output ? { output: output.names } : {}),
+    ...(drafted.input && drafted.output && { hasDeclaredInterface: true }),
     ...(input?.schema ? { inputSchema: input.schema } : {}),
     ...(contextSchema ? { contextSchema } : {}),
     ...(options.cleanup ? { cleanup: options.cleanup } : {}),
