@@ -204,6 +204,6 @@ export class ClusterConfig implements ClusterBinding {
   }
 }
 
-function regionOf({ region = environment().AGENTMATIC_REGION ?? "" }: ClusterOptions): string {
-  return correctDeclaredRegion(region.trim());
+function regionOf({ region = environment().AGENTMATIC_REGION ?? "", zones }: ClusterOptions): string {
+  return correctDeclaredRegion(region.trim(), zones);
 }

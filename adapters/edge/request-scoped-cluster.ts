@@ -55,7 +55,7 @@ export interface RequestScopeOptions {
   readonly region?: string;
   /**
    * Vouches for `region` where the platform reports no location, as in Cloudflare's cron triggers. It never overrides a
-   * reported location. Default: false.
+   * reported location. Default: `AGENTMATIC_TRUST_REGION`, or false.
    */
   readonly trustRegion?: boolean;
   /** Maps zone names such as `eu` to regions. Default: the regions of the major cloud providers. */

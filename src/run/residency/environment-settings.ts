@@ -10,17 +10,31 @@ export function regionFromEnvironment(): string {
   return readEnvironmentVariable("AGENTMATIC_REGION") ?? "";
 }
 
+/** Whether the operator vouches for the declared region where a serverless platform reports none. */
+export function isRegionTrusted(): boolean {
+  return readEnvironmentVariable("AGENTMATIC_TRUST_REGION") === "true";
+}
+
 /**
- * Returns the region that Vercel or AWS Lambda reports if it is in another zone than the declared one. A function can be
- * deployed to the platform's default region while its settings still say `eu-west-1`.
+ * Returns the region that a serverless platform reports if it is in another zone than the declared one. A function can be
+ * deployed to the platform's default region while its settings still say `eu-west-1`. Returns "" on Cloudflare and Deno
+ * Deploy without a report, because they execute code near each caller.
  */
-export function correctDeclaredRegion(declared: string): string {
-  const isLambda = readEnvironmentVariable("AWS_LAMBDA_FUNCTION_NAME");
-  const reported = readEnvironmentVariable("VERCEL_REGION") || (isLambda && readEnvironmentVariable("AWS_REGION"));
-  if (!reported || reported === "dev1") return declared;
-  const [declaredZone, reportedZone] = [declared, reported].map((region) => new Zones().zoneOf(region));
-  // Only the zone `eu` lists Vercel's names, so an unknown name contradicts no other zone.
-  const isKnown = declaredZone === "eu" || (declaredZone && reportedZone);
+export function correctDeclaredRegion(declared: string, custom?: ZoneTable, isTrusted = false): string {
+  const read = readEnvironmentVariable;
+  const reported =
+    read("VERCEL_REGION") ||
+    (read("AWS_LAMBDA_FUNCTION_NAME") && read("AWS_REGION")) ||
+    read("DENO_REGION")?.replace("gcp-", "");
+  if (!reported || reported === "dev1") {
+    const runsAnywhere =
+      read("DENO_DEPLOY") || read("DENO_DEPLOYMENT_ID") || globalThis.navigator?.userAgent === "Cloudflare-Workers";
+    return runsAnywhere && !isTrusted && !isRegionTrusted() ? "" : declared;
+  }
+  const zones = new Zones(custom ?? zonesFromEnvironment());
+  const [declaredZone, reportedZone] = [declared, reported].map((region) => zones.zoneOf(region));
+  // Of the built-in zones, only `eu` lists Vercel's names, so an unknown name contradicts none of the others.
+  const isKnown = declaredZone && (declaredZone === "eu" || reportedZone || zones.custom[declaredZone]);
   return isKnown && declaredZone !== reportedZone ? reported : declared;
 }
 

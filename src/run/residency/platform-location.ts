@@ -4,6 +4,7 @@
  */
 import { readEnvironmentVariable } from "../../util/optional-runtime-apis.ts";
 import { isRegionName, normalizeRegion } from "../../util/region-names.ts";
+import { isRegionTrusted } from "./environment-settings.ts";
 import { Zones } from "./zones.ts";
 
 export type ServerlessPlatform = "Cloudflare Workers" | "Vercel" | "AWS Lambda" | "Deno Deploy";
@@ -14,7 +15,7 @@ export interface DeclaredLocation {
   readonly region?: string | undefined;
   /**
    * Vouches for `region` where a serverless platform reports no location, as in Cloudflare's cron triggers. It never
-   * overrides a reported location. Default: false.
+   * overrides a reported location. Default: `AGENTMATIC_TRUST_REGION`, or false.
    */
   readonly trustRegion?: boolean | undefined;
 }
@@ -52,7 +53,8 @@ export function detectServerlessPlatform(request?: Request): ServerlessPlatform 
 export function verifyRegion(declared: DeclaredLocation, request?: Request, zones: Zones = new Zones()): string {
   const report = readPlatformReport(request);
   if (!report) return declared.region ?? "";
-  if (report.locations.length === 0) return declared.trustRegion === true ? (declared.region ?? "") : "";
+  if (report.locations.length === 0)
+    return (declared.trustRegion ?? isRegionTrusted()) === true ? (declared.region ?? "") : "";
   const regions = new Set(report.locations.map((location) => toRegion(location, zones)));
   if (regions.size === 1) return [...regions][0]!;
   const [zone, ...otherZones] = new Set([...regions].map((region) => zones.zoneOf(region)));

@@ -150,11 +150,15 @@ export class CompiledGraph<
     this.#cluster = options.cluster;
     // Invalid settings should fail at startup, and HTTP clients created from now on should get the guarded `fetch`.
     installOutboundGuard();
+    const zones = options.zones ?? options.cluster?.zones ?? zonesFromEnvironment();
     this.#knownLocation = {
       region: correctDeclaredRegion(
         options.region || (options.cluster?.region ?? options.region ?? regionFromEnvironment()),
+        zones,
+        // A cluster has verified its region, on Cloudflare from the request.
+        !options.region && !!options.cluster?.region,
       ),
-      zones: options.zones ?? options.cluster?.zones ?? zonesFromEnvironment(),
+      zones,
       defaultRule: options.cluster?.defaultRule ?? readDefaultRule(),
     };
     this.checkpointer = typeof checkpointer === "boolean" ? undefined : checkpointer;

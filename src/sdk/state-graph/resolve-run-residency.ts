@@ -67,7 +67,7 @@ export function resolveLocalResidency(
   const where = region === "" ? "in no known region" : `in ${region}`;
   throw new AgentmaticError(
     "ResidencyViolation",
-    `residency.regions: this process is ${where}, which the run's residency rule does not allow; run it in an allowed region and set the region option or AGENTMATIC_REGION`,
+    `residency.regions: this process is ${where}, which the run's residency rule does not allow; run it in an allowed region and set the region option or AGENTMATIC_REGION; on Cloudflare or Deno Deploy, use edgeWorker`,
   );
 }
 

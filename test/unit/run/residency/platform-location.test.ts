@@ -79,6 +79,13 @@ test.each([
   ["us-east-1", { VERCEL_REGION: "iad1" }, true],
   ["eu-west-2", { AWS_LAMBDA_FUNCTION_NAME: "f", AWS_REGION: "us-east-1" }, false],
   ["eu-west-1", { AWS_REGION: "us-east-1" }, true],
+  ["eu-west-1", { DENO_REGION: "gcp-europe-west3" }, true],
+  ["eu-west-1", { DENO_REGION: "gcp-us-east4", AGENTMATIC_TRUST_REGION: "true" }, false],
+  ["eu-west-1", { DENO_DEPLOY: "1" }, false],
+  ["eu-west-1", { DENO_DEPLOY: "1", AGENTMATIC_TRUST_REGION: "true" }, true],
+  ["frankfurt-2", { AGENTMATIC_ZONES: "eu=frankfurt-2,fra1", VERCEL_REGION: "iad1" }, false],
+  ["frankfurt-2", { AGENTMATIC_ZONES: "eu=frankfurt-2,fra1", VERCEL_REGION: "fra1" }, true],
+  ["tokyo", { AGENTMATIC_ZONES: "jp=tokyo,hnd1", VERCEL_REGION: "iad1" }, false],
 ])("an embedded graph that declares %s under %j may run: %s", async (region, variables, isAllowed) => {
   for (const [name, value] of Object.entries(variables)) vi.stubEnv(name, value);
   const builder = new StateGraph({ text: Annotation<string>() })
@@ -90,4 +97,14 @@ test.each([
   }
   await using cluster = new ClusterConfig({ topology: "coordinator-worker", workers: ["worker.invalid:9090"], region });
   expect(cluster.region === region).toBe(isAllowed);
+});
+
+test("a graph that is embedded on Cloudflare has a region only if the operator vouches for it", async () => {
+  vi.stubGlobal("navigator", { userAgent: "Cloudflare-Workers" });
+  const builder = new StateGraph({}).addNode("a", () => ({})).addEdge(START, "a");
+  const invoke = (config = {}) => builder.compile({ name: "g", region: "eu-west-1" }).invoke({}, config);
+  await expect(invoke({ residency: "eu" })).rejects.toMatchObject({ code: "ResidencyViolation" });
+  expect(await invoke()).toEqual({});
+  vi.stubEnv("AGENTMATIC_TRUST_REGION", "true");
+  expect(await invoke({ residency: "eu" })).toEqual({});
 });
