@@ -318,7 +318,7 @@ export class NativeRuntime implements GraphRuntime {
       this.#indexResumeValues(writes);
     }
     if (this.#cleanup) await this.#cleanup.beforeResume(stored);
-    const endedWaits = await this.#waits.endDueWaits(stored, writes);
+    const endedWaits = await this.#waits.endDueWaits(stored, writes, this.#scope.residency);
     this.#loop.addPendingWrites(endedWaits, []);
     this.#indexResumeValues(endedWaits);
     return undefined;

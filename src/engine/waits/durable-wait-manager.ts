@@ -7,7 +7,9 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { isApprovalRequest } from "../../run/approval-request.ts";
 import { linkKindOf, wakeRunId } from "../../run/chain-links.ts";
-import type { RunSpec } from "../../run/run-record.ts";
+import { isWithinRule } from "../../run/residency/rule.ts";
+import { ThreadRuleStore } from "../../run/residency/thread-rule-store.ts";
+import type { ResidencyRule, RunSpec } from "../../run/run-record.ts";
 import { writeDocument } from "../../run/store/collections.ts";
 import { encodeTimer } from "../../run/store/timer-documents.ts";
 import { withWrites } from "../../storage/checkpoint/apply-commit-to-checkpoint.ts";
@@ -34,7 +36,7 @@ import {
 } from "../../storage/waits/pending-waits.ts";
 import { SignalInbox } from "../../storage/waits/signal-inbox.ts";
 import { type WakeInput, wakeInputOf } from "../../storage/waits/wake-run-request.ts";
-import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
+import { asInfrastructureCall, InfrastructureError } from "../execution/infrastructure-error.ts";
 import { earlierResumeValues } from "../interrupts/resume-writes.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
@@ -150,13 +152,18 @@ export class DurableWaitManager {
    * Ends the waits that have a signal or have run out of time, and returns the writes that it stored for them. That fenced
    * write decides each race. Signals leave the inbox only after it, and before any node can see them.
    */
-  async endDueWaits(head: StoredCheckpoint, answers: readonly TaskWrites[]): Promise<readonly TaskWrites[]> {
+  async endDueWaits(
+    head: StoredCheckpoint,
+    answers: readonly TaskWrites[],
+    claimRule: ResidencyRule | undefined,
+  ): Promise<readonly TaskWrites[]> {
     if (this.#stored.size === 0) return [];
     const answered = withWrites(head, answers);
     // An earlier attempt may have crashed between the two steps.
     await this.#removeDeliveredSignals(answered.writes);
     const waits = pendingWaits(answered);
     const signals = awaitsSignal(waits) ? await this.#callStore(() => this.#inbox.list()) : [];
+    if (signals.length > 0) await this.#checkRuleIsCurrent(claimRule);
     // Use the run's admission time as the current time. It comes from the clock that fired the timer, and it does not
     // expire an interrupt whose answer was submitted in time but is still queued.
     const writes = buildEndWrites(answered, selectEndedWaits(waits, signals, this.#spec.createdAtMs), this.#spec.runId);
@@ -259,6 +266,15 @@ export class DurableWaitManager {
       await this.#journal.flush();
       if (await this.#callStore(() => this.#inbox.removeDelivered(ids))) return;
     }
+  }
+
+  /** A sender narrows the thread's rule before it stores its signal, possibly after this claim. The next claim has that rule. */
+  async #checkRuleIsCurrent(claimRule: ResidencyRule | undefined): Promise<void> {
+    const rule = await this.#callStore(() =>
+      new ThreadRuleStore(this.#saver, this.#ports.ids).get(this.#spec.threadId),
+    );
+    if (rule && !isWithinRule(claimRule, rule))
+      throw new InfrastructureError(new AgentmaticError("Unavailable", "The thread's residency rule has narrowed."));
   }
 
   get #inbox(): SignalInbox {

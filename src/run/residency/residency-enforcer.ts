@@ -227,6 +227,14 @@ export class ResidencyEnforcer {
     return storeRegion !== "" && storeRegion !== this.#options.region;
   }
 
+  /** Like `canBeExcluded`, but also false in another region of the store's zone. */
+  isOutsideStoreZone(threadId: string): boolean {
+    if (!this.canBeExcluded(threadId)) return false;
+    const { zones, region } = this.#options;
+    const zone = zones.zoneOf(region);
+    return zone === undefined || zone !== zones.zoneOf(this.#stores.cached(threadId)?.region ?? "");
+  }
+
   /** Expands the zone names in a rule to regions. */
   read(requested: ResidencyRule | undefined): ResidencyRule | undefined {
     return requested && expandRule(requested, this.#options.zones);

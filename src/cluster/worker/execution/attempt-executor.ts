@@ -29,6 +29,7 @@ import type { CrashQuarantine } from "./crash-quarantine.ts";
 import { logRunFailure } from "./log-run-failure.ts";
 import type { RunEventPublisher } from "./run-event-publisher.ts";
 import { StoreContactMonitor } from "./store-contact-monitor.ts";
+import { watchThreadRule } from "./thread-rule-watcher.ts";
 
 /** The parts of a worker that its attempts use. */
 export interface ExecutingWorker {
@@ -155,7 +156,8 @@ export class AttemptExecutor {
     { plan, claim, lease, cancellation, residency, slot }: ClaimedAttempt,
   ): Promise<RunEnd> {
     const { saver, ports, enforcer, id } = this.#worker;
-    const audited = residencyAuditedSaver(saver, claim, enforcer.auditWriter, id);
+    const ruleWatcher = watchThreadRule(saver, enforcer, dispatch.threadId);
+    const audited = residencyAuditedSaver(ruleWatcher?.saver ?? saver, claim, enforcer.auditWriter, id);
     const { config } = this.#options;
     const { workerId, name: workerName, region } = this.#worker.info;
     const modelCalls = this.#options.openModelCallSink?.(saver, claim.record.spec, ports);
@@ -188,7 +190,9 @@ export class AttemptExecutor {
       omitOutput: dispatch.omitOutput,
       backpressure: () => publisher.waitForCapacity(),
       cancellation,
-      draining: () => this.#worker.draining && this.#worker.drainPolicy.shouldHandOff(dispatch.graph.name, residency),
+      draining: () =>
+        ruleWatcher?.isExcluded() ||
+        (this.#worker.draining && this.#worker.drainPolicy.shouldHandOff(dispatch.graph.name, residency)),
       residency,
       zones: this.#zones.withDefaults(plan.zones).withDefaults(dispatch.zones),
       region,
