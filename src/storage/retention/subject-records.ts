@@ -36,6 +36,8 @@ export class SubjectRecords {
   /** These sets hold only the IDs of one tenant or person, so they fit in memory. */
   readonly threads: Set<string> = new Set();
   readonly runs: Set<string> = new Set();
+  /** The custom queue keys of the subject's own runs, other than their tenant's name. */
+  readonly queueKeys: Set<string> = new Set();
   /** The tenants that have a user of this name, if the subject is a person outside them. */
   readonly namesakeTenants: Set<string> = new Set();
   readonly keys: readonly string[];
@@ -76,6 +78,7 @@ export class SubjectRecords {
     const childThreads = new Map<string, Set<string>>();
     for await (const { spec } of this.allRuns()) {
       consider(spec.threadId, ownersOf(spec), spec.runId);
+      if (spec.key && spec.key !== tenantOf(spec) && this.isSubject(spec, spec.threadId)) this.queueKeys.add(spec.key);
       const parent = spec.parent?.threadId;
       if (parent !== undefined) childThreads.set(parent, (childThreads.get(parent) ?? new Set()).add(spec.threadId));
     }

@@ -4,12 +4,12 @@
  * A store cannot admit a run on condition that its schedule still exists. A deletion therefore writes a marker after it has
  * removed the schedules and before its commit point, and the run records the markers that it saw while its schedule existed.
  * Deleting a scheduled run leaves a marker too, because only the run's record kept its tick from being submitted again.
- * A marker holds only a hash and a time.
+ * A marker holds only hashes and a time.
  */
 
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import { keysOfOwner, tenantPrefixOf } from "../../run/data-subject.ts";
+import { hashSubjectKey, keysOfOwner, tenantPrefixOf } from "../../run/data-subject.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import { mayBeScheduledRunId, scheduledRunId } from "../../run/request/normalize-scheduled-run.ts";
 import { type DeletionMarkers, isTerminal, type RunRecord } from "../../run/run-record.ts";
@@ -27,6 +27,7 @@ import type { StoredDocument } from "../../run/store/document-store-interface.ts
 import { schedulePrefix } from "../../run/store/schedule-documents.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { factsOf, findDocument } from "./declared-documents.ts";
+import { deleteOrphanedTickRecords } from "./orphaned-tick-records.ts";
 
 type MarkerPorts = Pick<Ports, "clock" | "ids">;
 
@@ -114,7 +115,9 @@ export async function markSubjectUnscheduled(
   subjectKeys: readonly string[],
   ports: MarkerPorts,
 ): Promise<boolean> {
-  const marking = zoneStores(saver).map((store) => markIfActive(store, subjectKeys.map(subjectKey), ports));
+  const marking = zoneStores(saver).map((store) =>
+    markIfActive(store, subjectKeys.map(subjectKey), ports, subjectKeys.map(hashSubjectKey)),
+  );
   return (await Promise.all(marking)).includes(true);
 }
 
@@ -126,11 +129,21 @@ export async function expireUnscheduledMarkers(saver: Saver, nowMs: number): Pro
       pendingTicks ??= readPendingTickKeys(store);
       return (await pendingTicks).has(key);
     };
+    const erasures: StoredDocument[] = [];
     await sweepDocuments(store, prefix, async (marker) => {
-      if (marker.version === undatedVersion) await dateMarker(store, marker.key as DocumentKey, nowMs);
-      else if (writtenAtMs(marker) < nowMs - markerLifetimeMs && !(await isNeeded(marker)))
-        await deleteIfUnchanged(store, marker);
+      if (marker.version === undatedVersion) return await dateMarker(store, marker.key as DocumentKey, nowMs);
+      const { atMs, subjectHashes } = decodeMarker(marker);
+      if (atMs >= nowMs - markerLifetimeMs || (await isNeeded(marker))) return;
+      if (subjectHashes.length > 0) erasures.push(marker);
+      else await deleteIfUnchanged(store, marker);
     });
+    if (erasures.length === 0) continue;
+    await deleteOrphanedTickRecords(
+      store,
+      new Set(erasures.flatMap((marker) => decodeMarker(marker).subjectHashes)),
+      nowMs,
+    );
+    for (const marker of erasures) await deleteIfUnchanged(store, marker);
   }
 }
 
@@ -156,15 +169,22 @@ async function dateMarker(store: Saver, key: DocumentKey, nowMs: number): Promis
 function recordActivity(store: Saver, ports: MarkerPorts): Promise<void> {
   return retryOnConflict(async () => {
     const marker = await findDocument(store, activityKey);
-    if (!marker || writtenAtMs(marker) < ports.clock.wallMs() - activityRefreshMs)
+    if (!marker || decodeMarker(marker).atMs < ports.clock.wallMs() - activityRefreshMs)
       await writeMarker(store, activityKey, marker?.version, ports);
   });
 }
 
-async function markIfActive(store: Saver, keys: readonly DocumentKey[], ports: MarkerPorts): Promise<boolean> {
+async function markIfActive(
+  store: Saver,
+  keys: readonly DocumentKey[],
+  ports: MarkerPorts,
+  subjectHashes?: readonly string[],
+): Promise<boolean> {
   if ((await readDocumentVersion(store, activityKey)) === undefined) return false;
   for (const key of keys)
-    await retryOnConflict(async () => writeMarker(store, key, await readDocumentVersion(store, key), ports));
+    await retryOnConflict(async () =>
+      writeMarker(store, key, await readDocumentVersion(store, key), ports, subjectHashes),
+    );
   return true;
 }
 
@@ -173,21 +193,24 @@ function writeMarker(
   key: DocumentKey,
   previous: string | undefined,
   { clock, ids }: MarkerPorts,
+  subjectHashes?: readonly string[],
 ): Promise<void> {
-  const value = encodeMarker(clock.wallMs());
+  const value = encodeMarker(clock.wallMs(), subjectHashes);
   return writeDocument(store, { key, value, version: ids.next(), expected: previous ?? null });
 }
 
-function encodeMarker(atMs: number): Uint8Array {
-  return new TextEncoder().encode(JSON.stringify({ format, atMs }));
+/** An erasure's marker has the hashes by which audit records name its subject. */
+function encodeMarker(atMs: number, subjectHashes?: readonly string[]): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify({ format, atMs, subjectHashes }));
 }
 
 /** An unreadable marker counts as old. */
-function writtenAtMs(marker: StoredDocument): number {
+function decodeMarker(marker: StoredDocument): { readonly atMs: number; readonly subjectHashes: readonly string[] } {
   try {
-    return Number(readVersionedDocument(marker, format).atMs);
+    const { atMs, subjectHashes } = readVersionedDocument(marker, format);
+    return { atMs: Number(atMs), subjectHashes: Array.isArray(subjectHashes) ? subjectHashes : [] };
   } catch (thrown) {
-    if (isUnreadable(thrown)) return 0;
+    if (isUnreadable(thrown)) return { atMs: 0, subjectHashes: [] };
     throw thrown;
   }
 }

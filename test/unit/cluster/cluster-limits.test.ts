@@ -213,14 +213,15 @@ test("erasure removes a person's quota and permits, and keeps the usage of other
   const { coordinator, proc } = addReplica(cluster, { concurrency: 2, rate: { perMinute: 1, burst: 2 } });
   for (const [runId, user, key] of [
     ["own", "mia", "mia"],
+    ["custom", "mia", "mia@example.com"],
     ["shared", "mia", "team"],
     ["other", "bob", "team"],
   ] as const)
     await cluster.settle(coordinator.start(cluster.request({ runId, threadId: runId, key, context: { user } })));
-  await cluster.until(() => seen.starts.size === 3);
+  await cluster.until(() => seen.starts.size === 4);
   proc.kill();
   const before = decodeQuota((await quotas()).find(({ key }) => key === quotaKey("team")));
-  expect([(await quotas()).length, before.permits.size]).toEqual([2, 2]);
+  expect([(await quotas()).length, before.permits.size]).toEqual([3, 2]);
 
   await erase(cluster.world.open(), { user: "mia" }, { cancel: true });
   expect((await quotas()).map(decodeQuota)).toEqual([{ ...before, permits: new Map([["other", 1]]) }]);

@@ -21,19 +21,24 @@ const both =
   (first: Action, second: Action): Action =>
   (saver, runs) =>
     first(saver, runs).then(() => second(saver, runs));
-const schedule = (threadId?: string) => ({
+const schedule = (threadId?: string, region = "") => ({
   scheduleId: "s",
   atMs: 0,
-  run: { graph: "steps", context: { user: "mia" }, ...(threadId && { threadId }) },
+  run: {
+    graph: "steps",
+    context: { user: "mia", ...(region && { residency: { regions: [region] } }) },
+    ...(threadId && { threadId }),
+  },
 });
 
 /** After `meanwhile`, the coordinator is killed at its store call number `crashPoint`, and another takes over. */
-async function tick(meanwhile: Action, threadId?: string, crashPoint = Number.POSITIVE_INFINITY) {
+async function tick(meanwhile: Action, threadId?: string, crashPoint = Number.POSITIVE_INFINITY, region = "") {
   const onStep = vi.fn();
   const cluster = new TestCluster(stepsGraph(onStep));
-  await cluster.addWorker("w0");
-  const saver = new MemorySaver({ store: cluster.world.store });
-  const { coordinator, proc } = cluster.addCoordinator();
+  cluster.world.open = () => new MemorySaver({ store: cluster.world.store, region });
+  await cluster.addWorker("w0", { region });
+  const saver = cluster.world.open();
+  const { coordinator, proc } = cluster.addCoordinator({ region });
   const runs = new RunsService(coordinator).api;
   const calls: string[] = [];
   const submitted = Promise.withResolvers<string>();
@@ -45,11 +50,11 @@ async function tick(meanwhile: Action, threadId?: string, crashPoint = Number.PO
     submitted.resolve(request.threadId);
     return await coordinator.start(request);
   });
-  void runs.putSchedule(schedule(threadId));
+  void runs.putSchedule(schedule(threadId, region));
   const tickThreadId = await cluster.settle(submitted.promise);
   await cluster.advance(1_000);
   if (!proc.alive) {
-    void cluster.addCoordinator().coordinator.connect();
+    void cluster.addCoordinator({ region }).coordinator.connect();
     await cluster.advance(15_000);
   }
   const outcome = { steps: onStep.mock.calls.length, hasThread: await hasRunsOrState(saver, tickThreadId) };
@@ -126,6 +131,19 @@ test("a tick beside other work is deleted although its coordinator dies after ca
   await cluster.settle(coordinator.connect());
   await cluster.advance(60_000);
   expect(await saver.listRuns({ limit: 2 })).toMatchObject([{ spec: { runId: "new" } }]);
+});
+
+test.each([
+  ["before the run is stored", (calls: string[]) => calls.indexOf("admit") - 1],
+  ["after the run is deleted", (calls: string[]) => calls.indexOf("deleteRun")],
+])("the audit record of an erased person's tick expires if its coordinator dies %s", async (_, findLastCall) => {
+  const meanwhile = both(eraseMia, (saver) => seedRun(saver, { runId: "new", threadId: "t", atMs: 0 }));
+  const { calls } = await tick(meanwhile, "t", undefined, "eu-west-1");
+  const { saver } = await tick(meanwhile, "t", findLastCall(calls) + 1, "eu-west-1");
+  const listRecords = () => saver.listDocuments({ prefix: "evidence/", limit: 2 });
+  expect(await listRecords()).toHaveLength(1);
+  await finishThreadDeletions(saver, Date.now() + 2 * 86_400_000);
+  expect(await listRecords()).toEqual([]);
 });
 
 test("deleting only the schedule, or erasing someone else, lets the tick finish", async () => {
