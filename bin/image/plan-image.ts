@@ -3,6 +3,7 @@
 import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { basename, dirname, join, posix, resolve } from "node:path";
 import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
+import { isLoopback } from "../../adapters/host/network/address.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { keyName } from "../../src/util/client-keys.ts";
 import {
@@ -256,7 +257,8 @@ function findInstallInputs(selection: FileSelection, manager: PackageManagerName
 function checkInlineEnv(config: ProjectConfig | undefined): void {
   for (const [name, value] of Object.entries(typeof config?.env === "object" ? config.env : {})) {
     const isKey = keyName.test(name) && /^(?=.*\d)\S{16,}$/.test(String(value));
-    if (isKey)
+    const url = URL.parse(String(value));
+    if (isKey || (url?.password && !isLoopback(url.hostname)))
       throw invalid(
         `env.${name}`,
         'in langgraph.json is a credential that would be in the image; move the variables to a file, and set "env": ".env"',

@@ -24,11 +24,13 @@ test.each<[string, Record<string, string>, string[]]>([
 });
 
 test("a key in the env of langgraph.json stops the build, and a placeholder does not", () => {
-  const planWith = (key: string) => {
-    const config = JSON.stringify({ graphs: { agent: "./graph.js:graph" }, env: { MODEL_API_KEY: key } });
+  const planWith = (key: string, name = "MODEL_API_KEY") => {
+    const config = JSON.stringify({ graphs: { agent: "./graph.js:graph" }, env: { [name]: key } });
     const folder = createProject({ "package.json": "{}", "graph.js": "", "langgraph.json": config });
     return planImage({ folder, module: "langgraph.json" });
   };
   expect(() => planWith("test-0123456789abcdef")).toThrow(invalidField("env.MODEL_API_KEY"));
+  expect(() => planWith("postgres://app:pw@db.invalid/app", "DB")).toThrow(invalidField("env.DB"));
+  expect(planWith("postgres://app:pw@localhost/app", "DB").warnings.join()).toContain("DB");
   expect(planWith("not-needed").warnings.join()).toContain("MODEL_API_KEY");
 });
