@@ -35,6 +35,11 @@ export interface ChatHandlerOptions extends HttpGuardOptions, Visibility {
    */
   readonly authorize: (access: ChatAccess) => Authorization | Promise<Authorization>;
   /**
+   * Whether `authorize` is called again every 2 seconds while an answer streams, with the same request and the action `stream`.
+   * The response breaks off once it denies access or names another thread. Default: false.
+   */
+  readonly reauthorize?: boolean;
+  /**
    * Whether resuming an idle chat always replays its last answer instead of responding with 204. Only a page that does not
    * get its history from this handler needs it. It calls the page's `onFinish` on every load. Default: false.
    */
@@ -68,6 +73,7 @@ export interface ChatHandlerOptions extends HttpGuardOptions, Visibility {
 
 const optionNames: OptionNames<ChatHandlerOptions> = {
   authorize: true,
+  reauthorize: true,
   replayFinished: true,
   maxWaitMs: true,
   keepStoppedText: true,
@@ -109,7 +115,15 @@ export function chatHandler(agent: ChatAgent, options: ChatHandlerOptions): Fetc
   if (typeof options?.authorize !== "function")
     throw invalid("authorize", "must be a function that decides who may use a chat; () => true allows everyone");
   checkNames("", options, optionNames);
-  const { authorize, origins, hosts, onError = console.error, bodyMaxBytes = defaultMaxBodyBytes } = options;
+  const {
+    authorize,
+    reauthorize = false,
+    origins,
+    hosts,
+    onError = console.error,
+    bodyMaxBytes = defaultMaxBodyBytes,
+  } = options;
+  if (typeof reauthorize !== "boolean") throw invalid("reauthorize", "must be true or false");
   checkCount("bodyMaxBytes", bodyMaxBytes, 1, Number.MAX_SAFE_INTEGER);
   const answer = createAnswerer(agent, options);
   return withHttpGuard({ origins, hosts }, async (request) => {
@@ -118,9 +132,16 @@ export function chatHandler(agent: ChatAgent, options: ChatHandlerOptions): Fetc
       const config = requireAccess(
         await authorize({ request, ...chatRequest, approvals: readApprovals(chatRequest.body) }),
       );
-      return await answer(toChatCall(chatRequest, request), { threadId: chatRequest.chatId, ...config }, request).catch(
+      const { chatId } = chatRequest;
+      const response = await answer(toChatCall(chatRequest, request), { threadId: chatId, ...config }, request).catch(
         (thrown: unknown) => toErrorResponse(maskServerError(thrown, onError)),
       );
+      if (!reauthorize) return response;
+      const { endStreamOnRevocation } = await import("../../server/http/end-stream-on-revocation.ts");
+      return endStreamOnRevocation(response, async () => {
+        const current = requireAccess(await authorize({ request, chatId, action: "stream", body: {}, approvals: [] }));
+        requireAccess((current.threadId ?? chatId) === (config.threadId ?? chatId));
+      });
     } catch (thrown) {
       if (!AgentmaticError.is(thrown)) onError(thrown);
       return toErrorResponse(thrown);

@@ -14,6 +14,7 @@ export async function chatRoutes(agent: ChatAgent): Promise<Hono> {
       const user = request.headers.get("x-demo-user") ?? "demo";
       return { threadId: `${user}/${chatId}`, user, residency: env.RESIDENCY || undefined };
     },
+    reauthorize: true,
   });
   const read = (name: string) => readFile(new URL(`../public/${name}`, import.meta.url), "utf8");
   const routes = new Hono()
