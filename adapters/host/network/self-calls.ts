@@ -3,6 +3,7 @@
  * that cannot be signed still carry the run's residency rule.
  */
 
+import { subscribe } from "node:diagnostics_channel";
 import { Agent, type ClientRequest } from "node:http";
 import process from "node:process";
 import { invalid } from "../../../src/errors.ts";
@@ -38,6 +39,13 @@ const sharedReadAdvice =
 
 let isEnabled = false;
 let isSigning = false;
+
+interface UndiciRequest {
+  readonly origin: string | URL;
+  /** Names and values in turn, or one string before undici 6. */
+  readonly headers: string | readonly string[];
+  addHeader(name: string, value: string): void;
+}
 
 interface OwnServer {
   readonly urls: readonly URL[];
@@ -158,7 +166,7 @@ function signFetch(server: OwnServer): void {
   });
 }
 
-/** Covers every route of these servers, including the runs API, and clients such as axios that use `node:http`. */
+/** Covers every route of these servers, including the runs API, and clients that use `node:http` or undici. */
 function sendRuleTo(urls: readonly URL[]): void {
   const isOwn = (url: URL | null) => url !== null && urls.some((own) => isSameServer(own, url));
   globalThis.fetch = new Proxy(globalThis.fetch, {
@@ -166,6 +174,12 @@ function sendRuleTo(urls: readonly URL[]): void {
       const url = URL.parse(input instanceof Request ? input.url : String(input));
       return Reflect.apply(send, receiver, [input, isOwn(url) ? withRuleHeader(input, init) : init]);
     },
+  });
+  subscribe("undici:request:create", (message) => {
+    const { request } = message as { request: UndiciRequest };
+    const rule = ambientRun()?.residency;
+    if (rule && isOwn(URL.parse(String(request.origin))) && !request.headers.includes(callingRuleHeader))
+      request.addHeader(callingRuleHeader, rule.regions.join());
   });
   const agent = Agent.prototype as unknown as { addRequest?(request: ClientRequest): void };
   agent.addRequest &&= new Proxy(agent.addRequest, {
