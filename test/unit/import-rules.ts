@@ -136,6 +136,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
       "src/server/http",
       "src/engine",
       "src/storage/waits",
+      "src/run/auth",
       "src/engine/graph",
       "src/storage/checkpoint",
       "src/run",

@@ -137,7 +137,7 @@ export function chatHandler(agent: ChatAgent, options: ChatHandlerOptions): Fetc
         (thrown: unknown) => toErrorResponse(maskServerError(thrown, onError)),
       );
       if (!reauthorize) return response;
-      const { endStreamOnRevocation } = await import("../../server/http/end-stream-on-revocation.ts");
+      const { endStreamOnRevocation } = await import("./end-stream-on-revocation.ts");
       return endStreamOnRevocation(response, async () => {
         const current = requireAccess(await authorize({ request, chatId, action: "stream", body: {}, approvals: [] }));
         requireAccess((current.threadId ?? chatId) === (config.threadId ?? chatId));
