@@ -4,6 +4,7 @@
 
 import type { Ports } from "../../../src/ports.ts";
 import { createRegionChecker } from "../../../src/run/residency/enforcement-points.ts";
+import { correctDeclaredRegion } from "../../../src/run/residency/environment-settings.ts";
 import { ResidencyEnforcer } from "../../../src/run/residency/residency-enforcer.ts";
 import { Zones } from "../../../src/run/residency/zones.ts";
 import { installedMetrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
@@ -14,7 +15,8 @@ import { overrideMethods } from "../../../src/util/override-methods.ts";
  * Wraps a saver so that reads and claims throw `ResidencyViolation` if the thread's rule excludes `region`. An empty
  * region is unknown, and satisfies no rule.
  */
-export function withResidencyGuard(saver: Saver, region: string, ports: Ports): Saver {
+export function withResidencyGuard(saver: Saver, declaredRegion: string, ports: Ports): Saver {
+  const region = correctDeclaredRegion(declaredRegion);
   const enforcer = new ResidencyEnforcer({
     store: saver,
     ports,
