@@ -78,7 +78,9 @@ export class SkippedTasks {
       const caller = skipped.callers.get(fingerprint);
       const isOtherResult = stored?.fingerprint !== undefined && stored.fingerprint !== fingerprint;
       if (point && caller && isOtherResult) this.#problems.fail("replay-task-skipped", call);
-      if (point && this.#isExtra(point)) this.#reportExtra(call, caller !== undefined);
+      const caught = options.calls.failureTracker.findCaught(taskId);
+      const displacesFailure = caught !== undefined && !caught.after && caught.name !== call.name;
+      if (point && (displacesFailure || this.#isExtra(point))) this.#reportExtra(call, caller !== undefined);
       // The tasks of a loop usually make equal calls.
       else if (!stored && caller && caller !== options.task.node.name)
         this.#problems.warnOncePerNode("replay-task-repeated", call);

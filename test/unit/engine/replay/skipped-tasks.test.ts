@@ -95,6 +95,17 @@ describe.each(setups)("in $title", (setup) => {
     expect(await runProgram(program, setup)).toMatchObject({ output: "c", warnings: [] });
   });
 
+  it("refuses a call that is shifted onto a caught failure", async () => {
+    const program: Program = async (ctx, { effect }) => {
+      const price = memoize((item) => ctx.task("price", () => effect(item)));
+      await ctx.task("quote", () => price("tea"));
+      const prices = [await price("tea"), await price("gold")];
+      await ctx.task("notify", () => Promise.reject(new Error("Offline"))).catch(() => undefined);
+      return [prices, ctx.interrupt("Pay Ada?")];
+    };
+    expect(await runProgram(program, setup)).toMatchObject({ error: refusal, effects: ["tea", "gold"] });
+  });
+
   it("refuses a shifted call in a retry", async () => {
     const program: Program = async (ctx, { effect, execution }) => {
       const price = memoize((item) => ctx.task("price", effect, item));
