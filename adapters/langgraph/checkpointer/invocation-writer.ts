@@ -59,6 +59,8 @@ export interface PutOptions {
   readonly expected?: ExpectedHead | undefined;
   /** Pending writes to store in the same commit. */
   readonly writes?: readonly TaskWrites[];
+  /** Whether the checkpoint has a `DeltaChannel`, which is rebuilt from the task results of its parent. */
+  readonly needsResults?: boolean;
 }
 
 /** Writes can be added to a checkpoint until its commit starts. */
@@ -136,7 +138,7 @@ export class InvocationWriter {
   }
 
   /** Commits a checkpoint. */
-  async put(build: CheckpointFactory, { ns, expected, writes: given = [] }: PutOptions): Promise<void> {
+  async put(build: CheckpointFactory, { ns, expected, writes: given = [], needsResults }: PutOptions): Promise<void> {
     const commitId = this.#ports.ids.next();
     const writes = [...given];
     const stored = this.#write(
@@ -144,13 +146,12 @@ export class InvocationWriter {
       async (held) => {
         // An earlier attempt committed, but its response was lost.
         if (isCommit(held.commitId, commitId)) return;
+        const obsoleteNs = needsResults ? undefined : ns;
+        if (held.chain?.needsEmptyCommit(obsoleteNs)) await this.#commitEmpty(held);
         const checkpoint = await build({ seq: held.seq + 1, runId: held.claim.record.spec.runId });
         if (checkpoint.ns === "") this.#hasFailed = false;
-        await this.#commit(held, {
-          ...this.#nextCommit(held, commitId),
-          checkpoint,
-          ...(writes.length > 0 && { writes }),
-        });
+        const commit = { ...this.#nextCommit(held, commitId), checkpoint, ...(writes.length > 0 && { writes }) };
+        await this.#commit(held, commit, obsoleteNs);
         if (checkpoint.ns === "") held.rootId = checkpoint.checkpointId;
       },
       commitId,
@@ -247,23 +248,19 @@ export class InvocationWriter {
     return held.chain.append(writes);
   }
 
-  /**
-   * An interrupt or error may depend on earlier task results that a failover has lost, and a commit does not check those (P32).
-   * The commit therefore repeats the newest ones, and further requests repeat any that did not fit.
-   */
   async #commitWrites(held: HeldClaim, commitId: string, writes: readonly TaskWrites[]): Promise<void> {
-    held.chain?.saved.remove(writes);
-    const { before = [], within = [] } = held.chain?.saved.split() ?? {};
-    await this.#commit(held, { ...this.#nextCommit(held, commitId), writes: [...within, ...writes] });
-    for (const batch of before) {
-      await putWritesDurably(this.#saver, { fence: held.claim.fence, writes: batch, afterSeq: held.seq }, this.#ports);
-      held.chain?.saved.remove(batch);
-    }
+    if (held.chain?.needsEmptyCommit(undefined)) await this.#commitEmpty(held);
+    await this.#commit(held, { ...this.#nextCommit(held, commitId), writes });
   }
 
-  async #commit(held: HeldClaim, commit: Commit): Promise<void> {
-    await held.chain?.prepareCommit(commit);
-    await commitDurably(this.#saver, commit, this.#ports);
+  /** Lets the chain check task results that are too large to repeat in the next commit (P32). */
+  #commitEmpty(held: HeldClaim): Promise<void> {
+    return this.#commit(held, this.#nextCommit(held, this.#ports.ids.next()));
+  }
+
+  async #commit(held: HeldClaim, commit: Commit, obsoleteNs?: string): Promise<void> {
+    const send = (complete: Commit) => commitDurably(this.#saver, complete, this.#ports);
+    await (held.chain?.commit(commit, obsoleteNs, send) ?? send(commit));
     held.commitId = commit.commitId;
     held.seq = commit.seq;
     held.lastCheckpointNs = commit.checkpoint?.ns;

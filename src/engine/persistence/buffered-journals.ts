@@ -1,8 +1,10 @@
 /** Journals for `async` and `exit` durability, which let a graph continue before its superstep is stored. */
 
 import type { Durability } from "../../run/request/run-settings.ts";
+import { mayRollBack } from "../../storage/checkpoint/may-roll-back.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
 import type { CommitParts, JournalEntry } from "./checkpoint-journal.ts";
+import { maxRepeatedBytes, totalBytes } from "./saved-writes.ts";
 import { StoreJournal, type StoreJournalOptions } from "./store-journal.ts";
 
 /** A superstep waits for the store once this many writes are queued. */
@@ -19,6 +21,7 @@ export class AsyncJournal extends StoreJournal {
   #queueTail: Promise<unknown> = Promise.resolve();
   #failure: { readonly thrown: unknown } | undefined;
   #nextSeq: number;
+  #bytesSinceCommit = 0;
 
   constructor(options: StoreJournalOptions, onFailure: (thrown: unknown) => void) {
     super(options);
@@ -33,16 +36,25 @@ export class AsyncJournal extends StoreJournal {
   }
 
   override async save(writes: readonly TaskWrites[]): Promise<void> {
+    this.#bytesSinceCommit += totalBytes(writes);
     await this.#enqueue(() => super.save(writes));
   }
 
   override async commit(entry: JournalEntry): Promise<number> {
+    // The empty commit that protects large pending writes needs its number now (P32).
+    const isAfterEmpty =
+      entry.ns !== "" && this.#bytesSinceCommit > maxRepeatedBytes && mayRollBack(this.options.saver);
+    const seq = this.#nextSeq + Number(isAfterEmpty);
     // Build the commit now, because the checkpoint builder's state is only valid for this superstep.
-    const parts = entry.build(this.#nextSeq);
+    const parts = entry.build(seq);
     // Increment only after the build succeeds: unserializable state produces no commit, and a parent node may catch
     // that error.
-    const seq = this.#nextSeq++;
-    await this.#enqueue(() => this.enqueueCommit(() => parts));
+    this.#nextSeq = seq + 1;
+    this.#bytesSinceCommit = 0;
+    await this.#enqueue(async () => {
+      if (isAfterEmpty) await this.enqueueCommit(() => ({}));
+      await this.enqueueCommit(() => parts);
+    });
     return seq;
   }
 

@@ -1,57 +1,61 @@
-/**
- * Remembers the pending writes of an attempt for as long as a later run could resume from them, so that they can be stored again
- * after a failover (P32). A commit does not check them, so a run that pauses or fails always repeats them in its final commit.
- */
-import type { Commit, TaskWrites } from "../../storage/checkpoint/saver.ts";
+/** Remembers the pending writes that a failover could take without a later commit, so that they can be stored again (P32). */
+import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 
 /** Keeps each request far below any size limit. */
-const maxBatchBytes = 65_536;
+export const maxRepeatedBytes = 65_536;
 
 export class SavedWrites {
-  /** By namespace, and then by task and kind, oldest first. */
-  readonly #byNamespace: Map<string, Map<string, TaskWrites>> = new Map();
+  /** Oldest first. */
+  readonly #byKey: Map<string, TaskWrites> = new Map();
 
   add(writes: readonly TaskWrites[]): void {
     this.remove(writes);
-    for (const write of writes) {
-      const saved = this.#byNamespace.get(write.ns) ?? new Map<string, TaskWrites>();
-      this.#byNamespace.set(write.ns, saved.set(keyOf(write), write));
-    }
+    for (const write of writes) this.#byKey.set(keyOf(write), write);
   }
 
-  has(write: TaskWrites): boolean {
-    return this.#byNamespace.get(write.ns)?.has(keyOf(write)) === true;
+  /** Returns the latest write with the same checkpoint, task and kind. */
+  find(write: TaskWrites): TaskWrites | undefined {
+    return this.#byKey.get(keyOf(write));
   }
 
   remove(writes: readonly TaskWrites[]): void {
-    for (const write of writes) this.#byNamespace.get(write.ns)?.delete(keyOf(write));
+    for (const write of writes) this.#byKey.delete(keyOf(write));
   }
 
-  /** Forgets the writes that the commit replaces or makes obsolete. */
-  onCommit({ checkpoint, writes = [] }: Commit): void {
-    if (this.#byNamespace.size === 0) return;
-    if (checkpoint?.ns === "") this.#byNamespace.clear();
-    else if (checkpoint) this.#byNamespace.delete(checkpoint.ns);
-    this.remove(writes);
+  /** Forgets the writes that a new checkpoint in the namespace makes obsolete. */
+  removeNamespace(ns: string): void {
+    for (const [key, write] of this.#byKey) if (ns === "" || write.ns === ns) this.#byKey.delete(key);
   }
 
-  /** Returns the newest writes that fit in the final commit, and the others in batches to store before it, oldest first. */
-  split(): { readonly before: readonly TaskWrites[][]; readonly within: readonly TaskWrites[] } {
-    const all = [...this.#byNamespace.values()].flatMap((saved) => [...saved.values()]);
-    const batches: TaskWrites[][] = [[]];
-    let bytes = 0;
-    for (const write of all.reverse()) {
-      bytes += write.data.length;
-      if (bytes > maxBatchBytes) {
-        batches.push([]);
-        bytes = write.data.length;
-      }
-      batches.at(-1)!.push(write);
-    }
-    return { before: batches.slice(1).reverse(), within: batches[0]! };
+  /** Leaves out the writes that have been replaced or forgotten. */
+  selectCurrent(writes: readonly TaskWrites[]): TaskWrites[] {
+    return writes.filter((write) => this.find(write) === write);
+  }
+
+  list(): TaskWrites[] {
+    return [...this.#byKey.values()];
   }
 }
 
-function keyOf({ checkpointId, taskId, kind }: TaskWrites): string {
-  return `${kind} ${checkpointId} ${taskId}`;
+export function totalBytes(writes: readonly TaskWrites[]): number {
+  return writes.reduce((sum, { data }) => sum + data.length, 0);
+}
+
+/** Returns at least one batch. */
+export function splitIntoBatches(writes: readonly TaskWrites[]): TaskWrites[][] {
+  const batches: TaskWrites[][] = [[]];
+  let bytes = 0;
+  for (const write of writes) {
+    if (bytes > 0 && bytes + write.data.length > maxRepeatedBytes) {
+      batches.push([]);
+      bytes = 0;
+    }
+    bytes += write.data.length;
+    batches.at(-1)!.push(write);
+  }
+  return batches;
+}
+
+function keyOf({ ns, checkpointId, taskId, kind }: TaskWrites): string {
+  return `${kind} ${ns} ${checkpointId} ${taskId}`;
 }

@@ -24,7 +24,6 @@ import type { Plan } from "../graph/execution-plan.ts";
 import { CheckpointBuilder } from "./checkpoint-builder.ts";
 import type { CommitParts, Journal, JournalEntry } from "./checkpoint-journal.ts";
 import { PendingWriteChain } from "./pending-write-chain.ts";
-import type { SavedWrites } from "./saved-writes.ts";
 import { commitDurably, putWritesDurably, retryStoreCall } from "./store-retry.ts";
 
 export interface StoreJournalOptions {
@@ -91,7 +90,7 @@ export class StoreJournal implements Journal {
   }
 
   commit(entry: JournalEntry): Promise<number> {
-    return this.enqueueCommit(entry.build);
+    return this.enqueueCommit(entry.build, entry.ns);
   }
 
   finish(entry: JournalEntry): Promise<number> {
@@ -114,9 +113,12 @@ export class StoreJournal implements Journal {
 
   close(_ns: string): void {}
 
-  /** Serializes commits, because each one names its predecessor as the expected head. */
-  protected async enqueueCommit(build: (seq: number) => CommitParts): Promise<number> {
-    const write = this.#write(build, this.#tail);
+  /**
+   * Serializes commits, because each one names its predecessor as the expected head. Pass the checkpoint's `ns` if `build` accepts
+   * any number, so that an empty commit may go first (P32).
+   */
+  protected async enqueueCommit(build: (seq: number) => CommitParts, ns = ""): Promise<number> {
+    const write = this.#write(build, ns, this.#tail);
     this.#tail = write;
     try {
       return await write;
@@ -125,18 +127,24 @@ export class StoreJournal implements Journal {
     }
   }
 
-  async #write(build: (seq: number) => CommitParts, previous: Promise<unknown> | undefined): Promise<number> {
+  async #write(
+    build: (seq: number) => CommitParts,
+    ns: string,
+    previous: Promise<unknown> | undefined,
+  ): Promise<number> {
     if (previous) await waitForPreviousCommit(previous);
+    if (this.#chain?.needsEmptyCommit(ns)) await this.#commitEmpty();
     let commit = this.#buildCommit(build);
-    const checking = this.#chain?.prepareCommit(commit);
-    if (checking) await asInfrastructureCall(checking);
-    if (this.#chain && commit.finish && commit.finish.status !== "succeeded")
-      commit = await this.#withSavedWrites(commit, this.#chain.saved);
+    const stopsEarly = commit.finish && commit.finish.status !== "succeeded";
+    if (stopsEarly && !commit.checkpoint && this.#chain?.needsEmptyCommit(undefined)) {
+      await this.#commitEmpty();
+      commit = { ...commit, expectedHead: this.#commitId, seq: this.#seq + 1 };
+    }
     const captured = this.options.timeline?.flushModelCalls();
     if (captured) await captured;
     const span = this.#startSpan(commit);
     try {
-      await commitDurably(this.#saver, commit, this.options.ports);
+      await this.#send(commit);
     } catch (thrown) {
       span.fail(AgentmaticError.from(thrown));
       throw new InfrastructureError(thrown);
@@ -144,8 +152,6 @@ export class StoreJournal implements Journal {
       span.end();
     }
     if (commit.checkpoint?.ns === "") this.#rootId = commit.checkpoint.checkpointId;
-    this.#commitId = commit.commitId;
-    this.#seq = commit.seq;
     const confirming = this.options.onCommitted?.(() => this.#isStored(commit));
     if (confirming) await confirming;
     return commit.seq;
@@ -163,10 +169,17 @@ export class StoreJournal implements Journal {
     return putWritesDurably(this.#saver, { ...request, fence: this.#fence, afterSeq: this.#seq }, this.options.ports);
   }
 
-  async #withSavedWrites(commit: Commit, saved: SavedWrites): Promise<Commit> {
-    const { before, within } = saved.split();
-    for (const writes of before) await asInfrastructureCall(this.#putWrites({ writes }));
-    return within.length > 0 ? { ...commit, writes: [...within, ...(commit.writes ?? [])] } : commit;
+  #send(commit: Commit): Promise<void> {
+    const send = async (complete: Commit) => {
+      await commitDurably(this.#saver, complete, this.options.ports);
+      this.#commitId = commit.commitId;
+      this.#seq = commit.seq;
+    };
+    return this.#chain?.commit(commit, commit.checkpoint?.ns, send) ?? send(commit);
+  }
+
+  #commitEmpty(): Promise<number> {
+    return this.#write(() => ({}), "", undefined);
   }
 
   #buildCommit(build: (seq: number) => CommitParts): Commit {

@@ -1,9 +1,10 @@
 /** P32: whenever a worker dies after a failover, the store has every result that a stored result was computed from. */
-import { expect, test, vi } from "vitest";
-import { Annotation, entrypoint, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
+import { describe, expect, test, vi } from "vitest";
+import { Annotation, Command, entrypoint, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { snapshotStore } from "../../simulation/cluster/store-failovers.ts";
+import { listFailures } from "../../support/failover-then-crash.ts";
 import { generator, isLong } from "../../support/seed.ts";
 
 const range = (length: number) => Array.from({ length }, (_, index) => index);
@@ -63,20 +64,60 @@ test.each(range(isLong ? 300 : 12))(
   },
 );
 
-test("a subgraph starts only once the task that computed its input is stored again", async () => {
-  const store = new MemoryStore();
-  const inner = new StateGraph({ text: Annotation<string>(), isStored: Annotation<boolean>() })
-    .addNode("look", ({ text }) => ({ isStored: storedText(store).includes(text) }))
-    .addEdge(START, "look")
+describe.each([0, 70_000])("after a task result of %i bytes", (padding) => {
+  const draw = () => ({ id: crypto.randomUUID(), text: "x".repeat(padding) });
+  const inner = new StateGraph({ id: Annotation<string>() })
+    .addNode("keep", () => ({}))
+    .addEdge(START, "keep")
     .compile({ name: "inner" });
-  const graph = entrypoint({ name: "outer", checkpointer: new MemorySaver({ store }) }, async (_: unknown, ctx) => {
-    const promote = snapshotStore(store);
-    const text = await ctx.task("draw", () => "<drawn>");
-    promote();
-    return await inner.invoke({ text }, ctx);
+
+  test.each(["sync", "async"] as const)("a subgraph's input is the result that survives: %s", async (durability) => {
+    const graph = entrypoint("outer", async (_: unknown, ctx) => {
+      const { id } = await ctx.task("draw", draw);
+      return (await inner.invoke({ id }, ctx)).id === id;
+    });
+    const failures = await listFailures(async (thread) => {
+      const { values } = await thread.run(graph, "input", {}, { durability });
+      expect(Object.values(values as object)).toEqual([true]);
+    });
+    expect(failures).toEqual([]);
   });
 
-  expect(await graph.invoke({}, { threadId: "t" })).toMatchObject({ isStored: true });
+  test("an approval applies to the result that was shown", async () => {
+    const graph = entrypoint("approving", async (_: unknown, ctx) => {
+      const { id } = await ctx.task("draw", draw);
+      ctx.interrupt(id);
+      return id;
+    });
+    const failures = await listFailures(async (thread) => {
+      const { question } = await thread.run(graph, "input", {});
+      const { values } = await thread.run(graph, "resume", { kind: "one", value: "yes" });
+      expect(Object.values(values as object)).toEqual([question]);
+    });
+    expect(failures).toEqual([]);
+  });
+});
+
+test("no stored task lacks the answer that it was computed from", async () => {
+  const store = new MemoryStore();
+  const saver = new MemorySaver({ store });
+  let promote = () => {};
+  const checkpointer = overrideMethods<Saver>(saver, {
+    putWrites(batch) {
+      promote = snapshotStore(store);
+      return saver.putWrites(batch);
+    },
+  });
+  const graph = entrypoint({ name: "asking", checkpointer }, async (_: unknown, ctx) => {
+    const answer = ctx.interrupt<string>("which?");
+    promote();
+    await ctx.task("measure", () => answer.length);
+    return storedText(store);
+  });
+
+  await graph.invoke({}, { threadId: "t" });
+
+  expect(await graph.invoke(new Command({ resume: "<answer>" }), { threadId: "t" })).toContain("<answer>");
 });
 
 test("a wide fan-out names each earlier write only a few times", async () => {
