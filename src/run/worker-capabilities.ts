@@ -12,7 +12,8 @@ import type { WorkerInfo } from "./worker-protocol-types.ts";
 interface CapabilityDefinition {
   /**
    * Whether a worker without the capability would execute this run incorrectly. It must be false for every run that an
-   * earlier release could submit. Omit it if the coordinator has a fallback for such workers.
+   * earlier release could submit. Omit it if the coordinator has a fallback for such workers, or reads the need from
+   * the thread (`read-stored-needs.ts`).
    */
   readonly isNeededBy?: (spec: RunSpec, settings: RunSettings) => boolean;
 }
@@ -21,9 +22,12 @@ interface CapabilityDefinition {
 export type Capability =
   | "call-identity"
   | "chain-limits"
+  | "child-residency"
   | "child-runs"
   | "cleanup"
+  | "context-schema"
   | "event-replay"
+  | "kept-messages"
   | "object-deltas"
   | "steering"
   | "tool-fingerprint"
@@ -33,12 +37,18 @@ const definitions: Record<Capability, CapabilityDefinition> = {
   /** Replays nested tasks, calls with an `id` and calls after a question, which an older worker could run again. */
   "call-identity": {},
   "chain-limits": { isNeededBy: (_spec, settings) => settings.chainLimits !== undefined },
+  /** Adopts a child's stricter residency rule before it reads the child's result. */
+  "child-residency": {},
   /** An older worker could neither start a child's own children nor enforce the limits that it inherits. */
   "child-runs": { isNeededBy: (spec) => spec.parent !== undefined },
   /** A handler does not change its graph's version, so an older worker may serve that version without it. */
   cleanup: { isNeededBy: (spec) => spec.cleanup === true },
+  /** An older worker would pass a URL client's context to the nodes unchecked. */
+  "context-schema": { isNeededBy: (_spec, settings) => settings.parseContextOf !== undefined },
   /** Answers `replay` frames. Without it, a subscriber that missed provisional events gets a `gap`. */
   "event-replay": {},
+  /** Adds the messages of chat turns that were stopped before they started. */
+  "kept-messages": {},
   /** Reads objects that are stored as deltas. No worker writes them until all have this. */
   "object-deltas": {},
   /** An older worker would answer a delivered steering message again. */

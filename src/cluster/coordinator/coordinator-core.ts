@@ -454,7 +454,7 @@ export class CoordinatorCore implements Runner {
     await this.connect();
     const { placer, planner } = this.#dispatcher;
     return await explainWait(record, {
-      run: placer.placeable(record),
+      run: placer.placeable(this.#dispatcher.find(record.spec.runId) ?? record),
       workers: this.workers(),
       problems: this.#fleet.connectionProblems(),
       planner,

@@ -144,6 +144,7 @@ export class CheckpointBuilder {
       deferred: waiting,
       caller: caller?.id,
       call: caller?.stored,
+      hasOwnSlot: (caller && !/\/~?\d+$/.test(fields.ns)) || undefined,
       atMs,
       timeline: fields.timeline?.drain(atMs, fields.ns),
       updates,

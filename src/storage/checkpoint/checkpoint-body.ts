@@ -100,6 +100,8 @@ export interface CheckpointBody {
   readonly caller?: string;
   /** Set only in subgraph checkpoints. */
   readonly call?: StoredCall;
+  /** Set if the subgraph's call has a label or a position within a task. A release before 0.4 may look for it elsewhere. */
+  readonly hasOwnSlot?: true | undefined;
   /** The creation time in epoch milliseconds, for display only. */
   readonly atMs?: number;
   /** The timing of the work since the previous commit, for display only. */

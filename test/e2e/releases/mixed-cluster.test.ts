@@ -80,6 +80,32 @@ test.each(sampled(changes, releases.length, 1))("an application of %s uses a wor
   expect(cluster.effects().slice(3)).toEqual([`refund on ${to}`]);
 });
 
+test("after a rollback of the workers, only the run that 0.3 would misread waits for a newer one", async () => {
+  const cluster = await createCluster("current");
+  const [first, second] = cluster.addresses as [string, string];
+  const [worker, { runs }] = await Promise.all([
+    cluster.startWorker("current", first),
+    cluster.startCoordinator("current", "current"),
+  ]);
+  cluster.finishPacking();
+  for (const graph of ["order", "nested"]) {
+    await runs.submit({ ...order, graph, threadId: graph, runId: graph });
+    await runs.wait(graph);
+  }
+  await cluster.startWorker("0.3.0", second);
+  await worker.kill();
+
+  const nested = await runs.resume({ threadId: "nested", answer: "fast" });
+  const plain = await runs.resume({ threadId: "order", answer: "fast" });
+
+  expect(await runs.wait(plain.runId)).toMatchObject(shipped);
+  const namesCapability = async () => (await runs.get(nested.runId)).waiting?.message.includes("call-identity");
+  await until(namesCapability, { what: "the reason for the wait", timeoutMs });
+  await cluster.startWorker("current", first);
+  expect((await runs.wait(nested.runId)).run.status).toBe("succeeded");
+  expect(cluster.effects().slice(2)).toEqual(["charge on current", "ship fast on 0.3.0"]);
+});
+
 const changesWithWaits = changes.filter((versions) => !versions.includes("0.1.0"));
 
 test.each(sampled(changesWithWaits))(

@@ -37,6 +37,10 @@ export function createGraphs(api: PublicApi, folder: string, label: string) {
     .addEdge(api.START, "remind")
     .compile({ name: "reminder" });
 
+  const nested = api.entrypoint("nested", (_: unknown, ctx) =>
+    ctx.task("outer", async () => [await ctx.task("charge", () => perform("charge")), ctx.interrupt("how?")]),
+  );
+
   const files = api.Annotation<object>({ reducer: (a, b) => ({ ...a, ...b }), default: () => ({}) });
   const archive = new api.StateGraph({ files })
     .addNode("keep", () => ({}))
@@ -51,5 +55,5 @@ export function createGraphs(api: PublicApi, folder: string, label: string) {
     execute: () => perform("refund"),
   });
   const model = api.scriptedModel([api.toolCall("refund", {}), "It is refunded."], { by: "turn" });
-  return { order, reminder, archive, agentBuilder: api.Agent.builder("shop").llm(model).tools([refund]) };
+  return { order, reminder, nested, archive, agentBuilder: api.Agent.builder("shop").llm(model).tools([refund]) };
 }

@@ -2,11 +2,12 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import type { RunWait } from "../../../run/api/runs-api.ts";
+import { isInfrastructureError } from "../../../run/errors/transient-store-errors.ts";
 import { retryModeOf } from "../../../run/lifecycle/crash-retry-isolation.ts";
 import { listRunsToCancel } from "../../../run/lifecycle/multitask-strategies.ts";
 import { checkWireLimits } from "../../../run/request/build-run-spec.ts";
 import { currentGraph, type HandoffReason, keyOf, logNames, type RunRecord } from "../../../run/run-record.ts";
-import { requiredCapabilities } from "../../../run/worker-capabilities.ts";
+import { hasCapability, requiredCapabilities } from "../../../run/worker-capabilities.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { exponentialDelayMs, withJitter } from "../../../util/backoff.ts";
 import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
@@ -22,6 +23,7 @@ import type { ConsensusClient } from "./consensus-client.ts";
 import { DispatchSender, type DispatchSenderOptions } from "./dispatch-sender.ts";
 import type { MemoryStoreAffinity } from "./memory-store-affinity.ts";
 import { hasBegunWork, needsCleanup } from "./needs-cleanup.ts";
+import { readStoredNeeds, storedNeeds } from "./read-stored-needs.ts";
 import type { ResidencyReadGuard } from "./residency-read-guard.ts";
 import { placementBackoff, placementBackoffMs, storeBackoff } from "./retry-delays.ts";
 import type { RetrySleeper } from "./retry-sleeper.ts";
@@ -66,6 +68,8 @@ export class Placer {
   readonly #sender: DispatchSender;
   /** Runs that are in the middle of cancelling the runs they displace. */
   readonly #displacing: Set<TrackedRun> = new Set();
+  /** The latest call of `#checkOlderWorker` for each run, until the run is queued again. */
+  readonly #checks: WeakMap<TrackedRun, object> = new WeakMap();
   /** Fires when the next delayed run or rate-limited key becomes eligible. */
   #wakeTimer: { readonly atMs: number; readonly cancel: () => void } | undefined;
   /** True once the workers have been notified that runs are waiting for a slot. */
@@ -227,6 +231,7 @@ export class Placer {
     if (this.#closed || tracked.phase === "ended") return;
     const { clock, random } = this.#options.ports;
     this.#quota(tracked.key)?.refresh();
+    this.#checks.delete(tracked);
     tracked.enqueue(clock.monotonicMs());
     if (tracked.phase === "waiting" && tracked.record.spec.displaces) void this.#cancelDisplaced(tracked);
     if (tracked.remainingMs(clock) <= 0) void this.#expire(tracked);
@@ -308,6 +313,10 @@ export class Placer {
       void this.#options.unplaced.rejectForResidency(tracked, violation);
       return true;
     }
+    if (!tracked.knowsStoredNeeds && mayMisread(worker, tracked)) {
+      void this.#checkOlderWorker(tracked, link, worker);
+      return true;
+    }
     const quota = this.#quota(tracked.key);
     if (!quota || quota.startIfPermitted(tracked)) return this.#assign(tracked, link, worker);
     // The run keeps its turn and the worker's slot while the store is asked.
@@ -320,6 +329,27 @@ export class Placer {
       this.enqueue(tracked);
     });
     return true;
+  }
+
+  /** Places the run if the worker can read its thread. The run keeps its turn and the worker's slot while the store is asked. */
+  async #checkOlderWorker(tracked: TrackedRun, link: WorkerLink, worker: WorkerView): Promise<void> {
+    const { fleet, residencyGuard } = this.#options;
+    const { spec, state } = tracked.record;
+    const releaseSlot = link.reserve();
+    // A thread that this process cannot or may not read could need anything.
+    const check = residencyGuard
+      .threadViolation(tracked)
+      .then((violation) => (violation ? storedNeeds : readStoredNeeds(this.#options, spec.runId)))
+      .catch((thrown: unknown) => (isInfrastructureError(thrown) ? undefined : storedNeeds));
+    this.#checks.set(tracked, check);
+    const needs = await check;
+    releaseSlot();
+    if (this.#checks.get(tracked) !== check || tracked.phase !== "queued" || this.#closed) return this.placeQueued();
+    if (!needs) tracked.recordPlacementFailure();
+    else if (tracked.record.state.attempt === state.attempt) tracked.setStoredNeeds(needs);
+    if (needs?.length === 0 && fleet.healthyLink(worker.info.workerId) === link && this.#place(tracked, worker)) return;
+    this.#queue.remove(tracked);
+    this.enqueue(tracked, needs ? 0 : placementBackoffMs(tracked));
   }
 
   #assign(tracked: TrackedRun, link: WorkerLink, worker: WorkerView): boolean {
@@ -383,4 +413,11 @@ export class Placer {
       new AgentmaticError("DeadlineExceeded", text, { details: { waiting: reason } }),
     );
   }
+}
+
+/** Whether the worker is of an older release, and another worker may have used the run's thread. */
+function mayMisread({ info }: WorkerView, { record: { ticket, state } }: TrackedRun): boolean {
+  return (
+    (ticket > 1 || state.attempt > 1) && info.store.shared && !storedNeeds.every((name) => hasCapability(info, name))
+  );
 }

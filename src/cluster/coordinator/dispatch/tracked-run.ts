@@ -58,6 +58,7 @@ export class TrackedRun {
   #record!: RunSummary;
   #settings: StreamSettings = noSettings;
   #capabilities: readonly Capability[] = noCapabilities;
+  #storedNeeds: readonly Capability[] | undefined;
   #payloadBytes = 0;
   #fullSpec: RunSpec | undefined;
   readonly #keepsPayload: boolean;
@@ -114,7 +115,16 @@ export class TrackedRun {
 
   /** What a worker needs to execute the run. */
   get capabilities(): readonly Capability[] {
-    return this.#capabilities;
+    return this.#storedNeeds ? [...this.#capabilities, ...this.#storedNeeds] : this.#capabilities;
+  }
+
+  /** Whether `capabilities` includes what the thread's stored data requires of the current attempt. */
+  get knowsStoredNeeds(): boolean {
+    return this.#storedNeeds !== undefined;
+  }
+
+  setStoredNeeds(capabilities: readonly Capability[]): void {
+    this.#storedNeeds = capabilities;
   }
 
   get runId(): string {
@@ -206,6 +216,7 @@ export class TrackedRun {
     const settings = settingsOf(spec);
     const { durability = "sync", subgraphs = false, keepStoppedText = "none" } = settings;
     const capabilities = requiredCapabilities(spec, settings);
+    if (this.#storedNeeds && record.state.attempt !== this.#record.state.attempt) this.#storedNeeds = undefined;
     this.#record = summarizeRun(record);
     this.#settings = spec.settings ? { durability, subgraphs, keepStoppedText } : noSettings;
     this.#capabilities = capabilities.length > 0 ? capabilities : noCapabilities;

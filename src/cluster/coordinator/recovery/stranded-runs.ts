@@ -67,7 +67,7 @@ export class StrandedRuns {
     this.#adoptable = new Map(
       reports.flatMap(({ coordinatorId, stranded }) => {
         const classes = coordinatorId === self ? [] : stranded.map(toPlaceable).filter(hasWorkerFor);
-        return classes.length > 0 ? [[coordinatorId, new Set(classes.map(placementClass))] as const] : [];
+        return classes.length > 0 ? [[coordinatorId, new Set(classes.map(adoptionClass))] as const] : [];
       }),
     );
   }
@@ -79,8 +79,15 @@ export class StrandedRuns {
   canAdopt(record: RunRecord): boolean {
     const { status, coordinator } = record.state;
     const classes = status === "queued" && coordinator !== null ? this.#adoptable.get(coordinator) : undefined;
-    return classes?.has(placementClass(this.#options.placeable(record))) ?? false;
+    if (!classes) return false;
+    const run = this.#options.placeable(record);
+    return classes.has(adoptionClass(run)) && this.#options.hasWorkerFor(run);
   }
+}
+
+/** Leaves out the capabilities, because only a run's own coordinator knows those that it has read from the thread. */
+function adoptionClass({ capabilities: _capabilities, ...run }: Placeable): string {
+  return placementClass(run);
 }
 
 function toNeeds({ runId, graph: { name, version }, regions, capabilities }: Placeable): RunNeeds {

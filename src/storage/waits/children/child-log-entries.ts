@@ -45,6 +45,8 @@ export interface StartEntry extends InheritedLimits {
   readonly site?: string | undefined;
   /** The root checkpoint whose step made the call. */
   readonly checkpointId?: string;
+  /** Whether a task made the call, for which release 0.3 may derive another key. Absent before release 0.4. */
+  readonly isInTask?: boolean;
   readonly origin: string;
   readonly atMs: number;
   readonly graph: string;

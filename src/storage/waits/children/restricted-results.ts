@@ -16,7 +16,7 @@ import type { Child } from "./child-log-state.ts";
 
 /** Returns the child's current rule, unless its parent was already held to it when it started the child. */
 export async function readStricterRule(
-  { saver, ports }: ChildHost,
+  { saver, ports }: Pick<ChildHost, "saver" | "ports">,
   log: ChildLog,
   child: Pick<ChildTry, "index">,
 ): Promise<ResidencyRule | undefined> {

@@ -1,0 +1,96 @@
+/**
+ * Finds what a worker of release 0.3 or earlier would misread on a run's thread. Only a run that is about to go to such a worker
+ * pays for these reads. The run is active and queued, so no worker changes the thread meanwhile.
+ */
+
+import type { Ports } from "../../../ports.ts";
+import { isWithinRule } from "../../../run/residency/rule.ts";
+import type { RunRecord } from "../../../run/run-record.ts";
+import { storeOf } from "../../../run/store/document-index.ts";
+import type { Capability } from "../../../run/worker-capabilities.ts";
+import { decodeBody } from "../../../storage/checkpoint/checkpoint-body.ts";
+import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
+import { isDone } from "../../../storage/checkpoint/commit-types.ts";
+import { readInterrupts, readResumeValues } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { Saver, StoredCheckpoint, TaskWrites } from "../../../storage/checkpoint/saver.ts";
+import { threadKeyPrefix } from "../../../storage/waits/children/child-documents.ts";
+import { ChildLog } from "../../../storage/waits/children/child-log.ts";
+import { readExtras } from "../../../storage/waits/children/child-run-request.ts";
+import { eachParent } from "../../../storage/waits/children/each-parent.ts";
+import { readStricterRule } from "../../../storage/waits/children/restricted-results.ts";
+import { listAbortedRuns, readKeptRuns } from "../../../storage/waits/held/kept-messages.ts";
+import { settingsOf } from "./tracked-run.ts";
+
+interface StoreAccess {
+  readonly saver: Saver;
+  readonly ports: Ports;
+}
+
+/** The capabilities that stored data can make necessary. */
+export const storedNeeds: readonly Capability[] = ["call-identity", "child-residency", "kept-messages"];
+
+/** Matches the part of an ID that names a call by a label, or a list that only release 0.4 keeps (docs/internals/replay.md). */
+const labelPattern = /[/!](?:id-[0-9a-f]{24}|(?:part-)?(?:late|shared|trials|borrowed)-\d)/;
+/** Matches the ID of a task or question inside a task, which older workers may look for among the node's own. */
+const nestedPattern = /\/\d+\+*[/!]\d/;
+const namespacesPerPage = 100;
+
+export async function readStoredNeeds(access: StoreAccess, runId: string): Promise<readonly Capability[]> {
+  const { saver, ports } = access;
+  const record = await saver.getRun(runId);
+  if (!record) return [];
+  const { threadId, kind } = record.spec;
+  const head = await saver.get(threadId, "");
+  const replayed = kind === "resume" || head?.checkpoint.runId === runId ? head : undefined;
+  const needs = new Set<Capability>();
+  if (replayed && (await hasNewerCalls(saver, replayed))) needs.add("call-identity");
+  if (!replayed && settingsOf(record.spec).chat) {
+    const kept = await readKeptRuns(saver, await listAbortedRuns(saver, threadId), head?.checkpoint.runId);
+    if (kept.some(({ ticket }) => ticket < record.ticket)) needs.add("kept-messages");
+  }
+  // A handle in the state lets the run await the children of any earlier run.
+  for await (const parent of eachParent(storeOf(saver, threadId), threadKeyPrefix(threadId))) {
+    const log = await ChildLog.read(saver, parent, ports);
+    if (await hasStricterChild(access, log, record)) needs.add("child-residency");
+    const step = replayed?.checkpoint.checkpointId;
+    if (log.state.children.some(({ start }) => start.isInTask && start.checkpointId === step))
+      needs.add("call-identity");
+  }
+  return [...needs];
+}
+
+async function hasNewerCalls(saver: Saver, { checkpoint, writes }: StoredCheckpoint): Promise<boolean> {
+  if (writes.some(isNewerCall)) return true;
+  const { threadId, seq: afterSeq } = checkpoint;
+  for (let after = ""; ; ) {
+    const namespaces = await saver.namespaces({ threadId, afterSeq, after, limit: namespacesPerPage });
+    for (const ns of namespaces) {
+      const stored = await saver.get(threadId, ns);
+      if (stored && (decodeBody(stored.checkpoint).hasOwnSlot || stored.writes.some(isNewerCall))) return true;
+    }
+    if (namespaces.length < namespacesPerPage) return false;
+    after = namespaces.at(-1)!;
+  }
+}
+
+/** Older releases stored nested calls too, and read their own correctly. Those have neither a signature nor a turn. */
+function isNewerCall(write: TaskWrites): boolean {
+  // The checkpoint and namespace that an ID starts with contain a run ID, which the caller may have chosen.
+  const matches = (pattern: RegExp, id: string) => pattern.test(id.slice(id.lastIndexOf("|") + 1));
+  if (matches(labelPattern, write.taskId)) return true;
+  if (isDone(write)) return matches(nestedPattern, write.taskId) && "turn" in (decodeValue(write.data) as object);
+  const questions =
+    write.kind === "interrupt" ? readInterrupts(write) : write.kind === "resume" ? readResumeValues(write) : [];
+  return questions.some(({ id, signature }) => matches(labelPattern, id) || (signature && matches(nestedPattern, id)));
+}
+
+/** An unfinished child counts too, because it may end while its parent executes. */
+async function hasStricterChild(access: StoreAccess, log: ChildLog, { spec }: RunRecord): Promise<boolean> {
+  for (const child of log.state.children) {
+    const rule = child.end
+      ? child.end.residency
+      : ((await readStricterRule(access, log, child)) ?? (await readExtras(log, child)).residency);
+    if (rule && !isWithinRule(spec.residency, rule)) return true;
+  }
+  return false;
+}
