@@ -65,7 +65,9 @@ export class ChildCalls {
     const start = async () => {
       const { log, child } = await this.#retryIfNeeded(await this.#start(graph, input, options), options);
       const runId = log.idOf(child);
-      return { runId, threadId: runId, graph: child.start.graph, parentRunId: log.parent.runId };
+      const handle = { runId, threadId: runId, graph: child.start.graph, parentRunId: log.parent.runId };
+      // A replay must return the same handle as the release that started the child.
+      return child.start.isInTask === undefined ? handle : { ...handle, callKey: child.start.key };
     };
     return (
       this.#admitStart(options) ?? this.waiter.trackInOrder(this.#resultKey("start", graph, input, options?.id), start)
@@ -94,7 +96,7 @@ export class ChildCalls {
   signalChild(handle: ChildHandle, name: string, payload: unknown = null): Promise<void> {
     return (
       this.waiter.admit() ??
-      this.waiter.trackInOrder(this.#resultKey("signal", name, handle), async () => {
+      this.waiter.trackInOrder(this.#resultKey("signal", name, withoutCallKey(handle)), async () => {
         checkHandle(handle);
         checkSignalName(name);
         const json = stringifyTagged(payload, "payload");
@@ -112,7 +114,7 @@ export class ChildCalls {
   cancelChild(handle: ChildHandle): Promise<void> {
     return (
       this.waiter.admit() ??
-      this.waiter.trackInOrder(this.#resultKey("cancel", "", handle), async () => {
+      this.waiter.trackInOrder(this.#resultKey("cancel", "", withoutCallKey(handle)), async () => {
         const { log, child } = await this.#find(handle);
         if (!child.end && child.cancelled !== "call")
           await this.#writer.append(log, [{ type: "cancel", ...currentTry(child), cause: "call" }]);
@@ -173,7 +175,8 @@ export class ChildCalls {
     if (persisting) await persisting;
     scope.cancellation.throwIfStopped();
     const identity = { key, trace, site: mustRepeat ? site : undefined, checkpointId: rootCheckpointId(this.#attempt) };
-    return { log, child: await this.#writer.start(scope, call, identity) };
+    const isInTask = this.#attempt.options.within !== undefined;
+    return { log, child: await this.#writer.start(scope, call, { ...identity, isInTask }) };
   }
 
   /** Without `install()`, release 0.3 took a call that a task made after an `await` for one of the node's own. */
@@ -224,8 +227,8 @@ export class ChildCalls {
     checkHandle(handle);
     const [log] = await Promise.all([this.#writer.open(handle.parentRunId), this.#attempt.failures.persisting]);
     const child = log.find(handle.runId);
-    if (child) return { log, child };
-    const text = `Child run ${handle.runId} was not found. A handle works only on the thread that started the child, until the parent run expires.`;
+    if (child && (handle.callKey ?? child.start.key) === child.start.key) return { log, child };
+    const text = `Child run ${handle.runId} was not found. A handle works only on the thread that started the child, until the parent run expires or a store failover loses the child.`;
     throw new AgentmaticError("NotFound", text);
   }
 
@@ -242,6 +245,12 @@ export class ChildCalls {
     this.#occurrences.set(hash, occurrence + 1);
     return `${hash}.${occurrence}`;
   }
+}
+
+/** Gives a result the place in the stored order that release 0.3 gives it. */
+function withoutCallKey(handle: ChildHandle): unknown {
+  const { callKey: _callKey, ...rest } = { ...handle };
+  return rest;
 }
 
 function taskKeyOf({ firstTaskId, options }: TaskAttempt): string {

@@ -17,6 +17,27 @@ export function snapshotStore({ threads, runs, members, documents }: MemoryStore
     });
 }
 
+/** In Redis Cluster a thread and its runs share a shard, and so do all documents. This name stands for those. */
+export const documentsTag = "{documents}";
+
+/** Like `snapshotStore`, for the one shard that holds the given threads. */
+export function snapshotShard(store: MemoryStore, isOnShard: (threadId: string) => boolean): () => void {
+  const { threads, runs, documents } = store;
+  const maps: Map<string, unknown>[] = [threads, runs, documents];
+  const select = () => [
+    [...threads].filter(([threadId]) => isOnShard(threadId)),
+    [...runs].filter(([, { spec }]) => isOnShard(spec.threadId)),
+    isOnShard(documentsTag) ? [...documents] : [],
+  ];
+  // One clone keeps the references from runs to their threads.
+  const copies = structuredClone(select());
+  return () =>
+    select().forEach((entries, index) => {
+      for (const [key] of entries) maps[index]!.delete(key);
+      for (const [key, value] of copies[index]!) maps[index]!.set(key, value);
+    });
+}
+
 export class StoreFailovers {
   count = 0;
   readonly #world: SimCluster;

@@ -155,14 +155,17 @@ export class ChildReconciler {
     const first = await host.saver.getRun(childId);
     if (first && first.spec.parent?.runId !== log.parent.runId)
       await this.#fail(child, new AgentmaticError("AlreadyExists", `Another run already has the ID ${childId}.`));
-    else if (first && isForLostCall(first.spec, child)) return await this.#awaitRemoval(childId);
+    else if (first && isForLostCall(first.spec, child)) return await this.#awaitRemoval(child, first);
     else if (!first || (await host.isInRegion(childId))) {
       const run = first && (await readLatestRun(host.saver, first));
       if (run && run.spec.runId !== child.retryOf) await this.#observe(child, run, isAnswerPending);
       else if (child.cancelError) await this.#fail(child, fromErrorValue(child.cancelError));
       else if (child.cancelled) await this.#fail(child, new AgentmaticError("Cancelled", "the run was cancelled"));
       else if (child.isAdmitted && !this.#unconfirmed.has(child.index))
-        await this.#fail(child, new AgentmaticError("Cancelled", "the run's thread was deleted"));
+        await this.#fail(
+          child,
+          new AgentmaticError("Cancelled", "the run's thread was deleted, or lost in a store failover"),
+        );
       else if (!(await this.#admit(child, run))) return;
     }
     this.#checked.set(current, phaseOf(child));
@@ -170,12 +173,19 @@ export class ChildReconciler {
 
   /**
    * Removes a run that has the child's ID but belongs to a call which a failover lost. On a cluster, the coordinator
-   * deletes that run before dispatch. A later pass then admits the child.
+   * deletes that run before dispatch. A later pass then admits the child. If only the log's shard went back, the run may
+   * have been dispatched already, and the child fails.
    */
-  async #awaitRemoval(childId: string): Promise<void> {
+  async #awaitRemoval(child: Child, { spec, state }: RunRecord): Promise<void> {
     // This process may have read the run in a newer state of the store than the log.
     await this.#log.refresh();
-    if (!this.#log.isObsolete) await this.#host.deleteThread?.(childId);
+    if (this.#log.isObsolete) return void this.#block();
+    if (!this.#host.deleteThread && (state.claimSeq !== null || isTerminal(state.status))) {
+      const text =
+        "its ID belongs to a child whose start was lost in a store failover. Submit the parent's input again.";
+      return await this.#fail(child, new AgentmaticError("DataLoss", text));
+    }
+    await this.#host.deleteThread?.(spec.threadId);
     this.#block();
   }
 
