@@ -184,7 +184,8 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
         channels = built.channels;
         return built.checkpoint;
       };
-      await writer.put(build, { ns, expected });
+      const needsResults = "counters_since_delta_snapshot" in (metadata ?? {});
+      await writer.put(build, { ns, expected, needsResults });
       if (channels) writer.cacheChannels(ns, channels);
       this.#writers.recordWrite(config, thread, writer);
     });

@@ -1,113 +1,134 @@
 // A failover that loses writes to the companion thread must not leave a finished run without its state (P32).
-import { entrypoint, interrupt, START, StateGraph, task } from "@langchain/langgraph";
+import { Command, DeltaChannel, entrypoint, interrupt, START, StateGraph, task } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { fromLangGraph, type LangGraphGraph } from "../../../adapters/langgraph/mod.ts";
-import { MemorySaver, MemoryStore, type Saver, systemPorts } from "../../../src/mod.ts";
-import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
-import { isTerminal, type RunSpec } from "../../../src/run/run-record.ts";
-import { decodeValue, encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
-import type { OpenInterrupt } from "../../../src/storage/checkpoint/decode-stored-interrupts.ts";
-import { loadRunResult } from "../../../src/storage/checkpoint/load-run-result.ts";
-import { overrideMethods } from "../../../src/util/override-methods.ts";
-import { snapshotStore } from "../../simulation/cluster/store-failovers.ts";
-import { isLong } from "../../support/seed.ts";
-import { executeAttempt } from "./execute-attempt.ts";
+import { MemorySaver, MemoryStore } from "../../../src/mod.ts";
+import { pendingInterrupts } from "../../../src/storage/checkpoint/decode-stored-interrupts.ts";
+import { snapshotShard } from "../../simulation/cluster/store-failovers.ts";
+import { type FailingOverThread, listFailures } from "../../support/failover-then-crash.ts";
 import { State } from "./sample-graphs.ts";
 
-/** Runs a graph on a store that loses `lostCount` consecutive writes of one run, starting with write number `firstLost`. */
-class FailingOverThread {
-  readonly graph: LangGraphGraph;
-  writeCount = 0;
-  readonly #memory = new MemoryStore();
-  readonly #store = new MemorySaver({ store: this.#memory });
-  readonly #saver: Saver;
-  #restore: (() => void) | undefined;
+const readState = async (graph: LangGraphGraph) => (await graph.getState({ threadId: "t" })).values;
+const answer = (value: string) => ({ kind: "one", value });
+const draw = task("draw", async (padding: number) => ({ id: crypto.randomUUID(), text: "x".repeat(padding) }));
 
-  constructor(source: unknown, firstLost: number, lostCount: number) {
-    const store = this.#store;
-    this.graph = fromLangGraph(source, { name: "graph", checkpointer: store });
-    const write = async <T>(call: () => T): Promise<Awaited<T>> => {
-      if (++this.writeCount === firstLost) this.#restore = snapshotStore(this.#memory);
-      const result = call();
-      if (this.writeCount === firstLost + lostCount - 1) this.#restore?.();
-      return await result;
-    };
-    this.#saver = overrideMethods<Saver, Saver>(store, {
-      admit: (admission) => write(() => store.admit(admission)),
-      commit: (batch) => write(() => store.commit(batch)),
-      putWrites: (batch) => write(() => store.putWrites(batch)),
-    });
-  }
-
-  /** Returns the run's output and its first question. */
-  async run(kind: RunSpec["kind"], input: unknown): Promise<{ values: unknown; question: unknown }> {
-    const { plan } = this.graph;
-    const spec = buildRunSpec({ threadId: "t", graph: plan, kind, input: encodeValue(input) }, systemPorts);
-    let { record } = await this.#store.admit({ spec, coordinator: null, whenBusy: "reject" });
-    while (!isTerminal(record.state.status))
-      record = await executeAttempt(this.#store, record, { plan, saver: this.#saver });
-    this.#restore = undefined;
-    const end = await loadRunResult(this.#store, spec.runId, "t", record.state);
-    expect(end.error).toBeUndefined();
-    const [first] = (end.interrupts ? decodeValue(end.interrupts) : []) as OpenInterrupt[];
-    return { values: decodeValue(end.values!), question: first?.value };
-  }
-
-  async readState(): Promise<unknown> {
-    return (await this.graph.getState({ threadId: "t" })).values;
-  }
-}
-
-/** Lists the failovers under which `check` fails. The thread has had one run before. */
-async function listFailures(source: unknown, check: (thread: FailingOverThread) => Promise<void>): Promise<string[]> {
-  const failures: string[] = [];
-  for (const lostCount of isLong ? [1, 2, 3, 4, 5, 6] : [1, 3]) {
-    for (let firstLost = 1; ; firstLost++) {
-      const thread = new FailingOverThread(source, firstLost, lostCount);
-      await thread.graph.invoke({ log: [] }, { threadId: "t" });
-      await check(thread).catch((error) => failures.push(`${lostCount} lost from write ${firstLost}: ${error}`));
-      if (thread.writeCount <= firstLost) break;
-    }
-  }
-  return failures;
+/** The thread has had one run before. Afterwards, the service must show the checkpoint that LangGraph has. */
+async function checkFailovers(
+  source: unknown,
+  check: (thread: FailingOverThread, graph: LangGraphGraph) => Promise<void>,
+): Promise<void> {
+  const failures = await listFailures(async (thread) => {
+    const graph = fromLangGraph(source, { name: "graph", checkpointer: thread.store });
+    await graph.invoke({ log: [] }, { threadId: "t" });
+    await check(thread, graph);
+    const { config } = await graph.getState({ threadId: "t" });
+    expect((await thread.store.head("t"))?.checkpointId).toBe(config.configurable?.checkpoint_id);
+  });
+  expect(failures).toEqual([]);
 }
 
 const singleNode = (node: () => { log: string[] }) =>
   new StateGraph(State).addNode("node", node).addEdge(START, "node");
 const replying = singleNode(() => ({ log: ["reply"] }));
 
-it("keeps a run's answer and a state update", async () => {
-  const failures = await listFailures(replying, async (thread) => {
-    const log = ["reply", "in", "reply"];
-    expect((await thread.run("input", { log: ["in"] })).values).toEqual({ log });
-    expect(await thread.readState()).toEqual({ log });
-    await thread.run("update", { kind: "update", values: { log: ["edit"] } });
-    expect(await thread.readState()).toEqual({ log: [...log, "edit"] });
+it("completes a thread's first run, or fails it so that its input can be submitted again", async () => {
+  const failures = await listFailures(async (thread) => {
+    const graph = fromLangGraph(replying, { name: "graph", checkpointer: thread.store });
+    const submit = () => thread.run(graph, "input", { log: ["in"] });
+    const { values } = await submit().catch((error) => (error.code === "FencedOut" ? submit() : Promise.reject(error)));
+    expect(values).toEqual({ log: ["in", "reply"] });
+    expect(await readState(graph)).toEqual({ log: ["in", "reply"] });
   });
   expect(failures).toEqual([]);
+});
+
+it("keeps a run's answer and a state update", async () => {
+  await checkFailovers(replying, async (thread, graph) => {
+    const log = ["reply", "in", "reply"];
+    expect((await thread.run(graph, "input", { log: ["in"] })).values).toEqual({ log });
+    expect(await readState(graph)).toEqual({ log });
+    await thread.run(graph, "update", { kind: "update", values: { log: ["edit"] } });
+    expect(await readState(graph)).toEqual({ log: [...log, "edit"] });
+  });
 });
 
 it("gives each answer to its own question", async () => {
   const asking = singleNode(() => ({ log: ["look?", "delete?"].map((text) => `${text} ${interrupt(text)}`) }));
-  const failures = await listFailures(asking, async (thread) => {
-    expect((await thread.run("resume", { kind: "one", value: "yes" })).question).toBe("delete?");
-    await thread.run("resume", { kind: "one", value: "no" });
-    expect(await thread.readState()).toEqual({ log: ["look? yes", "delete? no"] });
+  await checkFailovers(asking, async (thread, graph) => {
+    expect((await thread.run(graph, "resume", answer("yes"))).question).toBe("delete?");
+    expect((await thread.run(graph, "resume", answer("no"))).question).toBeUndefined();
+    expect(await readState(graph)).toEqual({ log: ["look? yes", "delete? no"] });
   });
-  expect(failures).toEqual([]);
 });
 
-it("keeps the task result that a question was about", async () => {
-  const draw = task("draw", async () => crypto.randomUUID());
+it("shows the question of a step that did not ask it before the failover", async () => {
+  let executions = 0;
+  const wavering = singleNode(() => ({ log: [executions++ === 0 ? "reply" : interrupt("sure?")] }));
+  await checkFailovers(wavering, async (thread, graph) => {
+    executions = 0;
+    const { question } = await thread.run(graph, "input", { log: [] });
+    expect(pendingInterrupts((await thread.store.get("t", ""))!)[0]?.value).toBe(question);
+    if (question) await thread.run(graph, "resume", answer("yes"));
+    expect((await readState(graph)).log.at(-1)).toBe(question ? "yes" : "reply");
+  });
+});
+
+it("refuses the answer to a question that the companion's shard has lost", async () => {
+  const store = new MemoryStore();
+  const asking = singleNode(() => ({ log: [`delete? ${interrupt("delete?")}`] }))
+    .addNode("second", () => ({ log: [`look? ${interrupt("look?")}`] }))
+    .addEdge("node", "second");
+  const graph = fromLangGraph(asking, { name: "graph", checkpointer: new MemorySaver({ store }) });
+  const resume = (value: string) => graph.invoke(new Command({ resume: value }), { threadId: "t" });
+  await graph.invoke({ log: [] }, { threadId: "t" });
+  const promote = snapshotShard(store, (threadId) => threadId === "lg/t");
+  await resume("no");
+  promote();
+
+  await expect(resume("yes")).rejects.toMatchObject({ code: "DataLoss" });
+
+  expect(await graph.invoke(null, { threadId: "t" })).toMatchObject({ __interrupt__: [{ value: "delete?" }] });
+  await resume("no");
+  expect(await resume("yes")).toEqual({ log: ["delete? no", "look? yes"] });
+});
+
+it.each([0, 70_000])("keeps the task result of %i bytes that a question was about", async (padding) => {
+  const copy = task("copy", async (id: string) => id);
   const approving = entrypoint("approving", async () => {
-    const drawn = await draw();
-    interrupt(drawn);
-    return { drawn };
+    const { id } = await draw(padding);
+    const copied = await copy(id);
+    interrupt(id);
+    return { id, copied };
   });
-  const failures = await listFailures(approving, async (thread) => {
-    const { question } = await thread.run("input", { log: [] });
-    await thread.run("resume", { kind: "one", value: "yes" });
-    expect(await thread.readState()).toEqual({ drawn: question });
+  await checkFailovers(approving, async (thread, graph) => {
+    const { question } = await thread.run(graph, "input", { log: [] });
+    await thread.run(graph, "resume", answer("yes"));
+    expect(await readState(graph)).toEqual({ id: question, copied: question });
   });
-  expect(failures).toEqual([]);
+});
+
+it("keeps the task result that a subgraph started from", async () => {
+  const inner = singleNode(() => ({ log: [] })).compile();
+  const calling = entrypoint("calling", async () => {
+    const { id } = await draw(70_000);
+    const { log } = await inner.invoke({ log: [id] });
+    return { isConsistent: log.join() === id };
+  });
+  await checkFailovers(calling, async (thread, graph) => {
+    await thread.run(graph, "input", { log: [] });
+    expect(await readState(graph)).toEqual({ isConsistent: true });
+  });
+});
+
+it("keeps the writes that a DeltaChannel is rebuilt from", async () => {
+  const log = new DeltaChannel<string[], string[]>((list, writes) => [...list, ...writes.flat()]);
+  const parallel = new StateGraph({ log })
+    .addNode("a", () => ({ log: ["reply"] }))
+    .addNode("b", () => ({ log: ["reply"] }))
+    .addEdge(START, "a")
+    .addEdge(START, "b");
+  await checkFailovers(parallel, async (thread, graph) => {
+    await thread.run(graph, "input", { log: ["in"] });
+    expect(await readState(graph)).toEqual({ log: ["reply", "reply", "in", "reply", "reply"] });
+  });
 });

@@ -25,7 +25,13 @@ import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 import { finishedTaskIds } from "./interrupt-ledger.ts";
 
 /** Commits a sibling of `tuple` that has the same state, tasks and interrupts, and no task results. */
-export async function forkForResume(
+export function forkForResume(run: RuntimeContext, invoke: HostedInvocation, tuple: CheckpointTuple): Promise<void> {
+  const pendingWrites = reopenInterrupts(tuple.pendingWrites ?? []);
+  return commitSibling(run, { ...invoke, label: forkLabel(invoke.label) }, { ...tuple, pendingWrites });
+}
+
+/** Commits a copy of `tuple` and its pending writes under a new ID. Its tasks and interrupts keep theirs. */
+export async function commitSibling(
   { saver, scope: { threadId, ports } }: RuntimeContext,
   { label, base, residency, holder }: HostedInvocation,
   tuple: CheckpointTuple,
@@ -38,7 +44,7 @@ export async function forkForResume(
   const parentId = tuple.parentConfig?.configurable?.checkpoint_id ?? null;
   const build: CheckpointFactory = async ({ seq, runId }) =>
     (await buildCheckpoint(serialized, { ns: "", parentId, runId, atMs }, seq, undefined, serde)).checkpoint;
-  const writes = await reopenInterrupts(tuple.pendingWrites ?? [], copy.id);
+  const writes = await toStoredWrites(tuple.pendingWrites ?? [], copy.id);
   const writer = new InvocationWriter({
     saver,
     ports,
@@ -46,7 +52,7 @@ export async function forkForResume(
     threadId: toStoredThreadId(threadId),
     owner: ports.ids.next(),
     holder,
-    label: forkLabel(label),
+    label,
     expected: { at: "read", commitId: base },
     releaseAfterMs: defaultReleaseAfterMs,
     activeWriters: new Set(),
@@ -56,20 +62,24 @@ export async function forkForResume(
 }
 
 /** Keeps each task's last interrupt, and the resume values of its earlier ones. */
-async function reopenInterrupts(
-  writes: readonly CheckpointPendingWrite[],
-  checkpointId: string,
-): Promise<TaskWrites[]> {
+function reopenInterrupts(writes: readonly CheckpointPendingWrite[]): CheckpointPendingWrite[] {
   const finished = finishedTaskIds(writes);
   const interrupted = new Set(writes.filter(([, channel]) => channel === INTERRUPT).map(([taskId]) => taskId));
-  const rows = [...interrupted].map(async (taskId) => {
+  return [...interrupted].flatMap((taskId) => {
     const valuesOf = (name: string) =>
       writes.filter(([id, channel]) => id === taskId && channel === name).map(([, , value]) => value);
     const given = (valuesOf(RESUME).at(-1) ?? []) as unknown[];
     const kept = finished.has(taskId) ? given.slice(0, -1) : given;
-    const reopened = valuesOf(INTERRUPT).map((value): [string, unknown] => [INTERRUPT, value]);
-    if (kept.length > 0) reopened.push([RESUME, kept]);
-    return toTaskWrites({ ns: "", checkpointId, taskId, path: "" }, await serializeWrites(reopened, serde));
+    const reopened = valuesOf(INTERRUPT).map((value): CheckpointPendingWrite => [taskId, INTERRUPT, value]);
+    if (kept.length > 0) reopened.push([taskId, RESUME, kept]);
+    return reopened;
+  });
+}
+
+async function toStoredWrites(writes: readonly CheckpointPendingWrite[], checkpointId: string): Promise<TaskWrites[]> {
+  const rows = [...Map.groupBy(writes, ([taskId]) => taskId)].map(async ([taskId, ofTask]) => {
+    const values = ofTask.map(([, channel, value]): [string, unknown] => [channel, value]);
+    return toTaskWrites({ ns: "", checkpointId, taskId, path: "" }, await serializeWrites(values, serde));
   });
   return (await Promise.all(rows)).flat();
 }

@@ -33,6 +33,7 @@ import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
+import { commitSibling } from "../interrupts/fork-for-resume.ts";
 import {
   createLedger,
   type InterruptLedger,
@@ -61,6 +62,8 @@ export class CompanionThreadSync {
   /** Set while the thread's latest checkpoint holds a result in the format of release 0.1. */
   #resultCheckpointId: string | undefined;
   #companionHead: ThreadHead | undefined;
+  /** The latest checkpoint of the run's thread, if a failover has taken it from the companion (P32). */
+  #lostStep: StoredCheckpoint | undefined;
   #wrapperInvocation: WrapperInvocation | undefined;
   #ledger: InterruptLedger | undefined;
   #pending: PendingState | undefined;
@@ -128,7 +131,20 @@ export class CompanionThreadSync {
     const resultLedger = isWrapper ? readLedger(latest.writes) : undefined;
     this.#resultCheckpointId = resultLedger && latest?.checkpoint.checkpointId;
     const inherited = isWrapper ? (resultLedger ?? readWrapperLedger(latest)) : undefined;
-    if (head?.checkpointId) await this.moveTo(head.checkpointId, inherited);
+    this.#lostStep = undefined;
+    if (!head?.checkpointId) return;
+    if (latest && !isWrapper && latest.checkpoint.checkpointId !== head.checkpointId) {
+      const original = await saver.get(toStoredThreadId(scope.threadId), "", latest.checkpoint.checkpointId);
+      if (!original) this.#lostStep = latest;
+    }
+    await this.moveTo(head.checkpointId, inherited);
+  }
+
+  /** @throws `DataLoss` if the question that callers see is from a lost step, since its answer would go to an earlier one. */
+  checkQuestionExists(): void {
+    if (!this.#lostStep || !readLedger(this.#lostStep.writes)?.interrupts.length) return;
+    const text = `Cannot resume thread ${this.#run.scope.threadId}: the step that asked is no longer stored, as after a failover. Call invoke(null, config) to get the current question.`;
+    throw new AgentmaticError("DataLoss", text, { details: { field: "resume" } });
   }
 
   /** Makes a LangGraph checkpoint the current one, publishing it if necessary. */
@@ -146,6 +162,7 @@ export class CompanionThreadSync {
     const ledger = inherited ?? (await createLedger(interruptsOf(tuple)));
     const options = { ...this.#publishOptions, adopted: true } as const;
     await this.#publisher.publish({ tuple, writes: [] }, options, toLedgerWrites(ledger, checkpointId));
+    this.#lostStep = undefined;
     this.#ledger = ledger;
     this.#pending = undefined;
     this.#resultCheckpointId = undefined;
@@ -154,6 +171,7 @@ export class CompanionThreadSync {
   async publish(superstep: StoredSuperstep): Promise<void> {
     await this.failoverCheck.trackPublication(() => this.#publisher.publish(superstep, this.#publishOptions));
     this.#run.scope.streamedText?.clear();
+    this.#lostStep = undefined;
     this.#ledger = undefined;
     this.#pending = undefined;
     this.#resultCheckpointId = undefined;
@@ -190,6 +208,7 @@ export class CompanionThreadSync {
     stoppedWrites: readonly TaskWrites[] = [],
   ): Promise<void> {
     const { journal, runId } = this.#run.scope;
+    if (this.#lostStep && status === "interrupted") await this.#supersedeLostStep();
     if (!error) await this.failoverCheck.confirm();
     const { checkpointId, next } = this.snapshot;
     const writes: TaskWrites[] = ledger && checkpointId ? this.#toLedgerWrites(ledger) : [];
@@ -222,6 +241,13 @@ export class CompanionThreadSync {
       };
     };
     await journal.finish({ ns: "", build });
+  }
+
+  /** Readers look for questions at the latest checkpoint, and an ID is published only once. The run therefore pauses at a copy. */
+  async #supersedeLostStep(): Promise<void> {
+    await this.sync();
+    await commitSibling(this.#run, this.invoke, await this.readTuple());
+    await this.sync();
   }
 
   /** A run on such a thread would start from empty state, although the service shows the imported one. */
