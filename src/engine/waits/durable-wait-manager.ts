@@ -34,7 +34,7 @@ import {
   selectEndedWaits,
   type WaitInterrupt,
 } from "../../storage/waits/pending-waits.ts";
-import { SignalInbox } from "../../storage/waits/signal-inbox.ts";
+import { hasConsumed, SignalInbox } from "../../storage/waits/signal-inbox.ts";
 import { type WakeInput, wakeInputOf } from "../../storage/waits/wake-run-request.ts";
 import { asInfrastructureCall, InfrastructureError } from "../execution/infrastructure-error.ts";
 import { earlierResumeValues } from "../interrupts/resume-writes.ts";
@@ -162,11 +162,18 @@ export class DurableWaitManager {
     // An earlier attempt may have crashed between the two steps.
     await this.#removeDeliveredSignals(answered.writes);
     const waits = pendingWaits(answered);
-    const signals = awaitsSignal(waits) ? await this.#callStore(() => this.#inbox.list()) : [];
+    const inbox = awaitsSignal(waits) ? await this.#callStore(() => this.#inbox.read()) : undefined;
+    const signals = inbox?.signals ?? [];
     if (signals.length > 0) await this.#checkRuleIsCurrent(claimRule);
     // Use the run's admission time as the current time. It comes from the clock that fired the timer, and it does not
     // expire an interrupt whose answer was submitted in time but is still queued.
-    const writes = buildEndWrites(answered, selectEndedWaits(waits, signals, this.#spec.createdAtMs), this.#spec.runId);
+    const ended = selectEndedWaits(waits, signals, this.#spec.createdAtMs);
+    const lost = waits.find(({ id }) => hasConsumed(inbox, id) && !ended.some((end) => end.id === id && end.signal));
+    if (lost) {
+      const text = `A store failover lost the signal "${lost.wait.signal}". Send it with a new idempotency key, and retry the run.`;
+      throw new AgentmaticError("DataLoss", text, { details: { reason: "signal-lost" } });
+    }
+    const writes = buildEndWrites(answered, ended, this.#spec.runId);
     if (writes.length === 0) return writes;
     await this.#journal.save(writes);
     await this.#journal.flush();
@@ -260,11 +267,13 @@ export class DurableWaitManager {
    * by the second write of the delivery. One that happens later loses the delivery only together with the mark.
    */
   async #removeDeliveredSignals(writes: readonly TaskWrites[]): Promise<void> {
-    const ids = new Set(resumeValuesIn(writes).flatMap(({ signalId }) => signalId ?? []));
+    const deliveries = resumeValuesIn(writes).filter(({ signalId }) => signalId);
+    const ids = new Set(deliveries.map(({ signalId }) => signalId!));
+    const waitIds = deliveries.map(({ id }) => id);
     while (ids.size > 0 && (await this.#callStore(() => this.#inbox.markDelivered(ids)))) {
       await this.#journal.save(writes.filter((write) => resumeValuesIn([write]).some(({ signalId }) => signalId)));
       await this.#journal.flush();
-      if (await this.#callStore(() => this.#inbox.removeDelivered(ids))) return;
+      if (await this.#callStore(() => this.#inbox.removeDelivered(ids, waitIds))) return;
     }
   }
 

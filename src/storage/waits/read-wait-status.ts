@@ -17,7 +17,7 @@ import {
   selectEndedWaits,
   type WaitInterrupt,
 } from "./pending-waits.ts";
-import { SignalInbox } from "./signal-inbox.ts";
+import { hasConsumed, SignalInbox } from "./signal-inbox.ts";
 
 export type WaitStatus =
   /** `due` means that the wake run should start now. A held run has no waits of its own. */
@@ -49,13 +49,14 @@ async function readThread(saver: Saver, { spec, state }: RunRecord, ports: Ports
     waits = pendingWaits(await saver.get(threadId, "")).filter(isOwn);
   }
   if (waits.length === 0) return { kind: "none" };
-  const signals = awaitsSignal(waits) ? await new SignalInbox(saver, threadId, ports).list() : [];
+  const inbox = awaitsSignal(waits) ? await new SignalInbox(saver, threadId, ports).read() : undefined;
   const childrenDueMs = await readChildWaitDueMs(saver, threadId, waits, ports);
   const nowMs = ports.clock.wallMs();
   const isDue =
     state.cancelRequested ||
     Math.min(earliestDueMs(waits), childrenDueMs) <= nowMs ||
-    selectEndedWaits(waits, signals, nowMs).length > 0;
+    selectEndedWaits(waits, inbox?.signals ?? [], nowMs).length > 0 ||
+    waits.some(({ id }) => hasConsumed(inbox, id));
   if (childrenDueMs <= nowMs && !state.cancelRequested) {
     // The run that answered a child's question stays to take the result. A wake run behind it would keep the thread busy.
     const active = await activeRun(saver, threadId);

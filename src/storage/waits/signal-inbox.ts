@@ -15,6 +15,7 @@ export const maxPendingSignals = 100;
 /** Leaves room in the document for the idempotency keys. */
 export const maxPendingBytes = 49_152;
 const maxRememberedKeys = 500;
+const maxRememberedWaits = 32;
 /** Each conflict means that another writer succeeded, so this is enough for concurrent senders to fill the inbox. */
 const maxWriteAttempts = 2 * maxPendingSignals;
 
@@ -28,13 +29,15 @@ export interface StoredSignal extends Owner {
   readonly isDelivered?: true;
 }
 
-interface Inbox {
+export interface Inbox {
   readonly format: 1;
   /** Oldest first. */
   readonly signals: readonly StoredSignal[];
   /** Hashes of the latest idempotency keys. They outlive their signals, because a sender may retry late. */
   readonly keys: readonly string[];
   readonly lastSentAtMs: number;
+  /** Hashes of the latest waits that have consumed a signal. Absent before release 0.4. */
+  readonly consumers?: readonly string[];
 }
 
 const emptyInbox: Inbox = { format: 1, signals: [], keys: [], lastSentAtMs: 0 };
@@ -51,7 +54,11 @@ export class SignalInbox {
   }
 
   async list(): Promise<readonly StoredSignal[]> {
-    return decodeInbox(await this.#store.getDocument(this.#key)).signals;
+    return (await this.read()).signals;
+  }
+
+  async read(): Promise<Inbox> {
+    return decodeInbox(await this.#store.getDocument(this.#key));
   }
 
   /** Returns false if the signal was already received. Throws `ResourceExhausted` if the inbox is full. */
@@ -69,7 +76,7 @@ export class SignalInbox {
     if (bytes > maxPendingBytes)
       throw invalid("payload", `is ${bytes} bytes, which exceeds the limit of ${maxPendingBytes}; send a reference`);
     // A signal without a key gets one, because a store may report a conflict for a write that it applied and retried.
-    const key = bytesToHex(sha256(utf8ToBytes(`${name}\n${idempotencyKey ?? signal.id}`))).slice(0, 24);
+    const key = hashText(`${name}\n${idempotencyKey ?? signal.id}`);
     let isNew = true;
     await this.#update((inbox) => {
       if (inbox.keys.includes(key)) {
@@ -106,13 +113,16 @@ export class SignalInbox {
     return isAnyHere;
   }
 
-  /** Removes those of the signals that are marked as delivered. Returns false if others remain. */
-  async removeDelivered(ids: ReadonlySet<string>): Promise<boolean> {
+  /** Removes those of the signals that are marked as delivered, and notes the waits that took them. Returns false if others remain. */
+  async removeDelivered(ids: ReadonlySet<string>, waitIds: readonly string[]): Promise<boolean> {
     let isComplete = true;
     await this.#update((inbox) => {
       const signals = inbox.signals.filter(({ id, isDelivered }) => !(isDelivered && ids.has(id)));
       isComplete = !signals.some(({ id }) => ids.has(id));
-      return signals.length === inbox.signals.length ? undefined : { ...inbox, signals };
+      const consumers = [
+        ...new Set([...(inbox.consumers ?? []), ...waitIds.slice(-maxRememberedWaits).map(hashText)]),
+      ].slice(-maxRememberedWaits);
+      return signals.length === inbox.signals.length ? undefined : { ...inbox, signals, consumers };
     });
     return isComplete;
   }
@@ -133,6 +143,15 @@ export class SignalInbox {
     }
     throw new AgentmaticError("Unavailable", "Too many signals are being sent to this thread at once. Try again.");
   }
+}
+
+/** A pending wait has consumed a signal only if its thread has gone back in time without the inbox, as in Redis Cluster (P32). */
+export function hasConsumed(inbox: Inbox | undefined, waitId: string): boolean {
+  return inbox?.consumers?.includes(hashText(waitId)) === true;
+}
+
+function hashText(text: string): string {
+  return bytesToHex(sha256(utf8ToBytes(text))).slice(0, 24);
 }
 
 /** Returns an inbox's stored value with only the signals of some senders, or undefined if that leaves none. */

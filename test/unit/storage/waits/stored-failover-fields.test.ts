@@ -40,7 +40,7 @@ test("a held run whose wake run is gone is listed under its previous ID", async 
 test("only a signal that is marked as delivered is removed", async () => {
   const inbox = new SignalInbox(await openStore(), "t", systemPorts);
 
-  expect(await inbox.removeDelivered(new Set(["s1", "s2"]))).toBe(false);
+  expect(await inbox.removeDelivered(new Set(["s1", "s2"]), [])).toBe(false);
   expect(await inbox.list()).toMatchObject([{ id: "s2", payload: 2 }]);
 });
 
