@@ -113,16 +113,18 @@ export class ClientApi {
     const limits = [...caller.rules, ...body.within, caller.context.residency].filter((each) => each !== undefined);
     const rule = intersectAllRules(limits.map((each) => expandRule(each, zones)));
     const isEndUser = caller.endUser !== undefined;
-    const { graph, isAgent } = await this.#graphs.get({
-      name: body.graph,
-      version: body.version,
-      threadId,
-      rule,
-      isEndUser,
-    });
+    const [{ graph, isAgent }] = await Promise.all([
+      this.#graphs.get({
+        name: body.graph,
+        version: body.version,
+        threadId,
+        rule,
+        isEndUser,
+      }),
+      scope.checkThread(saver, config, body.graph),
+    ]);
     if (isEndUser && isAgent()) checkEndUserAgentInput(body);
     if (isEndUser) checkEndUserView(name, body, graph.plan, isAgent());
-    await scope.checkThread(saver, config, body.graph);
     const checkRegion = async () => {
       if (caller.region === undefined) return;
       for (const each of [

@@ -1,3 +1,4 @@
+import type { Plan } from "../../engine/graph/execution-plan.ts";
 import type { Ports } from "../../ports.ts";
 import { servesVersion } from "../../run/graph-version.ts";
 import { zoneOf } from "../../run/ids.ts";
@@ -59,7 +60,7 @@ export class StandInGraphs {
     const zone = saver.zones ? zoneOf(threadId) : "";
     const key = JSON.stringify([name, version, zone, rule, isEndUser]);
     const cached = this.#graphs.get(key);
-    if (cached) return cached;
+    if (cached && !isEndUser) return cached;
     let parsesContext = false;
     let isAgent = false;
     const readPlan = async () => {
@@ -78,6 +79,8 @@ export class StandInGraphs {
     };
     const options = { cluster, checkpointer: saver, ports };
     const plan = await readPlan();
+    // An end user's call is checked before the graph refreshes its plan, and a deploy may have made channels private.
+    if (cached?.isAgent() === isAgent && hasSameOutput(cached.graph.plan, plan)) return cached;
     const graph =
       version === undefined
         ? (new DeployFollowingGraph(plan, readPlan, options) as unknown as CompiledGraph)
@@ -87,6 +90,10 @@ export class StandInGraphs {
     if (this.#graphs.size > maxCachedGraphs) this.#graphs.delete(this.#graphs.keys().next().value!);
     return standIn;
   }
+}
+
+function hasSameOutput(first: Plan, second: Plan): boolean {
+  return JSON.stringify(first.output) === JSON.stringify(second.output);
 }
 
 /**

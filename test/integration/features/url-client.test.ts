@@ -6,6 +6,7 @@ import { z } from "zod";
 import { ClusterConfig, jwtAccess, parseTokens, runsFetch, tokenAccess } from "../../../adapters/cluster/mod.ts";
 import type { RunsFetchOptions } from "../../../adapters/cluster/server/runs-fetch-handler.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
+import { registerGraphsInCatalog } from "../../../src/cluster/worker/register-graphs-in-catalog.ts";
 import {
   Agent,
   Annotation,
@@ -18,6 +19,7 @@ import {
   StateGraph,
   tool,
 } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { type Access, readBearerToken } from "../../../src/run/auth/grant.ts";
 import { connect, connectGraph, type ServerOptions } from "../../../src/sdk/agent/remote/mod.ts";
 import { type ChatHandlerOptions, chatHandler, connectDurable, durable } from "../../../src/sdk/ai-sdk/mod.ts";
@@ -70,6 +72,9 @@ const scoring = new StateGraph({ score: Annotation<string>() }, { input: [], out
   .addEdge(START, "rate")
   .addEdge(START, "ask")
   .compile({ name: "scoring" });
+const saving = entrypoint("saving", async (_input: object, context) =>
+  entrypoint.final({ value: "shown", save: await context.task("rate", () => "hidden") }),
+);
 const briefed = durable(
   new ToolLoopAgent({
     model: scriptedModel(({ prompt }) => (prompt.at(-1)!.role === "tool" ? "Done." : toolCall("look", {}))),
@@ -127,7 +132,7 @@ async function startServer(
   const saver = new MemorySaver({ store, region, zone });
   const graphs = [buildOrders(), sleeper, support.graph, euOnly.graph, refunds.graph, bookings.graph];
   const worker = await serveWorker({
-    graphs: [...graphs, undeclared, scoring, briefed.graph],
+    graphs: [...graphs, undeclared, scoring, saving, briefed.graph],
     region,
     store: new MemorySaver({ store, region, zone }),
     listen: "127.0.0.1:0",
@@ -142,7 +147,12 @@ async function startServer(
   const handle = runsFetch(cluster.coordinator(saver), { access, basePath: "/agents", ...more });
   const fetch = vi.fn((target: string, init: RequestInit) => handle(new Request(target, init)));
   const runs = () => saver.listRuns({ limit: 100 });
-  return { runs, fetch, options: { url: `${url}/agents/`, token: tokens.web, region, fetch } satisfies ServerOptions };
+  return {
+    saver,
+    runs,
+    fetch,
+    options: { url: `${url}/agents/`, token: tokens.web, region, fetch } satisfies ServerOptions,
+  };
 }
 
 async function openChat(options: ServerOptions, handlerOptions: Partial<ChatHandlerOptions> = {}, name = "support") {
@@ -435,6 +445,36 @@ describe("credentials", () => {
     );
     await expect(graph.getState({ threadId }, { subgraphs: true })).rejects.toThrow(denied);
     await expect(graph.getState({ configurable: { thread_id: threadId, checkpoint_ns: "a" } })).rejects.toThrow(denied);
+  });
+
+  it.each(["narrows", "removes"])("follow a deploy that %s the output that an end user reads", async (change) => {
+    const { options, saver } = await startServer(byName);
+    const threadId = "user:ilse/t1";
+    const deploy = (plan: typeof scoring.plan) => registerGraphsInCatalog(saver, systemPorts, [plan], false);
+    const graph = await connectGraph("scoring", { ...options, token: "ilse" });
+    await deploy({ ...scoring.plan, output: ["score"] });
+    await graph.invoke({}, { threadId });
+    await graph.invoke(new Command({ resume: true }), { threadId });
+    const read = async () => (await graph.getState({ threadId }))?.values;
+    expect(await read()).toEqual({ score: "hidden" });
+    const { hasDeclaredInterface: _declared, ...closed } = scoring.plan;
+    await deploy(change === "narrows" ? scoring.plan : closed);
+    if (change === "narrows") expect(await read()).toEqual({});
+    else await expect(read()).rejects.toThrow(denied);
+  });
+
+  it("keep an entrypoint's saved value and task results from an end user", async () => {
+    const { options } = await startServer(byName);
+    const threadId = "user:ilse/t1";
+    const graph = await connectGraph("saving", { ...options, token: "ilse" });
+    const seen = JSON.stringify([
+      await graph.invoke({}, { threadId }),
+      await collect(graph.stream({}, { threadId, streamMode: "values" })),
+      await graph.getState({ threadId }),
+      await collect(graph.getStateHistory({ threadId })),
+    ]);
+    expect(seen).toContain("shown");
+    expect(seen).not.toContain("hidden");
   });
 
   it("let an end user neither read nor continue a thread through another graph", async () => {
