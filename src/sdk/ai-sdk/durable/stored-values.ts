@@ -43,6 +43,7 @@ export function mapValues<Value, Result>(
 function storeObject(value: object, store: (item: unknown) => unknown): unknown {
   if (Array.isArray(value)) return Array.from(value, store);
   if (value instanceof Date || value instanceof URL) return value;
+  if (value.constructor === RegExp) return new RegExp(value as RegExp);
   if (value instanceof Uint8Array || value instanceof ArrayBuffer)
     return "toJSON" in value ? { [tag]: "buffer", data: new Uint8Array(value) } : new Uint8Array(value);
   if (value instanceof Map) return new Map([...value].map(store) as [unknown, unknown][]);

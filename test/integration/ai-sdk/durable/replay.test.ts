@@ -80,6 +80,14 @@ describe.each(["generate", "stream"])("tool input in %s", (mode) => {
     expect(await run(z.object({}).transform(() => comparable))).toMatchObject([{ output: comparable }]);
   });
 
+  test("may hold a regular expression, which a replay compares", async () => {
+    const [{ output }] = await run(z.object({}).transform(() => ({ pattern: /a+/i })));
+    expect(output).toEqual({ pattern: /a+/i });
+    let count = 0;
+    const changing = z.object({}).transform(() => ({ pattern: new RegExp(`a${++count}`) }));
+    await expect(run(changing)).rejects.toEqual(failedWith("FailedPrecondition"));
+  });
+
   test("of a provider-executed tool keeps a generated default", async () => {
     let count = 0;
     const inputSchema = z.object({}).transform(() => ({ n: ++count }));

@@ -83,7 +83,7 @@ function findOpaqueValue(input: unknown): string | undefined {
     if (typeof value === "function") return "a function";
     if (typeof value !== "object" || value === null) continue;
     if ("toJSON" in value && typeof value.toJSON === "function") continue;
-    if (ArrayBuffer.isView(value) || value instanceof ArrayBuffer) continue;
+    if (ArrayBuffer.isView(value) || value instanceof ArrayBuffer || value.constructor === RegExp) continue;
     const isCollection = Array.isArray(value) || value instanceof Map || value instanceof Set;
     if (!isCollection && !isPlainObject(value)) return `an instance of ${value.constructor?.name}`;
     for (const item of isCollection ? value : Object.values(value)) values.add(item);
