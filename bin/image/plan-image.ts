@@ -258,7 +258,7 @@ function checkInlineEnv(config: ProjectConfig | undefined): void {
   for (const [name, value] of Object.entries(typeof config?.env === "object" ? config.env : {})) {
     const isKey = keyName.test(name) && /^(?=.*\d)\S{16,}$/.test(String(value));
     const url = URL.parse(String(value));
-    if (isKey || (url?.password && !isLoopback(url.hostname)))
+    if (isKey || (url?.password && !isLoopback(url.hostname) && url.hostname !== "[::1]"))
       throw invalid(
         `env.${name}`,
         'in langgraph.json is a credential that would be in the image; move the variables to a file, and set "env": ".env"',

@@ -31,6 +31,7 @@ test("a key in the env of langgraph.json stops the build, and a placeholder does
   };
   expect(() => planWith("test-0123456789abcdef")).toThrow(invalidField("env.MODEL_API_KEY"));
   expect(() => planWith("postgres://app:pw@db.invalid/app", "DB")).toThrow(invalidField("env.DB"));
-  expect(planWith("postgres://app:pw@localhost/app", "DB").warnings.join()).toContain("DB");
+  for (const host of ["localhost", "[::1]"])
+    expect(planWith(`postgres://app:pw@${host}/app`, "DB").warnings.join()).toContain("DB");
   expect(planWith("not-needed").warnings.join()).toContain("MODEL_API_KEY");
 });
