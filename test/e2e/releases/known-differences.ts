@@ -6,9 +6,6 @@ import type { Release } from "../../support/releases.ts";
 
 export const knownDifferences: Record<Release, Record<string, readonly string[]>> = {
   "0.1.0": {
-    "expects the result of a tool to be lost if it holds a Map": [
-      "unit/agent/react: a result that JSON would change in silence",
-    ],
     "mocks an internal module": ["features/runner-import: where the runner's module could not be loaded"],
     "compares all details of an error, which gained `field`": ["unit/graph/builder: a node's options out of bounds"],
     "expects a default that 0.2.0 changed, and that an option restores": [
@@ -41,9 +38,6 @@ export const knownDifferences: Record<Release, Record<string, readonly string[]>
     ],
   },
   "0.2.0": {
-    "expects the result of a tool to be lost if it holds a Map": [
-      "unit/agent/react-agent: fails the run with the path of a tool result that JSON cannot represent",
-    ],
     "expects stopped text to be lost": ["in process", "on workers", "on peers"].map(
       (where) => `unit/ai-sdk/chat-handler: chatHandler ${where} cancels an answer on the stop route`,
     ),
@@ -66,9 +60,6 @@ export const knownDifferences: Record<Release, Record<string, readonly string[]>
     ],
   },
   "0.3.0": {
-    "expects the result of a tool to be lost if it holds a Map": [
-      "unit/agent/react-agent: fails the run with the path of a tool result that JSON cannot represent",
-    ],
     "expects a state update to pass a pending run, unlike in LangGraph": [
       "integration/langgraph-api/run-management: a delayed run does not block state updates",
     ],

@@ -205,13 +205,13 @@ test("passes the validated input and the call's context to a tool", async () => 
 test("fails the run with the path of a tool result that JSON cannot represent", async () => {
   const bad = tool({
     name: "bad",
-    description: "Returns a WeakMap",
+    description: "Returns a Map",
     input: z.object({}),
-    execute: () => ({ rows: [{ at: new Date(0), missing: undefined }, { tags: new WeakMap() }] }),
+    execute: () => ({ rows: [{ at: new Date(0), missing: undefined }, { tags: new Map() }] }),
   });
   const error = await runToolCalls([bad], ["1", "bad", {}]).catch((thrown: Error) => thrown);
   expect(error).toMatchObject({ code: "NodeFailed", details: { node: "tools" } });
-  expect((error as Error).message).toEqual(mentioning('"bad"', "result.rows[1].tags", "WeakMap"));
+  expect((error as Error).message).toEqual(mentioning('"bad"', "result.rows[1].tags", "Map"));
 });
 
 test("sends a bigint, NaN or an infinity in a tool result as text", async () => {

@@ -7,13 +7,20 @@ import { AgentmaticError } from "../../../../errors.ts";
 const maxDepth = 100;
 /** Shared references are expanded at every occurrence, so a small object graph can grow exponentially. */
 const maxValues = 1_000_000;
+/** What an error recommends in place of the most common values that JSON lacks. */
+const replacements: Readonly<Record<string, string>> = {
+  Map: "Object.fromEntries(map)",
+  Set: "[...set]",
+  Uint8Array: "text, or a file in a ToolOutput",
+  ArrayBuffer: "text, or a file in a ToolOutput",
+};
 
 /**
  * Converts a value like `JSON.stringify`: it calls `toJSON` and omits `undefined` fields. A bigint, NaN and the infinities
- * become their text, which loses nothing, whereas `null` would hide them. A Set or a typed array becomes an array, a Map an
- * array of pairs, and bytes become `{ base64 }`.
+ * become their text, which loses nothing, whereas `null` would hide them.
  *
- * @throws `StateNotSerializable`, with the path, for values that JSON cannot preserve, such as functions and promises.
+ * @throws `StateNotSerializable`, with the path, for values that JSON cannot preserve: Map, Set, bytes, functions and
+ * symbols.
  */
 export function toJson(value: unknown, path: string, depth = 0, visited = { values: 0 }): JSONValue {
   if (++visited.values > maxValues) throw notSerializableError(path, `exceeds the limit of ${maxValues} values`);
@@ -25,24 +32,18 @@ export function toJson(value: unknown, path: string, depth = 0, visited = { valu
   if (depth > maxDepth)
     throw notSerializableError(path, `is nested deeper than ${maxDepth} levels, or contains itself`);
   if ("toJSON" in value && typeof value.toJSON === "function") return toJson(value.toJSON(), path, depth + 1, visited);
-  const kind = Object.prototype.toString.call(value).slice(8, -1);
-  if (kind === "Uint8Array" || kind === "ArrayBuffer")
-    return {
-      base64: btoa(Array.from(new Uint8Array(value as ArrayBuffer), (byte) => String.fromCharCode(byte)).join("")),
-    };
   // `Array.from` also visits the holes of sparse arrays, which become null.
-  if (Array.isArray(value) || kind === "Map" || kind === "Set" || (ArrayBuffer.isView(value) && kind !== "DataView"))
-    return Array.from(value as Iterable<unknown>, (item, index) =>
-      toJson(item, `${path}[${index}]`, depth + 1, visited),
-    );
-  if (kind !== "Object") throw notSerializableError(path, `is of type ${kind}`);
+  if (Array.isArray(value))
+    return Array.from(value, (item, index) => toJson(item, `${path}[${index}]`, depth + 1, visited));
+  const kind = Object.prototype.toString.call(value).slice(8, -1);
+  if (kind !== "Object") throw notSerializableError(path, `is of type ${kind}`, replacements[kind]);
   // LangGraph.js tools may return a Command. Reject it here, because it would be silently ignored.
   if (isCommand(value)) throw notSerializableError(path, "is a Command");
   const fields = Object.entries(value).filter(([, field]) => field !== undefined);
   return Object.fromEntries(fields.map(([key, field]) => [key, toJson(field, `${path}.${key}`, depth + 1, visited)]));
 }
 
-function notSerializableError(path: string, problem: string): AgentmaticError {
-  const message = `${path}: ${problem}, which cannot be sent to a model as JSON; return plain values. The tool has already run, and resuming the run does not repeat it.`;
+function notSerializableError(path: string, problem: string, replacement = "plain values"): AgentmaticError {
+  const message = `${path}: ${problem}, which cannot be sent to a model as JSON; return ${replacement}. The tool has already run, and resuming the run does not repeat it.`;
   return new AgentmaticError("StateNotSerializable", message, { details: { path } });
 }

@@ -145,12 +145,12 @@ test.each([undefined, 60_000, { idleTimeout: 60_000 }])("a hung model falls back
 });
 
 test("resuming after a result could not be converted does not repeat the tool", async () => {
-  const execute = vi.fn(() => new WeakMap());
+  const execute = vi.fn(() => new Map());
   const agent = builder()
     .llm(scriptedModel([toolCall("pay", {}), "ok"]))
     .tools(pay(execute))
     .build();
-  await expect(agent.invoke("Pay", thread)).rejects.toThrow("WeakMap");
+  await expect(agent.invoke("Pay", thread)).rejects.toThrow("Map");
   expect(JSON.stringify(await agent.invoke(null, thread))).toContain("The tool ran");
   expect(execute).toHaveBeenCalledOnce();
 });

@@ -73,13 +73,6 @@ test("rejects an invalid definition and names the tool and field", () => {
   );
 });
 
-test("converts collections and bytes without loss", () => {
-  const bytes = Uint8Array.of(0, 104, 105);
-  const map = new Map<unknown, unknown>().set(1, new Set(["a"])).set("1", Float32Array.of(0.5));
-  expect(JSON.stringify(toJson(map, "r"))).toBe('[[1,["a"]],["1",[0.5]]]');
-  expect(toJson([bytes.subarray(1), bytes.buffer], "r")).toEqual([{ base64: "aGk=" }, { base64: "AGhp" }]);
-});
-
 test("converts results like JSON.stringify and rejects lossy values with their path", () => {
   const rows = [{ at: new Date(0), url: new URL("https://example.org/"), gone: undefined }, [null, undefined, 1]];
   expect(toJson(rows, "r")).toEqual(JSON.parse(JSON.stringify(rows)));
@@ -92,7 +85,8 @@ test("converts results like JSON.stringify and rejects lossy values with their p
   const cases: [value: unknown, path: string, mention: Mention][] = [
     [shared, expect.any(String), 1_000_000],
     [{ a: [Symbol()] }, "r.a[0]", "symbol"],
-    [{ s: new Set([Promise.resolve()]) }, "r.s[0]", "Promise"],
+    [{ s: new Set() }, "r.s", "Set"],
+    [new Uint8Array(2), "r", "Uint8Array"],
     [{ f: () => 0 }, "r.f", "function"],
     [cycle, expect.any(String), "r.self.self"],
     [[new Command({ goto: "next" })], "r[0]", "Command"],
