@@ -68,6 +68,9 @@ const definitions: Record<Capability, CapabilityDefinition> = {
 /** The capabilities of this release's workers. */
 export const workerCapabilities: readonly Capability[] = Object.keys(definitions) as Capability[];
 
+/** The capabilities that stored data can make necessary. */
+export const storedNeeds: readonly Capability[] = ["call-identity", "child-residency", "kept-messages"];
+
 /** Returns the capabilities that a worker needs to execute the run. */
 export function requiredCapabilities(spec: RunSpec, settings: RunSettings): readonly Capability[] {
   return workerCapabilities.filter((name) => definitions[name].isNeededBy?.(spec, settings));

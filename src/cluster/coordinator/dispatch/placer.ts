@@ -7,7 +7,7 @@ import { retryModeOf } from "../../../run/lifecycle/crash-retry-isolation.ts";
 import { listRunsToCancel } from "../../../run/lifecycle/multitask-strategies.ts";
 import { checkWireLimits } from "../../../run/request/build-run-spec.ts";
 import { currentGraph, type HandoffReason, keyOf, logNames, type RunRecord } from "../../../run/run-record.ts";
-import { hasCapability, requiredCapabilities } from "../../../run/worker-capabilities.ts";
+import { hasCapability, requiredCapabilities, storedNeeds } from "../../../run/worker-capabilities.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { exponentialDelayMs, withJitter } from "../../../util/backoff.ts";
 import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
@@ -23,7 +23,6 @@ import type { ConsensusClient } from "./consensus-client.ts";
 import { DispatchSender, type DispatchSenderOptions } from "./dispatch-sender.ts";
 import type { MemoryStoreAffinity } from "./memory-store-affinity.ts";
 import { hasBegunWork, needsCleanup } from "./needs-cleanup.ts";
-import { readStoredNeeds, storedNeeds } from "./read-stored-needs.ts";
 import type { ResidencyReadGuard } from "./residency-read-guard.ts";
 import { placementBackoff, placementBackoffMs, storeBackoff } from "./retry-delays.ts";
 import type { RetrySleeper } from "./retry-sleeper.ts";
@@ -336,10 +335,11 @@ export class Placer {
     const { fleet, residencyGuard } = this.#options;
     const { spec, state } = tracked.record;
     const releaseSlot = link.reserve();
+    const readNeeds = async () => (await import("./read-stored-needs.ts")).readStoredNeeds(this.#options, spec.runId);
     // A thread that this process cannot or may not read could need anything.
     const check = residencyGuard
       .threadViolation(tracked)
-      .then((violation) => (violation ? storedNeeds : readStoredNeeds(this.#options, spec.runId)))
+      .then((violation) => (violation ? storedNeeds : readNeeds()))
       .catch((thrown: unknown) => (isInfrastructureError(thrown) ? undefined : storedNeeds));
     this.#checks.set(tracked, check);
     const needs = await check;

@@ -26,9 +26,6 @@ interface StoreAccess {
   readonly ports: Ports;
 }
 
-/** The capabilities that stored data can make necessary. */
-export const storedNeeds: readonly Capability[] = ["call-identity", "child-residency", "kept-messages"];
-
 /** Matches the part of an ID that names a call by a label, or a list that only release 0.4 keeps (docs/internals/replay.md). */
 const labelPattern = /[/!](?:id-[0-9a-f]{24}|(?:part-)?(?:late|shared|trials|borrowed)-\d)/;
 /** Matches the ID of a task or question inside a task, which older workers may look for among the node's own. */
