@@ -66,8 +66,8 @@ export class ChildCalls {
       const { log, child } = await this.#retryIfNeeded(await this.#start(graph, input, options), options);
       const runId = log.idOf(child);
       const handle = { runId, threadId: runId, graph: child.start.graph, parentRunId: log.parent.runId };
-      // A replay must return the same handle as the release that started the child.
-      return child.start.isInTask === undefined ? handle : { ...handle, callKey: child.start.key };
+      const { startId } = child.start;
+      return startId ? { ...handle, startId } : handle;
     };
     return (
       this.#admitStart(options) ?? this.waiter.trackInOrder(this.#resultKey("start", graph, input, options?.id), start)
@@ -96,7 +96,7 @@ export class ChildCalls {
   signalChild(handle: ChildHandle, name: string, payload: unknown = null): Promise<void> {
     return (
       this.waiter.admit() ??
-      this.waiter.trackInOrder(this.#resultKey("signal", name, withoutCallKey(handle)), async () => {
+      this.waiter.trackInOrder(this.#resultKey("signal", name, handle), async () => {
         checkHandle(handle);
         checkSignalName(name);
         const json = stringifyTagged(payload, "payload");
@@ -114,7 +114,7 @@ export class ChildCalls {
   cancelChild(handle: ChildHandle): Promise<void> {
     return (
       this.waiter.admit() ??
-      this.waiter.trackInOrder(this.#resultKey("cancel", "", withoutCallKey(handle)), async () => {
+      this.waiter.trackInOrder(this.#resultKey("cancel", "", handle), async () => {
         const { log, child } = await this.#find(handle);
         if (!child.end && child.cancelled !== "call")
           await this.#writer.append(log, [{ type: "cancel", ...currentTry(child), cause: "call" }]);
@@ -176,7 +176,9 @@ export class ChildCalls {
     scope.cancellation.throwIfStopped();
     const identity = { key, trace, site: mustRepeat ? site : undefined, checkpointId: rootCheckpointId(this.#attempt) };
     const isInTask = this.#attempt.options.within !== undefined;
-    return { log, child: await this.#writer.start(scope, call, { ...identity, isInTask }) };
+    // Programs of release 0.3 may rely on a handle's exact fields.
+    const startId = scope.isStrict ? scope.ports.ids.next() : undefined;
+    return { log, child: await this.#writer.start(scope, call, { ...identity, isInTask, startId }) };
   }
 
   /** Without `install()`, release 0.3 took a call that a task made after an `await` for one of the node's own. */
@@ -227,7 +229,7 @@ export class ChildCalls {
     checkHandle(handle);
     const [log] = await Promise.all([this.#writer.open(handle.parentRunId), this.#attempt.failures.persisting]);
     const child = log.find(handle.runId);
-    if (child && (handle.callKey ?? child.start.key) === child.start.key) return { log, child };
+    if (child && (!handle.startId || handle.startId === child.start.startId)) return { log, child };
     const text = `Child run ${handle.runId} was not found. A handle works only on the thread that started the child, until the parent run expires or a store failover loses the child.`;
     throw new AgentmaticError("NotFound", text);
   }
@@ -245,12 +247,6 @@ export class ChildCalls {
     this.#occurrences.set(hash, occurrence + 1);
     return `${hash}.${occurrence}`;
   }
-}
-
-/** Gives a result the place in the stored order that release 0.3 gives it. */
-function withoutCallKey(handle: ChildHandle): unknown {
-  const { callKey: _callKey, ...rest } = { ...handle };
-  return rest;
 }
 
 function taskKeyOf({ firstTaskId, options }: TaskAttempt): string {

@@ -111,7 +111,7 @@ export class ChildLogWriter {
   async start(
     scope: RunScope,
     call: ChildCall,
-    identity: Pick<StartEntry, "key" | "site" | "trace" | "checkpointId" | "isInTask">,
+    identity: Pick<StartEntry, "key" | "site" | "trace" | "checkpointId" | "isInTask" | "startId">,
   ): Promise<Child> {
     const log = await this.open();
     const { concurrency, detached, handleTaskId, priority = this.#options.spec?.priority } = call.options;

@@ -46,7 +46,7 @@ export class PendingWriteChain {
   async append(writes: readonly TaskWrites[]): Promise<void> {
     for (let earlier = this.#blockerOf(writes); earlier; earlier = this.#blockerOf(writes)) await earlier;
     const isAnswer = writes.some(({ kind }) => kind === "resume");
-    // A replacement cannot stand for its request, since its key also exists without it. An earlier run may have asked too.
+    // A replacement cannot stand for its request, since its key also exists without it. An interrupt's key may exist from an earlier run.
     const added = !isAnswer && writes.findLast((write) => write.kind !== "interrupt" && !this.#saved.find(write));
     const afterWrites = [...this.#latest];
     this.#saved.add(writes);

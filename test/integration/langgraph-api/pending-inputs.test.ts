@@ -3,6 +3,8 @@ import { MessagesAnnotation, START, StateGraph } from "@langchain/langgraph";
 import { afterAll, expect, it } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { StateGraph as NativeGraph, MessagesAnnotation as NativeMessages } from "../../../src/mod.ts";
+import { toWireRunsWithInput } from "../../../src/server/langgraph-api/runs/pending-inputs.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { startCluster, userInput, type Wire } from "./test-cluster.ts";
 
 const hang = () => new Promise<never>(() => {});
@@ -54,4 +56,22 @@ it.each([0, 3_600])("keeps input that is delayed by %i seconds from callers in o
     expect(await readFrom("eu-west-1")).toContain("private");
     expect(await readFrom("us-east-1")).not.toContain("private");
   }
+});
+
+it.each([
+  { details: { assistantId: "a" }, resume: undefined },
+  { details: { assistantId: "a", strategy: "enqueue" }, resume: "yes" },
+])("shows a queued answer only if it came through this API: $details", async ({ details, resume }) => {
+  const input = encodeValue({ kind: "one", value: "yes" });
+  const call: Wire = { graphs: new Map(), readRunInput: async () => ({ kind: "resume", input }) };
+  const run: Wire = {
+    runId: "r",
+    threadId: "t",
+    status: "queued",
+    createdAtMs: 0,
+    graph: { name: "native" },
+    metadata: { __langgraph__: details },
+  };
+  const [shown]: Wire[] = await toWireRunsWithInput(call, [run]);
+  expect(shown.kwargs.command?.resume).toBe(resume);
 });

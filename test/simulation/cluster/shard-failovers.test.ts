@@ -16,7 +16,7 @@ const echo = entrypoint("echo", async (text: string, ctx) => {
 
 /** Each parent returns whether it got what it gave. */
 const parents = [
-  entrypoint("handles", async (_: unknown, ctx) => {
+  entrypoint({ name: "handles", replay: "strict" }, async (_: unknown, ctx) => {
     await ctx.sleep(2_000);
     const first = await ctx.task("start", () => ctx.startChild(echo, "first"));
     await ctx.sleep(2_000);

@@ -340,7 +340,12 @@ export class Placer {
     const check = residencyGuard
       .threadViolation(tracked)
       .then((violation) => (violation ? storedNeeds : readNeeds()))
-      .catch((thrown: unknown) => (isInfrastructureError(thrown) ? undefined : storedNeeds));
+      .catch((thrown: unknown) => {
+        if (isInfrastructureError(thrown)) return undefined;
+        const fields = { ...logNames(spec), code: AgentmaticError.from(thrown).code };
+        this.#options.ports.logger.log("warn", "Failed to read a run's thread; waiting for a newer worker", fields);
+        return storedNeeds;
+      });
     this.#checks.set(tracked, check);
     const needs = await check;
     releaseSlot();

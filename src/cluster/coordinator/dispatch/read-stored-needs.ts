@@ -6,6 +6,7 @@
 import type { Ports } from "../../../ports.ts";
 import { isWithinRule } from "../../../run/residency/rule.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
+import { cachedIdentity } from "../../../run/store/cached-identity.ts";
 import { storeOf } from "../../../run/store/document-index.ts";
 import type { Capability } from "../../../run/worker-capabilities.ts";
 import { decodeBody } from "../../../storage/checkpoint/checkpoint-body.ts";
@@ -45,6 +46,8 @@ export async function readStoredNeeds(access: StoreAccess, runId: string): Promi
     const kept = await readKeptRuns(saver, await listAbortedRuns(saver, threadId), head?.checkpoint.runId);
     if (kept.some(({ ticket }) => ticket < record.ticket)) needs.add("kept-messages");
   }
+  // A store without a region holds no child with a residency rule.
+  if (!replayed && (await cachedIdentity(saver, threadId)).region === "") return [...needs];
   // A handle in the state lets the run await the children of any earlier run.
   for await (const parent of eachParent(storeOf(saver, threadId), threadKeyPrefix(threadId))) {
     const log = await ChildLog.read(saver, parent, ports);

@@ -40,8 +40,8 @@ export interface ChildHandle<Output = unknown> {
   readonly threadId: string;
   readonly graph: string;
   readonly parentRunId: string;
-  /** @internal Tells the child from another that has taken its ID after a failover. */
-  readonly callKey?: string;
+  /** @internal In a strict graph, tells the child from another that has taken its ID after a failover. */
+  readonly startId?: string;
   readonly [outputType]?: Output;
 }
 

@@ -1,6 +1,7 @@
 /** Shows the input or command of pending runs, from which `useStream` rebuilds its queue after a reload. */
 
 import type { ResumeInput } from "../../../engine/interrupts/resume-values.ts";
+import { parseResumeRequest } from "../../../engine/interrupts/resume-writes.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import type { Json, JsonObject } from "../../../run/request/json-types.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
@@ -17,8 +18,9 @@ export async function toWireRunsWithInput(call: ApiCall, runs: readonly FoundRun
   const page: JsonObject[] = [];
   let chars = 0;
   for (const run of runs) {
-    // Only a run of this API has an assistant. A caller that the run's residency rule excludes does not see it.
-    const isShown = run.status === "queued" && detailsOf(run).assistantId !== undefined && chars < maxInputChars;
+    // Only a run of this API has a strategy, so a backend's or staff member's answer stays hidden. So does the run's input
+    // from a caller that its residency rule excludes, who gets no details.
+    const isShown = run.status === "queued" && detailsOf(run).strategy !== undefined && chars < maxInputChars;
     const kwargs = isShown ? await readInput(call, run) : {};
     chars += JSON.stringify(kwargs).length;
     page.push(toWireRun(call, run, kwargs));
@@ -34,7 +36,9 @@ async function readInput(call: ApiCall, { runId, graph, schedule }: FoundRun): P
   const stored = await call.readRunInput(runId);
   if (!stored) return {};
   const value = decodeValue(stored.input);
-  return stored.kind === "resume" ? { command: toCommand(value as ResumeInput, convert) } : { input: convert(value) };
+  return stored.kind === "resume"
+    ? { command: toCommand(parseResumeRequest(value), convert) }
+    : { input: convert(value) };
 }
 
 /** Returns undefined for a run that only continues from its checkpoint. */

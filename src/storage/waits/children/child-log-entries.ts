@@ -47,6 +47,8 @@ export interface StartEntry extends InheritedLimits {
   readonly checkpointId?: string;
   /** Whether a task made the call, for which release 0.3 may derive another key. Absent before release 0.4. */
   readonly isInTask?: boolean;
+  /** See `ChildHandle.startId`. */
+  readonly startId?: string | undefined;
   readonly origin: string;
   readonly atMs: number;
   readonly graph: string;
