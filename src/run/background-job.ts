@@ -34,7 +34,7 @@ export type JobName = keyof typeof jobIntervalsMs;
 
 /** The jobs that run without a runs service. Each starts and stops with the object named here. */
 export const standaloneJobIntervalsMs = {
-  /** `DepthReporter`. Frequent enough for autoscalers, which poll at most every 15 seconds. */
+  /** `QueueDepthReporter`. Frequent enough for autoscalers, which poll at most every 15 seconds. */
   queueDepth: 5_000,
   /** `KeyQuota`, one for each queue key in use. */
   quotaUpdate: 2_000,

@@ -237,7 +237,6 @@ export interface HistoryRequest {
 
 export interface ForkRequest {
   readonly threadId: string;
-  /** The new thread runs this checkpoint's step again. Default: the latest checkpoint, with the finished work of its step. */
   readonly checkpointId?: string;
   /** Default: generated. If a call fails with `details.newThreadId`, the thread may exist; retry with that ID. */
   readonly newThreadId?: string;

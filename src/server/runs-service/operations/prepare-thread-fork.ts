@@ -1,7 +1,7 @@
 /** Prepares the run that copies a checkpoint into a new thread. */
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
-import type { CopyRequest, StateUpdateRequest } from "../../../engine/state/state-update-request.ts";
+import type { StateUpdateRequest } from "../../../engine/state/state-update-request.ts";
 import { AgentmaticError } from "../../../errors.ts";
 import type { ForkRequest, NewRunOptions } from "../../../run/api/runs-api.ts";
 import { deriveRunId } from "../../../run/derive-run-id.ts";
@@ -34,8 +34,7 @@ export async function prepareFork(
   const runId = deriveRunId(newThreadId, "~fork");
   // A repeated request copies the same checkpoint, even if the source thread has advanced.
   const earlier = await saver.getRun(runId);
-  const repeated = readCopyRequest(earlier, threadId);
-  const wanted = checkpointId ?? repeated?.checkpointId;
+  const wanted = checkpointId ?? copiedCheckpointId(earlier, threadId);
   const { runId: sourceRunId, checkpointId: from } = await findForkSource(saver, threadId, wanted);
   const previousRun = await saver.getRun(sourceRunId);
   if (!previousRun)
@@ -44,9 +43,7 @@ export async function prepareFork(
       `Cannot fork: run ${sourceRunId}, which wrote checkpoint ${from}, was deleted. Choose another checkpoint.`,
     );
   const owners = earlier ? inheritedOwnersOf(earlier.spec) : await findOtherOwners(saver, previousRun);
-  // Naming a checkpoint is time travel, which runs its step again.
-  const keepsProgress = repeated ? repeated.keepsProgress : checkpointId === undefined;
-  const copy: CopyRequest = { kind: "copy", threadId, checkpointId: from, ...(keepsProgress && { keepsProgress }) };
+  const copy: StateUpdateRequest = { kind: "copy", threadId, checkpointId: from };
   const input = encodeValue({ ...copy, ...(owners.length > 0 && { owners }) });
   // A requested rule must not be wider than the caller's, so the two are intersected through `within` instead.
   const within = callerRule && (residency ? [residency, callerRule] : [callerRule]);
@@ -58,10 +55,10 @@ export async function prepareFork(
   };
 }
 
-/** Returns the run's request, if it is a fork of this thread. */
-function readCopyRequest(record: RunRecord | undefined, threadId: string): CopyRequest | undefined {
+/** Returns the checkpoint ID that the run copies, if it is a fork of this thread. */
+function copiedCheckpointId(record: RunRecord | undefined, threadId: string): string | undefined {
   const edit = record?.spec.kind === "update" ? (decodeValue(record.spec.input) as StateUpdateRequest | null) : null;
-  return edit?.kind === "copy" && edit.threadId === threadId ? edit : undefined;
+  return edit?.kind === "copy" && edit.threadId === threadId ? edit.checkpointId : undefined;
 }
 
 /** The copied state may hold the data of everyone who had a run on the thread, so erasing any of them must find the fork. */
