@@ -7,6 +7,7 @@ import type { Clock, Logger, Ports, Timers } from "../ports.ts";
 import { prepareOutboundChecks } from "../run/residency/outbound/outbound-guard.ts";
 import { loadMessageTracker } from "../sdk/agent/stream-text.ts";
 import { loadStoredThreads } from "../sdk/state-graph/compiled-graph.ts";
+import { loadRecordsApi } from "../server/runs-service/data/data-api.ts";
 import { loadCroner } from "../server/runs-service/next-tick.ts";
 
 interface Timer {
@@ -195,6 +196,7 @@ async function preloadLazyModules(): Promise<void> {
     prepareOutboundChecks(),
     loadCacheSupport(),
     loadCroner(),
+    loadRecordsApi(),
     loadMessageTracker(),
     loadStoredThreads(),
   ]);

@@ -12,7 +12,7 @@ import { readTimeline } from "../operations/read-timeline.ts";
 import { mayReadRun, requireReadableRun } from "./check-access.ts";
 import type { DataOptions } from "./data-options.ts";
 
-export function createInspectionApi(options: DataOptions): InspectionApi {
+export function createInspectionApi(options: DataOptions): Required<InspectionApi> {
   return {
     getTimeline: (request) => getTimeline(options, request),
     getModelCall: (request) => getModelCall(options, request),
