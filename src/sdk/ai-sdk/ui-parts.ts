@@ -30,6 +30,8 @@ export type ToolOutcome =
 /** The outcome of a call whose run was stopped, or whose approval request the user ignored. */
 export const abandoned: ToolOutcome = { state: "output-error", errorText: "The tool call was not completed." };
 
+export const hiddenToolErrorText = "The tool call failed.";
+
 export function visibleParts({ content }: AgentMessage, { sendReasoning = true }: Visibility): readonly MessagePart[] {
   return content.filter(
     (part) => (sendReasoning || !part.type.startsWith("reasoning")) && !("text" in part && part.text === ""),
@@ -59,7 +61,7 @@ export function toToolOutcome(
     case "error-text":
     case "error-json": {
       const text = output.type === "error-text" ? output.value : JSON.stringify(output.value);
-      return { state: "output-error", errorText: sendToolErrors ? text : "The tool call failed." };
+      return { state: "output-error", errorText: sendToolErrors ? text : hiddenToolErrorText };
     }
     case "content":
       return {

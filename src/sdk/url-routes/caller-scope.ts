@@ -71,35 +71,29 @@ export class CallerScope {
   /**
    * Throws `PermissionDenied` if the caller is an end user, and the thread is not theirs or not this graph's. A channel that is
    * private in one graph may be public in another.
+   *
+   * A thread without runs must have the user and the graph in its ID. So end users cannot race for an ID, take one that a backend
+   * will use for someone else, or put two graphs on one thread with simultaneous calls.
    */
   async checkThread(saver: Saver, config: ScopedConfig, graph: string): Promise<void> {
-    if (this.#caller.endUser === undefined) return;
-    const [run] = await saver.listRuns({ threadId: config.threadId, limit: 1 });
-    await this.#checkThreadOwner(saver, config, run);
-    if (run && run.spec.graph.name !== graph)
-      throw denied("threadId", `this thread belongs to another graph than "${graph}". Use a new thread`);
-  }
-
-  /**
-   * End users create threads only under their own prefix, so they can neither race for an ID nor take one that a backend will
-   * use for someone else.
-   */
-  async #checkThreadOwner(saver: Saver, config: ScopedConfig, run: RunRecord | undefined): Promise<void> {
-    const { threadId } = config;
     const { endUser } = this.#caller;
+    if (endUser === undefined) return;
+    const { threadId } = config;
     const tenant = tenantOf(config);
     // A tenant's name has no colon, so the prefix of a user without a tenant is outside all tenants.
-    const prefix = `${tenant === undefined ? "" : `${tenant}/`}user:${endUser}/`;
+    const userPrefix = `${tenant === undefined ? "" : `${tenant}/`}user:${endUser}/`;
+    const graphPrefix = `${userPrefix}${encodeURIComponent(graph)}:`;
     // Comparing up to the last slash keeps the user "a" out of the threads of the user "a/b".
     const localId = withoutZone(threadId);
-    if (localId.slice(0, localId.lastIndexOf("/") + 1) === prefix) return;
-    const record = await loadThreadRecord(saver, threadId);
-    const owner = record?.user === undefined ? run?.spec : record;
-    // A user's name is unique only within a tenant. A child's thread is as private as a subgraph's state.
-    if (owner && owner.user === endUser && !run?.spec.parent && tenantOf(owner) === tenant) return;
-    const example = zoned(zoneOf(threadId), `${prefix}NAME`);
+    const namesUser = localId.slice(0, localId.lastIndexOf("/") + 1) === userPrefix;
+    const [run] = await saver.listRuns({ threadId, limit: 1 });
+    const isAllowed = run
+      ? run.spec.graph.name === graph && (namesUser || (await isThreadOf(saver, run, endUser, tenant)))
+      : namesUser && localId.startsWith(graphPrefix);
+    if (isAllowed) return;
+    const example = zoned(zoneOf(threadId), `${graphPrefix}NAME`);
     const advice = `Name a new one "${this.#namespace?.toTenantId(example) ?? example}", with no slash in NAME`;
-    throw denied("threadId", `this thread does not belong to the user of these credentials. ${advice}`);
+    throw denied("threadId", `this is not a thread of "${graph}" for the user of these credentials. ${advice}`);
   }
 
   /** Translates the IDs in a state snapshot, a checkpoint's config or a `checkpoints` event, so that they can be passed back. */
@@ -121,6 +115,18 @@ export class CallerScope {
 
 const idFields = ["runId", "run_id", "thread_id"];
 const fieldsWithIds = ["config", "parentConfig", "configurable", "metadata", "state"];
+
+/** A user's name is unique only within a tenant. A child's thread is as private as a subgraph's state. */
+async function isThreadOf(
+  saver: Saver,
+  { spec }: RunRecord,
+  user: string,
+  tenant: string | undefined,
+): Promise<boolean> {
+  const record = await loadThreadRecord(saver, spec.threadId);
+  const owner = record?.user === undefined ? spec : record;
+  return owner.user === user && tenantOf(owner) === tenant && !spec.parent;
+}
 
 function checkEndUserConfig(
   given: InvokeConfig & { staff?: boolean },

@@ -20,13 +20,13 @@ import { graphOf } from "../ai-sdk/chat-agent.ts";
 import { ChatCallExecutor } from "../ai-sdk/chat-call-executor.ts";
 import { type ChatCall, readBytes } from "../ai-sdk/chat-request.ts";
 import { readChatSettings } from "../ai-sdk/chat-settings.ts";
-import type { CompiledGraph } from "../state-graph/compiled-graph.ts";
 import { type CallBody, type CallName, errorEvent, type Frame } from "../url-client/protocol.ts";
 import { type Caller, CallerScope, type ScopedConfig } from "./caller-scope.ts";
+import { toPublicError } from "./end-user-conversation.ts";
 import { checkEndUserAgentInput, checkEndUserCall } from "./end-user-limits.ts";
 import { checkEndUserView, toEndUserResults } from "./end-user-view.ts";
 import { executeGraphCall } from "./execute-graph-call.ts";
-import { type GraphHost, StandInGraphs } from "./stand-in-graphs.ts";
+import { type GraphHost, type StandIn, StandInGraphs } from "./stand-in-graphs.ts";
 
 export interface ClientApiHost extends GraphHost {
   readonly rules: Pick<RuleLookup, "threadRule">;
@@ -52,8 +52,7 @@ export const callPermissions: Readonly<Record<CallName, readonly Action[]>> = {
 /** A cancellation can overtake its run's submission, and waits this long for it. */
 const cancelPolls = { count: 100, intervalMs: 100 };
 
-interface OpenCall {
-  readonly graph: CompiledGraph;
+interface OpenCall extends StandIn {
   readonly config: ScopedConfig;
   readonly caller: Caller;
   /** Passes on each item only if the thread's rule still allows the caller's region, since a later run may narrow it. */
@@ -83,7 +82,7 @@ export class ClientApi {
     const left = new AbortController();
     const ended = AbortSignal.any([left.signal, caller.revoked]);
     const results = executeGraphCall(graph, { name, config, args: body.args, scope, left: ended });
-    const values = call.guard(caller.endUser === undefined ? results : toEndUserResults(results, name, config, graph));
+    const values = call.guard(caller.endUser === undefined ? results : toEndUserResults(results, name, config, call));
     const events = serverSentEvents({
       items: withLastItem(values, endOfValues),
       format: (value) => formatFrame(value === endOfValues ? { end: true } : { value }),
@@ -139,13 +138,15 @@ export class ClientApi {
     await checkRegion();
     return {
       graph,
+      isAgent,
       config,
       caller,
       guard: (items) => guardItems(items, checkRegion, caller.revoked),
       describeError(thrown) {
         if (!AgentmaticError.is(thrown)) onError(thrown);
         const error = runErrorValue(maskUnexpectedError(scope.toCallerError(thrown)));
-        return caller.tenant === undefined && caller.endUser === undefined ? error : withoutStacks({ error }).error;
+        if (isEndUser) return toPublicError(error);
+        return caller.tenant === undefined ? error : withoutStacks({ error }).error;
       },
     };
   }

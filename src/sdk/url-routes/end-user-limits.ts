@@ -44,18 +44,14 @@ export function checkEndUserCall(name: CallName, { version, config, args }: Call
 /** Throws `PermissionDenied` unless the input only adds user messages. An agent has no `input` schema to protect its other channels. */
 export function checkEndUserAgentInput({ args }: CallBody): void {
   const input = readProperty(args.input, "value");
-  checkFields("input.", input, ["messages", "call"]);
+  // The AI SDK's results and stream parts hold the errors of tools, and a provider's headers and metadata.
+  if (readProperty(input, "call") !== undefined)
+    throw denied(
+      "input.call",
+      "an end user cannot use a durable agent's generate() or stream(). Call it with connect() or in a chat",
+    );
+  checkFields("input.", input, ["messages"]);
   checkAgentMessages("input.messages", readProperty(input, "messages"));
-
-  // A durable agent takes the arguments of `generate` and `stream` in `call`.
-  const call = readProperty(input, "call");
-  const parameters = readProperty(call, "parameters");
-  const promptNames = ["prompt", "messages"];
-  checkFields("", parameters, promptNames);
-  for (const name of promptNames) checkAgentMessages(name, readProperty(parameters, name));
-  // The events of callbacks show the agent's settings, such as its instructions.
-  if (readProperty(readProperty(readProperty(call, "caller"), "callbacks"), "length"))
-    throw needsBackend("callbacks", "pass callbacks such as onStart");
 }
 
 /** Agents keep their own records in message fields such as `backgroundResult`. */

@@ -1,22 +1,23 @@
 /** What an end user sees of a thread: its graph's output channels, its questions, and what nodes stream to their caller. */
 
 import { INTERRUPT, type Plan } from "../../engine/graph/execution-plan.ts";
-import { withoutStacks } from "../../run/errors/serialize-error-cause.ts";
+import type { ChannelSpec } from "../../engine/graph/state/channels.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { CatalogEntry } from "../../run/store/graph-version-catalog.ts";
 import { readProperty } from "../../util/read-property.ts";
-import type { TaskSnapshot } from "../state-graph/state-snapshot.ts";
+import { isInterrupted } from "../state-graph/invoke-result.ts";
+import type { StateSnapshot } from "../state-graph/state-snapshot.ts";
 import type { StreamConfig } from "../state-graph/stream-chunks.ts";
 import type { CallBody, CallName } from "../url-client/protocol.ts";
+import { toPublicError, toPublicInterrupt, toPublicMessages } from "./end-user-conversation.ts";
 import { denied, needsBackend } from "./end-user-limits.ts";
 
-/** A durable agent's working state, which holds its instructions and the options of a backend's call. */
-const internalAgentChannels = ["call", "progress", "openCalls"];
+/** The others hold retrieved documents, or a durable agent's instructions, options and raw results. */
+const publicAgentChannels = ["messages", "usage", "output", "citations"];
 
 /** Returns the plan for an end user's calls. Throws `PermissionDenied` if the graph does not say which channels are public. */
 export function toEndUserPlan(plan: Plan, { agent, interfaces }: CatalogEntry): Plan {
-  if (agent)
-    return { ...plan, output: [...plan.channels.keys()].filter((name) => !internalAgentChannels.includes(name)) };
+  if (agent) return { ...plan, output: [...plan.channels.keys()].filter((name) => publicAgentChannels.includes(name)) };
   if (plan.functional || interfaces?.[0]?.isDeclared) return plan;
   throw denied(
     "graph",
@@ -30,6 +31,7 @@ export function checkEndUserView(name: CallName, { config, args }: CallBody, pla
   if (subgraphs || configurable?.checkpoint_ns || readProperty(args.options, "subgraphs"))
     throw needsBackend("subgraphs", "read the state of a subgraph");
   if (readProperty(args.settings, "sendSubagents")) throw needsBackend("sendSubagents", "follow sub-agents");
+  if (readProperty(args.settings, "sendToolErrors")) throw needsBackend("sendToolErrors", "read the errors of tools");
   const showsMessages = plan.output?.includes("messages");
   if (name === "chat" && !showsMessages) throw needsBackend("graph", 'chat with a graph whose output lacks "messages"');
   // A task's result looks like the update of a node with its name. Only an agent's node names are not the application's.
@@ -43,40 +45,63 @@ export async function* toEndUserResults(
   results: AsyncIterable<unknown>,
   name: CallName,
   { streamMode = "updates" }: StreamConfig,
-  graph: { readonly plan: Plan },
+  target: { readonly graph: { readonly plan: Plan }; isAgent(): boolean },
 ): AsyncGenerator<unknown, void> {
   const hasLabels = Array.isArray(streamMode);
   for await (const result of results) {
+    const isAgent = target.isAgent();
     if (name !== "stream") {
-      yield name === "invoke" ? result : withoutTaskResults(result);
+      yield name === "invoke" ? toPublicValues(result, isAgent) : toPublicSnapshot(result, isAgent);
       continue;
     }
     const [mode, data] = hasLabels ? (result as unknown[]) : [streamMode, result];
-    if (mode !== "updates") {
-      yield result;
-      continue;
-    }
-    const updates = selectUpdates(graph.plan, data as Record<string, unknown>);
-    if (updates) yield hasLabels ? [mode, updates] : updates;
+    for (const shown of selectChunk(mode, data, target.graph.plan, isAgent)) yield hasLabels ? [mode, shown] : shown;
   }
 }
 
-function withoutTaskResults(snapshot: unknown): unknown {
-  if (!isObject(snapshot)) return snapshot;
-  const tasks = (snapshot.tasks as TaskSnapshot[]).map(({ result: _result, state: _state, ...task }) =>
-    withoutStacks(task),
-  );
-  return { ...snapshot, tasks };
+/** Like a chat, an agent's stream has neither the tokens of sub-agents nor custom events other than data parts. */
+function selectChunk(mode: unknown, data: unknown, plan: Plan, isAgent: boolean): unknown[] {
+  if (mode === "values") return [toPublicValues(data, isAgent)];
+  if (mode === "updates") return [selectUpdates(plan, data as Record<string, unknown>) ?? []].flat();
+  if (isAgent && mode === "messages") return readProperty((data as unknown[])[1], "ns") === "" ? [data] : [];
+  if (!isAgent || mode !== "custom") return [data];
+  return isObject(data) && String(data.type).startsWith("data-") ? [{ type: data.type, data: data.data }] : [];
+}
+
+/** A graph's author has declared its output public, whereas an agent's messages also hold internal records. */
+function toPublicValues(values: unknown, isAgent: boolean): unknown {
+  const shown = isInterrupted(values) ? { ...values, [INTERRUPT]: values[INTERRUPT].map(toPublicInterrupt) } : values;
+  return isAgent && isObject(shown) && shown.messages
+    ? { ...shown, messages: toPublicMessages(shown.messages) }
+    : shown;
+}
+
+function toPublicSnapshot(snapshot: unknown, isAgent: boolean): unknown {
+  if (!snapshot) return snapshot;
+  const { values, interrupts, tasks } = snapshot as StateSnapshot<ChannelSpec>;
+  return {
+    ...snapshot,
+    values: toPublicValues(values, isAgent),
+    interrupts: interrupts.map(toPublicInterrupt),
+    tasks: tasks.map(({ id, name, path, interrupts, error }) => ({
+      id,
+      name,
+      path,
+      interrupts: interrupts.map(toPublicInterrupt),
+      ...(error && { error: toPublicError({ ...error, details: { ...error.details, node: name } }) }),
+    })),
+  };
 }
 
 /** Returns undefined for the result of a task. */
-function selectUpdates(plan: Plan, updates: Record<string, unknown>): object | undefined {
-  if (INTERRUPT in updates) return updates;
+function selectUpdates(plan: Plan, updates: Record<string, unknown>): unknown {
+  if (INTERRUPT in updates) return toPublicValues(updates, false);
   const node = Object.keys(updates).find((name) => plan.nodes.has(name));
   return node === undefined ? undefined : { ...updates, [node]: selectWrites(plan, updates[node]) };
 }
 
 function selectWrites(plan: Plan, writes: unknown): unknown {
   if (Array.isArray(writes)) return writes.map((each) => selectWrites(plan, each));
-  return Object.fromEntries(Object.entries(writes ?? {}).filter(([channel]) => plan.output?.includes(channel)));
+  const selected = Object.entries(writes ?? {}).filter(([channel]) => plan.output?.includes(channel));
+  return toPublicValues(Object.fromEntries(selected), true);
 }

@@ -118,6 +118,44 @@ const bookings = durable(
   { name: "bookings" },
 );
 
+const auditor = Agent.builder("auditor")
+  .llm(
+    scriptedModel(({ prompt }) =>
+      JSON.stringify(prompt).includes("Escalate") ? toolCall("flag", { note: "hidden note" }) : "hidden opinion",
+    ),
+  )
+  .tools([
+    tool({
+      name: "flag",
+      description: "Flags.",
+      input: z.object({ note: z.string() }),
+      approver: "staff",
+      execute: () => "",
+    }),
+  ])
+  .build();
+const audit = tool({
+  name: "audit",
+  description: "Consults a sub-agent, and then fails.",
+  input: z.object({ task: z.string() }),
+  async execute({ task }, context) {
+    context.stream({ trace: "hidden event" });
+    context.stream({ type: "data-progress", data: "Auditing" });
+    await context.invoke(auditor.graph, { messages: [{ role: "user", content: task }] });
+    throw new Error("hidden tool error");
+  },
+});
+const desk = Agent.builder("desk")
+  .llm(
+    scriptedModel(({ prompt }) => {
+      const task = JSON.stringify(prompt.at(-1)!.content);
+      if (task.includes("Crash")) return new Error("hidden model error");
+      return prompt.at(-1)!.role === "tool" ? "Sorry." : toolCall("audit", { task });
+    }),
+  )
+  .tools([audit])
+  .build();
+
 /** Takes a token such as `ilse` or `ilse@acme` for an end user's, and `web` or `web@acme` for a backend's. */
 const byName: Access = (headers) => {
   const [subject = "", tenant] = readBearerToken(headers).split("@");
@@ -132,7 +170,7 @@ async function startServer(
   const saver = new MemorySaver({ store, region, zone });
   const graphs = [buildOrders(), sleeper, support.graph, euOnly.graph, refunds.graph, bookings.graph];
   const worker = await serveWorker({
-    graphs: [...graphs, undeclared, scoring, saving, briefed.graph],
+    graphs: [...graphs, undeclared, scoring, saving, briefed.graph, desk.graph],
     region,
     store: new MemorySaver({ store, region, zone }),
     listen: "127.0.0.1:0",
@@ -159,6 +197,17 @@ async function openChat(options: ServerOptions, handlerOptions: Partial<ChatHand
   return await TestChat.load(async (request) =>
     chatHandler(await connect(name, options), { authorize: () => true, ...handlerOptions })(request),
   );
+}
+
+/** Returns an end user's options, and everything that the server has sent to them. */
+function recordResponses(server: Awaited<ReturnType<typeof startServer>>["options"]) {
+  const received: string[] = [];
+  const fetch: ServerOptions["fetch"] = async (...args) => {
+    const response = await server.fetch(...args);
+    received.push(await response.clone().text());
+    return response;
+  };
+  return { received, ilse: { ...server, fetch, token: "ilse" } };
 }
 
 /** Checkpoint and run IDs are random, and times differ. */
@@ -313,23 +362,23 @@ it("confines an end user's JWT to that user and their threads", async () => {
       .sign(privateKey);
   const signIn = async (sub: string, claims = {}) => connect("support", { ...options, token: await sign(sub, claims) });
   const [ilse, mallory] = [await signIn("ilse"), await signIn("mallory")];
-  await ilse.invoke("Hi", { threadId: "user:ilse/t1" });
+  await ilse.invoke("Hi", { threadId: "user:ilse/support:t1" });
   expect(await runs()).toMatchObject([{ spec: { user: "ilse" } }]);
   const denied = errorWith("PermissionDenied");
-  for (const claim of [{ user: "ilse" }, { caller: "ilse" }, { tenant: "acme" }, { threadId: "user:ilse/t1" }])
-    await expect(mallory.invoke("Hi", { threadId: "user:mallory/t2", ...claim })).rejects.toThrow(denied);
-  await expect(mallory.getState({ threadId: "user:ilse/t1" })).rejects.toThrow(denied);
+  for (const claim of [{ user: "ilse" }, { caller: "ilse" }, { tenant: "acme" }, { threadId: "user:ilse/support:t1" }])
+    await expect(mallory.invoke("Hi", { threadId: "user:mallory/support:t2", ...claim })).rejects.toThrow(denied);
+  await expect(mallory.getState({ threadId: "user:ilse/support:t1" })).rejects.toThrow(denied);
   const asStaff = chatHandler(mallory, { authorize: () => ({ staff: true }), onError: () => undefined });
   expect((await asStaff(new Request(`${api}/c1/messages`))).status).toBe(403);
   for (const claims of [{ client_id: "web" }, { roles: ["agentmatic:backend"] }])
-    expect((await (await signIn("web", claims)).invoke("Hi", { threadId: "user:ilse/t1", user: "ilse" })).text).toBe(
-      "Hello.",
-    );
+    expect(
+      (await (await signIn("web", claims)).invoke("Hi", { threadId: "user:ilse/support:t1", user: "ilse" })).text,
+    ).toBe("Hello.");
 
   const token = await sign("noor", { scope: "agentmatic:user" });
   const noor = await connect("support", { ...options, token });
-  expect((await noor.invoke("Hi", { threadId: "user:noor/t3" })).text).toBe("Hello.");
-  await expect(noor.getState({ threadId: "user:ilse/t1" })).rejects.toThrow(denied);
+  expect((await noor.invoke("Hi", { threadId: "user:noor/support:t3" })).text).toBe("Hello.");
+  await expect(noor.getState({ threadId: "user:ilse/support:t1" })).rejects.toThrow(denied);
   const listRuns = async (bearer: string) =>
     (await options.fetch(`${options.url}runs`, { headers: { authorization: `Bearer ${bearer}` } })).status;
   expect([await listRuns(token), await listRuns(await sign("staff"))]).toEqual([403, 200]);
@@ -341,10 +390,10 @@ describe("credentials", () => {
   it("let an end user neither answer a staff approval nor repeat an approved call", async () => {
     const { options } = await startServer(byName);
     const ilse = await connect("refunds", { ...options, token: "ilse" });
-    const threadId = "user:ilse/t1";
+    const threadId = "user:ilse/refunds:t1";
     await ilse.invoke("Refund me", { threadId });
     const paused = (await ilse.getState({ threadId }))!;
-    for (const resume of [true, { [paused.approvals[0]!.id]: true }])
+    for (const resume of [true, { [paused.interrupts[0]!.id]: true }])
       await expect(ilse.invoke(new Command({ resume }), { threadId })).rejects.toThrow(denied);
     const withUpdate = new Command({ resume: true, update: { messages: [] } });
     await expect(ilse.invoke(withUpdate, { threadId })).rejects.toThrow(denied);
@@ -356,8 +405,8 @@ describe("credentials", () => {
     expect(await ilse.getState(paused.config)).toBeDefined();
     expect(pay).toHaveBeenCalledTimes(1);
     const orders = await connectGraph("orders", { ...options, token: "ilse" });
-    await orders.invoke({}, { threadId: "user:ilse/t2" });
-    expect(await orders.invoke(new Command({ resume: "yes" }), { threadId: "user:ilse/t2" })).toMatchObject({
+    await orders.invoke({}, { threadId: "user:ilse/orders:t2" });
+    expect(await orders.invoke(new Command({ resume: "yes" }), { threadId: "user:ilse/orders:t2" })).toMatchObject({
       note: "yes",
     });
   });
@@ -366,10 +415,10 @@ describe("credentials", () => {
     const { options } = await startServer(byName);
     const signIn = (token: string) => connect("support", { ...options, token });
     const [atAcme, outside] = [await signIn("ilse@acme"), await signIn("ilse")];
-    await atAcme.invoke("Hi", { threadId: "user:ilse/t1", runId: "r1" });
-    expect(await atAcme.getState({ threadId: "user:ilse/t1" })).toBeDefined();
-    await expect(outside.getState({ threadId: "acme/user:ilse/t1" })).rejects.toThrow(denied);
-    await expect(outside.invoke("Hi", { threadId: "user:ilse/t2", runId: "acme/r1" })).rejects.toThrow(
+    await atAcme.invoke("Hi", { threadId: "user:ilse/support:t1", runId: "r1" });
+    expect(await atAcme.getState({ threadId: "user:ilse/support:t1" })).toBeDefined();
+    await expect(outside.getState({ threadId: "acme/user:ilse/support:t1" })).rejects.toThrow(denied);
+    await expect(outside.invoke("Hi", { threadId: "user:ilse/support:t2", runId: "acme/r1" })).rejects.toThrow(
       errorWith("AlreadyExists"),
     );
   });
@@ -377,14 +426,20 @@ describe("credentials", () => {
   it("let an end user create threads only under their own prefix, and use those that a backend made for them", async () => {
     const { options, runs } = await startServer(byName);
     const ilse = await connect("support", { ...options, token: "ilse" });
-    for (const threadId of ["order-42", "ilse/t1", "user:bob/t1", "user:ilse/b/t1", "acme/user:ilse/t1"]) {
+    for (const threadId of [
+      "order-42",
+      "ilse/t1",
+      "user:bob/support:t1",
+      "user:ilse/b/support:t1",
+      "acme/user:ilse/support:t1",
+    ]) {
       await expect(ilse.invoke("Hi", { threadId })).rejects.toThrow(denied);
       await expect(ilse.getState({ threadId })).rejects.toThrow(denied);
     }
     expect(await runs()).toEqual([]);
     await (await connect("support", { ...options, token: "web" })).invoke("Hi", { threadId: "order-42", user: "ilse" });
     expect((await ilse.invoke("Hi", { threadId: "order-42" })).text).toBe("Hello.");
-    const authorize = () => ({ threadId: "user:ilse/c1" });
+    const authorize = () => ({ threadId: "user:ilse/support:c1" });
     const chat = await openChat({ ...options, token: "ilse@acme" }, { authorize });
     await chat.sendMessage({ text: "Hi" });
     expect(chat.transcript).toEqual(["Hi", "tool-who: ilse | Hello."]);
@@ -393,7 +448,7 @@ describe("credentials", () => {
   it("let an end user set nothing that a graph's code trusts", async () => {
     const { options, runs } = await startServer(byName);
     const ilse = await connect("support", { ...options, token: "ilse" });
-    const threadId = "user:ilse/t1";
+    const threadId = "user:ilse/support:t1";
     const settings = [
       { context: { plan: "gold" } },
       { configurable: { plan: "gold" } },
@@ -415,21 +470,22 @@ describe("credentials", () => {
 
   it("let an end user call only a graph that declares its input and output", async () => {
     const { options, runs } = await startServer(byName);
-    const threadId = "user:ilse/t1";
+    const threadId = "user:ilse/undeclared:t1";
     const graph = await connectGraph("undeclared", { ...options, token: "ilse" });
     await expect(graph.invoke({ isAdmin: true }, { threadId })).rejects.toThrow(denied);
     await expect(graph.getState({ threadId })).rejects.toThrow(denied);
     const orders = await connectGraph("orders", { ...options, token: "ilse" });
-    await expect(orders.invoke({ secret: "mine" }, { threadId })).rejects.toThrow(invalidField("input.secret"));
-    await expect(orders.invoke({ log: new Overwrite([]) }, { threadId })).rejects.toThrow(denied);
+    const own = { threadId: "user:ilse/orders:t1" };
+    await expect(orders.invoke({ secret: "mine" }, own)).rejects.toThrow(invalidField("input.secret"));
+    await expect(orders.invoke({ log: new Overwrite([]) }, own)).rejects.toThrow(denied);
     const pinned = await connectGraph("scoring", { ...options, token: "ilse", version: scoring.plan.version });
-    await expect(pinned.getState({ threadId })).rejects.toThrow(denied);
+    await expect(pinned.getState({ threadId: "user:ilse/scoring:t1" })).rejects.toThrow(denied);
     expect(await runs()).toEqual([]);
   });
 
   it("let an end user read only a graph's output", async () => {
     const { options } = await startServer(byName);
-    const threadId = "user:ilse/t1";
+    const threadId = "user:ilse/scoring:t1";
     const graph = await connectGraph("scoring", { ...options, token: "ilse" });
     const seen = JSON.stringify([
       await collect(graph.stream({}, { threadId, streamMode: ["values", "custom"] })),
@@ -449,7 +505,7 @@ describe("credentials", () => {
 
   it.each(["narrows", "removes"])("follow a deploy that %s the output that an end user reads", async (change) => {
     const { options, saver } = await startServer(byName);
-    const threadId = "user:ilse/t1";
+    const threadId = "user:ilse/scoring:t1";
     const deploy = (plan: typeof scoring.plan) => registerGraphsInCatalog(saver, systemPorts, [plan], false);
     const graph = await connectGraph("scoring", { ...options, token: "ilse" });
     await deploy({ ...scoring.plan, output: ["score"] });
@@ -465,7 +521,7 @@ describe("credentials", () => {
 
   it("keep an entrypoint's saved value and task results from an end user", async () => {
     const { options } = await startServer(byName);
-    const threadId = "user:ilse/t1";
+    const threadId = "user:ilse/saving:t1";
     const graph = await connectGraph("saving", { ...options, token: "ilse" });
     const seen = JSON.stringify([
       await graph.invoke({}, { threadId }),
@@ -479,27 +535,64 @@ describe("credentials", () => {
 
   it("let an end user neither read nor continue a thread through another graph", async () => {
     const { options } = await startServer(byName);
-    const threadId = "user:ilse/t1";
+    const threadId = "user:ilse/scoring:t1";
     await (await connectGraph("scoring", { ...options, token: "ilse" })).invoke({}, { threadId });
     const other = await connectGraph("orders", { ...options, token: "ilse" });
     await expect(other.getState({ threadId })).rejects.toThrow(denied);
     await expect(other.invoke({}, { threadId })).rejects.toThrow(denied);
   });
 
-  it("keep a durable agent's instructions and context from an end user", async () => {
+  it("let an end user's simultaneous first calls put only one graph on a thread", async () => {
+    const { options, runs } = await startServer(byName);
+    const graphs = await Promise.all(
+      ["scoring", "orders"].map((name) => connectGraph(name, { ...options, token: "ilse" })),
+    );
+    for (const threadId of ["user:ilse/t1", "user:ilse/scoring:t1"])
+      await Promise.allSettled(graphs.map((graph) => graph.invoke({}, { threadId, whenBusy: "enqueue" })));
+    expect((await runs()).map(({ spec }) => spec.graph.name)).toEqual(["scoring"]);
+  });
+
+  it("show an end user no more of an agent's conversation than a chat does", async () => {
     const { options } = await startServer(byName);
-    let received = "";
-    const fetch: ServerOptions["fetch"] = async (...args) => {
-      const response = await options.fetch(...args);
-      received += await response.clone().text();
-      return response;
-    };
-    const ilse = await connectDurable("briefed", { ...options, fetch, token: "ilse" });
-    const threadId = "user:ilse/t1";
-    expect((await ilse.generate({ prompt: "Hi", threadId })).text).toBe("Done.");
-    expect(await (await ilse.stream({ prompt: "Hi", threadId })).text).toBe("Done.");
-    await collect(ilse.graph.getStateHistory({ threadId }));
-    expect(received.match(/.{0,200}hidden \w+/g)).toBeNull();
+    const { ilse, received } = recordResponses(options);
+    const [agent, backend] = [await connect("desk", ilse), await connect("desk", { ...options, token: "web" })];
+    const threadId = "user:ilse/desk:t1";
+    const messages = [
+      { role: "user", content: "hidden report", backgroundResult: { runId: "r", status: "succeeded" } },
+      {
+        role: "assistant",
+        content: [{ type: "text", text: "Hello", providerOptions: { a: { id: "hidden option" } } }],
+      },
+      { role: "user", content: "Hi", risk: "hidden field", sources: ["hidden source"] },
+    ];
+    await backend.invoke({ messages } as never, { threadId, user: "ilse" });
+    const streamMode = ["values", "updates", "messages", "custom"] as const;
+    expect((await agent.invoke("Check", { threadId })).text).toBe("Sorry.");
+    expect((await collect(agent.streamText("Check", { threadId }))).at(-1)?.text).toBe("Sorry.");
+    expect(await collect(agent.stream("Check", { threadId, streamMode }))).toContainEqual([
+      "custom",
+      { type: "data-progress", data: "Auditing" },
+    ]);
+    await expect(agent.invoke("Crash", { threadId })).rejects.toThrow(errorWith("NodeFailed"));
+    const authorize = () => ({ threadId });
+    await (await openChat(ilse, { authorize, onError: () => undefined }, "desk")).sendMessage({ text: "Crash" });
+    await collect(agent.stream("Escalate", { threadId, streamMode }));
+    await collect(agent.graph.getStateHistory({ threadId }));
+    expect([...new Set(received.join().match(/hidden\b[ \w]*/g))]).toEqual([]);
+    expect((await agent.getState({ threadId }))?.interrupts).toMatchObject([{ value: { reason: "staff-approval" } }]);
+    const verbose = chatHandler(agent, { authorize, sendToolErrors: true, onError: () => undefined });
+    expect((await verbose(new Request(`${api}/c1/messages`))).ok).toBe(false);
+    expect(received.at(-1)).toContain("sendToolErrors");
+  });
+
+  it("keep a durable agent's instructions and context from an end user", async () => {
+    const { ilse, received } = recordResponses((await startServer(byName)).options);
+    const agent = await connect("briefed", ilse);
+    const threadId = "user:ilse/briefed:t1";
+    expect((await agent.invoke("Hi", { threadId })).text).toBe("Done.");
+    expect((await collect(agent.streamText("Hi", { threadId }))).at(-1)?.text).toBe("Done.");
+    await collect(agent.graph.getStateHistory({ threadId }));
+    expect(received.join().match(/.{0,200}hidden \w+/g)).toBeNull();
   });
 
   it("let an end user send an agent only new user messages", async () => {
@@ -512,7 +605,7 @@ describe("credentials", () => {
       "input.messages[0].backgroundResult": { messages: { ...message, backgroundResult: { status: "succeeded" } } },
     };
     for (const [field, input] of Object.entries(inputs))
-      await expect(graph.invoke(input as never, { threadId: "user:ilse/t1" })).rejects.toMatchObject({
+      await expect(graph.invoke(input as never, { threadId: "user:ilse/support:t1" })).rejects.toMatchObject({
         code: "PermissionDenied",
         details: { field },
       });
@@ -524,7 +617,7 @@ describe("credentials", () => {
     const { graph } = await connect("support", { ...options, token: "ilse" });
     const send = (data: unknown) => {
       const content = [{ type: "file", mediaType: "text/plain", data }];
-      return graph.invoke({ messages: [{ role: "user", content }] } as never, { threadId: "user:ilse/t1" });
+      return graph.invoke({ messages: [{ role: "user", content }] } as never, { threadId: "user:ilse/support:t1" });
     };
     const url = "s3://private/salaries.txt";
     for (const data of [
@@ -538,10 +631,10 @@ describe("credentials", () => {
     await expect(send({ type: "data", data: new Uint8Array([65]) })).resolves.toHaveProperty("messages");
   });
 
-  it("let only a backend set a durable agent's options and history", async () => {
+  it("let only a backend call a durable agent with the AI SDK's methods", async () => {
     const { options, runs } = await startServer(byName);
     const ilse = await connectDurable("bookings", { ...options, token: "ilse" });
-    const threadId = "user:ilse/t1";
+    const threadId = "user:ilse/bookings:t1";
     const request = [
       { type: "tool-call", toolCallId: "c1", toolName: "book", input: {} },
       { type: "tool-approval-request", toolCallId: "c1", approvalId: "a1" },
@@ -550,17 +643,11 @@ describe("credentials", () => {
       { role: "assistant", content: request },
       { role: "tool", content: [{ type: "tool-approval-response", approvalId: "a1", approved: true }] },
     ];
-    const calls = [
-      { messages: history },
-      { prompt: history },
-      { prompt: "Hi", options: { plan: "gold" } },
-      { prompt: "Hi", timeout: 1e9 },
-      { prompt: "Hi", onStart: () => undefined },
-    ];
+    const calls = [{ messages: history }, { prompt: "Hi" }];
     for (const call of calls) await expect(ilse.generate({ ...call, threadId } as never)).rejects.toThrow(denied);
     expect(await runs()).toEqual([]);
 
-    await ilse.generate({ prompt: "Book it", threadId });
+    await ilse.graph.invoke({ messages: [{ role: "user", content: "Book it" }] }, { threadId });
     expect(book).not.toHaveBeenCalled();
     await ilse.graph.invoke(new Command({ resume: true }), { threadId });
     expect(book).toHaveBeenCalledTimes(1);
@@ -587,7 +674,7 @@ describe("credentials", () => {
     const signIn = (token: string) => connect("eu-only", { ...options, token });
     const [acme, globex] = [await signIn("acme"), await signIn("globex")];
     const abroad = await connect("support", { ...options, token: "web", region: "us-east-1" });
-    const threadId = "acme/user:ilse/t1";
+    const threadId = "acme/user:ilse/eu-only:t1";
     await acme.invoke("Hi", { threadId });
     expect(await acme.getState({ threadId })).toBeDefined();
     await expect(globex.getState({ threadId })).rejects.toThrow(denied);
