@@ -16,6 +16,7 @@ import {
 } from "../../../src/run/auth/calling-run.ts";
 import { zoned, zoneOf } from "../../../src/run/ids.ts";
 import { type AmbientRun, ambientRun, outsideRun, withAmbientRun } from "../../../src/run/residency/ambient-run.ts";
+import { keepUndiciContext } from "../../../src/run/residency/outbound/keep-undici-context.ts";
 import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
 import { readEnvironmentVariable } from "../../../src/util/optional-runtime-apis.ts";
 import { splitList } from "../config/environment.ts";
@@ -175,6 +176,7 @@ function sendRuleTo(urls: readonly URL[]): void {
       return Reflect.apply(send, receiver, [input, isOwn(url) ? withRuleHeader(input, init) : init]);
     },
   });
+  keepUndiciContext();
   subscribe("undici:request:create", (message) => {
     const { request } = message as { request: UndiciRequest };
     const rule = ambientRun()?.residency;

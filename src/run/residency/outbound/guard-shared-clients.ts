@@ -7,10 +7,12 @@ import { isLangChainLoaded } from "../langchain/langchain-presence.ts";
 import { guardHttp2 } from "./guard-http2.ts";
 import { guardNodeHttp } from "./guard-node-http.ts";
 import { guardUndici } from "./guard-undici.ts";
+import { keepUndiciContext } from "./keep-undici-context.ts";
 
 export async function guardSharedClients(isGuardOn: boolean): Promise<void> {
   guardUndici();
   if (isGuardOn) {
+    keepUndiciContext();
     guardNodeHttp();
     guardHttp2();
   }

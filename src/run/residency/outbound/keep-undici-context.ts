@@ -1,0 +1,70 @@
+/**
+ * Keeps each request of undici in the async context of its sender. Until late in version 8, a full pool starts a waiting request in
+ * the context of whichever connection became free, which may be another run's. A retry or a redirect can do the same.
+ */
+import { findBuiltinModule } from "../../../util/optional-runtime-apis.ts";
+
+interface AsyncResource {
+  runInAsyncScope<T>(body: () => T): T;
+}
+
+interface DispatchOptions {
+  readonly path?: unknown;
+  readonly [senderKey]?: AsyncResource;
+}
+
+type Dispatch = (this: unknown, options: DispatchOptions | undefined, handler: unknown) => unknown;
+
+interface Dispatcher {
+  dispatch: Dispatch;
+  compose?(...interceptors: unknown[]): unknown;
+}
+
+/** undici copies a request's options, with their symbols, from one dispatcher to the next. */
+const senderKey = Symbol("sender");
+const patched: WeakSet<object> = new WeakSet();
+
+/**
+ * Node, each package and each bundle may have their own copy of undici, and most cannot be imported. All dispatchers are event
+ * emitters, so a copy is found when it creates one, which it does for every connection.
+ */
+export function keepUndiciContext(): void {
+  const events = findBuiltinModule<{ init?(): void }>("node:events");
+  if (!events?.init || patched.has(events)) return;
+  patched.add(events);
+  const { init } = events;
+  Reflect.set(events, "init", function (this: object, ...args: unknown[]) {
+    if ("dispatch" in this && "destroy" in this) patchPrototypes(this);
+    return Reflect.apply(init, this, args);
+  });
+}
+
+function patchPrototypes(instance: object): void {
+  const prototype = Object.getPrototypeOf(instance) as Dispatcher | null;
+  if (!prototype || patched.has(prototype) || !isUndiciClass(prototype)) return;
+  patched.add(prototype);
+  const { dispatch, compose } = prototype;
+  if (Object.hasOwn(prototype, "dispatch")) prototype.dispatch = inSenderContext(dispatch);
+  // The last interceptor is the first to see a request.
+  if (compose && Object.hasOwn(prototype, "compose"))
+    prototype.compose = function (...interceptors) {
+      return compose.call(this, [...interceptors.flat(), inSenderContext]);
+    };
+  patchPrototypes(prototype);
+}
+
+/** undici's base class has `compose` since version 6, and `upgrade` in every version of the package. */
+function isUndiciClass(prototype: object): boolean {
+  return "dispatch" in prototype && "close" in prototype && ("compose" in prototype || "upgrade" in prototype);
+}
+
+function inSenderContext(dispatch: Dispatch): Dispatch {
+  const hooks = findBuiltinModule<{ AsyncResource: new (type: string) => AsyncResource }>("node:async_hooks")!;
+  return function (options, handler) {
+    if (typeof options?.path !== "string") return dispatch.call(this, options, handler);
+    const sender = options[senderKey];
+    if (sender) return sender.runInAsyncScope(() => dispatch.call(this, options, handler));
+    // Several runs may pass the same object.
+    return dispatch.call(this, { ...options, [senderKey]: new hooks.AsyncResource("agentmatic.request") }, handler);
+  };
+}
