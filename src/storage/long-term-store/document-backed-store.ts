@@ -29,17 +29,19 @@ import type { Saver } from "../checkpoint/saver.ts";
 import { maxScannedItems, type SearchIndex, tooManyItems } from "../checkpoint/search-index-interface.ts";
 import { embeddingTexts } from "./embedding-text.ts";
 import { compileFilter } from "./item-filter.ts";
-import { addWriter, peopleWhoWrote, threadOfItem } from "./item-owners.ts";
+import { addWriter, gainsOwner, peopleWhoWrote, threadOfItem } from "./item-owners.ts";
 import {
   checkLabels,
   decodeItemRecord,
   encodeItemRecord,
   type ItemRecord,
   isExpired,
+  isPlaceholder,
   itemKey,
   maxNamespaceDepth,
   namespaceKeyPrefix,
 } from "./item-record.ts";
+import { reserveItem, revokeReservation } from "./item-reservations.ts";
 import { type ItemSummary, summarizeItem, summarizeItemDocument } from "./item-summary.ts";
 import { arePending, bestSimilarity, checkVector, encodeVector, pendingVectors, readVectors } from "./item-vectors.ts";
 
@@ -157,21 +159,27 @@ export class DocumentBackedStore implements ItemsApi {
         vectors: kept ? kept.vectors : inRecord,
         embedded: embedded ?? (isLeftOut ? false : undefined),
       };
-      const versions = { version: ports.ids.next(), expected: document?.version ?? null };
+      const hasNewOwner = (!own && tenant !== "") || gainsOwner(documentKey, own, record);
+      const expected = await this.#prepareWrite(saver, documentKey, document, hasNewOwner);
       const fields = { threadId: threadOfItem(documentKey, record) };
-      await this.#access.checkWriter?.();
       const version = await writeIndexedDocument(
         saver,
         {
           key: documentKey,
-          ...versions,
+          version: ports.ids.next(),
+          expected,
           value: encodeItemRecord(record),
           ...(!kept && inIndex),
         },
         { fields, previous: fields, nowMs },
       );
       if (hasSummary(partition, item))
-        await writeSummary(saver, { key: documentKey, version }, summarizeItem(documentKey, record), versions.expected);
+        await writeSummary(
+          saver,
+          { key: documentKey, version },
+          summarizeItem(documentKey, record),
+          document?.version ?? null,
+        );
       return true;
     });
     if (!isWritten)
@@ -181,13 +189,32 @@ export class DocumentBackedStore implements ItemsApi {
       );
   }
 
+  /** Checks the writer, and returns the version that its write must replace. */
+  async #prepareWrite(
+    saver: Saver,
+    key: DocumentKey,
+    document: StoredDocument | undefined,
+    hasNewOwner: boolean,
+  ): Promise<string | null> {
+    const { checkWriter, ports } = this.#access;
+    const reserved = checkWriter && hasNewOwner ? await reserveItem(saver, key, document, ports.ids) : undefined;
+    try {
+      await checkWriter?.();
+    } catch (thrown) {
+      // A reservation that stays behind affects no read or write.
+      if (reserved) await revokeReservation(saver, key, ports.ids).catch(() => {});
+      throw thrown;
+    }
+    return reserved ?? document?.version ?? null;
+  }
+
   /** A user also deletes a shared item that only this user wrote, which would otherwise reappear. */
   async deleteItem(request: ItemRequest): Promise<void> {
     const partition = await this.#partition(request);
     const shared = await this.#findShared(partition, request);
     const writers = new Set(shared && peopleWhoWrote(shared, partition.tenant));
     if (writers.size === 1 && writers.has(partition.user!)) await this.#delete(sharedPartition(partition), request);
-    else if (shared && !(await loadDocument(partition, request))) {
+    else if (shared && !(await hasItem(partition, request))) {
       const text = "The item is shared with other users. Delete it without per-user memory.";
       throw new AgentmaticError("PermissionDenied", text);
     }
@@ -468,6 +495,11 @@ function keyOf({ zone, tenant, user }: Partition, { namespace, key }: ItemAddres
 
 function loadDocument(partition: Partition, address: ItemAddress): Promise<StoredDocument | undefined> {
   return partition.saver.getDocument(keyOf(partition, address));
+}
+
+async function hasItem(partition: Partition, address: ItemAddress): Promise<boolean> {
+  const document = await loadDocument(partition, address);
+  return document !== undefined && !isPlaceholder(decodeItemRecord(document));
 }
 
 /** Private memories are among no other owner's, and the LangGraph API never searches its streamed messages. */

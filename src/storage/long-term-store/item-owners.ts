@@ -46,6 +46,12 @@ export function ownersOfItem(key: string, record: ItemRecord): Owner[] {
   return [...(named.length > 0 ? named : writers), ...creator];
 }
 
+/** Whether `next` belongs to someone whose erasure would leave `previous` as it is. */
+export function gainsOwner(key: string, previous: ItemRecord | undefined, next: ItemRecord): boolean {
+  const known = new Set(previous && ownersOfItem(key, previous).map((owner) => JSON.stringify(owner)));
+  return ownersOfItem(key, next).some((owner) => nameOf(owner) && !known.has(JSON.stringify(owner)));
+}
+
 /** Returns the names of the people who have written an item. */
 export function peopleWhoWrote(record: ItemRecord, tenant: string): string[] {
   return writersOf(record).flatMap(({ user, caller }) => user ?? (caller && caller !== tenant ? caller : []));

@@ -31,6 +31,8 @@ export interface ItemRecord extends Owned {
   readonly earlierWriters?: readonly Owner[];
   /** Set once there were too many writers to list. */
   readonly hasUnlistedWriters?: boolean;
+  /** Set while a run is about to write the item. See `item-reservations.ts`. */
+  readonly isReserved?: boolean;
   readonly residency?: ResidencyRule | undefined;
   /** The results of `encodeVector`, unless the saver indexes vectors. They are encrypted with the item. */
   readonly vectors?: readonly string[] | undefined;
@@ -96,4 +98,9 @@ export function decodeItemRecord(document: StoredDocument): ItemRecord {
 
 export function isExpired({ item }: ItemRecord, nowMs: number): boolean {
   return item.expiresAtMs !== undefined && item.expiresAtMs <= nowMs;
+}
+
+/** Whether the record only reserves the address of a new item. */
+export function isPlaceholder({ item }: ItemRecord): boolean {
+  return item.namespace.length === 0;
 }

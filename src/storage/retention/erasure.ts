@@ -23,6 +23,7 @@ import { eraseCaches } from "../checkpoint/erasable-caches.ts";
 import { hasRunsOrState } from "../checkpoint/has-runs-or-state.ts";
 import { withCompanionId } from "../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../checkpoint/saver.ts";
+import { revokeAllReservations } from "../long-term-store/item-reservations.ts";
 import { assertDecryptable } from "../saver-wrappers/encryption/assert-decryptable.ts";
 import { threadKeyPrefix } from "../waits/children/child-documents.ts";
 import {
@@ -142,6 +143,7 @@ class Erasure {
     // Deleting a thread also deletes its descendants, so all of them are marked first.
     for (const threadId of threadIds) await this.#markThread(threadId);
     for (const threadId of threadIds) await this.#deleteThread(threadId);
+    await revokeAllReservations(saver, ids);
     await this.#eraseDocuments(this.#collections);
     for (const threadId of this.#namedThreads) if (!records.threads.has(threadId)) await this.#eraseRemainsOf(threadId);
     await this.#eraseUndecryptableDocuments();

@@ -17,7 +17,7 @@ import { readProperty } from "../../util/read-property.ts";
 import { ownersOf, withAuthenticatedUser } from "../checkpoint/callers-for-erasure.ts";
 import { valueToJson } from "../checkpoint/codec/to-lossy-json.ts";
 import { readCron } from "../long-term-store/item-owners.ts";
-import { decodeItemRecord } from "../long-term-store/item-record.ts";
+import { decodeItemRecord, isPlaceholder } from "../long-term-store/item-record.ts";
 import { decodeChildDocument, logKeyPrefix } from "../waits/children/child-documents.ts";
 import { ChildLog } from "../waits/children/child-log.ts";
 import type { ChildExtras, Payload } from "../waits/children/child-log-entries.ts";
@@ -73,8 +73,9 @@ export function exportSchedule(document: StoredDocument, reader: ExportReader): 
   };
 }
 
-export function exportItem(document: StoredDocument, reader: ExportReader): object {
+export function exportItem(document: StoredDocument, reader: ExportReader): object | undefined {
   const record = decodeItemRecord(document);
+  if (isPlaceholder(record)) return undefined;
   const { item } = record;
   const fields = pick(item, "namespace", "key", "value", "createdAtMs", "updatedAtMs", "expiresAtMs");
   if (tenantPrefixOf(documentName(document.key)) !== langgraphTenant) return fields;

@@ -32,6 +32,66 @@ test("a node that has not noticed its user's erasure cannot write a memory", asy
   expect(await longTermStore(saver).get(...address)).toBeNull();
 });
 
+/** Starts Mia's run, whose write of an item stays on its way to the store until `release` is called. */
+async function startStalledWrite(saver: Saver, stalledWrite: "first" | "value") {
+  const [stalled, released, ended] = [
+    Promise.withResolvers<void>(),
+    Promise.withResolvers<void>(),
+    Promise.withResolvers<void>(),
+  ];
+  const put = saver.putDocument.bind(saver);
+  /** What a crash of the worker just after that write would leave in the store. */
+  let stored = "";
+  const spy = vi.spyOn(saver, "putDocument").mockImplementation(async (write) => {
+    const text = new TextDecoder().decode(write.value);
+    if (!write.key.startsWith("item/") || (stalledWrite === "value" && !text.includes("tea"))) return await put(write);
+    spy.mockRestore();
+    stalled.resolve();
+    await released.promise;
+    await put(write);
+    stored = text;
+  });
+  const graph = entrypoint({ name: "remember", checkpointer: saver }, (_: unknown, { store }) =>
+    store.put(...address, { likes: "tea" }).finally(ended.resolve),
+  );
+  const run = graph.invoke({}, { threadId: "t", user: "mia" }).catch(() => {});
+  await stalled.promise;
+  return async function release(): Promise<string> {
+    released.resolve();
+    await Promise.all([run, ended.promise]);
+    return stored;
+  };
+}
+
+test.each([
+  ["first", "new"],
+  ["value", "new"],
+  ["first", "shared"],
+  ["value", "shared"],
+] as const)(
+  "the %s write to a %s item stores nothing personal if it stalls throughout an erasure",
+  async (write, item) => {
+    const saver = new MemorySaver();
+    const memories = longTermStore(saver);
+    if (item === "shared") await memories.put(...address, { likes: "coffee" });
+    const before = await memories.search([]);
+    const release = await startStalledWrite(saver, write);
+    expect(await memories.search([])).toEqual(before);
+    await erase(saver, { user: "mia" }, { cancel: true });
+    expect(await release()).not.toMatch(/mia|tea/);
+    expect(await memories.search([])).toEqual(before);
+    expect(await saver.listDocuments({ prefix: "item/", limit: 9 })).toHaveLength(before.length);
+  },
+);
+
+test("a write that stalls throughout another person's erasure is stored", async () => {
+  const saver = new MemorySaver();
+  const release = await startStalledWrite(saver, "value");
+  await erase(saver, { user: "bob" });
+  await release();
+  expect(await longTermStore(saver).get(...address)).toMatchObject({ value: { likes: "tea" } });
+});
+
 test.each(["put", "delete"] as const)("a former owner's delayed %s keeps its successor's value", async (method) => {
   let staleWrite: Promise<unknown> | undefined;
   const cluster = new TestCluster(
