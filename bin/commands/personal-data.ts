@@ -76,8 +76,12 @@ async function write(text: string): Promise<void> {
 }
 
 function formatResult({ threads, runs, documents, mentions, foundInTenants = [] }: Erased, dryRun: boolean): string {
+  const isUnknown = threads + runs + documents === 0;
   return [
     `${dryRun ? "would remove" : "removed"} ${formatCount(threads, "thread")}, ${formatCount(runs, "run")} and ${formatCount(documents, "document")}`,
+    ...(isUnknown
+      ? ["nothing was found to erase; check the name, --tenant and --store, unless it is erased already"]
+      : []),
     ...foundInTenants.map(
       (tenant) => `a user of this name in tenant ${tenant} is kept; add --tenant ${tenant} to erase them`,
     ),

@@ -28,5 +28,9 @@ test("exports and erases one person in a tenant, and fails if the tenant is left
     output: expect.stringContaining("--tenant acme"),
   });
   expect(await agentmatic("erase --tenant acme --subject mia")).toMatchObject({ code: 0 });
+  expect(await agentmatic("erase --user nobody")).toMatchObject({
+    code: 0,
+    output: expect.stringContaining("nothing was found"),
+  });
   expect(await saver.threads({ limit: 10 })).toEqual(["noah"]);
 });
