@@ -312,6 +312,26 @@ it("browses and edits memory, within the tenant, user and region", async () => {
   expect(await store.getItem(diet)).toBeNull();
 });
 
+it("keeps a memory's embedding, or leaves a new memory out of semantic search", async () => {
+  const embed = async (texts: string[]) => texts.map((text) => (text.includes("coffee") ? [0, 1] : [1, 0]));
+  const memories = new LongTermStore(dataApiOf(acme), { user: "noah", index: { embed, region: "eu-west-1" } });
+  await memories.put(["drinks"], "morning", { likes: "tea" });
+  await ui.open("memory?user=noah");
+  await ui.page.click("a:text('drinks')");
+  await ui.see("drinks", "[aria-current=true]");
+  await ui.press("Edit");
+  await ui.fill({ value: '{ "likes": "coffee" }' });
+  await ui.page.click("label:has-text('Keep the current embedding')");
+  await ui.press("Save item");
+  await ui.see('likes: "coffee"');
+  await ui.press("New item");
+  await ui.fill({ labels: "private", key: "evening", value: '{ "likes": "wine" }' });
+  await ui.page.click("label:has-text('Include in semantic search')");
+  await ui.press("Create");
+  await ui.see('likes: "wine"');
+  expect(await memories.search(["drinks"], { query: "tea" })).toMatchObject([{ value: { likes: "coffee" }, score: 1 }]);
+});
+
 it("shows a large tree of child runs one page at a time, and follows its progress", async () => {
   const size = isLong ? 10_000 : 1_000;
   await execute({ graph: "batch", runId: "payroll", input: { size } });
