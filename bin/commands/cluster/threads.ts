@@ -58,13 +58,15 @@ export function addThreads(program: Command): void {
     .command("fork <thread> [new-thread]")
     .description("create a new thread from this thread's state")
     .option("--checkpoint <id>", "fork from this checkpoint (default: the latest)")
+    .option("--keep-progress", "keep the finished work of the current step instead of running it again")
     .action(async (threadId: string, newThreadId: string | undefined, options: ForkOptions, command: Command) => {
       await withRunsClient(command, async (client, output) => {
-        const { checkpoint } = options;
+        const { checkpoint, keepProgress } = options;
         const fork = await client.fork({
           threadId,
           ...(newThreadId === undefined ? {} : { newThreadId }),
           ...(checkpoint === undefined ? {} : { checkpointId: checkpoint }),
+          ...(keepProgress && { keepProgress }),
         });
         output.print(fork, () => fork.threadId);
       });
@@ -72,6 +74,7 @@ export function addThreads(program: Command): void {
 }
 
 interface ForkOptions {
+  readonly keepProgress?: boolean;
   readonly checkpoint?: string;
 }
 

@@ -24,6 +24,10 @@ export function buildCommandWrite(
   return { ns: location.ns, checkpointId: location.checkpointId, taskId, path, kind: "done", data };
 }
 
+export function isCommandWrite(checkpointId: string, { kind, taskId }: TaskWrites): boolean {
+  return kind === "done" && taskId.startsWith(checkpointId + commandSeparator);
+}
+
 export function isCommandFromRun(checkpointId: string, runId: string, { taskId }: TaskWrites): boolean {
   return taskId === `${checkpointId}${commandSeparator}${runId}`;
 }
@@ -34,9 +38,8 @@ export function readPendingCommands(
   writes: readonly TaskWrites[],
 ): readonly TaskResult[] {
   if (writes.length === 0) return [];
-  const prefix = `${checkpointId}${commandSeparator}`;
   return writes
-    .filter(({ kind, taskId }) => kind === "done" && taskId.startsWith(prefix))
+    .filter((write) => isCommandWrite(checkpointId, write))
     .sort((a, b) => compareCodePoints(a.path, b.path))
     .map((write) => {
       const [updates, goto, sends] = decodeValue(write.data) as [

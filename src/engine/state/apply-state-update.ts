@@ -21,7 +21,12 @@ import { emptyResult } from "../tasks/task-result.ts";
 import { applySuperstep, previewOutcomes, type StateTransition } from "./apply-superstep.ts";
 import { assignMessageIds } from "./assign-message-ids.ts";
 import { formatCheckpointId, type Snapshot } from "./in-memory-snapshot.ts";
-import { type BranchRequest, buildBranchRequest, type StateUpdateRequest } from "./state-update-request.ts";
+import {
+  type BranchRequest,
+  buildBranchRequest,
+  type CopyRequest,
+  type StateUpdateRequest,
+} from "./state-update-request.ts";
 import { validateChannelUpdates } from "./validate-updates.ts";
 
 type UpdateRequest = Extract<StateUpdateRequest, { kind: "update" }>;
@@ -39,24 +44,32 @@ export async function applyStateUpdate(
     const transition = await computeUpdate(request, stored, loop, scope, plan);
     await loop.commitSnapshot(transition, "update", [], "succeeded");
   } else {
-    const branch = request.kind === "copy" ? await loadBranchRequest(request, plan, scope) : request;
     if (stored) {
       const text = "threadId: cannot branch into a thread that already has checkpoints; use a new thread ID";
       throw new AgentmaticError("FailedPrecondition", text);
     }
-    await loop.commitSnapshot(computeBranch(branch, plan, scope.runId), "fork", [], "succeeded");
+    if (request.kind === "copy") await commitCopy(request, loop, scope, plan);
+    else await loop.commitSnapshot(computeBranch(request, plan, scope.runId), "fork", [], "succeeded");
   }
   return { status: "succeeded", interrupts: [] };
 }
 
-async function loadBranchRequest(
-  { threadId, checkpointId }: Extract<StateUpdateRequest, { kind: "copy" }>,
-  plan: Plan,
+async function commitCopy(request: CopyRequest, loop: GraphLoop, scope: RunScope, plan: Plan): Promise<void> {
+  const source = await loadSource(request, scope);
+  const { snapshot, changed } = computeBranch(buildBranchRequest(plan, source), plan, scope.runId);
+  const { checkpointId, writes } = request.keepProgress
+    ? await (await import("./copy-step-progress.ts")).copyStepProgress(source, snapshot.checkpointId, scope, plan)
+    : { checkpointId: snapshot.checkpointId, writes: [] };
+  await loop.commitSnapshot({ snapshot: { ...snapshot, checkpointId }, changed }, "fork", writes, "succeeded");
+}
+
+async function loadSource(
+  { threadId, checkpointId }: CopyRequest,
   { saver, ports }: RunScope,
-): Promise<BranchRequest> {
+): Promise<StoredCheckpoint> {
   const stored =
     saver && (await asInfrastructureCall(retryStoreCall(ports, () => saver.get(threadId, "", checkpointId))));
-  if (stored) return buildBranchRequest(plan, stored);
+  if (stored) return stored;
   throw new AgentmaticError(
     "NotFound",
     `thread ${threadId}: checkpoint ${checkpointId} was not found; it may have been pruned`,

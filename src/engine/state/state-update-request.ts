@@ -23,7 +23,13 @@ export type StateUpdateRequest =
       /** Node names, and `Send`s as plain objects. */
       readonly goto?: readonly unknown[];
     }
-  | { readonly kind: "copy"; readonly threadId: string; readonly checkpointId: string }
+  | {
+      readonly kind: "copy";
+      readonly threadId: string;
+      readonly checkpointId: string;
+      /** Also copies the finished work of the checkpoint's step. Releases before 0.4 ignore it. */
+      readonly keepProgress?: true;
+    }
   | { readonly kind: "inside"; readonly ns: string; readonly checkpointId?: string; readonly values: unknown }
   | {
       readonly kind: "branch";
@@ -35,6 +41,7 @@ export type StateUpdateRequest =
       readonly step: number;
     };
 
+export type CopyRequest = Extract<StateUpdateRequest, { kind: "copy" }>;
 export type BranchRequest = Extract<StateUpdateRequest, { kind: "branch" }>;
 
 const kinds: ReadonlySet<unknown> = new Set([

@@ -237,7 +237,13 @@ export interface HistoryRequest {
 
 export interface ForkRequest {
   readonly threadId: string;
+  /** Default: the latest checkpoint. */
   readonly checkpointId?: string;
+  /**
+   * Also copies the finished nodes and tasks of the current step, and its open questions. It cannot be combined with
+   * `checkpointId`. Default: false, so the copy of a native graph runs that step again.
+   */
+  readonly keepProgress?: boolean;
   /** Default: generated. If a call fails with `details.newThreadId`, the thread may exist; retry with that ID. */
   readonly newThreadId?: string;
 }

@@ -64,7 +64,7 @@ export function addThreadRoutes(app: Hono<RunsEnv>, runs: RunsApi, data: DataApi
     return c.json({ states: await runs.getHistory(request) });
   });
   app.post("/threads/:id/fork", async (c) => {
-    const body = await readBody<ForkRequest>(c.req.raw, ["checkpointId", "newThreadId"]);
+    const body = await readBody<ForkRequest>(c.req.raw, ["checkpointId", "newThreadId", "keepProgress"]);
     return c.json(await runs.fork({ ...body, threadId: c.req.param("id") }), 201);
   });
 }

@@ -46,7 +46,9 @@ async function copyThread(call: ApiCall, id: string): Promise<ThreadView> {
   const { [temporaryKey]: _temporary, ...metadata } = source.metadata;
   const { threadId } = await createThread(call, new RequestFields({ metadata }));
   try {
-    await call.runs.fork({ threadId: source.threadId, newThreadId: threadId }).catch(ignoreNotFound);
+    await call.runs
+      .fork({ threadId: source.threadId, newThreadId: threadId, keepProgress: true })
+      .catch(ignoreNotFound);
   } catch (thrown) {
     await call.data.deleteThread({ threadId }).catch(call.onError);
     throw thrown;

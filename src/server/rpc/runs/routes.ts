@@ -197,11 +197,12 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       });
       return { checkpointId: newCheckpointId };
     }),
-    fork: unary(async ({ threadId, checkpointId, newThreadId }) => {
+    fork: unary(async ({ threadId, checkpointId, newThreadId, keepProgress }) => {
       return await runs.fork({
         threadId,
         ...optionalString("checkpointId", checkpointId),
         ...optionalString("newThreadId", newThreadId),
+        ...(keepProgress && { keepProgress }),
       });
     }),
     threads: unary(async ({ after, limit }) => ({

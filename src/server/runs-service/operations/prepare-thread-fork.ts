@@ -1,11 +1,12 @@
 /** Prepares the run that copies a checkpoint into a new thread. */
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
-import type { StateUpdateRequest } from "../../../engine/state/state-update-request.ts";
-import { AgentmaticError } from "../../../errors.ts";
+import type { CopyRequest, StateUpdateRequest } from "../../../engine/state/state-update-request.ts";
+import { AgentmaticError, invalid } from "../../../errors.ts";
 import type { ForkRequest, NewRunOptions } from "../../../run/api/runs-api.ts";
 import { deriveRunId } from "../../../run/derive-run-id.ts";
 import { type Owner, ownerOf } from "../../../run/owner.ts";
+import { checkBoolean } from "../../../run/request/field-validators.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
 import { eachRun } from "../../../run/store/run-store-interface.ts";
@@ -25,16 +26,19 @@ interface Fork {
 /** Throws `NotFound`, `FailedPrecondition`, `ResidencyViolation`. */
 export async function prepareFork(
   { saver, enforcer }: CoordinatorCore,
-  { threadId, checkpointId }: ForkRequest,
+  { threadId, checkpointId, keepProgress = false }: ForkRequest,
   newThreadId: string,
   callerRule: CallerRule,
 ): Promise<Fork> {
+  checkBoolean("keepProgress", keepProgress);
+  if (keepProgress && checkpointId !== undefined)
+    throw invalid("keepProgress", "applies only to the thread's current step; omit checkpointId");
   const residency = await enforcer.checkThread(threadId);
   // The run ID is derived from the thread ID so that it keeps the tenant prefix.
   const runId = deriveRunId(newThreadId, "~fork");
   // A repeated request copies the same checkpoint, even if the source thread has advanced.
   const earlier = await saver.getRun(runId);
-  const wanted = checkpointId ?? copiedCheckpointId(earlier, threadId);
+  const wanted = checkpointId ?? readCopyRequest(earlier, threadId)?.checkpointId;
   const { runId: sourceRunId, checkpointId: from } = await findForkSource(saver, threadId, wanted);
   const previousRun = await saver.getRun(sourceRunId);
   if (!previousRun)
@@ -43,7 +47,7 @@ export async function prepareFork(
       `Cannot fork: run ${sourceRunId}, which wrote checkpoint ${from}, was deleted. Choose another checkpoint.`,
     );
   const owners = earlier ? inheritedOwnersOf(earlier.spec) : await findOtherOwners(saver, previousRun);
-  const copy: StateUpdateRequest = { kind: "copy", threadId, checkpointId: from };
+  const copy: CopyRequest = { kind: "copy", threadId, checkpointId: from, ...(keepProgress && { keepProgress }) };
   const input = encodeValue({ ...copy, ...(owners.length > 0 && { owners }) });
   // A requested rule must not be wider than the caller's, so the two are intersected through `within` instead.
   const within = callerRule && (residency ? [residency, callerRule] : [callerRule]);
@@ -55,10 +59,10 @@ export async function prepareFork(
   };
 }
 
-/** Returns the checkpoint ID that the run copies, if it is a fork of this thread. */
-function copiedCheckpointId(record: RunRecord | undefined, threadId: string): string | undefined {
+/** Returns the run's request, if it is a fork of this thread. */
+function readCopyRequest(record: RunRecord | undefined, threadId: string): CopyRequest | undefined {
   const edit = record?.spec.kind === "update" ? (decodeValue(record.spec.input) as StateUpdateRequest | null) : null;
-  return edit?.kind === "copy" && edit.threadId === threadId ? edit.checkpointId : undefined;
+  return edit?.kind === "copy" && edit.threadId === threadId ? edit : undefined;
 }
 
 /** The copied state may hold the data of everyone who had a run on the thread, so erasing any of them must find the fork. */

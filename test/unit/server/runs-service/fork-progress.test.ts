@@ -1,0 +1,161 @@
+/** A fork with `keepProgress` keeps the finished work of the current step. Any other fork repeats it. */
+import { expect, test, vi } from "vitest";
+// Loaded up front, because virtual time does not wait for an import.
+import "../../../../src/engine/state/copy-step-progress.ts";
+import { entrypoint, MemorySaver, type NodeRunContext, START, StateGraph } from "../../../../src/mod.ts";
+import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
+import { listChannel, TestCluster } from "../../cluster/test-cluster.ts";
+
+type Effect = (name: string) => { log: string[] };
+const child = entrypoint("child", () => "done");
+
+/** Runs thread "t" until it stops, in a step with a finished sibling node. */
+async function setUp(body: (ctx: NodeRunContext, effect: Effect) => Promise<string>) {
+  const effects: string[] = [];
+  const effect: Effect = (name) => {
+    effects.push(name);
+    return { log: [name] };
+  };
+  const plan = new StateGraph({ log: listChannel() })
+    .addNode("a", () => effect("sibling"))
+    .addNode("b", async (_, ctx) => ({ log: [await body(ctx, effect)] }))
+    .addEdge(START, "a")
+    .addEdge(START, "b")
+    .plan({ name: "steps" });
+  const cluster = new TestCluster(plan);
+  const saver = new MemorySaver({ store: cluster.world.store });
+  Object.defineProperty(saver, "shared", { value: true });
+  await cluster.addWorker("w0", { saver, graphs: [plan, child.plan] });
+  const runs = new RunsService(cluster.addCoordinator().coordinator);
+  runs.startBackgroundJobs();
+  const finish = (run: Promise<{ runId: string }>) => cluster.settle(run.then(({ runId }) => runs.wait(runId)));
+  await finish(runs.submit({ graph: "steps", threadId: "t", input: {} }));
+  effects.length = 0;
+  return {
+    cluster,
+    saver,
+    effects,
+    fork: (fields = {}) =>
+      cluster.settle(runs.fork({ threadId: "t", newThreadId: "copy", keepProgress: true, ...fields })),
+    resume: (threadId: string, answer?: string) => finish(runs.resume({ threadId, ...(answer && { answer }) })),
+    state: (threadId: string) => cluster.settle(runs.getState({ threadId })),
+  };
+}
+
+async function chargeAndAsk(ctx: NodeRunContext, effect: Effect): Promise<string> {
+  await ctx.task("charge", () => effect("charge"));
+  return ctx.interrupt<string>("Ship?");
+}
+
+async function inSubgraph(parent: NodeRunContext, effect: Effect): Promise<string> {
+  const inner = new StateGraph({ log: listChannel() })
+    .addNode("reserve", () => effect("reserve"))
+    .addNode("ask", async (_, ctx) => ({ log: [await chargeAndAsk(ctx, effect)] }))
+    .addEdge(START, "reserve")
+    .addEdge("reserve", "ask")
+    .compile();
+  // A long list is stored as deltas.
+  const { log } = await inner.invoke({ log: Array.from({ length: 100 }, () => "x".repeat(100)) }, parent);
+  return log[101]!;
+}
+
+test.each([chargeAndAsk, inSubgraph])("copies take their own answers and repeat nothing: %o", async (body) => {
+  const { fork, resume, state, effects, saver } = await setUp(body);
+  expect(await fork()).toEqual(await fork());
+  await saver.prune({ threadId: "copy" });
+  await fork({ threadId: "copy", newThreadId: "second" });
+  await resume("second");
+  expect(effects).toEqual([]);
+  for (const threadId of ["copy", "t", "second"]) {
+    await resume(threadId, threadId);
+    expect((await state(threadId)).values).toEqual({ log: ["sibling", threadId] });
+  }
+  expect(effects).toEqual([]);
+});
+
+test("another attempt finishes a copy that stopped after its subgraphs", async () => {
+  const { cluster, fork, resume, state, effects, saver } = await setUp(inSubgraph);
+  const commit = saver.commit.bind(saver);
+  let hasStalled = false;
+  vi.spyOn(saver, "commit").mockImplementation((batch) => {
+    hasStalled ||= batch.some(({ finish }) => finish);
+    return hasStalled ? (new Promise(() => {}) as never) : commit(batch);
+  });
+  const forking = fork();
+  await vi.waitUntil(() => hasStalled, { interval: 1 });
+  cluster.world.endpoints.get("w0")!.proc.kill();
+  await cluster.addWorker("w0");
+  await forking;
+  await resume("copy", "yes");
+  expect([(await state("copy")).values, effects]).toEqual([{ log: ["sibling", "yes"] }, []]);
+});
+
+test("by default, a fork runs the whole step again", async () => {
+  const { fork, resume, state, effects } = await setUp(chargeAndAsk);
+  const { checkpointId } = await state("t");
+  for (const fields of [{ checkpointId }, { keepProgress: "yes" }])
+    await expect(fork(fields)).rejects.toMatchObject({ code: "InvalidArgument", details: { field: "keepProgress" } });
+  await fork({ keepProgress: undefined });
+  await resume("copy");
+  expect(effects).toEqual(["sibling", "charge"]);
+});
+
+test("a copy sleeps on a timer of its own", async () => {
+  const { cluster, fork, resume, state, effects } = await setUp(async (ctx, effect) => {
+    await ctx.task("charge", () => effect("charge"));
+    await ctx.sleep(120_000);
+    return "woke";
+  });
+  await fork();
+  await resume("copy");
+  await cluster.advance(150_000);
+  for (const threadId of ["t", "copy"]) expect((await state(threadId)).values).toEqual({ log: ["sibling", "woke"] });
+  expect(effects).toEqual([]);
+});
+
+test("a copy asks again instead of acting on the source's approval", async () => {
+  const { fork, resume, effects } = await setUp(async (ctx, effect) => {
+    ctx.interrupt("Pay?");
+    effect("pay");
+    throw new Error("planned");
+  });
+  await resume("t", "yes");
+  await fork();
+  expect(await resume("copy")).toMatchObject({ run: { status: "interrupted" } });
+  expect(effects).toEqual(["pay"]);
+});
+
+test("a copy that cannot keep a finished task refuses to continue", async () => {
+  const { fork, resume, effects } = await setUp(async (ctx, effect) => {
+    throw new Error(await chargeAndAsk(ctx, effect));
+  });
+  await resume("t", "yes");
+  await fork();
+  await fork({ threadId: "copy", newThreadId: "second" });
+  for (const threadId of ["copy", "copy", "second"])
+    expect((await resume(threadId)).run.error).toMatchObject({ details: { reason: "incomplete-copy" } });
+  expect(effects).toEqual([]);
+  await fork({ threadId: "copy", newThreadId: "rerun", keepProgress: false });
+  await resume("rerun");
+  expect(effects).toContain("charge");
+});
+
+test("a copy of a step with children keeps only its finished nodes", async () => {
+  const { fork, resume, effects } = await setUp(async (ctx, effect) => {
+    await ctx.startChild(child, 0);
+    return await chargeAndAsk(ctx, effect);
+  });
+  await fork();
+  await resume("copy");
+  expect(effects).toEqual(["charge"]);
+});
+
+test("a copy at a second question keeps the first answer and its task", async () => {
+  const { fork, resume, state, effects } = await setUp(
+    async (ctx, effect) => ctx.interrupt<string>("Pay?") + (await chargeAndAsk(ctx, effect)),
+  );
+  await resume("t", "a");
+  await fork();
+  await resume("copy", "b");
+  expect([(await state("copy")).values, effects]).toEqual([{ log: ["sibling", "ab"] }, ["charge"]]);
+});
