@@ -73,7 +73,7 @@ import type { FeedEvent } from "../../storage/feed/feed-reader.ts";
 import { FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { lostEventsError } from "../../storage/feed/lost-events-error.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";
-import { isDeletedTick, readDeletionMarkers } from "../../storage/retention/unscheduled-threads.ts";
+import { isDeletedTick, isStartedTickGone, readDeletionMarkers } from "../../storage/retention/unscheduled-threads.ts";
 import { readAnswer } from "../../storage/waits/chain/approver-documents.ts";
 import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
 import { type BackgroundJobs, closeJobs, startJobs } from "./background-jobs.ts";
@@ -161,9 +161,12 @@ export class RunsService implements RunsApi {
       ports,
       zones: async () => [...(documents.zones?.keys() ?? new Set(["", (await documents.identity()).zone]))],
       prepareTick: async (schedule, tickId) => {
-        const deletionMarkers = await readDeletionMarkers(documents, schedule, tickId, ports);
+        const [deletionMarkers, isGone] = await Promise.all([
+          readDeletionMarkers(documents, schedule, tickId, ports),
+          isStartedTickGone(documents, schedule, tickId),
+        ]);
         // The schedule only has to advance.
-        if (deletionMarkers && isDeletedTick(deletionMarkers, tickId)) return async () => {};
+        if (deletionMarkers && (isGone || isDeletedTick(deletionMarkers, tickId))) return async () => {};
         return deletionMarkers && ((request) => this.#submit(request, { deletionMarkers }));
       },
       beforePut: (view) => enforcer.checkSchedule(view),

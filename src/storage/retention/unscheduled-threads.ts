@@ -79,18 +79,43 @@ export function isDeletedTick(markers: DeletionMarkers, tickId: string): boolean
   return markers[tickKey(tickId)] !== null;
 }
 
+/** Whether the tick has had a run that the store's own `deleteThread` has removed, which writes no marker. */
+export async function isStartedTickGone(saver: Saver, schedule: StoredDocument, tickId: string): Promise<boolean> {
+  const runId = dueRunId(schedule);
+  const marker = await readDocumentVersion(storeOf(saver, runId), startedKey(tickKey(tickId)));
+  return marker !== undefined && !(await saver.getRun(runId));
+}
+
+/** Call this before dispatching a scheduled run. It writes a marker only if the schedule has not advanced yet. */
+export async function markTickStarted(saver: Saver, run: RunRecord): Promise<void> {
+  const { runId } = run.spec;
+  const key = tickKeyOf(run);
+  if (!key || run.state.claimSeq !== null) return;
+  const scheduleId = runId.slice(0, runId.lastIndexOf("@"));
+  const schedule = await findDocument(storeOf(saver, runId), schedulePrefix + scheduleId);
+  if (schedule && dueTickKeys(schedule).includes(key)) await createTickMarker(saver, run, startedKey(key));
+}
+
 /** Call this before deleting any run. It does nothing unless the run is a finished tick of a schedule. */
 export async function markTickDeleted(saver: Saver, runId: string): Promise<void> {
   if (!mayBeScheduledRunId(runId)) return;
   try {
     const run = await saver.getRun(runId);
-    const key = Object.keys(run?.spec.deletionMarkers ?? {}).find((name) => name.startsWith(tickPrefix));
-    if (!run || !key || !isTerminal(run.state.status)) return;
-    const marker = { key: key as DocumentKey, value: encodeMarker(run.spec.createdAtMs), version: undatedVersion };
-    await writeDocument(storeOf(saver, runId), { ...marker, expected: null });
+    const key = run && tickKeyOf(run);
+    if (run && key && isTerminal(run.state.status)) await createTickMarker(saver, run, key);
   } catch (thrown) {
-    // A run must be deleted even if it cannot be decrypted. After a conflict, the marker exists.
-    if (!isUnreadable(thrown) && !AgentmaticError.is(thrown, "Conflict")) throw thrown;
+    // A run must be deleted even if it cannot be decrypted.
+    if (!isUnreadable(thrown)) throw thrown;
+  }
+}
+
+async function createTickMarker(saver: Saver, { spec }: RunRecord, key: DocumentKey): Promise<void> {
+  try {
+    const marker = { key, value: encodeMarker(spec.createdAtMs), version: undatedVersion, expected: null };
+    await writeDocument(storeOf(saver, spec.runId), marker);
+  } catch (thrown) {
+    // After a conflict, the marker exists.
+    if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
   }
 }
 
@@ -151,8 +176,7 @@ export async function expireUnscheduledMarkers(saver: Saver, nowMs: number): Pro
 async function readPendingTickKeys(store: Saver): Promise<Set<string>> {
   const keys = new Set<string>();
   await sweepDocuments(store, schedulePrefix, async (schedule) => {
-    const runId = scheduledRunId(documentName(schedule.key), factsOf(schedule).dueMs ?? 0);
-    keys.add(tickKey(runId)).add(tickKey(oneOffTickId(runId, schedule)));
+    for (const key of dueTickKeys(schedule)) keys.add(key).add(startedKey(key));
   });
   return keys;
 }
@@ -213,6 +237,25 @@ function decodeMarker(marker: StoredDocument): { readonly atMs: number; readonly
     if (isUnreadable(thrown)) return { atMs: 0, subjectHashes: [] };
     throw thrown;
   }
+}
+
+function dueRunId(schedule: StoredDocument): string {
+  return scheduledRunId(documentName(schedule.key), factsOf(schedule).dueMs ?? 0);
+}
+
+/** Returns the key of the schedule's next tick, both as a cron and as a one-off schedule. */
+function dueTickKeys(schedule: StoredDocument): DocumentKey[] {
+  const runId = dueRunId(schedule);
+  return [tickKey(runId), tickKey(oneOffTickId(runId, schedule))];
+}
+
+function tickKeyOf({ spec }: RunRecord): DocumentKey | undefined {
+  return Object.keys(spec.deletionMarkers ?? {}).find((key): key is DocumentKey => key.startsWith(tickPrefix));
+}
+
+/** This key is not among a run's markers, whose changes cancel it. */
+function startedKey(key: DocumentKey): DocumentKey {
+  return `${key}-started` as DocumentKey;
 }
 
 function tickKey(tickId: string): DocumentKey {

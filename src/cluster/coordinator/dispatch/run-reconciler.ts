@@ -18,7 +18,7 @@ import { loadRunResult } from "../../../storage/checkpoint/load-run-result.ts";
 import { mayRollBack } from "../../../storage/checkpoint/may-roll-back.ts";
 import { parentDeletedMessage } from "../../../storage/retention/child-logs.ts";
 import { discardLateTick, lateTickMessage } from "../../../storage/retention/discard-late-tick.ts";
-import { isLateTick } from "../../../storage/retention/unscheduled-threads.ts";
+import { isLateTick, markTickStarted } from "../../../storage/retention/unscheduled-threads.ts";
 import { isChildAdmission } from "../../../storage/waits/children/late-admissions.ts";
 import { exponentialDelayMs } from "../../../util/backoff.ts";
 import { Semaphore } from "../../../util/semaphore.ts";
@@ -117,7 +117,9 @@ export class RunReconciler implements UnplacedRunHandler {
       record && record.state.claimSeq !== null
         ? await this.#options.residencyGuard.threadViolation(tracked)
         : undefined;
-    const isLate = record?.spec.deletionMarkers && (await isLateTick(saver, record));
+    const [isLate] = record?.spec.deletionMarkers
+      ? await Promise.all([isLateTick(saver, record), markTickStarted(saver, record)])
+      : [];
     const withdrawal = record && isChildAdmission(record.spec) && (await this.#childGuard.check(record));
     // The run was cancelled or expired during the read, so the record may be stale.
     if (tracked.phase === "ended") return;

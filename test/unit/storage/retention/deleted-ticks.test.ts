@@ -13,6 +13,7 @@ const dueMs = 60_000;
 const runId = scheduledRunId("s", dueMs);
 const deletions: Record<string, (saver: Saver, ports: Ports) => Promise<unknown>> = {
   thread: (saver, ports) => deleteThread(saver, runId, { ports }),
+  "stored thread": (saver) => saver.deleteThread(runId),
   run: (saver, ports) => new ThreadHistory(saver, runId, ports).deleteRun(runId, expect.unreachable),
   "expired thread": (saver, ports) => new ThreadExpiry(saver, { ttlMs: 1, ports }).sweep(),
 };
@@ -22,6 +23,7 @@ describe.each([{ atMs: dueMs }, { cron: "* * * * *" }])("the tick of %o", (timin
     ["thread", "dies"],
     ["thread", "continues"],
     ["expired thread", "dies"],
+    ["stored thread", "dies"],
     ["run", "dies"],
     ["run", "continues"],
   ])("runs once if its %s is deleted and the coordinator %s", async (deleted, fate) => {
@@ -58,7 +60,7 @@ describe.each([{ atMs: dueMs }, { cron: "* * * * *" }])("the tick of %o", (timin
     await cluster.settle(successor.putSchedule(schedule));
     await cluster.advance(35_000);
     expect(onStep).toHaveBeenCalledTimes(2 * stepsPerRun);
-    await expireUnscheduledMarkers(saver, 6 * 86_400_000);
+    for (const days of [6, 8]) await expireUnscheduledMarkers(saver, days * 86_400_000);
     expect(await saver.listDocuments({ prefix: "unscheduled/", limit: 9 })).toEqual([]);
   });
 });
