@@ -6,9 +6,17 @@ import { Command, MemorySaver, systemPorts } from "../../../../src/mod.ts";
 import { graphRefOf } from "../../../../src/run/graph-version.ts";
 import { toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
+import { call, mockModel, say } from "./mock-model.ts";
 import { createShop, inputSchema, prompt, threadId } from "./shop.ts";
 
+const misspelled = {
+  model: mockModel([[call("a", "refnud")], [say("It is done.")]]),
+  repairToolCall: ({ toolCall }: Wire) => ({ ...toolCall, toolName: "refund" }),
+};
 const releases = {
+  "a repair": misspelled,
+  "a repair and an approval": { ...misspelled, needsApproval: true },
+  "a repair and a function that allows": { ...misspelled, toolApproval: () => undefined },
   "no approval": {},
   "no tool": { tools: {} },
   "a denial": { toolApproval: { refund: { type: "denied" } } },
@@ -51,6 +59,7 @@ test.each<[Release, Release, string]>([
   ["an approval", "a tool from prepareCall", "asks"],
   ["a function that allows", "no approval", "asks"],
   ["no approval", "needsApproval", "asks"],
+  ["a repair and an approval", "a repair", "asks"],
   ["an approval", "a function that denies", "is denied"],
   ["an approval", "a denial", "is denied"],
   ["a denial", "no approval", "is denied"],
@@ -72,6 +81,8 @@ test.each<[Release, Release]>([
   ["a needsApproval function", "no approval"],
   ["a function that allows", "no approval"],
   ["a function that allows", "needsApproval"],
+  ["a repair", "a repair and an approval"],
+  ["a repair and a function that allows", "a repair and an approval"],
   ["no approval", "an approval"],
   ["no approval", "needsApproval"],
   ["no approval", "a function that denies"],

@@ -59,6 +59,8 @@ export class CallRecorder {
   repeatedCallIds: ReadonlySet<string> = new Set();
   /** If the current response comes from the store, the approval modes that its tools had then. */
   storedApprovalModes: Fields | undefined;
+  /** The approval mode that each repaired call of the current response had at its repair. See `wrap-approvals.ts`. */
+  readonly repairedApprovalModes: Map<string, string> = new Map();
   #context!: NodeContext;
   #usageBefore!: Usage;
   #usage!: Usage;
@@ -144,6 +146,7 @@ export class CallRecorder {
   startAttempt(): void {
     this.#attempt++;
     this.storedApprovalModes = undefined;
+    this.repairedApprovalModes.clear();
     this.#generatedIds = 0;
   }
 

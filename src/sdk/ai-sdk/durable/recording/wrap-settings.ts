@@ -9,7 +9,7 @@ import { omitChunkTimeouts } from "./chunk-timeout.ts";
 import { ModelRecorder } from "./model-recorder.ts";
 import { type Prepare, recordPrepareStep } from "./record-overrides.ts";
 import { recordConversion } from "./record-tool-input.ts";
-import { wrapToolApproval } from "./wrap-approvals.ts";
+import { recordRepair, wrapToolApproval } from "./wrap-approvals.ts";
 import { wrapCallbacks, wrapTelemetry } from "./wrap-callbacks.ts";
 import { wrapTool } from "./wrap-tool.ts";
 
@@ -43,7 +43,7 @@ export function wrapSettings(
     toolApproval: wrapToolApproval(toolApproval, recorder),
     repairToolCall:
       repair &&
-      ((options: Fields) => recorder.record("repairToolCall", idOfCall(options), () => repair(withOwnTools(options)))),
+      ((options: Fields) => recordRepair(idOfCall(options), () => repair(withOwnTools(options)), settings, recorder)),
     experimental_refineToolInput:
       refiners &&
       mapValues(
