@@ -5,6 +5,7 @@ import type { TaskContext } from "../../../engine/tasks/task-context.ts";
 import { checkBudget, checkUsageReported } from "./budget.ts";
 import { findUsageTracker, getBudgetStatus, type UsageTracker } from "./nested-usage-tracker.ts";
 import { addUsage, currentUsage, initialUsage, type Price, totalOf, type Usage, usageOfCounts } from "./token-usage.ts";
+import { warnAboutOverspending } from "./warn-about-overspending.ts";
 
 export class TurnUsage {
   readonly #context: NodeContext;
@@ -15,6 +16,7 @@ export class TurnUsage {
   #agentUsage: Usage;
   #turnUsage: Usage;
   #hasBudget = false;
+  #checkedCalls = 0;
 
   constructor(context: NodeContext, stored: Usage, agentBudget: Budget | undefined, continuesTask: boolean) {
     this.#context = context;
@@ -41,14 +43,16 @@ export class TurnUsage {
     const lastInputTokens = used.lastInputTokens || this.#earlierInputTokens;
     const withChildren = children ? addUsage(used, usageOfCounts(this.#context, children.usage)) : used;
     this.#hasBudget = budget !== undefined || chainBudget !== undefined;
+    this.#checkedCalls = used.calls;
     if (chainBudget)
       checkBudget(chainBudget, { ...totalOf(withChildren), lastInputTokens }, price, "chainLimits.budget");
     if (children?.runBudget) checkBudget(children.runBudget, withChildren, price);
     if (budget) checkBudget(budget, used, price);
   }
 
-  record(messageId: string, usage: Usage, reported: LanguageModelV4Usage): void {
+  record(messageId: string, usage: Usage, reported: LanguageModelV4Usage, isReplayed = false): void {
     if (this.#hasBudget) checkUsageReported(reported);
+    if (this.#hasBudget && !isReplayed) warnAboutOverspending(this.#context, usage, this.#checkedCalls);
     this.#turnUsage = addUsage(this.#turnUsage, usage);
     this.#agentUsage = addUsage(this.#agentUsage, usage);
     this.#tracker?.count(this.#context.ns, this.#agentUsage);

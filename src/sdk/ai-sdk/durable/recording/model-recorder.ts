@@ -156,7 +156,7 @@ export class ModelRecorder {
         const spent = usageOfCall(recorder.context, usage, target.price);
         recorder.addUsage(spent);
         try {
-          budget.record(messageIdOf(recorder), spent, usage);
+          budget.record(messageIdOf(recorder), spent, usage, outcome.isReplayed);
         } catch (thrown) {
           return await recorder.halt(thrown);
         }
