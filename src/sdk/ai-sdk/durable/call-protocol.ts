@@ -22,7 +22,7 @@ export interface CallResult {
   readonly output: { readonly value: unknown } | { readonly error: unknown };
   /** The stream parts that precede the first step, such as the results of approved tools. */
   readonly initialParts: readonly StreamPart[];
-  /** The keys of the callback events that a caller in another process must have received. */
+  /** The keys of the callback events that the caller must have received. */
   readonly callbackKeys?: readonly string[];
 }
 
@@ -33,6 +33,8 @@ export type CallEvent =
   | { readonly type: "tools"; readonly tools: Readonly<Record<string, { readonly type?: string }>> }
   /** `key` is the same in each execution that sends the event. */
   | { readonly type: "callback"; readonly name: string; readonly event: unknown; readonly key: string }
+  /** The execution ends the call without a stored result, after sending the callback events with these keys. */
+  | { readonly type: "failed"; readonly callbackKeys: readonly string[] }
   /** `error` is what the SDK's call, or the promises of its stream, rejected with. */
   | { readonly type: "end"; readonly result?: CallResult; readonly error?: unknown; readonly isStreamBroken?: boolean };
 
@@ -47,6 +49,12 @@ export const callCallbacks: ReadonlySet<string> = new Set([
 export interface LocalCaller {
   /** The call's callbacks and `experimental_transform`. */
   readonly functions: Fields;
+  readonly callbacks: {
+    /** Resolves once the callbacks have handled the events passed to `receive`. */
+    readonly idle: Promise<unknown>;
+    /** Reports an event for which the execution calls the callback itself. */
+    markReceived(key: string): void;
+  };
   receive(event: CallEvent): void;
 }
 

@@ -88,7 +88,7 @@ function identifyCaller(
   functions: Fields,
   config: InvokeConfig,
 ): CallRequest["caller"] {
-  const callbacks = Object.keys(functions).filter(isCallbackName);
+  const callbacks = Object.keys(functions);
   if (location === "remote" && functions.experimental_transform)
     throw unsupportedSetting(
       "experimental_transform",
@@ -99,7 +99,7 @@ function identifyCaller(
     const id = isRepeatable ? JSON.stringify([graph.name, config.threadId, config.runId]) : systemPorts.ids.next();
     return { id, callbacks };
   }
-  const [name] = Object.keys(functions);
+  const [name] = callbacks;
   if (name) throw unsupportedSetting(name, "this call runs as a subgraph. Set it on the agent");
   return undefined;
 }

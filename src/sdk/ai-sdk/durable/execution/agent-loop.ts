@@ -1,5 +1,6 @@
 /** One execution of a call to a `ToolLoopAgent`. The SDK's loop is held between its steps, so that each can be committed. */
 import type { GenerateTextResult, ModelMessage, StreamTextResult, ToolSet } from "ai";
+import { isGraphInterrupt } from "../../../../engine/graph/nodes/node-context.ts";
 import type { TaskContext } from "../../../../engine/tasks/task-context.ts";
 import { AgentmaticError } from "../../../../errors.ts";
 import type { CallRequest } from "../agent-state.ts";
@@ -18,7 +19,7 @@ import type { Fields } from "../fields.ts";
 import { omitLocalFields } from "../local-fields.ts";
 import { type CallRecorder, initialStep } from "../recording/call-recorder.ts";
 import { type Prepare, recordPrepareCall } from "../recording/record-overrides.ts";
-import { forwardCallback, wrapCallbacks } from "../recording/wrap-callbacks.ts";
+import { forwardCallback, wrapCallback, wrapCallbacks } from "../recording/wrap-callbacks.ts";
 import { type StepOptions, wrapSettings } from "../recording/wrap-settings.ts";
 import { mapValues, toStored } from "../stored-values.ts";
 import { applyCallerApprovals } from "./apply-caller-approvals.ts";
@@ -37,7 +38,8 @@ export type LoopStop = { readonly responseMessages: readonly ModelMessage[]; rea
 
 export interface LoopCall {
   readonly request: CallRequest;
-  readonly parameters: CallParameters;
+  /** Throws if the call does not fit its thread, which the caller then learns like any other failure. */
+  readonly readParameters: () => CallParameters;
   /** Makes the loop stop once more, after the SDK has accepted the call's options and before it runs any tool. */
   readonly stopsBeforeTools: boolean;
 }
@@ -72,13 +74,16 @@ export class AgentLoop {
   advance(): Promise<LoopStop> {
     const stop = this.#stop.promise;
     this.#resume();
-    return stop;
+    return stop.catch((thrown: unknown) => {
+      const isWait = isGraphInterrupt(thrown) && thrown.interrupts.every(({ wait }) => wait);
+      if (!isWait && this.#request.caller?.callbacks.length)
+        this.#emit({ type: "failed", callbackKeys: this.#callbackKeys });
+      throw thrown;
+    });
   }
 
-  async #run(
-    agent: SdkAgent,
-    { parameters: { timeout, ...parameters }, stopsBeforeTools }: LoopCall,
-  ): Promise<CallResult> {
+  async #run(agent: SdkAgent, { readParameters, stopsBeforeTools }: LoopCall): Promise<CallResult> {
+    const { timeout, ...parameters } = readParameters();
     const { recorder } = this;
     const { settings } = agent;
     let ended: Fields | undefined;
@@ -189,20 +194,38 @@ export class AgentLoop {
   }
 
   #callerFunctions(): Fields {
-    if (this.#local) return wrapCallbacks(this.#local.functions, "caller", this.recorder);
-    const forward = (name: string) =>
-      forwardCallback(name, this.recorder, (event, key) => {
-        this.#callbackKeys.push(key);
-        this.#send({ type: "callback", name, event, key });
-      });
-    const names = this.#request.caller?.callbacks.filter((name) => callCallbacks.has(name)) ?? [];
-    return Object.fromEntries(names.map((name) => [name, forward(name)]));
+    const names = this.#request.caller?.callbacks ?? [];
+    // A transform cannot be forwarded, so no event has this key, and the caller refuses the result.
+    if (!this.#local && names.includes("experimental_transform")) this.#callbackKeys.push("experimental_transform");
+    const callbacks = names
+      .filter((name) => callCallbacks.has(name))
+      .map((name) => [
+        name,
+        forwardCallback(name, this.recorder, (event, key) => this.#notifyCaller(name, event, key)),
+      ]);
+    return { ...this.#local?.functions, ...Object.fromEntries(callbacks) };
+  }
+
+  /** A local callback runs as a durable call. A replay skips that, and sends the event in case another process has had it. */
+  async #notifyCaller(name: string, event: Fields, key: string): Promise<void> {
+    if (this.recorder.isClosed) return;
+    const local = this.#local;
+    this.#callbackKeys.push(key);
+    if (local) {
+      const run = () => {
+        local.callbacks.markReceived(key);
+        return (local.functions[name] as (event: Fields) => unknown)(event);
+      };
+      await wrapCallback(name, run, "caller", this.recorder)(event);
+    }
+    this.#send({ type: "callback", name, event, key });
+    await local?.callbacks.idle;
   }
 
   #succeed(result: CallResult): CallResult {
     if (this.recorder.isCommitted) throw this.recorder.divergenceError("the call ends there");
     // Another process reads the result from the thread's state.
-    if (this.#local) this.#send({ type: "end", result });
+    if (this.#local) this.#send({ type: "end", result: this.#withCallbackKeys(result) });
     return this.#withCallbackKeys(result);
   }
 
@@ -216,9 +239,13 @@ export class AgentLoop {
   }
 
   #send(event: CallEvent): void {
-    const { context, isClosed } = this.recorder;
+    if (!this.recorder.isClosed) this.#emit(event);
+  }
+
+  #emit(event: CallEvent): void {
+    const { context } = this.recorder;
     const { caller } = this.#request;
-    if (!caller || isClosed || context.signal.aborted) return;
+    if (!caller || context.signal.aborted) return;
     if (this.#local) this.#local.receive(event);
     else
       context.stream({

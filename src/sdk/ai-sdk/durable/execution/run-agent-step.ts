@@ -46,11 +46,12 @@ export async function runAgentStep(
   else {
     // Any client of the runs API can write a call, and the SDK would take further parameters for settings of the agent.
     const rest = Object.entries(parameters).filter(([name]) => name === "options" || name === "timeout");
-    const prompt = joinHistory(state.messages.slice(0, historyLength), parameters, seed);
+    const history = state.messages.slice(0, historyLength);
+    const readParameters = () => ({ ...Object.fromEntries(rest), ...joinHistory(history, parameters, seed) });
     const recorderOptions = { ...options, sdk, id: "step", seed, ownModel: agent.settings.model, committed: progress };
     loop = new AgentLoop(
       agent,
-      { request, parameters: { ...Object.fromEntries(rest), ...prompt }, stopsBeforeTools: claimed !== undefined },
+      { request, readParameters, stopsBeforeTools: claimed !== undefined },
       new CallRecorder(recorderOptions, context, state.usage),
     );
   }

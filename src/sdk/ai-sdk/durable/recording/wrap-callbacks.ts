@@ -41,20 +41,20 @@ export function wrapTelemetry(telemetry: TelemetryOptions | undefined, recorder:
 }
 
 /**
- * Returns a callback that sends its events to a caller in another process. An event can be lost with its worker, so every execution
+ * Returns a callback that sends its events to the caller. An event can be lost with the process that executes the call, so every execution
  * sends it again, with a key by which the caller recognizes it.
  */
 export function forwardCallback(
   name: string,
   recorder: CallRecorder,
-  send: (event: Fields, key: string) => void,
+  send: (event: Fields, key: string) => unknown,
 ): Callback {
   const counts = new Map<string, number>();
   const forward: Callback = (event) => {
     const place = `${name}/${event.stepNumber ?? recorder.step}/${toolCallIdOf(event)}`;
     const count = counts.get(place) ?? 0;
     counts.set(place, count + 1);
-    send(event, `${place}/${count}`);
+    return send(event, `${place}/${count}`);
   };
   wrappers.add(forward);
   return forward;
@@ -64,7 +64,7 @@ function toolCallIdOf(event: Fields): unknown {
   return event.toolCallId ?? (event.toolCall as Fields | undefined)?.toolCallId ?? "";
 }
 
-function wrapCallback(name: string, callback: Callback, owner: string, recorder: CallRecorder): Callback {
+export function wrapCallback(name: string, callback: Callback, owner: string, recorder: CallRecorder): Callback {
   const wrapper: Callback = (event) => {
     const { signal } = recorder.context;
     // A run that moves to another worker has not been aborted.
