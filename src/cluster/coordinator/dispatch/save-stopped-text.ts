@@ -10,14 +10,14 @@ import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { langgraphDetails } from "../../../run/store/langgraph-thread-ids.ts";
 import { decodeBody } from "../../../storage/checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
-import { isDone } from "../../../storage/checkpoint/commit-types.ts";
 import { decodeChannelValues } from "../../../storage/checkpoint/decode-channel-values.ts";
+import { pendingInterrupts } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
 import {
   HostedTextRecorder,
   toHostedStoppedMessage,
 } from "../../../storage/checkpoint/langgraph/hosted-text-recorder.ts";
 import type { Saver, StoredCheckpoint, TaskWrites } from "../../../storage/checkpoint/saver.ts";
-import { buildStoppedWrite, isStoppedWrite } from "../../../storage/checkpoint/stopped-messages.ts";
+import { buildStoppedWrite, readStoppedMessages } from "../../../storage/checkpoint/stopped-messages.ts";
 import { StreamedText, toStoppedMessage } from "../../../storage/checkpoint/streamed-text.ts";
 import { decodeSettings } from "../../../storage/waits/chain/inherit-options.ts";
 import { readCatalogEntry } from "./needs-cleanup.ts";
@@ -60,16 +60,29 @@ async function buildWrite(saver: Saver, tracked: TrackedRun, record: RunRecord):
   const drafts = collectText(events, isHosted, tracked.settings.keepStoppedText === "all").draftsAfter(values.messages);
   if (drafts.length > 0)
     return buildStoppedWrite(checkpointId, runId, drafts.map(isHosted ? toHostedStoppedMessage : toStoppedMessage));
-  if (!marksStop || stored.checkpoint.runId !== runId || !awaitsModel(stored, values.messages)) return undefined;
+  if (!marksStop || !isAnswering(record, stored) || !acceptsAnswer(values.messages)) return undefined;
   const marker = { id: `${checkpointId}/stopped`, role: "assistant", content: [], stopped: true };
   return buildStoppedWrite(checkpointId, runId, [marker]);
 }
 
-/** A message must not come between tool calls and their results, or replace text that another coordinator has stored. */
-function awaitsModel({ checkpoint, writes }: StoredCheckpoint, messages: unknown): boolean {
-  const role = Array.isArray(messages) && messages.at(-1)?.role;
-  if (decodeBody(checkpoint).sends.length > 0 || writes.some(isStoppedWrite)) return false;
-  return role === "user" || (role === "tool" && !writes.some(isDone));
+/** A run that continues an answer works on an earlier run's checkpoint, where it first withdraws the stopped text. */
+function isAnswering({ spec }: RunRecord, stored: StoredCheckpoint): boolean {
+  const { next, sends } = decodeBody(stored.checkpoint);
+  if (sends.length > 0 || readStoppedMessages(stored.writes).length > 0) return false;
+  if (stored.checkpoint.runId === spec.runId) return true;
+  return spec.kind === "resume" && next.length > 0 && pendingInterrupts(stored).length === 0;
+}
+
+/** A message must not come between tool calls and their results. */
+function acceptsAnswer(messages: unknown): boolean {
+  if (!Array.isArray(messages) || !messages.at(-1)?.role) return false;
+  const start = messages.findLastIndex((message) => message?.role !== "tool");
+  const parts = messages
+    .slice(start)
+    .flatMap((message) => message?.content ?? [])
+    .filter(isObject);
+  const answered = new Set(parts.filter(({ type }) => type === "tool-result").map(({ toolCallId }) => toolCallId));
+  return parts.every((part) => part.type !== "tool-call" || part.providerExecuted || answered.has(part.toolCallId));
 }
 
 function collectText(events: readonly RunEvent[], isHosted: boolean, includesSubgraphs: boolean): StreamedText {

@@ -1,11 +1,13 @@
 /** What the cluster does for a chat whose backend or coordinator has died. */
+import { ToolLoopAgent } from "ai";
 import { expect, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import { saveStoppedText } from "../../../../src/cluster/coordinator/dispatch/save-stopped-text.ts";
 import { Command, createReactAgent, MemorySaver, MemoryStore, systemPorts, tool } from "../../../../src/mod.ts";
-import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
+import { chatHandler, durable } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { type Script, scriptedModel, toolCall } from "../../../../src/testing/model/scripted-model.ts";
+import { call, mockModel, say } from "../../../integration/ai-sdk/durable/mock-model.ts";
 import { InProcessCluster } from "../../../integration/features/in-process-cluster.ts";
 import { TestChat } from "./test-chat.ts";
 
@@ -108,4 +110,27 @@ it("marks an answer as stopped if its text was lost with the worker and the coor
   await page.sendMessage({ text: "Again" });
   expect((await TestChat.load(t.handler)).transcript).toEqual(["Go", "", "Again", "Fine."]);
   expect(JSON.stringify(t.llm.calls.at(-1)!.prompt)).toMatch(/Go.*was stopped.*Again/);
+});
+
+it("marks a later step of a durable agent as stopped, and again after the answer was continued", async () => {
+  const hang = () => new Promise<never>(() => undefined);
+  const model = mockModel([[say("One moment."), call("a", "look")], [hang], [say("Fine.")]]);
+  const tools = { look: { inputSchema: z.object({}), execute: () => "found" } };
+  // The callback leaves a finished durable call among the step's writes.
+  const agent = durable(new ToolLoopAgent({ model, tools, onStepStart: () => undefined }), { name: "desk" });
+  await using cluster = await InProcessCluster.start([agent.graph.plan]);
+  const { saver, coordinator } = cluster;
+  const graph = cluster.bind(agent.graph);
+  const handler = chatHandler(graph, { authorize: () => true });
+  const settings = { chat: true, keepStoppedText: "root" } as const;
+  for (const [index, input] of [{ messages: [{ role: "user" as const, content: "Go" }] }, null].entries()) {
+    const { runId, end } = await graph.start(input, { threadId }, [], undefined, settings);
+    await eventually(() => model.requests.length).toBe(index + 2);
+    await saveStoppedText(saver, systemPorts.ids, { events: {}, settings } as never, (await saver.getRun(runId))!);
+    await coordinator.cancel(runId);
+    await end;
+    expect.soft((await TestChat.load(handler)).lastMessage).toMatchObject({ metadata: { stopped: true } });
+  }
+  await graph.invoke({ messages: [{ role: "user", content: "Again" }] }, { threadId, timeout: 10_000 });
+  expect(JSON.stringify(model.requests.at(-1).prompt)).toMatch(/found.*was stopped.*Again/);
 });
