@@ -67,6 +67,7 @@ export class V1EventEncoder {
   forgetDrafts(attempt: number): void {
     this.#endStep();
     this.#tracker.gap(attempt);
+    if (this.#decoder.isHosted && this.#modes.includes("events")) this.#modelCalls.expectUnknownCalls();
     this.#hasUnknownDrafts = true;
     this.#isDisrupted = true;
   }

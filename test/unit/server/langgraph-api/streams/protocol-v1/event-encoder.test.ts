@@ -22,3 +22,26 @@ test("a hand-off retracts unfinished model calls at once, and a finished one onl
   expect(send("on_chat_model_stream", "repeated", 2)).toEqual([]);
   expect(send("on_chain_start", "repeated", 2)).toEqual([]);
 });
+
+test("a client whose tokens are lost is told which of its model calls to drop", () => {
+  const call = { zone: "", graphs: new Map([["g", { plan: { hosted: true } }]]) };
+  const run = { runId: "r", threadId: "t", graph: { name: "g" } };
+  const encoder = new V1EventEncoder(call as never, run as never, ["events"], "0");
+  const retractedBy = (kind: string, data: object) =>
+    encoder
+      .encode({ id: "", ns: "", seq: 0, kind, attempt: 2, data } as never)
+      .map((event) => event.data as { name?: string })
+      .filter(({ name }) => name === "retract");
+  const metadata = { langgraph_checkpoint_ns: "answer:1" };
+  const start = (tag: string) => {
+    const data = { event: "on_chain_start", run_id: "chain", tags: [tag], metadata, data: {} };
+    return retractedBy("custom", { langgraph: [[], "events", data] });
+  };
+  expect(start("graph:step:1")).toEqual([]);
+  encoder.forgetDrafts(1);
+  const retry = { langgraph: [[], "retract", { messageId: "m", callId: "failed" }] };
+  expect(retractedBy("custom", retry)).toMatchObject([{ run_id: "failed" }]);
+  expect(retractedBy("retract", {})).toMatchObject([{ run_id: "", data: { calls: "unfinished" } }]);
+  expect(start("graph:step:1")).toMatchObject([{ run_id: "", data: { calls: "task" }, metadata }]);
+  expect(start("seq:step:1")).toEqual([]);
+});
