@@ -59,6 +59,8 @@ export interface SerializedCheckpoint {
   readonly emptied: ReadonlySet<string>;
   /** Whether the checkpoint is a fork's copy of a sibling checkpoint. */
   readonly isCopy?: boolean;
+  /** Whether a first checkpoint stores its unwritten channels too. The service cannot ask a hosted graph for their defaults. */
+  readonly keepsDefaults?: boolean;
 }
 
 export async function serializeCheckpoint(
@@ -82,7 +84,9 @@ export async function serializeCheckpoint(
   const head: BodyHeader = { v, ts, versions, seen, ...origin };
   const body = packEnvelope(head, [await serde.dumpsTyped(metadata)]);
   const step = Math.max(0, (metadata.step ?? -1) + 1);
-  return { checkpointId: id, step, versions, body, changed, unchanged, emptied, isCopy: metadata.source === "fork" };
+  const isCopy = metadata.source === "fork";
+  const keepsDefaults = origin.runId !== undefined;
+  return { checkpointId: id, step, versions, body, changed, unchanged, emptied, isCopy, keepsDefaults };
 }
 
 export interface BuiltCheckpoint {
@@ -120,7 +124,8 @@ export async function buildCheckpoint(
   }
   // A fork's copy has its sibling's values, which the parent may lack, so they are written in full.
   for (const [channel, value] of serialized.unchanged) {
-    if (channels.has(channel) || (location.parentId === null && !serialized.isCopy)) continue;
+    if (channels.has(channel) || (location.parentId === null && !serialized.isCopy && !serialized.keepsDefaults))
+      continue;
     const packed = packValue(await serde.dumpsTyped(value));
     setOwn(values, channel, packed);
     channels.set(channel, { packed, version: seq, fullBytes: packed.length, deltas: [], deltaBytes: 0 });

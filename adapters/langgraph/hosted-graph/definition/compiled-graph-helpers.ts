@@ -28,3 +28,15 @@ export function findPrototype<Methods>(graph: CompiledLangGraph, method: keyof M
   while (prototype && !Object.hasOwn(prototype, method)) prototype = Object.getPrototypeOf(prototype);
   return prototype ?? undefined;
 }
+
+/** Returns undefined for a subgraph that its node calls without declaring it in `subgraphs`. */
+export async function findSubgraph(compiled: CompiledLangGraph, ns: string): Promise<CompiledLangGraph | undefined> {
+  const nodes = ns.split("|").filter((part) => !/^\d+$/.test(part));
+  const path = nodes.map((part) => part.split(":")[0]).join("|");
+  for await (const [name, graph] of compiled.getSubgraphsAsync(path, true)) if (name === path) return graph;
+  return undefined;
+}
+
+export function deltaChannelNames({ channels }: CompiledLangGraph): string[] {
+  return Object.keys(channels).filter((name) => channels[name].lc_graph_name === "DeltaChannel");
+}

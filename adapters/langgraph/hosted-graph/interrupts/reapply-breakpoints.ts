@@ -3,7 +3,7 @@
  * store breakpoints, and skips them when it loads a checkpoint.
  */
 import type { BaseCheckpointSaver, Checkpoint, CheckpointTuple } from "@langchain/langgraph-checkpoint";
-import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
+import { type CompiledLangGraph, findSubgraph } from "../definition/compiled-graph-helpers.ts";
 
 export type Breakpoints = readonly string[] | "*";
 
@@ -50,12 +50,4 @@ export async function hitsInterruptAfter(
 
 function unseenVersion({ channel_versions: versions, versions_seen: seen }: Checkpoint): number | string | undefined {
   return Object.entries(versions).find(([name, version]) => version !== seen.__interrupt__?.[name])?.[1];
-}
-
-/** Returns undefined for a subgraph that its node calls without declaring it in `subgraphs`. */
-async function findSubgraph(compiled: CompiledLangGraph, ns: string): Promise<CompiledLangGraph | undefined> {
-  const nodes = ns.split("|").filter((part) => !/^\d+$/.test(part));
-  const path = nodes.map((part) => part.split(":")[0]).join("|");
-  for await (const [name, graph] of compiled.getSubgraphsAsync(path, true)) if (name === path) return graph;
-  return undefined;
 }

@@ -16,7 +16,6 @@ import type { InvocationConfig, StreamSettings } from "./decode-run-settings.ts"
 import { enforceBoundaries } from "./superstep-boundaries.ts";
 
 export interface Invocation extends Omit<AttemptSaverOptions, "beforeResume"> {
-  readonly graph: CompiledLangGraph;
   readonly saver: Saver;
   readonly input: InvocationInput;
   /** The `resume` of LangGraph's Command, usually keyed by interrupt ID. */

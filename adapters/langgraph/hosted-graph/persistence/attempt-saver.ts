@@ -27,12 +27,15 @@ import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agent
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
+import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
 import { isInterruptId } from "../interrupts/interrupt-ledger.ts";
 import { addBreakpointSentinel, removeBreakpointSentinel } from "../interrupts/reapply-breakpoints.ts";
 import { withoutKeys } from "../remove-keys-from-errors.ts";
 import { messageCachingSerde } from "../state/serialized-messages.ts";
+import { addDeltaValues, needsDeltaValues, type PutArguments } from "./subgraph-delta-values.ts";
 
 export interface AttemptSaverOptions {
+  readonly graph: CompiledLangGraph;
   readonly invoke: HostedInvocation;
   /** Whether an earlier attempt wrote the root graph's current checkpoint, and so has already applied the input. */
   readonly isInputApplied: boolean;
@@ -195,11 +198,13 @@ export class AttemptSaver extends AgentmaticSaver {
     metadata: CheckpointMetadata,
     newVersions: ChannelVersions,
   ): Promise<RunnableConfig> {
+    let put: PutArguments = [parentConfig, checkpoint, metadata, newVersions];
+    if (needsDeltaValues(parentConfig, metadata)) put = await this.#addDeltaValues(put);
     if (this.#delivery) await this.#delivery;
     const { checkpoint_ns: ns, checkpoint_id: parentId } = parentConfig.configurable ?? {};
     const loopId = this.#loopIds.get(parentId) ?? parentId;
     for (const stored of this.#resumedTaskWrites.get(loopId) ?? []) await stored;
-    const config = await this.#trackWrite(super.put(parentConfig, checkpoint, metadata, newVersions));
+    const config = await this.#trackWrite(super.put(...put));
     if (ns) return config;
     const writes = this.#rootWrites.get(loopId) ?? [];
     this.#rootWrites.delete(loopId);
@@ -213,6 +218,14 @@ export class AttemptSaver extends AgentmaticSaver {
     if (metadata.source === "input" && START in checkpoint.channel_values) this.#lastCallback.catch(() => undefined);
     else await this.#lastCallback;
     return config;
+  }
+
+  /** Call this before the checkpoint counts as a write in flight, or it would wait for itself. */
+  async #addDeltaValues(put: PutArguments): Promise<PutArguments> {
+    await Promise.allSettled(this.#writesInFlight);
+    const { graph, invoke } = this.#options;
+    const reader = new AgentmaticSaver(this.#saver, { invoke });
+    return await addDeltaValues(graph, reader, put).catch((thrown: unknown) => this.#fail(thrown));
   }
 
   async #putWrites(config: RunnableConfig, writes: PendingWrite[], taskId: string, path: string): Promise<void> {

@@ -5,7 +5,7 @@ import { END } from "../../../../src/engine/graph/execution-plan.ts";
 import type { OpenInterrupt } from "../../../../src/storage/checkpoint/decode-stored-interrupts.ts";
 import type { HostedTask } from "../../../../src/storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
-import { type CompiledLangGraph, copyGraph } from "../definition/compiled-graph-helpers.ts";
+import { type CompiledLangGraph, copyGraph, deltaChannelNames } from "../definition/compiled-graph-helpers.ts";
 import { toPlainData } from "./wire-values.ts";
 
 export interface GraphState {
@@ -27,7 +27,7 @@ export async function readGraphState(
   });
   const checkpointer = overrideMethods(reader, { getTuple });
   // LangGraph.js 1.4 rebuilds these channels from the graph's own checkpointer, whatever the config says.
-  const hasDeltas = Object.keys(graph.channels).some((name) => graph.channels[name].lc_graph_name === "DeltaChannel");
+  const hasDeltas = deltaChannelNames(graph).length > 0;
   const state = await (hasDeltas ? copyGraph(graph, { checkpointer }) : graph).getState({
     configurable: { thread_id: tuple.config.configurable?.thread_id, __pregel_checkpointer: checkpointer },
   });

@@ -7,13 +7,16 @@ import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { hostedUpdateKey } from "../../../../src/run/store/langgraph-thread-ids.ts";
 import { encodeNamespace } from "../../../../src/storage/checkpoint/langgraph/namespace-encoding.ts";
 import { copyThread } from "../../../../src/storage/transfer/thread-transfer.ts";
+import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import { belongsToInvocation, claimRunPrefix } from "../../checkpointer/claim-run-ids.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
-import { type CompiledLangGraph, copyGraph } from "../definition/compiled-graph-helpers.ts";
+import { type CompiledLangGraph, copyGraph, deltaChannelNames } from "../definition/compiled-graph-helpers.ts";
 import { type HostedSettings, hasPlainOptions, omitReservedKeys } from "../invocation/decode-run-settings.ts";
 import { importLangGraph } from "../lazy-import-langgraph.ts";
 import type { CompanionThreadSync } from "../persistence/companion-thread-sync.ts";
+import { publishCopiedHistory } from "../persistence/publish-copied-history.ts";
+import { addDeltaValues, needsDeltaValues, type PutArguments } from "../persistence/subgraph-delta-values.ts";
 import { prependStoppedMessages } from "./stopped-text.ts";
 import { fromWire, type WireValue } from "./wire-values.ts";
 
@@ -49,8 +52,11 @@ export async function updateHostedState(
     const { checkpointId } = request;
     const head = await run.saver.head(toStoredThreadId(run.scope.threadId));
     if (head) thread.failoverCheck.recordCommit(head);
-    if (head?.checkpointId === checkpointId) return;
-    return await applyUpdate(run, graph, thread, { values: null, asNode: "__copy__", checkpointId, configurable });
+    if (head?.checkpointId !== checkpointId)
+      await applyUpdate(run, graph, thread, { values: null, asNode: "__copy__", checkpointId, configurable });
+    // The service reads all other channels directly from the companion.
+    if (deltaChannelNames(graph).length > 0) await publishCopiedHistory(run, graph, thread);
+    return;
   }
   if (request.kind !== "update") {
     throw new AgentmaticError(
@@ -97,7 +103,13 @@ async function applyUpdate(
   }
   const isFork = checkpointId !== undefined && checkpointId !== latest?.checkpointId;
   const stopped = ns === "" && values ? await thread.readStoppedWrites(checkpointId) : [];
-  await using checkpointer = new AgentmaticSaver(saver, { invoke: { ...invoke, isFork } });
+  await using writer = new AgentmaticSaver(saver, { invoke: { ...invoke, isFork } });
+  const put = async (...given: PutArguments) => {
+    const [config, , metadata] = given;
+    if (!needsDeltaValues(config, metadata)) return await writer.put(...given);
+    return await writer.put(...(await addDeltaValues(graph, new AgentmaticSaver(saver, { invoke }), given)));
+  };
+  const checkpointer = overrideMethods(writer, { put });
   const location = { checkpoint_ns: ns, ...(checkpointId === undefined ? {} : { checkpoint_id: checkpointId }) };
   try {
     await copyGraph(graph, { checkpointer }).updateState(

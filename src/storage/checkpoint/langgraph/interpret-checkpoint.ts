@@ -1,7 +1,7 @@
 /**
  * Interprets a LangGraph.js checkpoint without its graph, from the channel names that `StateGraph` generates. This serves
  * the checkpoints that no worker has published: those of subgraphs, imported threads and release 0.1. The values omit
- * `DeltaChannel`s and pending writes, which need the graph's reducers.
+ * what needs the graph's reducers: pending writes, and any `DeltaChannel` whose value no worker has stored.
  */
 import { isObject } from "../../../run/request/field-validators.ts";
 import { applyByteDeltas } from "../../../util/byte-deltas.ts";
@@ -26,15 +26,21 @@ export interface InterpretedCheckpoint extends CheckpointOrigin {
   readonly tasks: readonly HostedTask[];
 }
 
+/** Starts the name of the channel in which a worker stores the value of a subgraph's `DeltaChannel`. */
+export const deltaValuePrefix = "__agentmatic_value__:";
+
 const internalChannel = /^(branch:|join:|start:|__(?!end__$|root__$))/;
 
 /** @throws `DataLoss` if the checkpoint is corrupt. */
 export function interpretCheckpoint({ checkpoint, writes }: StoredCheckpoint): InterpretedCheckpoint {
   const channels = Object.keys(checkpoint.values).map((name) => [name, readChannel(checkpoint, name)] as const);
   const scheduled = channels.flatMap(([name, value]) => scheduledTasks(name, value));
+  const deltaValues = channels
+    .filter(([name]) => name.startsWith(deltaValuePrefix))
+    .map(([name, value]) => [name.slice(deltaValuePrefix.length), value] as const);
   return {
     ...readOrigin(checkpoint),
-    values: Object.fromEntries(channels.filter(([name]) => !internalChannel.test(name))),
+    values: Object.fromEntries([...channels, ...deltaValues].filter(([name]) => !internalChannel.test(name))),
     tasks: matchTasks(scheduled, writes),
   };
 }
