@@ -1,6 +1,7 @@
 import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
+import { build } from "rolldown";
 import { expect, test } from "vitest";
 import { run } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
@@ -55,3 +56,32 @@ test("refuses a run with a rule if LangChain's internals have changed, unless th
   });
   expect(output).toContain("ResidencyViolation called called");
 });
+
+test.each(["langgraph-oldest", "network-clients"] as const)(
+  "checks the LangChain of %s in a minified bundle",
+  async (tools) => {
+    const models = join(requirePackages(tools), "@langchain/core/dist/utils/testing/index.js");
+    const folder = createProject({
+      "main.mjs": `import { FakeChatModel } from ${JSON.stringify(models)};
+      import { entrypoint } from ${JSON.stringify(join(import.meta.dirname, "../../../src/mod.ts"))};
+      if (process.argv[2] === "without-async-hooks") delete process.getBuiltinModule;
+      const graph = entrypoint("chat", async (region) => {
+        await new FakeChatModel({ metadata: { agentmatic_region: region } }).invoke("secret");
+        return "called";
+      });
+      const call = (region, residency) => graph.invoke(region, { residency }).catch(({ code }) => code);
+      Promise.all([call("us", "eu"), call("eu", "eu"), call("us")]).then((results) => console.log(...results));`,
+    });
+    const output = {
+      dir: join(folder, "bundle"),
+      entryFileNames: "main.mjs",
+      chunkFileNames: "[hash].mjs",
+      minify: true,
+    };
+    await build({ input: join(folder, "main.mjs"), platform: "node", output });
+    const options = { cwd: output.dir, env: { AGENTMATIC_REGION: "eu-west-1" } };
+    const execute = async (...args: string[]) => (await run(process.execPath, ["main.mjs", ...args], options)).output;
+    expect(await execute()).toContain("ResidencyViolation called called");
+    expect(await execute("without-async-hooks")).toContain("ResidencyViolation ResidencyViolation called");
+  },
+);

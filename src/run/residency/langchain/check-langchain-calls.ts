@@ -2,7 +2,7 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import { wrapMethodOnce } from "../../../util/wrap-method-once.ts";
-import { ambientRun } from "../ambient-run.ts";
+import { ambientRun, hasAmbientRuns } from "../ambient-run.ts";
 import { checkOutboundCall } from "../check-outbound-call.ts";
 import { guardFetch } from "../outbound/guard-fetch.ts";
 import { prepareOutboundChecks } from "../outbound/outbound-guard.ts";
@@ -16,13 +16,17 @@ export function checkLangChainCalls<T>(node: () => T): T {
   // Applications without LangChain keep their own `fetch`.
   if (isLangChainLoaded()) checkEmbeddingRequests();
   else onLangChainLoad(checkLateImport);
-  if (uncheckedVersions.size > 0 && !isGuardEnforced()) {
-    const text = `Models of @langchain/core ${[...uncheckedVersions].join(" and ")} cannot be checked against the run's residency rule, so the node was not started. Set AGENTMATIC_OUTBOUND_GUARD=enforce, or upgrade agentmatic.`;
-    throw new AgentmaticError("ResidencyViolation", text, {
-      details: { filter: "residency", reason: "outbound-call" },
-    });
-  }
+  if (uncheckedVersions.size > 0 && !isGuardEnforced())
+    refuseNode([...uncheckedVersions].join(" and "), "Set AGENTMATIC_OUTBOUND_GUARD=enforce, or upgrade agentmatic.");
+  // The callback and the guard both find the run through its async context.
+  if (!hasAmbientRuns() && isLangChainLoaded())
+    refuseNode("in this runtime", "Use one with node:async_hooks, such as Cloudflare's with nodejs_compat.");
   return withLangChainScope(new NodeModelCheck(), node);
+}
+
+function refuseNode(which: string, fix: string): never {
+  const text = `Models of @langchain/core ${which} cannot be checked against the run's residency rule, so the node was not started. ${fix}`;
+  throw new AgentmaticError("ResidencyViolation", text, { details: { filter: "residency", reason: "outbound-call" } });
 }
 
 /** LangChain's embeddings have no callbacks, so only their requests reveal them. */
