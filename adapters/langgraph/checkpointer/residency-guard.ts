@@ -4,7 +4,7 @@
 
 import type { Ports } from "../../../src/ports.ts";
 import { createRegionChecker } from "../../../src/run/residency/enforcement-points.ts";
-import { correctDeclaredRegion } from "../../../src/run/residency/environment-settings.ts";
+import { correctDeclaredRegion } from "../../../src/run/residency/platform-location.ts";
 import { ResidencyEnforcer } from "../../../src/run/residency/residency-enforcer.ts";
 import { Zones } from "../../../src/run/residency/zones.ts";
 import { installedMetrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";

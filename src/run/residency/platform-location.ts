@@ -4,8 +4,8 @@
  */
 import { readEnvironmentVariable } from "../../util/optional-runtime-apis.ts";
 import { isRegionName, normalizeRegion } from "../../util/region-names.ts";
-import { isRegionTrusted } from "./environment-settings.ts";
-import { Zones } from "./zones.ts";
+import { isRegionTrusted, zonesFromEnvironment } from "./environment-settings.ts";
+import { Zones, type ZoneTable } from "./zones.ts";
 
 export type ServerlessPlatform = "Cloudflare Workers" | "Vercel" | "AWS Lambda" | "Deno Deploy";
 
@@ -39,6 +39,20 @@ const locationsByZone: Readonly<Record<string, string>> = {
   ca: "yhz yul yvr ywg yxe yyc yyz yul1",
 };
 
+/** The AWS regions of those Vercel regions that are in no built-in zone, from https://vercel.com/docs/regions. */
+const awsRegions: Readonly<Record<string, string>> = {
+  bom1: "ap-south-1",
+  cpt1: "af-south-1",
+  dxb1: "me-central-1",
+  gru1: "sa-east-1",
+  hkg1: "ap-east-1",
+  hnd1: "ap-northeast-1",
+  icn1: "ap-northeast-2",
+  kix1: "ap-northeast-3",
+  sin1: "ap-southeast-1",
+  syd1: "ap-southeast-2",
+};
+
 /** Returns undefined on an ordinary server. Pass the incoming request, if there is one. */
 export function detectServerlessPlatform(request?: Request): ServerlessPlatform | undefined {
   return readPlatformReport(request)?.platform;
@@ -61,7 +75,24 @@ export function verifyRegion(declared: DeclaredLocation, request?: Request, zone
   return otherZones.length === 0 ? (zone ?? "") : "";
 }
 
-function readPlatformReport(request: Request | undefined): PlatformReport | undefined {
+/**
+ * Like `verifyRegion`, for an application that has no request at hand. It keeps a declared region that the platform's report
+ * confirms, by name or by zone. A function can be deployed to the platform's default region while its settings say `eu-west-1`.
+ */
+export function correctDeclaredRegion(declared: string, custom?: ZoneTable, isVerified = false): string {
+  const report = readPlatformReport();
+  if (!report || declared === "") return declared;
+  const isTrusted = isVerified || isRegionTrusted();
+  const [location] = report.locations;
+  // Vercel and Lambda always report a deployed function's region, so this is a build or a developer's machine.
+  if (!location) return isTrusted || report.platform === "Vercel" || report.platform === "AWS Lambda" ? declared : "";
+  if ([location, awsRegions[location]].includes(normalizeRegion(declared))) return declared;
+  const zones = new Zones(custom ?? zonesFromEnvironment());
+  const zone = zones.zoneOf(declared);
+  return (zone ? zone === zones.zoneOf(toRegion(location, zones)) : isTrusted) ? declared : location;
+}
+
+function readPlatformReport(request?: Request): PlatformReport | undefined {
   const cf = (request as { cf?: { colo?: unknown; clientIp?: unknown } } | undefined)?.cf;
   if (request && typeof cf?.colo === "string") {
     // `cf.country` is the caller's country, and `cf.colo` the data center that received the request. A placement hint

@@ -29,13 +29,13 @@ import type { SignalOptions, SignalReceipt } from "../../run/request/signal-requ
 import { ambientRun, outsideRun } from "../../run/residency/ambient-run.ts";
 import { checkStoreRegion } from "../../run/residency/enforcement-points.ts";
 import {
-  correctDeclaredRegion,
   readDefaultRule,
   regionFromEnvironment,
   zonesFromEnvironment,
 } from "../../run/residency/environment-settings.ts";
 import { withInheritedOwner } from "../../run/residency/inherit-owner.ts";
 import { installOutboundGuard } from "../../run/residency/outbound/outbound-guard.ts";
+import { correctDeclaredRegion } from "../../run/residency/platform-location.ts";
 import { Zones, type ZoneTable } from "../../run/residency/zones.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner } from "../../run/runner-interface.ts";

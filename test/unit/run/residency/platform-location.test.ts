@@ -4,6 +4,7 @@ import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.
 import { detectServerlessPlatform, verifyRegion } from "../../../../src/run/residency/platform-location.ts";
 import { allowsRegion, expandRule } from "../../../../src/run/residency/rule.ts";
 import { Zones } from "../../../../src/run/residency/zones.ts";
+import { invalidField } from "../../../support/error-matchers.ts";
 
 afterEach(() => {
   vi.unstubAllEnvs();
@@ -86,6 +87,18 @@ test.each([
   ["frankfurt-2", { AGENTMATIC_ZONES: "eu=frankfurt-2,fra1", VERCEL_REGION: "iad1" }, false],
   ["frankfurt-2", { AGENTMATIC_ZONES: "eu=frankfurt-2,fra1", VERCEL_REGION: "fra1" }, true],
   ["tokyo", { AGENTMATIC_ZONES: "jp=tokyo,hnd1", VERCEL_REGION: "iad1" }, false],
+  ["eu-west-1", { DENO_DEPLOY: "1", AGENTMATIC_TRUST_REGION: "TRUE" }, true],
+  ["eu-west-1", { DENO_DEPLOY: "1", AGENTMATIC_TRUST_REGION: "1" }, true],
+  ["eu-west-1", { DENO_DEPLOY: "1", AGENTMATIC_TRUST_REGION: "0" }, false],
+  ["eu-west-1", { VERCEL: "1" }, true],
+  ["us-east-1", { VERCEL_REGION: "lhr1" }, false],
+  ["us-east-1", { VERCEL_REGION: "hnd1", AGENTMATIC_TRUST_REGION: "true" }, false],
+  ["ap-south-1", { AWS_LAMBDA_FUNCTION_NAME: "f", AWS_REGION: "ap-south-1" }, true],
+  ["ap-south-1", { AWS_LAMBDA_FUNCTION_NAME: "f", AWS_REGION: "us-east-1" }, false],
+  ["ap-south-1", { VERCEL_REGION: "bom1" }, true],
+  ["ap-south-1", { VERCEL_REGION: "hnd1" }, false],
+  ["frankfurt", { VERCEL_REGION: "iad1" }, false],
+  ["frankfurt", { VERCEL_REGION: "fra1", AGENTMATIC_TRUST_REGION: "true" }, true],
 ])("an embedded graph that declares %s under %j may run: %s", async (region, variables, isAllowed) => {
   for (const [name, value] of Object.entries(variables)) vi.stubEnv(name, value);
   const builder = new StateGraph({ text: Annotation<string>() })
@@ -107,4 +120,10 @@ test("a graph that is embedded on Cloudflare has a region only if the operator v
   expect(await invoke()).toEqual({});
   vi.stubEnv("AGENTMATIC_TRUST_REGION", "true");
   expect(await invoke({ residency: "eu" })).toEqual({});
+});
+
+test("a misspelled AGENTMATIC_TRUST_REGION is an error", () => {
+  vi.stubEnv("DENO_DEPLOY", "1");
+  vi.stubEnv("AGENTMATIC_TRUST_REGION", "ture");
+  expect(() => verifyRegion({ region: "eu-west-1" })).toThrow(invalidField("AGENTMATIC_TRUST_REGION"));
 });
