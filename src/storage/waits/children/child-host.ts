@@ -22,6 +22,8 @@ export interface ChildHost {
   capacity(queueKey: string, inFlight: number): number;
   /** Throws if no worker could execute a run with this spec. */
   checkPlaceable?(spec: RunSpec): void;
+  /** Whether a worker of release 0.3 may be executing the thread under a wider rule than this one. */
+  mayIgnoreRule?(threadId: string, rule: ResidencyRule): Promise<boolean>;
   /** Admits and executes a run. Repeating the call does neither twice. */
   start(request: BoundRequest): Promise<void>;
   /** Makes sure that an unfinished or sleeping run continues, although the process that started it may have died. */
