@@ -382,7 +382,7 @@ export class CoordinatorCore implements Runner {
     // Count the run while it is being stored, so that concurrent admissions respect the queue limit.
     const key = keyOf(spec);
     backlog.enter(key);
-    const admit = () => admitRun(this.saver, { spec, coordinator, whenBusy });
+    const admit = () => admitRun(this.saver, { spec, coordinator, whenBusy }, this.enforcer.queueCheckFor(spec));
     let endAdmission: (() => void) | undefined;
     try {
       if (this.#clusterLimits) endAdmission = await this.#clusterLimits.admit(spec);

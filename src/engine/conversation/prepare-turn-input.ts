@@ -33,6 +33,7 @@ import { wakeInputOf } from "../../storage/waits/wake-run-request.ts";
 import type { GraphLoop } from "../execution/graph-loop.ts";
 import type { RuntimeContext } from "../execution/graph-runtime-interface.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
+import { readPendingInput } from "../execution/read-pending-input.ts";
 import { isRemoval, removeMessage } from "../graph/state/messages-channel.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import { previewOutcomes } from "../state/apply-superstep.ts";
@@ -73,7 +74,10 @@ export async function prepareTurnInput(
     await storeReminderTimer(context);
   const reminder = { id: `${scope.runId}/reminder`, role: "assistant", content: [] };
   const own = isReminder ? [repeatStaffRequests(settled, reminder)] : input.messages;
-  const kept = keptBefore === undefined ? [] : await callStore(context, () => readKeptWrites(context, keptBefore));
+  const kept =
+    keptBefore === undefined
+      ? []
+      : await readPendingInput(scope, () => callStore(context, () => readKeptWrites(context, keptBefore)));
   return { input: { ...input, messages: omitUnknownRemovals(settled, [...kept, ...own]) } };
 }
 

@@ -8,6 +8,7 @@ import type { CallMessage } from "../../run/unfinished-calls.ts";
 import type { Claim, Saver, StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
 import { listAbortedRuns, readSubmission, selectKeptRuns } from "../../storage/waits/held/kept-messages.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
+import { readPendingInput } from "../execution/read-pending-input.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import { nodeIdentifiers } from "../graph/execution-plan.ts";
@@ -47,11 +48,21 @@ export class SteeringInbox {
 
   /** Returns the commit that adds the next message, if there is one and it is the model's turn. */
   async next(snapshot: Snapshot): Promise<Delivery | undefined> {
-    const { claim, scope } = this.#run;
     const messages = conversationOf(snapshot);
     // A `Send` carries its own input, so its task would not see the message.
     if (messages.at(-1)?.role === "assistant" || snapshot.sends.length > 0) return undefined;
     if (hasUnexecutedApproval(messages)) return undefined;
+    // The messages that an excluded attempt leaves in the queue get turns of their own.
+    return await readPendingInput(
+      this.#run.scope,
+      () => this.#findDelivery(snapshot),
+      () => undefined,
+    );
+  }
+
+  async #findDelivery(snapshot: Snapshot): Promise<Delivery | undefined> {
+    const { claim, scope } = this.#run;
+    const messages = conversationOf(snapshot);
     for (const { spec } of await asInfrastructureCall(retryStoreCall(scope.ports, () => this.#listQueued()))) {
       const message = hasSameAuthority(spec, claim.record.spec) && steeringMessageOf(spec);
       // Later messages must not overtake a run that needs its own turn.

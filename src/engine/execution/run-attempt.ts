@@ -98,6 +98,8 @@ export interface RunAttemptOptions extends AmbientRunOptions {
   readonly config?: Readonly<Record<string, unknown>> | undefined;
   /** The residency rule for this claim. It may be narrower than the rule in the run record. */
   readonly residency?: ResidencyRule | undefined;
+  /** Whether a narrower rule of the thread could exclude this process. */
+  readonly canBeExcluded?: boolean;
   /** Expands the residency rules of subgraphs. Defaults to the built-in zones. */
   readonly zones?: Zones | undefined;
   readonly spans?: Spans;
@@ -168,6 +170,7 @@ class RunAttempt {
     const spans = this.#span.recording ? tracer : noSpans;
     const trace = this.#span.trace ?? parent;
     this.#journal = this.#openJournal(spans);
+    const excludableRegion = options.canBeExcluded ? options.region : undefined;
     this.#scope = {
       runId,
       threadId,
@@ -194,8 +197,16 @@ class RunAttempt {
       callerTools: () => this.#callerTools,
       checkLease: createLeaseCheck(lease, cancellation),
       draining: options.draining,
+      excludableRegion,
       saver: options.saver,
-      waits: new DurableWaitManager(options.saver, spec, this.#journal, ports, chainExpiryMs(spec, this.#settings)),
+      waits: new DurableWaitManager(
+        options.saver,
+        spec,
+        this.#journal,
+        ports,
+        chainExpiryMs(spec, this.#settings),
+        excludableRegion,
+      ),
       documents: options.documents,
       childRuns: listener && new RunChildren(() => this.#openChildWriter(listener), options.slot),
       residency,

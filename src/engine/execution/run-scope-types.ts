@@ -59,6 +59,8 @@ export interface RunScope extends ScopedRun {
   readonly checkLease: () => Promise<void> | undefined;
   /** Whether the run should stop at the next superstep boundary so that another worker can continue it. */
   readonly draining: () => boolean;
+  /** This process's region, if a narrower rule of the thread could exclude it. */
+  readonly excludableRegion?: string | undefined;
   /** Absent if the graph has no checkpointer. */
   readonly saver?: Saver;
   /** Absent if the graph has no checkpointer. */

@@ -145,7 +145,7 @@ export class LocalRunner implements Runner {
         await cancelDisplacedWait(saver, spec, async (wake) => void (await this.start(wake)).end.catch(noop));
       if (spec.webhook) await registerWebhook(saver, spec, ports);
       const admission = { spec, coordinator: null, whenBusy: request.whenBusy ?? "enqueue", claimer } as const;
-      const admit = () => admitRun(saver, admission);
+      const admit = () => admitRun(saver, admission, this.#enforcer.queueCheckFor(spec));
       try {
         return await (spec.residency ? this.#enforcer.auditWriter.admit(spec, admit) : admit());
       } catch (thrown) {
@@ -374,6 +374,7 @@ export class LocalRunner implements Runner {
         residency,
         zones: this.#enforcer.zones,
         region: this.#enforcer.region,
+        canBeExcluded: this.#enforcer.canBeExcluded(spec.threadId),
         audit: (event) => auditWriter.record(claim.record, { ...event, worker: this.#incarnation }),
         control,
         config,

@@ -36,7 +36,8 @@ import {
 } from "../../storage/waits/pending-waits.ts";
 import { hasConsumed, SignalInbox } from "../../storage/waits/signal-inbox.ts";
 import { type WakeInput, wakeInputOf } from "../../storage/waits/wake-run-request.ts";
-import { asInfrastructureCall, InfrastructureError } from "../execution/infrastructure-error.ts";
+import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
+import { type ReadingScope, readPendingInput, throwRuleNarrowed } from "../execution/read-pending-input.ts";
 import { earlierResumeValues } from "../interrupts/resume-writes.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
@@ -53,6 +54,7 @@ export class DurableWaitManager {
   readonly #spec: RunSpec;
   readonly #journal: Journal;
   readonly #ports: Ports;
+  readonly #reader: ReadingScope;
   readonly #stored: Map<string, StoredWait> = new Map();
   /** The waits of earlier runs, whose timer this run may make unnecessary. */
   readonly #inherited: WaitInterrupt[] = [];
@@ -62,13 +64,21 @@ export class DurableWaitManager {
   #childrenExpireAtMs: number;
 
   /** `expiresAtMs` is when the chain times out. */
-  constructor(saver: Saver, spec: RunSpec, journal: Journal, ports: Ports, expiresAtMs?: number) {
+  constructor(
+    saver: Saver,
+    spec: RunSpec,
+    journal: Journal,
+    ports: Ports,
+    expiresAtMs?: number,
+    excludableRegion?: string,
+  ) {
     this.#expiresAtMs = expiresAtMs;
     this.#childrenExpireAtMs = Math.ceil(spec.createdAtMs + (spec.deadlineMs ?? noExpiryMs));
     this.#saver = saver;
     this.#spec = spec;
     this.#journal = journal;
     this.#ports = ports;
+    this.#reader = { saver, threadId: spec.threadId, ports, excludableRegion };
   }
 
   /** Whether an earlier run was suspended to wait for children. */
@@ -137,9 +147,12 @@ export class DurableWaitManager {
     );
     if (questions.length === 0 || !awaitsSignal(waits)) return;
     const { createdAtMs } = this.#spec;
-    // A crash can leave a delivered signal in the inbox.
-    await this.#removeDeliveredSignals(head.writes);
-    const earlier = (await this.#callStore(() => this.#inbox.list())).filter(({ sentAtMs }) => sentAtMs < createdAtMs);
+    const signals = await readPendingInput(this.#reader, async () => {
+      // A crash can leave a delivered signal in the inbox.
+      await this.#removeDeliveredSignals(head.writes);
+      return await this.#callStore(() => this.#inbox.list());
+    });
+    const earlier = signals.filter(({ sentAtMs }) => sentAtMs < createdAtMs);
     for (const { wait, signal } of selectEndedWaits(waits, earlier, createdAtMs)) {
       const lost = questions.find((question) => question.wait.race === wait.race);
       if (!signal || !lost) continue;
@@ -158,7 +171,12 @@ export class DurableWaitManager {
     claimRule: ResidencyRule | undefined,
   ): Promise<readonly TaskWrites[]> {
     if (this.#stored.size === 0) return [];
-    const answered = withWrites(head, answers);
+    const end = () => this.#endDueWaits(withWrites(head, answers), claimRule);
+    const readsInbox = [...this.#stored.values()].some(({ wait }) => wait.kind === "signal");
+    return await (readsInbox ? readPendingInput(this.#reader, end) : end());
+  }
+
+  async #endDueWaits(answered: StoredCheckpoint, claimRule: ResidencyRule | undefined): Promise<readonly TaskWrites[]> {
     // An earlier attempt may have crashed between the two steps.
     await this.#removeDeliveredSignals(answered.writes);
     const waits = pendingWaits(answered);
@@ -220,6 +238,8 @@ export class DurableWaitManager {
 
   /** Call this after the run's final commit. Never rejects. */
   async deleteUnusedTimer(): Promise<void> {
+    // The check reads the thread's inbox and queue, which a narrower rule may cover by now. An unused timer has no effect.
+    if (this.#reader.excludableRegion !== undefined) return;
     // A cancellation ends without having loaded the thread.
     if (wakeInputOf(this.#spec)?.cancel) await deleteCancelledTimer(this.#saver, this.#spec.threadId, this.#ports);
     else if (this.#inherited.length > 0) await deleteUnusedTimer(this.#saver, this.#inherited, this.#ports);
@@ -282,8 +302,7 @@ export class DurableWaitManager {
     const rule = await this.#callStore(() =>
       new ThreadRuleStore(this.#saver, this.#ports.ids).get(this.#spec.threadId),
     );
-    if (rule && !isWithinRule(claimRule, rule))
-      throw new InfrastructureError(new AgentmaticError("Unavailable", "The thread's residency rule has narrowed."));
+    if (rule && !isWithinRule(claimRule, rule)) throwRuleNarrowed();
   }
 
   get #inbox(): SignalInbox {

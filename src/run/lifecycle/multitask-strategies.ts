@@ -28,18 +28,29 @@ const noTicket = 2 ** 31 - 1;
 
 export type AdmissionRequest = Omit<Admission, "whenBusy"> & { readonly whenBusy: WhenBusy };
 
-/** Admits a run under any `whenBusy` strategy. Throws `Conflict` if the thread's runs keep changing. */
-export async function admitRun(store: RunStore & DocumentStore, request: AdmissionRequest): Promise<Admitted> {
+/**
+ * Admits a run under any `whenBusy` strategy. Throws `Conflict` if the thread's runs keep changing.
+ *
+ * @param checkQueue Is called only if the thread is busy, and may throw to reject the run.
+ */
+export async function admitRun(
+  store: RunStore & DocumentStore,
+  request: AdmissionRequest,
+  checkQueue?: () => Promise<void>,
+): Promise<Admitted> {
   const { spec, whenBusy } = request;
-  if (whenBusy === "interrupt" || whenBusy === "rollback") return admitDisplacing(store, request, whenBusy);
+  if (whenBusy === "interrupt" || whenBusy === "rollback") return admitDisplacing(store, request, whenBusy, checkQueue);
   if (whenBusy === "reject") return store.admit({ ...request, whenBusy });
-  if (spec.kind !== "input") return store.admit({ ...request, whenBusy: "enqueue" });
-  const enqueue = () => store.admit({ ...request, spec: { ...spec, holdable: true }, whenBusy: "enqueue" });
-  if (whenBusy === "hold" || (await holdsRuns(store, spec))) return enqueue();
+  const admitAsQueued = (whenBusy: Admission["whenBusy"]) =>
+    store.admit({ ...request, spec: spec.kind === "input" ? { ...spec, holdable: true } : spec, whenBusy });
+  const countsAsQueued = spec.kind !== "input" || whenBusy === "hold" || (await holdsRuns(store, spec));
+  if (countsAsQueued && !checkQueue) return admitAsQueued("enqueue");
   // Only the store can tell whether the run has to queue, and its record must say so from the start.
-  return store.admit({ ...request, whenBusy: "reject" }).catch((thrown: unknown) => {
-    if (AgentmaticError.is(thrown, "ThreadBusy")) return enqueue();
-    throw thrown;
+  const ifIdle = countsAsQueued ? admitAsQueued("reject") : store.admit({ ...request, whenBusy: "reject" });
+  return ifIdle.catch(async (thrown: unknown) => {
+    if (!AgentmaticError.is(thrown, "ThreadBusy")) throw thrown;
+    await checkQueue?.();
+    return await admitAsQueued("enqueue");
   });
 }
 
@@ -55,6 +66,7 @@ async function admitDisplacing(
   store: RunStore,
   { whenBusy: _whenBusy, ...admission }: AdmissionRequest,
   whenBusy: "interrupt" | "rollback",
+  checkQueue: (() => Promise<void>) | undefined,
 ): Promise<Admitted> {
   const { spec } = admission;
   if (spec.kind === "update") {
@@ -68,6 +80,7 @@ async function admitDisplacing(
       (other) => other.spec.runId !== spec.runId,
     );
     const [first] = others;
+    if (first) await checkQueue?.();
     try {
       const displaces = { how: whenBusy, fromTicket: first?.ticket ?? noTicket };
       return await store.admit({ ...admission, spec: { ...spec, displaces }, whenBusy: first ? "enqueue" : "reject" });

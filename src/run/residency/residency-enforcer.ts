@@ -16,6 +16,7 @@ import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
 import type { GraphRef } from "../worker-protocol-types.ts";
 import { AuditWriter, type AuditWriterStore } from "./audit/audit-writer.ts";
 import type { RegionChecker } from "./enforcement-points.ts";
+import { InputReaders } from "./input-readers.ts";
 import { allowsRegion, expandRule, intersectAllRules, intersectRules, narrowRule } from "./rule.ts";
 import { StoreLocator } from "./store-locator.ts";
 import { ThreadRuleStore } from "./thread-rule-store.ts";
@@ -150,6 +151,12 @@ export class ResidencyEnforcer {
     const rule = await this.#narrowThreadRule(spec, requested, limit);
     check(rule);
     return rule ? { ...spec, residency: rule } : spec;
+  }
+
+  /** Returns the check that a bound run must pass before it is queued behind another. A wake run brings no new input. */
+  queueCheckFor({ threadId, residency, chain }: RunSpec): (() => Promise<void>) | undefined {
+    const { store, ports } = this.#options;
+    return residency && chain?.link !== "wake" ? () => new InputReaders(store, threadId, ports).check() : undefined;
   }
 
   /**

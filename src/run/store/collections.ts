@@ -25,6 +25,7 @@ export type CollectionName =
   | "peers"
   | "queue"
   | "quota"
+  | "reader"
   | "residency"
   | "schedule"
   | "signal"

@@ -87,6 +87,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     deleteOfRuns: deleteModelCalls,
   },
   held: { owner: "thread", deletion: "after-thread", expiry: "with-owner", export: "omit", describe: () => ({}) },
+  reader: { owner: "thread", deletion: "after-thread", expiry: "with-owner", export: "omit", describe: () => ({}) },
   signal: {
     owner: "thread",
     deletion: "after-thread",

@@ -3,6 +3,7 @@ import type { Ports } from "../../ports.ts";
 import { checkZone } from "../../run/ids.ts";
 import { checkContext, checkObject } from "../../run/request/field-validators.ts";
 import type { SignalOptions, SignalReceipt } from "../../run/request/signal-request.ts";
+import { InputReaders } from "../../run/residency/input-readers.ts";
 import { writeDocument } from "../../run/store/collections.ts";
 import { langgraphPrefix, threadOf } from "../../run/store/langgraph-thread-ids.ts";
 import { encodeTimer } from "../../run/store/timer-documents.ts";
@@ -35,7 +36,9 @@ export async function sendSignal(
   // The waits of a companion thread cannot be decoded, so its recovery timer would be retried forever.
   if (threadOf(threadId) !== undefined)
     throw invalid("threadId", `must not start with the reserved prefix "${langgraphPrefix}"`);
-  checkZone((await saver.identity(threadId)).zone, "threadId", threadId);
+  const { zone, region } = await saver.identity(threadId);
+  checkZone(zone, "threadId", threadId);
+  if (region !== "") await new InputReaders(saver, threadId, ports).check();
   // This timer wakes the thread if the process dies after it has stored the signal.
   const recovery = encodeTimer({ dueMs: ports.clock.wallMs() + recoveryDelayMs, threadId }, ports.ids);
   await writeDocument(saver, recovery);

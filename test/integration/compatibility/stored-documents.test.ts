@@ -84,3 +84,16 @@ test("a stored chat load marker is valid for a minute", async () => {
   };
   expect([await isSetAfter(60_000), await isSetAfter(70_000)]).toEqual([true, false]);
 });
+
+test("a stored reader keeps input from a thread whose rule excludes it", async () => {
+  const { saver, graph } = await openFixture();
+  const documents: object = JSON.parse(await readFile(join(fixtures, "reader.json"), "utf8"));
+  for (const [key, value] of Object.entries(documents))
+    await saver.putDocument({
+      key,
+      version: "1",
+      expected: null,
+      value: new TextEncoder().encode(JSON.stringify(value)),
+    });
+  await expect(graph.signal("read", "go")).rejects.toMatchObject({ details: { reason: "excluded-reader" } });
+});

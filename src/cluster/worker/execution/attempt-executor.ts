@@ -191,11 +191,12 @@ export class AttemptExecutor {
       backpressure: () => publisher.waitForCapacity(),
       cancellation,
       draining: () =>
-        ruleWatcher?.isExcluded() ||
+        ruleWatcher?.mayBeExcluded() ||
         (this.#worker.draining && this.#worker.drainPolicy.shouldHandOff(dispatch.graph.name, residency)),
       residency,
       zones: this.#zones.withDefaults(plan.zones).withDefaults(dispatch.zones),
       region,
+      canBeExcluded: enforcer.canBeExcluded(dispatch.threadId),
       audit: (event) => enforcer.auditWriter.record(claim.record, { ...event, worker: id }),
       spans: this.#options.spans ?? noSpans,
       metrics: this.#metrics,

@@ -7,7 +7,8 @@ import { overrideMethods } from "../../../util/override-methods.ts";
 export interface ThreadRuleWatcher {
   /** Reads the rule alongside each commit that the run continues after. */
   readonly saver: Saver;
-  isExcluded(): boolean;
+  /** Also true after a failed read. The run is then handed off, and its next claim reads the rule again. */
+  mayBeExcluded(): boolean;
 }
 
 /** Returns undefined in the store's zone, which a zone's rule cannot exclude, so that ordinary runs pay nothing. */
@@ -17,15 +18,16 @@ export function watchThreadRule(
   threadId: string,
 ): ThreadRuleWatcher | undefined {
   if (!enforcer.isOutsideStoreZone(threadId)) return undefined;
-  let isExcluded = false;
+  let mayBeExcluded = false;
   const readRule = async () => {
-    if (!enforcer.isInside(await enforcer.threadRule(threadId))) isExcluded = true;
+    // A failed read must not hide the commit's outcome.
+    const isInside = await enforcer.mayReadRun({ threadId }).catch(() => false);
+    mayBeExcluded ||= !isInside;
   };
   const commit: Saver["commit"] = async (batch) => {
-    // A failed read must not hide the commit's outcome. The next commit repeats it.
-    const reading = batch.some(({ finish }) => !finish) && readRule().catch(() => undefined);
+    const reading = batch.some(({ finish }) => !finish) && readRule();
     const [results] = await Promise.all([saver.commit(batch), reading]);
     return results;
   };
-  return { saver: overrideMethods<Saver>(saver, { commit }), isExcluded: () => isExcluded };
+  return { saver: overrideMethods<Saver>(saver, { commit }), mayBeExcluded: () => mayBeExcluded };
 }

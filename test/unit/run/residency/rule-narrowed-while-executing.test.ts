@@ -1,46 +1,108 @@
-/** A signal narrows a thread's rule while a worker outside the new rule has the thread's claim. */
+/** A signal or a run narrows a thread's rule while a worker outside the new rule has the thread's claim. */
 import { expect, test } from "vitest";
+import { loadConversation } from "../../../../src/engine/conversation/load-conversation.ts";
 import type { NodeContext } from "../../../../src/engine/graph/nodes/node-context.ts";
-import { MemorySaver } from "../../../../src/mod.ts";
+import { AgentmaticError, encodeValue, MemorySaver, type Saver } from "../../../../src/mod.ts";
+import type { RunRequest } from "../../../../src/run/runner-interface.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
+import { overrideMethods } from "../../../../src/util/override-methods.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
 import { stepsGraph, TestCluster } from "../../cluster/test-cluster.ts";
 
 const [eu, us] = ["eu-west-1", "us-east-1"];
 
-/** Only the worker in the US is running at first. */
-async function startCluster(onStep: (region: string, name: string, context: NodeContext) => unknown) {
-  const graphIn = (region: string) => stepsGraph((name, context) => onStep(region, name, context));
-  const cluster = new TestCluster(graphIn(us));
-  cluster.world.open = () => new MemorySaver({ store: cluster.world.store, region: eu });
-  const { proc } = await cluster.addWorker(us, { region: us });
-  const { coordinator } = cluster.addCoordinator({ region: eu, workers: [us, eu] });
-  const service = new RunsService(coordinator);
-  service.startTimers();
-  await cluster.settle(coordinator.start(cluster.request()));
-  const signal = (payload: string, context = {}) =>
-    cluster.settle(service.api.signal({ threadId: "t", name: "go", payload, context }));
-  const addEuWorker = () => cluster.addWorker(eu, { region: eu, graphs: [graphIn(eu)] });
-  return { cluster, proc, signal, addEuWorker };
+const refusal = errorWith("Unavailable", { reason: "excluded-reader" });
+const steering = { settings: encodeValue({ steering: true }) };
+
+/** Records what a worker fetches, and lets a test delay or fail a read on its way to the store. */
+class ReadSpy {
+  fetched = "";
+  before: (key: string) => unknown = () => undefined;
+
+  wrap(saver: Saver): Saver {
+    return overrideMethods<Saver>(saver, {
+      getDocument: async (key) => {
+        await this.before(key);
+        const document = await saver.getDocument(key);
+        this.fetched += new TextDecoder().decode(document?.value);
+        return document;
+      },
+      listRuns: async (query) => {
+        await this.before("runs");
+        const runs = await saver.listRuns(query);
+        this.fetched += runs.map(({ spec }) => new TextDecoder().decode(spec.input)).join();
+        return runs;
+      },
+    });
+  }
+
+  delay(delayedKey: string) {
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const read = { hasStarted: false, release: resolve };
+    this.before = async (key) => {
+      if (key !== delayedKey) return;
+      read.hasStarted = true;
+      await promise;
+    };
+    return read;
+  }
 }
 
-test("the run moves into the rule at a superstep boundary, and repeats no step", async () => {
-  const steps: string[] = [];
-  const gate = Promise.withResolvers<void>();
-  const { cluster, signal, addEuWorker } = await startCluster(async (region, name) => {
-    steps.push(`${name} in ${region}`);
-    await gate.promise;
-  });
-  await cluster.until(() => steps.length === 1);
-  await signal("restricted", { residency: "eu" });
-  gate.resolve();
-  await addEuWorker();
-  await cluster.until(() => steps.length === 3);
-  expect(steps).toEqual([`one in ${us}`, `two in ${eu}`, `three in ${eu}`]);
-});
+/** Only the worker in `firstRegion` is running at first. */
+async function startCluster(
+  onStep: (region: string, name: string, context: NodeContext) => unknown,
+  request: Partial<RunRequest> = {},
+  firstRegion = us,
+) {
+  const graphIn = (region: string) => stepsGraph((name, context) => onStep(region, name, context));
+  const cluster = new TestCluster(graphIn(firstRegion));
+  const spy = new ReadSpy();
+  // Virtual time would pass during the import.
+  await loadConversation();
+  cluster.world.open = () => new MemorySaver({ store: cluster.world.store, region: eu });
+  const connect = cluster.world.saver.bind(cluster.world);
+  cluster.world.saver = (caller) => (caller.name === firstRegion ? spy.wrap(connect(caller)) : connect(caller));
+  const { proc } = await cluster.addWorker(firstRegion, { region: firstRegion });
+  const { coordinator } = cluster.addCoordinator({ region: eu, workers: [firstRegion, eu] });
+  const service = new RunsService(coordinator);
+  service.startTimers();
+  await cluster.settle(coordinator.start(cluster.request(request)));
+  const signal = (payload: string, context = {}) =>
+    cluster.settle(service.api.signal({ threadId: "t", name: "go", payload, context }));
+  const submitRestricted = (fields: Partial<RunRequest> = {}) => {
+    const run = {
+      runId: "next",
+      input: encodeValue({ log: ["restricted"] }),
+      context: { residency: { regions: [eu] } },
+    };
+    return cluster.settle(coordinator.start(cluster.request({ ...run, ...fields })));
+  };
+  const addEuWorker = () => cluster.addWorker(eu, { region: eu, graphs: [graphIn(eu)] });
+  return { cluster, proc, spy, signal, submitRestricted, addEuWorker };
+}
+
+test.each(["succeeds", "fails"])(
+  "the run moves at the next superstep boundary if the read of the rule %s",
+  async (read) => {
+    const steps: string[] = [];
+    const gate = Promise.withResolvers<void>();
+    const { cluster, spy, signal, addEuWorker } = await startCluster(async (region, name) => {
+      steps.push(`${name} in ${region}`);
+      await gate.promise;
+    });
+    await cluster.until(() => steps.length === 1);
+    await signal("restricted", { residency: "eu" });
+    if (read === "fails") spy.before = () => Promise.reject(new AgentmaticError("Unavailable", "down"));
+    gate.resolve();
+    await addEuWorker();
+    await cluster.until(() => steps.length === 3);
+    expect(steps).toEqual([`one in ${us}`, `two in ${eu}`, `three in ${eu}`]);
+  },
+);
 
 test("a node gets a signal only under the rule that came with it", async () => {
   const received: string[] = [];
-  const { cluster, proc, signal, addEuWorker } = await startCluster(async (region, name, context) => {
+  const { cluster, proc, spy, signal, addEuWorker } = await startCluster(async (region, name, context) => {
     if (name !== "one") return;
     const payloads = await Promise.all([context.waitForSignal("go"), context.waitForSignal("go")]);
     received.push(`${payloads} in ${region}`);
@@ -60,4 +122,63 @@ test("a node gets a signal only under the rule that came with it", async () => {
   await addEuWorker();
   await cluster.until(() => received.length > 0);
   expect(received).toEqual([`open,restricted in ${eu}`]);
+  expect(spy.fetched).not.toContain("restricted");
 });
+
+test.each(["finishes", "dies"])(
+  "a signal is refused until an excluded worker that is reading the inbox %s",
+  async (end) => {
+    const { cluster, proc, spy, signal } = await startCluster((_region, _name, context) => context.waitForSignal("go"));
+    await cluster.advance(10_000);
+    const read = spy.delay("signal/t");
+    await signal("open");
+    await cluster.until(() => read.hasStarted);
+    await signal("allowed", { residency: ["eu", "us"] });
+    for (const _try of [1, 2]) await expect(signal("restricted", { residency: "eu" })).rejects.toThrow(refusal);
+    if (end === "dies") proc.kill();
+    else read.release();
+    await cluster.advance(end === "dies" ? 30_000 : 1_000);
+    await signal("restricted", { residency: "eu" });
+    expect(spy.fetched).not.toContain("restricted");
+  },
+);
+
+test.each([
+  ["eu-north-1", "sync"],
+  [us, "exit"],
+])(
+  "an attempt in %s with durability %s finishes without fetching a message that excludes it",
+  async (region, durability) => {
+    const steps: string[] = [];
+    const gate = Promise.withResolvers<void>();
+    const onStep = async (where: string) => {
+      steps.push(where);
+      await gate.promise;
+    };
+    const settings = encodeValue({ steering: true, durability });
+    const { cluster, spy, submitRestricted } = await startCluster(onStep, { settings }, region);
+    await cluster.until(() => steps.length === 1);
+    await submitRestricted(steering);
+    gate.resolve();
+    await cluster.until(() => cluster.runState().status === "succeeded");
+    expect(steps).toEqual([region, region, region]);
+    expect(spy.fetched).not.toContain("restricted");
+    expect(cluster.world.store.documents.has("reader/t")).toBe(false);
+  },
+);
+
+test.each<Partial<RunRequest>>([{}, { whenBusy: "hold" }, { whenBusy: "interrupt" }, { kind: "update" }])(
+  "a run with %j is refused while an excluded worker is reading the queue",
+  async (fields) => {
+    const gate = Promise.withResolvers<void>();
+    const { cluster, spy, submitRestricted } = await startCluster(() => gate.promise, steering);
+    const read = spy.delay("runs");
+    gate.resolve();
+    await cluster.until(() => read.hasStarted);
+    await expect(submitRestricted(fields)).rejects.toThrow(refusal);
+    read.release();
+    await cluster.advance(1_000);
+    await submitRestricted(fields);
+    expect(spy.fetched).not.toContain("restricted");
+  },
+);

@@ -1,0 +1,29 @@
+/** Guards an attempt's reads of the signals and runs that may have been submitted, under a narrower rule, since its claim. */
+import { AgentmaticError } from "../../errors.ts";
+import { InputReaders } from "../../run/residency/input-readers.ts";
+import { retryStoreCall } from "../persistence/store-retry.ts";
+import { asInfrastructureCall, InfrastructureError } from "./infrastructure-error.ts";
+import type { RunScope } from "./run-scope-types.ts";
+
+export type ReadingScope = Pick<RunScope, "excludableRegion" | "saver" | "threadId" | "ports">;
+
+/** Calls `read`, or `ifExcluded` if the thread's rule now excludes this process. By default the attempt then hands its run off. */
+export async function readPendingInput<T>(
+  { excludableRegion: region, saver, threadId, ports }: ReadingScope,
+  read: () => Promise<T>,
+  ifExcluded: () => T = throwRuleNarrowed,
+): Promise<T> {
+  if (region === undefined) return await read();
+  const readers = new InputReaders(saver!, threadId, ports);
+  const unregister = await asInfrastructureCall(retryStoreCall(ports, () => readers.register(region)));
+  try {
+    const isAllowed = await asInfrastructureCall(retryStoreCall(ports, () => readers.allows(region)));
+    return isAllowed ? await read() : ifExcluded();
+  } finally {
+    await unregister();
+  }
+}
+
+export function throwRuleNarrowed(): never {
+  throw new InfrastructureError(new AgentmaticError("Unavailable", "The thread's residency rule has narrowed."));
+}
