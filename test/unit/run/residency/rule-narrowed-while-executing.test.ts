@@ -2,7 +2,8 @@
 import { expect, test } from "vitest";
 import { loadConversation } from "../../../../src/engine/conversation/load-conversation.ts";
 import type { NodeContext } from "../../../../src/engine/graph/nodes/node-context.ts";
-import { AgentmaticError, encodeValue, MemorySaver, type Saver } from "../../../../src/mod.ts";
+import { LocalRunner } from "../../../../src/engine/local/local-runner.ts";
+import { AgentmaticError, encodeValue, MemorySaver, type Saver, systemPorts } from "../../../../src/mod.ts";
 import type { RunRequest } from "../../../../src/run/runner-interface.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
@@ -12,6 +13,11 @@ import { stepsGraph, TestCluster } from "../../cluster/test-cluster.ts";
 const [eu, us] = ["eu-west-1", "us-east-1"];
 
 const refusal = errorWith("Unavailable", { reason: "excluded-reader" });
+const restrictedRun = {
+  runId: "next",
+  input: encodeValue({ log: ["restricted"] }),
+  context: { residency: { regions: [eu] } },
+};
 const steering = { settings: encodeValue({ steering: true }) };
 
 /** Records what a worker fetches, and lets a test delay or fail a read on its way to the store. */
@@ -69,14 +75,8 @@ async function startCluster(
   await cluster.settle(coordinator.start(cluster.request(request)));
   const signal = (payload: string, context = {}) =>
     cluster.settle(service.api.signal({ threadId: "t", name: "go", payload, context }));
-  const submitRestricted = (fields: Partial<RunRequest> = {}) => {
-    const run = {
-      runId: "next",
-      input: encodeValue({ log: ["restricted"] }),
-      context: { residency: { regions: [eu] } },
-    };
-    return cluster.settle(coordinator.start(cluster.request({ ...run, ...fields })));
-  };
+  const submitRestricted = (fields: Partial<RunRequest> = {}) =>
+    cluster.settle(coordinator.start(cluster.request({ ...restrictedRun, ...fields })));
   const addEuWorker = () => cluster.addWorker(eu, { region: eu, graphs: [graphIn(eu)] });
   return { cluster, proc, spy, signal, submitRestricted, addEuWorker };
 }
@@ -182,3 +182,22 @@ test.each<Partial<RunRequest>>([{}, { whenBusy: "hold" }, { whenBusy: "interrupt
     expect(spy.fetched).not.toContain("restricted");
   },
 );
+
+test("an attempt without a cluster finishes without fetching a message that excludes it", async () => {
+  const [started, gate] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const plan = stepsGraph(() => {
+    started.resolve();
+    return gate.promise;
+  });
+  const [saver, spy] = [new MemorySaver({ region: eu }), new ReadSpy()];
+  const request = new TestCluster(plan).request(steering);
+  const first = await new LocalRunner({ plan, saver: spy.wrap(saver), ports: systemPorts, region: us }).start(request);
+  await started.promise;
+  const next = await new LocalRunner({ plan, saver, ports: systemPorts, region: eu }).start({
+    ...request,
+    ...restrictedRun,
+  });
+  gate.resolve();
+  expect(await Promise.all([first.end, next.end])).toMatchObject([{ status: "succeeded" }, { status: "succeeded" }]);
+  expect(spy.fetched).not.toContain("restricted");
+});
