@@ -1,11 +1,18 @@
 /** Guards an attempt's reads of the signals and runs that may have been submitted, under a narrower rule, since its claim. */
 import { AgentmaticError } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
 import { InputReaders } from "../../run/residency/input-readers.ts";
+import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import { asInfrastructureCall, InfrastructureError } from "./infrastructure-error.ts";
-import type { RunScope } from "./run-scope-types.ts";
 
-export type ReadingScope = Pick<RunScope, "excludableRegion" | "saver" | "threadId" | "ports">;
+/** The part of a `RunScope` that the guard needs. */
+export interface ReadingScope {
+  readonly excludableRegion?: string | undefined;
+  readonly saver?: DocumentStore;
+  readonly threadId: string;
+  readonly ports: Ports;
+}
 
 /** Calls `read`, or `ifExcluded` if the thread's rule now excludes this process. By default the attempt then hands its run off. */
 export async function readPendingInput<T>(
