@@ -21,6 +21,7 @@ import {
 import type { StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
 import { closesQuestions } from "../../storage/waits/chain/answer-binding.ts";
 import { decodeSettings } from "../../storage/waits/chain/inherit-options.ts";
+import { readThreadRuns } from "../../storage/waits/chain/read-chain.ts";
 import {
   chatWritesOf,
   listAbortedRuns,
@@ -69,9 +70,9 @@ export async function prepareTurnInput(
   const changes = turn ? diffMessages(messages, settled) : [];
   if (changes.length > 0) loop.addPendingWrites([], [{ ...emptyResult, updates: [["messages", changes]] }]);
 
-  if (!scope.settings.chat || !isObject(input) || !Array.isArray(input.messages)) return { input };
-  if (turn && !isReminder && !context.isInProcess && listStaffRequests(settled).length > 0)
+  if (turn && !isReminder && listStaffRequests(settled).length > 0 && (await isChatThread(context)))
     await storeReminderTimer(context);
+  if (!scope.settings.chat || !isObject(input) || !Array.isArray(input.messages)) return { input };
   const reminder = { id: `${scope.runId}/reminder`, role: "assistant", content: [] };
   const own = isReminder ? [repeatStaffRequests(settled, reminder)] : input.messages;
   const kept =
@@ -79,6 +80,14 @@ export async function prepareTurnInput(
       ? []
       : await readPendingInput(scope, () => callStore(context, () => readKeptWrites(context, keptBefore)));
   return { input: { ...input, messages: omitUnknownRemovals(settled, [...kept, ...own]) } };
+}
+
+/** A reminder replaces the failed step, which the caller of any other thread may still continue with `invoke(null)`. */
+async function isChatThread(context: RuntimeContext): Promise<boolean> {
+  const { saver, scope } = context;
+  if (scope.settings.chat) return true;
+  const runs = await callStore(context, () => readThreadRuns(saver, scope.threadId));
+  return runs.some(({ spec }) => decodeSettings(spec).chat);
 }
 
 /** See `staff-reminder.ts`. */

@@ -33,8 +33,6 @@ export interface RuntimeContext {
   readonly saver: Saver;
   readonly claim: Claim;
   readonly scope: RunScope;
-  /** Whether the run executes in its caller's process, without a coordinator. */
-  readonly isInProcess?: boolean | undefined;
   /** Decodes the run's input. */
   readonly input: () => unknown;
   /**

@@ -301,9 +301,9 @@ class RunAttempt {
   }
 
   #createRuntime(): GraphRuntime {
-    const { plan, saver, claim, fullInput, live } = this.#options;
+    const { plan, saver, claim, fullInput } = this.#options;
     const input = () => fullInput ?? decodeValue(claim.record.spec.input);
-    const context = { plan, saver, claim, scope: this.#scope, input, infrastructureError, isInProcess: live };
+    const context = { plan, saver, claim, scope: this.#scope, input, infrastructureError };
     return isHostedPlan(plan)
       ? plan.createRuntime(context)
       : new NativeRuntime(context, this.#resumeValues, this.#approvals, this.#questions);

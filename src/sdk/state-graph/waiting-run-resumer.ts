@@ -221,11 +221,20 @@ export class WaitingRunResumer {
   #fire(timer: Timer, anyVersion: boolean): Promise<boolean> {
     const { graph, isStreamed } = this.#options;
     const { runId, threadId, cancel } = timer;
+    const serves = (run: RunRecord) => {
+      // Unnamed graphs on one store share a name, so by default the version must match too.
+      const { name, version } = currentGraph(run);
+      return name === graph.name && (version === graph.version || anyVersion);
+    };
     return this.chain.fireTimer(timer, {
-      serves(run) {
-        // Unnamed graphs on one store share a name, so by default the version must match too.
-        const { name, version } = currentGraph(run);
-        return name === graph.name && (version === graph.version || anyVersion);
+      serves,
+      finishTask: async (run, task) => {
+        if (task.kind !== "remind-staff" || !serves(run)) return false;
+        const { fireStaffReminder } = await import("../../storage/waits/held/staff-reminder.ts");
+        await fireStaffReminder(this.#options, run, task, (request) =>
+          this.#startInBackground(runId, { ...request, graph }),
+        );
+        return true;
       },
       execute: async (run, status) => {
         // A follower starts the wake run itself, so that it receives the events.

@@ -21,7 +21,7 @@ import { readNextRun } from "../../storage/waits/chain/read-chain.ts";
 import { RunChain } from "../../storage/waits/chain/run-chain.ts";
 import { ChildSupervisor } from "../../storage/waits/children/child-supervisor.ts";
 import { HeldRunScheduler } from "../../storage/waits/held/held-run-scheduler.ts";
-import { remindStaffAfter } from "../../storage/waits/held/staff-reminder.ts";
+import { fireStaffReminder } from "../../storage/waits/held/staff-reminder.ts";
 import { WaitRepair } from "../../storage/waits/repair/wait-repair.ts";
 import { sendSignal } from "../../storage/waits/send-signal.ts";
 import { TimerScheduler } from "../../storage/waits/timer-scheduler.ts";
@@ -181,10 +181,9 @@ export class WaitingRuns {
     const { saver, ports } = this.#coordinator;
     const { spec, state } = run;
     if (task.kind === "remind-staff") {
-      const isDone = await remindStaffAfter(saver, run, async (request) =>
+      await fireStaffReminder({ saver, ports }, run, task, async (request) =>
         this.#accept(await withDeployedGraph(this.#coordinator, request)),
       );
-      if (!isDone) await storeNextTimer(saver, spec, task, ports.clock.wallMs());
       return true;
     }
     if (!isTerminal(state.status)) {

@@ -1,21 +1,34 @@
 /**
  * Returns a chat's open requests for staff to the Inbox after a later turn has failed or was stopped. The chat handler does that at
- * once. In case it has died, the turn also stores a timer before its first commit takes the requests out of the Inbox.
+ * once. In case it has died, or the turn came from outside the chat, the turn also stores a timer before its first commit takes the
+ * requests out of the Inbox.
  */
 import { AgentmaticError } from "../../../errors.ts";
+import type { Ports } from "../../../ports.ts";
 import { isStaffApproval } from "../../../run/approval-request.ts";
 import { submittedRunId } from "../../../run/chain-links.ts";
 import { reminderRunId } from "../../../run/derive-run-id.ts";
 import { currentGraph, isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
+import { type BackoffTask, storeNextTimer } from "../../../run/store/backoff-timer.ts";
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { inheritOptions } from "../chain/inherit-options.ts";
+import { decodeSettings, inheritOptions } from "../chain/inherit-options.ts";
 import { readCurrentRun } from "../chain/read-chain.ts";
 
+/** Acts on a turn's due timer, and stores the next one if the turn has not ended. */
+export async function fireStaffReminder(
+  { saver, ports }: { readonly saver: Saver; readonly ports: Ports },
+  turn: RunRecord,
+  task: BackoffTask,
+  start: (request: BoundRequest) => Promise<unknown>,
+): Promise<void> {
+  if (!(await remindStaffAfter(saver, turn, start))) await storeNextTimer(saver, turn.spec, task, ports.clock.wallMs());
+}
+
 /** Resolves with false while the turn may still be cut off. A reminder that finds no open request under its claim does nothing. */
-export async function remindStaffAfter(
+async function remindStaffAfter(
   saver: Saver,
   turn: RunRecord,
   start: (request: BoundRequest) => Promise<unknown>,
@@ -49,6 +62,7 @@ function buildReminderRequest(run: RunRecord): BoundRequest {
     graph: currentGraph(run),
     kind: "input",
     input: encodeValue({ messages: [] }),
+    settings: encodeValue({ ...decodeSettings(options), chat: true }, "settings"),
     context: { ...context, ...(residency && { residency }) },
     events: [],
     whenBusy: "hold",
