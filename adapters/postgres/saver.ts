@@ -131,6 +131,7 @@ export class PostgresSaver implements Saver {
       unfenced,
       pooler: isBehindPooler,
       ids: ports.ids,
+      logger: ports.logger,
     });
     this.searchIndex = createSearchIndex(this.#store, { client, name: schema, isBehindPooler, logger: ports.logger });
     // Unless told otherwise, assume that prepared statements were disabled because of a pooler.

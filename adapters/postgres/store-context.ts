@@ -1,13 +1,14 @@
 /** Holds the state shared by all operations, and creates and verifies the store's identity. */
 
 import { AgentmaticError } from "../../src/errors.ts";
-import type { Ids, Ports } from "../../src/ports.ts";
+import type { Ids, Logger, Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
 import type { StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
 import { checkStoredRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { ReadBatcher } from "./batching/read-batcher.ts";
 import { toSaverError } from "./connection/errors.ts";
 import type { Parameter, RetryingClient, StatementOptions } from "./connection/retrying-client.ts";
+import { warnOfAsynchronousStandby } from "./operations/replication-check.ts";
 import { setupSearch } from "./operations/search-setup.ts";
 import { format, setupStatement } from "./sql/migrations.ts";
 import { nameRow, type Row, type Rows } from "./sql/rows.ts";
@@ -29,6 +30,7 @@ export interface StoreContextOptions {
   /** Whether a transaction pooler may be in front of the server. */
   readonly pooler: boolean;
   readonly ids: Ids;
+  readonly logger: Logger;
 }
 
 /** The subset of `RetryingClient` that the operations use. */
@@ -80,7 +82,8 @@ export class StoreContext {
       const limitMs = setupLimitMs;
       await client.run(setupStatement(schema, { storeId: ids.next(), zone, region, limitMs }), [], { limitMs });
     }
-    await this.identity(startupRetries);
+    const { id } = await this.identity(startupRetries);
+    await warnOfAsynchronousStandby(this.#options.client, id, this.#options.logger);
     await setupSearch(this.#options.client, this.#options.schema, this.#options.pooler);
   }
 

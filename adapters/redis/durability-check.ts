@@ -5,14 +5,7 @@
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Logger } from "../../src/ports.ts";
 import type { ScriptClient } from "./connection/script-client.ts";
-
-/**
- * What may be lost if the server's machine crashes: nothing (`always`), a second or two (`everysec`), or everything
- * (`none`).
- */
-export type Durability = "always" | "everysec" | "none";
-
-export const durabilities: readonly Durability[] = ["always", "everysec", "none"];
+import { type Durability, durabilities } from "./durability-levels.ts";
 
 const minVersion = 7;
 const settingNames: readonly string[] = [
@@ -29,7 +22,7 @@ const settingNames: readonly string[] = [
 const safeEvictionPolicy = /^(no[-_ ]?eviction$|volatile-)/i;
 const infoScript = "return redis.call('INFO', ARGV[1])";
 
-/** Throws `FailedPrecondition` for an unsafe setting, and logs a warning if the settings cannot be read. */
+/** Throws `FailedPrecondition` for an unsafe setting, and logs a warning for replicas or unreadable settings. */
 export async function checkDurability(
   client: ScriptClient,
   key: string,
@@ -54,6 +47,12 @@ export async function checkDurability(
   }
   const hidden = servers.filter(({ settings }) => settings.size === 0).map(({ info }) => info);
   if (hidden.length > 0) warnUnreadableSettings(hidden, logger);
+  // No setting makes replication synchronous: `min-replicas-to-write` only limits the lag.
+  if (durability === "always" && servers.some(({ info }) => Number(info.get("connected_slaves")) > 0))
+    logger.log("warn", "Redis replicates asynchronously, so promoting a replica can lose runs and repeat steps", {
+      store: "redis",
+      needed: 'Postgres with a synchronous standby, or durability: "everysec" to accept the risk',
+    });
 }
 
 /** The parsed output of `CONFIG GET` or `INFO`; empty if the server withheld it. */

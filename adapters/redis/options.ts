@@ -5,7 +5,7 @@ import type { Ports } from "../../src/ports.ts";
 import { checkZoneName } from "../../src/run/ids.ts";
 import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { checkPrefix } from "./connection/config.ts";
-import { type Durability, durabilities } from "./durability-check.ts";
+import { type Durability, durabilities } from "./durability-levels.ts";
 
 export interface CommonSaverOptions {
   /** The prefix of all keys. Stores with different prefixes can share a server. Defaults to `agentmatic`. */

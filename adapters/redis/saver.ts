@@ -7,7 +7,7 @@ import { ClusterTransport } from "./connection/cluster-transport.ts";
 import { fromEnvironment, parseUrl, type RedisConfig } from "./connection/config.ts";
 import { RestTransport } from "./connection/rest-transport.ts";
 import { TcpTransport } from "./connection/tcp-transport.ts";
-import type { Durability } from "./durability-check.ts";
+import type { Durability } from "./durability-levels.ts";
 import { LuaSaverBase } from "./lua-saver-base.ts";
 import { type CommonSaverOptions, commonOptionNames } from "./options.ts";
 

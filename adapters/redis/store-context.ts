@@ -9,7 +9,7 @@ import { KeyedMutex } from "../../src/util/keyed-mutex.ts";
 import { ScriptBatcher } from "./connection/script-batcher.ts";
 import type { ScriptCallOptions, ScriptClient } from "./connection/script-client.ts";
 import type { Reply } from "./connection/transport-interface.ts";
-import { checkDurability, type Durability } from "./durability-check.ts";
+import type { Durability } from "./durability-levels.ts";
 import { makeKeys, type RedisKeys } from "./keys.ts";
 import { commitFinalSteps, commitSteps } from "./lua/fast-path-commits.ts";
 import { releaseTokens, reserve } from "./lua/indexes.ts";
@@ -79,6 +79,7 @@ export class StoreContext {
     const { client, durability, zone = "", region = "", ports } = this.#options;
     // Read first, so that setup fails if a known store was wiped or the user lacks permissions.
     await this.#read(startupRetries);
+    const { checkDurability } = await import("./durability-check.ts");
     await checkDurability(client, this.keys.meta[0]!, durability, ports.logger);
     await client.run(createIdentity, this.keys.meta, [String(format), ports.ids.next(), zone, region]);
     await this.identity(startupRetries);

@@ -4,11 +4,41 @@ import { expect, test } from "vitest";
 import { ClusterConfig } from "../../../../adapters/cluster/mod.ts";
 import { serveWorker } from "../../../../adapters/node/mod.ts";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
-import { entrypoint } from "../../../../src/mod.ts";
+import { entrypoint, systemPorts } from "../../../../src/mod.ts";
+import type { Logger } from "../../../../src/ports.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { until } from "../../../support/wait.ts";
 import { PostgresProxy, RestartableServer } from "./fixture.ts";
+
+test("setup warns a role without privileges only while a standby is asynchronous", async () => {
+  await using primary = await RestartableServer.start();
+  await using stack = new AsyncDisposableStack();
+  const sql = stack.adopt(postgres(primary.url, { max: 1 }), (client) => client.end({ timeout: 0 }));
+  await sql`CREATE ROLE plain LOGIN PASSWORD 'plain'`;
+  await sql`CREATE DATABASE plain OWNER plain`;
+  const url = Object.assign(new URL(primary.url), { username: "plain", password: "plain", pathname: "/plain" }).href;
+  const countWarnings = async (schema: string) => {
+    const warnings: string[] = [];
+    const logger: Logger = { log: (level, message) => void (level === "warn" && warnings.push(message)) };
+    const saver = new PostgresSaver({ url, schema, ports: { ...systemPorts, logger } });
+    await saver.setup().finally(() => saver.close());
+    return warnings.length;
+  };
+  const untilStandbyIs = (state: string) =>
+    until(async () => (await sql`SELECT FROM pg_stat_replication WHERE sync_state = ${state}`).length > 0, {
+      what: "the standby",
+    });
+
+  expect(await countWarnings("alone")).toBe(0);
+  stack.use(await primary.startStandby());
+  await untilStandbyIs("async");
+  expect([await countWarnings("lagging"), await countWarnings("lagging")]).toEqual([1, 0]);
+  await sql`ALTER SYSTEM SET synchronous_standby_names = '*'`;
+  await sql`SELECT pg_reload_conf()`;
+  await untilStandbyIs("sync");
+  expect(await countWarnings("safe")).toBe(0);
+});
 
 test("P32: after an asynchronous failover, a parent, a sleep and a finished run all end with their own results", async () => {
   await using primary = await RestartableServer.start();

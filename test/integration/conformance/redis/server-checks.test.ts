@@ -73,7 +73,7 @@ test("P21: accepts volatile eviction policies, since no key has a TTL", async ()
   expect(new Set(expiries)).toEqual(new Set([-1]));
 });
 
-test("P21: full durability requires min-replicas-to-write if there are replicas", async () => {
+test("P21: full durability requires min-replicas-to-write if there are replicas, and still warns", async () => {
   await using replica = await startRedis({ replicaof: `127.0.0.1 ${server.port}` });
   const link = async () => String(await fixture.command("INFO", "replication")).includes("connected_slaves:1");
   await expect.poll(link, { timeout: 10_000 }).toBe(true);
@@ -90,6 +90,11 @@ test("P21: full durability requires min-replicas-to-write if there are replicas"
       { timeout: 10_000 },
     )
     .toBe(true);
+  const lines: object[] = [];
+  const logger: Logger = { log: (level, _message, fields) => void lines.push({ level, ...fields }) };
+  for (const durability of ["always", "everysec"] as const)
+    await fixture.saver({ durability, ports: { ...systemPorts, logger } });
+  expect(lines).toMatchObject([{ level: "warn", needed: expect.stringContaining("synchronous standby") }]);
   await configure({ "min-replicas-to-write": "0" });
   expect(replica.port).not.toBe(server.port);
 });
