@@ -114,6 +114,7 @@ export class LangGraphAttemptExecutor implements GraphRuntime {
       await journal.finish({ ns: "", build: () => ({ finish: buildRunFinish(runId, status, this.snapshot, error) }) });
       return;
     }
+    await thread.withdrawLostSteps();
     const stopped =
       status === "cancelled" ? buildStoppedWrites(this.#run.scope, this.#opened!.graph, thread.snapshot) : [];
     // As in LangGraph, an interrupt whose task did not finish can be answered again.

@@ -1,11 +1,17 @@
 // A failover that loses writes to the companion thread must not leave a finished run without its state (P32).
 import { Command, DeltaChannel, entrypoint, interrupt, START, StateGraph, task } from "@langchain/langgraph";
 import { expect, it } from "vitest";
-import { fromLangGraph, type LangGraphGraph } from "../../../adapters/langgraph/mod.ts";
-import { MemorySaver, MemoryStore } from "../../../src/mod.ts";
+import { AgentmaticSaver, fromLangGraph, type LangGraphGraph } from "../../../adapters/langgraph/mod.ts";
+import { MemorySaver, MemoryStore, systemPorts } from "../../../src/mod.ts";
+import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
+import { isTerminal } from "../../../src/run/run-record.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { pendingInterrupts } from "../../../src/storage/checkpoint/decode-stored-interrupts.ts";
+import { hasRunsOrState } from "../../../src/storage/checkpoint/has-runs-or-state.ts";
 import { snapshotShard } from "../../simulation/cluster/store-failovers.ts";
 import { type FailingOverThread, listFailures } from "../../support/failover-then-crash.ts";
+import { until } from "../../support/wait.ts";
+import { executeAttempt } from "./execute-attempt.ts";
 import { State } from "./sample-graphs.ts";
 
 const readState = async (graph: LangGraphGraph) => (await graph.getState({ threadId: "t" })).values;
@@ -31,16 +37,41 @@ const singleNode = (node: () => { log: string[] }) =>
   new StateGraph(State).addNode("node", node).addEdge(START, "node");
 const replying = singleNode(() => ({ log: ["reply"] }));
 
-it("completes a thread's first run, or fails it so that its input can be submitted again", async () => {
+it("completes a thread's first run", async () => {
   const failures = await listFailures(async (thread) => {
     const graph = fromLangGraph(replying, { name: "graph", checkpointer: thread.store });
-    const submit = () => thread.run(graph, "input", { log: ["in"] });
-    const { values } = await submit().catch((error) => (error.code === "FencedOut" ? submit() : Promise.reject(error)));
+    const { values } = await thread.run(graph, "input", { log: ["in"] });
     expect(values).toEqual({ log: ["in", "reply"] });
     expect(await readState(graph)).toEqual({ log: ["in", "reply"] });
   });
   expect(failures).toEqual([]);
 });
+
+it.each(["a failover", "a deletion"])(
+  "repeats a first run only if its state was not deleted, after %s",
+  async (cause) => {
+    const store = new MemoryStore();
+    const saver = new MemorySaver({ store });
+    const promote = snapshotShard(store, (threadId) => threadId === "lg/t");
+    let executions = 0;
+    const source = new StateGraph(State)
+      .addNode("node", async () => {
+        if (executions++ === 0)
+          await (cause === "a failover" ? promote() : new AgentmaticSaver(saver).deleteThread("t"));
+        return { log: ["reply"] };
+      })
+      .addEdge(START, "node");
+    const { plan } = fromLangGraph(source, { name: "graph", checkpointer: saver });
+    const input = encodeValue({ log: ["in"] });
+    const spec = buildRunSpec({ threadId: "t", graph: plan, kind: "input", input }, systemPorts);
+
+    let { record } = await saver.admit({ spec, coordinator: null, whenBusy: "reject" });
+    while (!isTerminal(record.state.status)) record = await executeAttempt(saver, record, { plan });
+
+    expect(record.state.status).toBe(cause === "a failover" ? "succeeded" : "failed");
+    expect(await hasRunsOrState(saver, "lg/t")).toBe(cause === "a failover");
+  },
+);
 
 it("keeps a run's answer and a state update", async () => {
   await checkFailovers(replying, async (thread, graph) => {
@@ -90,6 +121,68 @@ it("refuses the answer to a question that the companion's shard has lost", async
   expect(await graph.invoke(null, { threadId: "t" })).toMatchObject({ __interrupt__: [{ value: "delete?" }] });
   await resume("no");
   expect(await resume("yes")).toEqual({ log: ["delete? no", "look? yes"] });
+});
+
+it.each([
+  { shard: "lg/t", given: "no", current: "look?", remaining: ["yes", "no"] },
+  { shard: "t", given: "yes", current: "delete?", remaining: ["no"] },
+])("refuses an answer if only $shard has lost the node's first one", async ({ shard, given, current, remaining }) => {
+  const store = new MemoryStore();
+  const asking = singleNode(() => ({ log: ["look?", "delete?"].map((text) => `${text} ${interrupt(text)}`) }));
+  const graph = fromLangGraph(asking, { name: "graph", checkpointer: new MemorySaver({ store }) });
+  const resume = (value: string) => graph.invoke(new Command({ resume: value }), { threadId: "t" });
+  await graph.invoke({ log: [] }, { threadId: "t" });
+  const promote = snapshotShard(store, (threadId) => threadId === shard);
+  await resume("yes");
+  promote();
+
+  await expect(resume(given)).rejects.toMatchObject({ code: "DataLoss" });
+  await expect(resume(given)).rejects.toMatchObject({ code: "DataLoss" });
+
+  expect(await graph.invoke(null, { threadId: "t" })).toMatchObject({ __interrupt__: [{ value: current }] });
+  for (const value of remaining) await resume(value);
+  expect(await readState(graph)).toEqual({ log: ["look? yes", "delete? no"] });
+});
+
+it("shows no lost step after its repetition has failed", async () => {
+  let executions = 0;
+  const failing = singleNode(() => {
+    if (executions++ > 0) throw new Error("The repetition failed.");
+    return { log: ["reply"] };
+  });
+  const failures = await listFailures(async (thread) => {
+    executions = 0;
+    const graph = fromLangGraph(failing, { name: "graph", checkpointer: thread.store });
+    await thread.run(graph, "input", { log: [] }).catch((error) => expect(error.code).toBe("NodeFailed"));
+    expect((await thread.store.head("t"))?.checkpointId).toBe((await thread.store.head("lg/t"))?.checkpointId);
+    executions = 0;
+    expect(await graph.invoke(null, { threadId: "t" })).toEqual({ log: ["reply"] });
+  });
+  expect(failures).toEqual([]);
+});
+
+it("shows no lost step after a cancellation", async () => {
+  const store = new MemoryStore();
+  const saver = new MemorySaver({ store });
+  const controller = new AbortController();
+  let promote = () => {};
+  const source = singleNode(() => {
+    promote = snapshotShard(store, (threadId) => threadId === "lg/t");
+    return { log: ["lost"] };
+  })
+    .addNode("second", () => {
+      promote();
+      controller.abort();
+      return new Promise<never>(() => {});
+    })
+    .addEdge("node", "second");
+  const graph = fromLangGraph(source, { name: "graph", checkpointer: saver });
+
+  await expect(graph.invoke({ log: [] }, { threadId: "t", runId: "r", signal: controller.signal })).rejects.toThrow();
+  await until(async () => (await saver.getRun("r"))?.state.status === "cancelled", { what: "the cancellation" });
+
+  expect((await saver.head("t"))?.checkpointId).toBe((await saver.head("lg/t"))?.checkpointId);
+  expect(await readState(graph)).toEqual({ log: [] });
 });
 
 it.each([0, 70_000])("keeps the task result of %i bytes that a question was about", async (padding) => {

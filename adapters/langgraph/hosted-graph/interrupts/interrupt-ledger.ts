@@ -42,6 +42,8 @@ export interface InterruptLedger {
   readonly isEdited?: boolean | undefined;
   /** Set once the answer to an edited interrupt is stored with the task that took it. */
   readonly isDelivered?: boolean | undefined;
+  /** The run that stored the questions, and the commit of the companion thread that they reflect. Absent before release 0.4. */
+  readonly asOf?: { readonly runId: string; readonly seq: number } | undefined;
 }
 
 /** Has the form of an interrupt ID, and matches no interrupt. */
@@ -140,7 +142,7 @@ export function readLedger(writes: readonly TaskWrites[]): InterruptLedger | und
   return {
     interrupts: writes.filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts),
     answers: writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues),
-    ...(decodeValue(commands.data) as Pick<InterruptLedger, "turns" | "isPartial" | "isEdited" | "isDelivered">),
+    ...(decodeValue(commands.data) as Omit<InterruptLedger, "interrupts" | "answers">),
   };
 }
 

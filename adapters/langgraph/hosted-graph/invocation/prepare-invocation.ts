@@ -82,7 +82,7 @@ async function applyAnswers(
 ): Promise<PreparedInvocation> {
   if (input.kind !== "resume" || answers.kind === "none") return { input };
   const isFork = storedIdOf(tuple) !== thread.snapshot.checkpointId;
-  if (!isFork) thread.checkQuestionExists();
+  if (!isFork) await thread.checkQuestionIsCurrent();
   const stored = isFork ? undefined : thread.ledger;
   if (stored?.answers.some((answer) => answer.runId === runId)) return prepareResume(thread, stored);
   const open = await findOpenInterrupts(stored, tuple, isFork);

@@ -15,22 +15,32 @@
 import type { RuntimeContext } from "../../../../src/engine/execution/graph-runtime-interface.ts";
 import { retryStoreCall } from "../../../../src/engine/persistence/store-retry.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
+import { end } from "../../../../src/run/lifecycle/state-transitions.ts";
+import { updateRunRecord } from "../../../../src/run/store/update-run-record.ts";
 import { mayRollBack } from "../../../../src/storage/checkpoint/may-roll-back.ts";
 import type { Commit, ThreadHead } from "../../../../src/storage/checkpoint/saver.ts";
+import { claimThread } from "../../checkpointer/claim-thread.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 
 export class CompanionFailoverCheck {
   readonly #run: RuntimeContext;
   /** The number of the attempt's last commit that changed the companion's state, or 0. */
   #changedSeq = 0;
+  /** The claim under which this attempt made the companion's first commit. */
+  #firstClaim: { readonly runId: string; readonly epoch: number } | undefined;
   #needs: "nothing" | "commit-and-look" | "look" = "nothing";
 
   constructor(run: RuntimeContext) {
     this.#run = run;
   }
 
+  get changedSeq(): number {
+    return this.#changedSeq;
+  }
+
   /** Call this after each commit to the companion. One with `finish` only releases the claim. */
-  recordCommit({ seq, finish }: Pick<Commit, "seq" | "finish">): void {
+  recordCommit({ seq, finish, fence, checkpoint }: Pick<Commit, "seq"> & Partial<Omit<Commit, "commitId">>): void {
+    if (seq === 1 && fence && checkpoint) this.#firstClaim = { runId: checkpoint.runId, epoch: fence.epoch };
     if (!finish) {
       this.#changedSeq = seq;
       this.#needs = "commit-and-look";
@@ -53,21 +63,51 @@ export class CompanionFailoverCheck {
 
   /** Reads the companion's head for `checkHead`. */
   async checkStore(): Promise<void> {
-    const { saver, scope, infrastructureError } = this.#run;
-    const read = retryStoreCall(scope.ports, () => saver.head(toStoredThreadId(scope.threadId)));
-    this.checkHead(await read.catch((thrown) => Promise.reject(infrastructureError(thrown))));
+    await this.checkHead(await this.#readHead());
   }
 
-  /** Hands the run off if `head` lacks one of the attempt's commits. Throws `FencedOut` if the whole companion is gone. */
-  checkHead(head: ThreadHead | undefined): void {
+  /** Hands the run off if `head` lacks one of the attempt's commits. Throws `FencedOut` if no other attempt may repeat them. */
+  async checkHead(head: ThreadHead | undefined): Promise<void> {
     if ((head?.seq ?? 0) >= this.#changedSeq) return;
     const { scope, infrastructureError } = this.#run;
-    // The application may have deleted the companion, and another attempt would bring its data back.
-    if (!head) {
+    if (!head && !(await this.#mayStartOver())) {
       const text = `The state of thread ${scope.threadId} was deleted during the run, or lost in a store failover. Submit the input again.`;
       throw new AgentmaticError("FencedOut", text);
     }
     const text = `A store failover lost commit ${this.#changedSeq} of thread ${toStoredThreadId(scope.threadId)}.`;
     throw infrastructureError(new AgentmaticError("Unavailable", text));
+  }
+
+  /** Lets an unsuccessful run end at the checkpoint that has survived. Returns false if nothing is lost, or nothing is left. */
+  async acceptLoss(): Promise<boolean> {
+    const head = mayRollBack(this.#run.saver) && this.#changedSeq > 0 ? await this.#readHead() : undefined;
+    if (!head?.checkpointId || head.seq >= this.#changedSeq) return false;
+    this.#changedSeq = 0;
+    return true;
+  }
+
+  #readHead(): Promise<ThreadHead | undefined> {
+    const { saver, scope, infrastructureError } = this.#run;
+    const read = retryStoreCall(scope.ports, () => saver.head(toStoredThreadId(scope.threadId)));
+    return read.catch((thrown) => Promise.reject(infrastructureError(thrown)));
+  }
+
+  /**
+   * Whether an empty companion has lost only this attempt's commits, and to a failover. If the application deleted it, another
+   * attempt would bring its data back. A deletion removes the claim's run and keeps its epoch (P2), whereas a failover keeps both
+   * or neither. Only a new claim reveals the epoch.
+   */
+  async #mayStartOver(): Promise<boolean> {
+    const { saver, scope } = this.#run;
+    const { ports } = scope;
+    const first = this.#firstClaim;
+    if (!first || !mayRollBack(saver)) return false;
+    if (await saver.getRun(first.runId)) return true;
+    const threadId = toStoredThreadId(scope.threadId);
+    const options = { saver, ports, threadId, owner: ports.ids.next() };
+    const { fence, record } = await claimThread(options, { at: "commit", commitId: null });
+    await updateRunRecord(saver, record.spec.runId, (claim) => end(claim, "cancelled", { checkpointId: null }));
+    await saver.deleteRun(record.spec.runId);
+    return fence.epoch <= first.epoch;
   }
 }

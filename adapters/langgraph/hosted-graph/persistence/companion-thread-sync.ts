@@ -9,7 +9,7 @@ import type { Values } from "../../../../src/engine/state/apply-channel-writes.t
 import { buildRunFinish, type Snapshot } from "../../../../src/engine/state/in-memory-snapshot.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { isPlaceholderRun } from "../../../../src/run/lifecycle/claim-only-runs.ts";
-import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
+import { forkLabel, runLabel, toLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
 import { encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import {
   isPublished,
@@ -20,6 +20,7 @@ import {
   readPublishedDetails,
 } from "../../../../src/storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import { hasWrapperChannels } from "../../../../src/storage/checkpoint/langgraph/legacy-wrapper-state.ts";
+import { mayRollBack } from "../../../../src/storage/checkpoint/may-roll-back.ts";
 import type {
   Commit,
   RunFinish,
@@ -41,6 +42,7 @@ import {
   readLedger,
   toLedgerWrites,
 } from "../interrupts/interrupt-ledger.ts";
+import { isLedgerOutdated } from "../interrupts/is-ledger-outdated.ts";
 import type { StoredSuperstep } from "./attempt-saver.ts";
 import { CheckpointPublisher, type PublishOptions } from "./checkpoint-publisher.ts";
 import { CompanionFailoverCheck } from "./companion-failover-check.ts";
@@ -66,6 +68,8 @@ export class CompanionThreadSync {
   #lostStep: StoredCheckpoint | undefined;
   #wrapperInvocation: WrapperInvocation | undefined;
   #ledger: InterruptLedger | undefined;
+  /** The ledger that callers saw before the last `sync`. */
+  #shownLedger: InterruptLedger | undefined;
   #pending: PendingState | undefined;
   #stoppedWrites: readonly TaskWrites[] = [];
 
@@ -123,11 +127,12 @@ export class CompanionThreadSync {
       const text = `Thread ${scope.threadId} holds the state of a native graph. Run the LangGraph.js graph on another thread.`;
       throw new AgentmaticError("FailedPrecondition", text);
     }
-    this.failoverCheck.checkHead(head);
+    await this.failoverCheck.checkHead(head);
     if (latest && !head?.checkpointId) await this.#checkNotImportedAlone(latest);
     this.#companionHead = head;
     if (latest?.checkpoint.runId === scope.runId) await this.#findWrapperInvocation(latest, isWrapper);
     this.#load(head?.checkpointId ? latest : undefined);
+    this.#shownLedger = this.#ledger;
     const resultLedger = isWrapper ? readLedger(latest.writes) : undefined;
     this.#resultCheckpointId = resultLedger && latest?.checkpoint.checkpointId;
     const inherited = isWrapper ? (resultLedger ?? readWrapperLedger(latest)) : undefined;
@@ -140,11 +145,21 @@ export class CompanionThreadSync {
     await this.moveTo(head.checkpointId, inherited);
   }
 
-  /** @throws `DataLoss` if the question that callers see is from a lost step, since its answer would go to an earlier one. */
-  checkQuestionExists(): void {
-    if (!this.#lostStep || !readLedger(this.#lostStep.writes)?.interrupts.length) return;
-    const text = `Cannot resume thread ${this.#run.scope.threadId}: the step that asked is no longer stored, as after a failover. Call invoke(null, config) to get the current question.`;
+  /** @throws `DataLoss` if a failover has left callers with another question than the one that would get their answer. */
+  async checkQuestionIsCurrent(): Promise<void> {
+    const { saver, scope } = this.#run;
+    const shown = this.#shownLedger;
+    if (!shown?.interrupts.length) return;
+    if (!this.#lostStep && !(await isLedgerOutdated(saver, scope.threadId, shown, this.#companionHead?.seq ?? 0)))
+      return;
+    const text = `Cannot resume thread ${scope.threadId}: a recent step or answer is no longer stored, as after a failover. Call invoke(null, config) to get the current question.`;
     throw new AgentmaticError("DataLoss", text, { details: { field: "resume" } });
+  }
+
+  /** Call this before a run fails or is cancelled, since no further attempt will repeat the steps that a failover has lost. */
+  async withdrawLostSteps(): Promise<void> {
+    if (await this.failoverCheck.acceptLoss()) await this.sync();
+    if (this.#lostStep) await this.#supersedeLostStep();
   }
 
   /** Makes a LangGraph checkpoint the current one, publishing it if necessary. */
@@ -211,7 +226,7 @@ export class CompanionThreadSync {
     if (this.#lostStep && status === "interrupted") await this.#supersedeLostStep();
     if (!error) await this.failoverCheck.confirm();
     const { checkpointId, next } = this.snapshot;
-    const writes: TaskWrites[] = ledger && checkpointId ? this.#toLedgerWrites(ledger) : [];
+    const writes: TaskWrites[] = ledger && checkpointId ? this.#toLedgerWrites(this.#withPosition(ledger)) : [];
     if (writes.length > 0 || next.length > 0) {
       const tuple = await this.readTuple();
       // If the run failed because a reducer rejected a pending write, applying the writes fails in the same way.
@@ -243,10 +258,22 @@ export class CompanionThreadSync {
     await journal.finish({ ns: "", build });
   }
 
-  /** Readers look for questions at the latest checkpoint, and an ID is published only once. The run therefore pauses at a copy. */
+  /** Ties the questions to the companion's state. A run that has only looked at them leaves that tie as it is. */
+  #withPosition(ledger: InterruptLedger): InterruptLedger {
+    const { saver, scope } = this.#run;
+    const { changedSeq } = this.failoverCheck;
+    if (!mayRollBack(saver) || (ledger.asOf && changedSeq === 0)) return ledger;
+    return { ...ledger, asOf: { runId: scope.runId, seq: changedSeq || (this.#companionHead?.seq ?? 0) } };
+  }
+
+  /** Readers look for questions at the latest checkpoint, and an ID is published only once. The run therefore stops at a copy. */
   async #supersedeLostStep(): Promise<void> {
     await this.sync();
-    await commitSibling(this.#run, this.invoke, await this.readTuple());
+    const { invoke } = this;
+    // If the worker dies now, the next attempt must not take the copy for the checkpoint that holds its input.
+    const isInputLost = this.#run.claim.record.spec.kind === "input" && !this.isInputApplied;
+    const label = isInputLost ? toLabel(`${invoke.label}/withdrawn`) : invoke.label;
+    await commitSibling(this.#run, { ...invoke, label }, await this.readTuple());
     await this.sync();
   }
 

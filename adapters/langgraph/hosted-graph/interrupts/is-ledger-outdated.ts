@@ -1,0 +1,41 @@
+/**
+ * Callers see the questions in the run's thread, but their answers go to the companion. In Redis Cluster either thread can go back
+ * without the other (P32). A node's questions share one checkpoint and may share an ID, so only commit numbers tell them apart.
+ */
+
+import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
+import { readClaimHolder } from "../../../../src/storage/checkpoint/langgraph/abandoned-thread-claims.ts";
+import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
+import { readThreadRuns } from "../../../../src/storage/waits/chain/read-chain.ts";
+import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
+import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
+import type { InterruptLedger } from "./interrupt-ledger.ts";
+
+/** Whether a failover has separated the ledger's questions from the companion's. Reads nothing if the companion is unchanged. */
+export async function isLedgerOutdated(
+  saver: Saver,
+  threadId: string,
+  { asOf, answers }: InterruptLedger,
+  companionSeq: number,
+): Promise<boolean> {
+  if (!asOf) return false;
+  const isBehind = companionSeq < asOf.seq;
+  // One more commit releases the claim. Stored answers account for any others.
+  if (!isBehind && (companionSeq <= asOf.seq + 1 || answers.length > 0)) return false;
+  // A copy or an import numbers its commits anew, and leaves the runs behind.
+  if ((await saver.getRun(asOf.runId))?.spec.threadId !== threadId) return false;
+  return isBehind || (await hasWritesOfLostRun(saver, threadId, asOf.seq));
+}
+
+/** Writes by the application's own checkpointer have no holder, and do not count. */
+async function hasWritesOfLostRun(saver: Saver, threadId: string, afterSeq: number): Promise<boolean> {
+  for (const claim of await readThreadRuns(saver, toStoredThreadId(threadId))) {
+    const holder = (claim.state.claimSeq ?? 0) >= afterSeq && readClaimHolder(claim);
+    if (!holder) continue;
+    // A run that was submitted again under its ID has another label.
+    const run = await saver.getRun(holder.runId);
+    const labels = run ? [runLabel(run.spec), forkLabel(runLabel(run.spec))] : [];
+    if (!labels.some((label) => belongsToInvocation(claim.spec.runId, label, threadId))) return true;
+  }
+  return false;
+}
