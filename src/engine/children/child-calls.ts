@@ -64,6 +64,7 @@ export class ChildCalls {
     const options = this.#withUsage(given);
     const start = async () => {
       const { log, child } = await this.#retryIfNeeded(await this.#start(graph, input, options), options);
+      this.#writer.addReceipt(log, callersOf(this.#attempt));
       const runId = log.idOf(child);
       const handle = { runId, threadId: runId, graph: child.start.graph, parentRunId: log.parent.runId };
       const { startId } = child.start;
@@ -104,9 +105,11 @@ export class ChildCalls {
           throw invalid("payload", `exceeds the limit of ${maxPendingBytes} bytes; send a reference`);
         const key = this.#nextKey("signal", handle.runId, name);
         const { log, child } = await this.#retryIfNeeded(await this.#find(handle));
-        if (child.end || log.state.commandKeys.has(key)) return;
-        const value = await this.#writer.writePayload(log, json);
-        await this.#writer.append(log, [{ type: "signal", ...currentTry(child), key, name, value }]);
+        if (!child.end && !log.state.commandKeys.has(key)) {
+          const value = await this.#writer.writePayload(log, json);
+          await this.#writer.append(log, [{ type: "signal", ...currentTry(child), key, name, value }]);
+        }
+        this.#writer.addReceipt(log, callersOf(this.#attempt));
       })
     );
   }
@@ -118,6 +121,7 @@ export class ChildCalls {
         const { log, child } = await this.#find(handle);
         if (!child.end && child.cancelled !== "call")
           await this.#writer.append(log, [{ type: "cancel", ...currentTry(child), cause: "call" }]);
+        this.#writer.addReceipt(log, callersOf(this.#attempt));
       })
     );
   }
@@ -161,6 +165,8 @@ export class ChildCalls {
     const legacyKey = this.#legacyKey(call);
     const { persisting } = this.#attempt.failures;
     const log = await this.#writer.open();
+    const checking = this.#writer.checkReceipts(log);
+    if (checking) await checking;
     const unrepeated = this.#unrepeatedAt(log, site);
     const key = this.#skipFailedAttempts(legacyKey && log.state.byKey.has(legacyKey) ? legacyKey : firstKey);
     const known = log.state.byKey.get(key);
@@ -228,6 +234,8 @@ export class ChildCalls {
   async #find(handle: ChildHandle): Promise<FoundChild> {
     checkHandle(handle);
     const [log] = await Promise.all([this.#writer.open(handle.parentRunId), this.#attempt.failures.persisting]);
+    const checking = this.#writer.checkReceipts(log);
+    if (checking) await checking;
     const child = log.find(handle.runId);
     if (child && (!handle.startId || handle.startId === child.start.startId)) return { log, child };
     const text = `Child run ${handle.runId} was not found. A handle works only on the thread that started the child, until the parent run expires or a store failover loses the child.`;
@@ -258,7 +266,18 @@ function tooManyChildrenError(): AgentmaticError {
   return new AgentmaticError("ResourceExhausted", text, { details: { limit: "children" } });
 }
 
-function rootCheckpointId({ options: { scope, location } }: TaskAttempt): string {
-  const outer = (scope.parentContext as { readonly taskAttempt?: TaskAttempt } | undefined)?.taskAttempt;
-  return outer ? rootCheckpointId(outer) : location.checkpointId;
+function rootCheckpointId(attempt: TaskAttempt): string {
+  const outer = subgraphCallerOf(attempt);
+  return outer ? rootCheckpointId(outer) : attempt.options.location.checkpointId;
+}
+
+/** Lists the IDs of the tasks and the namespaces of the graphs that a call is in. A replay skips those that have finished. */
+function callersOf(attempt: TaskAttempt): string[] {
+  const { whole, within, location } = attempt.options;
+  const outer = whole ?? within?.attempt ?? subgraphCallerOf(attempt);
+  return [attempt.taskId, location.ns, ...(outer ? callersOf(outer) : [])];
+}
+
+function subgraphCallerOf({ options: { scope } }: TaskAttempt): TaskAttempt | undefined {
+  return (scope.parentContext as { readonly taskAttempt?: TaskAttempt } | undefined)?.taskAttempt;
 }

@@ -107,6 +107,23 @@ export class ChildLogWriter {
     return { usage, runBudget: this.#options.scope.settings.budget };
   }
 
+  /** Makes the thread remember the log's calls so far, together with the result of any of these tasks and subgraphs. */
+  addReceipt({ parent, state }: ChildLog, callers: readonly string[]): void {
+    this.#options.scope.journal.receipts?.addChildCalls([[parent.runId, state.callCount]], callers);
+  }
+
+  /** Rejects with `DataLoss` if the log lacks calls of finished work, which no replay repeats (P32). */
+  checkReceipts({ parent, state }: ChildLog): Promise<void> | undefined {
+    const { journal, saver } = this.#options.scope;
+    if (state.callCount >= (journal.receipts?.childCallCount(parent.runId) ?? 0)) return undefined;
+    return this.callStore(() => saver!.getRun(parent.runId)).then((run) => {
+      // A log also expires with its run, and stays behind when a thread is copied.
+      if (run?.spec.threadId !== parent.threadId) return;
+      const text = `A store failover lost the start, signal or cancellation of a child of run ${parent.runId}. Submit the parent's input again.`;
+      throw new AgentmaticError("DataLoss", text, { details: { reason: "child-call-lost" } });
+    });
+  }
+
   /** Stores the request for a child. Throws `ResourceExhausted` beyond the limits. */
   async start(
     scope: RunScope,

@@ -68,6 +68,7 @@ export async function buildChildInterrupts(
     parentRunId: parent.runId,
     indexes: found.map(({ child }) => child.index),
     position: rules.length > 0 ? 0 : state.position,
+    callCount: state.callCount,
     atMs: scope.ports.clock.wallMs(),
   }));
   const rejections = asking.flatMap(({ child }) =>

@@ -130,7 +130,8 @@ export class GraphLoop implements Waiter {
     isSameRun: boolean,
     restoreUntracked?: (stored: Snapshot) => Snapshot,
   ): void {
-    const { snapshot, changed, outdated } = this.#builder.load(checkpoint);
+    const { snapshot, changed, outdated, receipts } = this.#builder.load(checkpoint);
+    if (this.isRoot) this.#scope.journal.receipts?.load(receipts, writes);
     this.#snapshot = restoreUntracked ? restoreUntracked(snapshot) : snapshot;
     this.#dirtyChannels = changed;
     this.#storedId = checkpoint.checkpointId;
@@ -196,6 +197,7 @@ export class GraphLoop implements Waiter {
 
   async commitInput(result: TaskResult, keep: boolean): Promise<LoopResult | undefined> {
     this.#stepsTakenBefore = undefined;
+    if (this.isRoot) this.#scope.journal.receipts?.forgetChildCalls();
     const finished = keep ? this.completedTasks() : [];
     this.#pendingWrites = [];
     // A node may pass a subgraph an object from an earlier invocation that it has mutated in place.
@@ -449,6 +451,7 @@ export class GraphLoop implements Waiter {
       takenBefore: this.#stepsTakenBefore,
       updates: toStoredUpdates(this.#plan, snapshot.values, outcomes),
       caller: this.#invocation,
+      receipts: this.isRoot ? this.#scope.journal.receipts?.current : undefined,
       atMs: this.#scope.ports.clock.wallMs(),
       timeline: this.#scope.timeline,
     };

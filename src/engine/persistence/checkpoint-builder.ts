@@ -8,6 +8,7 @@ import {
   decodeBody,
   encodeBody,
   type StoredCall,
+  type StoredReceipts,
   type StoredUpdate,
 } from "../../storage/checkpoint/checkpoint-body.ts";
 import { decodeMemoized } from "../../storage/checkpoint/codec/memoized-decode.ts";
@@ -73,6 +74,7 @@ export interface CheckpointFields {
   readonly updates: readonly StoredUpdate[];
   /** The invocation that started this subgraph. */
   readonly caller: { readonly id: string; readonly stored: StoredCall } | undefined;
+  readonly receipts?: StoredReceipts | undefined;
   readonly atMs: number;
   readonly timeline?: TimelineRecorder | undefined;
 }
@@ -83,6 +85,7 @@ export interface LoadedSnapshot {
   readonly changed: readonly string[];
   /** Tasks whose stored results predate a migration and must be discarded. */
   readonly outdated: ReadonlySet<string>;
+  readonly receipts: StoredReceipts | undefined;
 }
 
 const noTasks: ReadonlySet<string> = new Set();
@@ -145,6 +148,7 @@ export class CheckpointBuilder {
       caller: caller?.id,
       call: caller?.stored,
       hasOwnSlot: (caller && !/\/~?\d+$/.test(fields.ns)) || undefined,
+      receipts: fields.receipts,
       atMs,
       timeline: fields.timeline?.drain(atMs, fields.ns),
       updates,
@@ -166,7 +170,7 @@ export class CheckpointBuilder {
       values[name] = value;
       this.#entries.set(name, entry);
     }
-    const { next, sends, joins, deferred = [] } = body;
+    const { next, sends, joins, deferred = [], receipts } = body;
     const { checkpointId, step } = checkpoint;
     const stored: Snapshot = { checkpointId, step, values, next, sends, joins, deferred };
     const { snapshot: adapted, converted, preserved, version, migrated } = adaptSnapshot(plan, stored, body);
@@ -176,10 +180,15 @@ export class CheckpointBuilder {
       preserved.length > 0
         ? { version, preserved, output: plan.output ?? [...plan.channels.keys()] }
         : { version, output: plan.output };
-    if (!converted) return { snapshot, changed, outdated: noTasks };
+    if (!converted) return { snapshot, changed, outdated: noTasks, receipts };
     // The next checkpoint rewrites every converted channel, and keeps referring to the preserved ones.
     for (const name of this.#entries.keys()) if (!preserved.includes(name)) this.#entries.delete(name);
-    return { snapshot, changed: Object.keys(snapshot.values), outdated: scheduledTaskIds(stored, checkpoint.ns) };
+    return {
+      snapshot,
+      changed: Object.keys(snapshot.values),
+      outdated: scheduledTaskIds(stored, checkpoint.ns),
+      receipts,
+    };
   }
 
   #writeChannel(

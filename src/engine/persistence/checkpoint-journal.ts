@@ -8,6 +8,7 @@ import type { ObjectDeltaGate } from "../../storage/checkpoint/deltas/object-del
 import type { Commit, StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import type { CheckpointBuilder } from "./checkpoint-builder.ts";
+import type { ThreadReceipts } from "./thread-receipts.ts";
 
 export type CommitParts = Pick<Commit, "checkpoint" | "writes" | "finish">;
 
@@ -28,6 +29,8 @@ export interface Journal {
   readonly deltasPerRead: number | undefined;
   /** Whether checkpoints stay in memory until the run stops, so that `load` does not find them. */
   readonly writesOnExit: boolean;
+  /** Absent if no failover can affect the store. */
+  readonly receipts?: ThreadReceipts | undefined;
   /** Creates what encodes and decodes one graph's checkpoints. Only a journal that persists has any. */
   createBuilder(plan: Plan, objectDeltas: ObjectDeltaGate | undefined): CheckpointBuilder;
   /** Loads the given checkpoint, or the latest one in the namespace. */

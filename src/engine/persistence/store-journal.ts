@@ -25,6 +25,7 @@ import { CheckpointBuilder } from "./checkpoint-builder.ts";
 import type { CommitParts, Journal, JournalEntry } from "./checkpoint-journal.ts";
 import { PendingWriteChain } from "./pending-write-chain.ts";
 import { commitDurably, putWritesDurably, retryStoreCall } from "./store-retry.ts";
+import { ThreadReceipts } from "./thread-receipts.ts";
 
 export interface StoreJournalOptions {
   readonly saver: Saver;
@@ -43,6 +44,7 @@ export class StoreJournal implements Journal {
   readonly durable: boolean = true;
   readonly writesOnExit: boolean = false;
   readonly deltasPerRead: number | undefined;
+  readonly receipts: ThreadReceipts | undefined;
   protected readonly options: StoreJournalOptions;
   readonly #saver: Saver;
   readonly #fence: Fence;
@@ -65,6 +67,7 @@ export class StoreJournal implements Journal {
     this.#fence = fence;
     this.#traced = options.traced;
     this.#chain = mayRollBack(options.saver) ? new PendingWriteChain((request) => this.#putWrites(request)) : undefined;
+    this.receipts = this.#chain && new ThreadReceipts();
     this.#commitId = head.commitId;
     this.#seq = head.seq;
     this.#rootId = head.runId === record.spec.runId ? head.checkpointId : null;
@@ -166,12 +169,17 @@ export class StoreJournal implements Journal {
   }
 
   #putWrites(request: Omit<TaskWritesRequest, "fence">): Promise<void> {
-    return putWritesDurably(this.#saver, { ...request, fence: this.#fence, afterSeq: this.#seq }, this.options.ports);
+    const fenced = { ...request, fence: this.#fence, afterSeq: this.#seq };
+    return putWritesDurably(this.#saver, this.#withReceipt(fenced), this.options.ports);
+  }
+
+  #withReceipt<Request extends Commit | TaskWritesRequest>(request: Request, ns?: string): Request {
+    return this.receipts?.attachTo(request, this.#rootId ?? this.options.claim.head.checkpointId, ns) ?? request;
   }
 
   #send(commit: Commit): Promise<void> {
     const send = async (complete: Commit) => {
-      await commitDurably(this.#saver, complete, this.options.ports);
+      await commitDurably(this.#saver, this.#withReceipt(complete, commit.checkpoint?.ns), this.options.ports);
       this.#commitId = commit.commitId;
       this.#seq = commit.seq;
     };

@@ -34,7 +34,7 @@ import {
   selectEndedWaits,
   type WaitInterrupt,
 } from "../../storage/waits/pending-waits.ts";
-import { hasConsumed, SignalInbox } from "../../storage/waits/signal-inbox.ts";
+import { hasConsumed, type Inbox, SignalInbox } from "../../storage/waits/signal-inbox.ts";
 import { type WakeInput, wakeInputOf } from "../../storage/waits/wake-run-request.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import { type ReadingScope, readPendingInput, throwRuleNarrowed } from "../execution/read-pending-input.ts";
@@ -107,8 +107,10 @@ export class DurableWaitManager {
       this.#stored.set(raised.id, { wait, timedOut: false });
       this.#inherited.push(raised);
     }
-    for (const { id, wait, signalId } of resumeValuesIn(writes))
+    for (const { id, wait, signalId } of resumeValuesIn(writes)) {
       if (wait) this.#stored.set(id, { wait, timedOut: signalId === undefined });
+      if (signalId) this.#journal.receipts?.addSignal(signalId);
+    }
   }
 
   /** Whether this is a wake run that must not continue the graph: a cancellation, or one that another run overtook. */
@@ -150,7 +152,7 @@ export class DurableWaitManager {
     const signals = await readPendingInput(this.#reader, async () => {
       // A crash can leave a delivered signal in the inbox.
       await this.#removeDeliveredSignals(head.writes);
-      return await this.#callStore(() => this.#inbox.list());
+      return (await this.#readInbox()).signals;
     });
     const earlier = signals.filter(({ sentAtMs }) => sentAtMs < createdAtMs);
     for (const { wait, signal } of selectEndedWaits(waits, earlier, createdAtMs)) {
@@ -180,7 +182,7 @@ export class DurableWaitManager {
     // An earlier attempt may have crashed between the two steps.
     await this.#removeDeliveredSignals(answered.writes);
     const waits = pendingWaits(answered);
-    const inbox = awaitsSignal(waits) ? await this.#callStore(() => this.#inbox.read()) : undefined;
+    const inbox = awaitsSignal(waits) ? await this.#readInbox() : undefined;
     const signals = inbox?.signals ?? [];
     if (signals.length > 0) await this.#checkRuleIsCurrent(claimRule);
     // Use the run's admission time as the current time. It comes from the clock that fired the timer, and it does not
@@ -294,6 +296,17 @@ export class DurableWaitManager {
       await this.#journal.save(writes.filter((write) => resumeValuesIn([write]).some(({ signalId }) => signalId)));
       await this.#journal.flush();
       if (await this.#callStore(() => this.#inbox.removeDelivered(ids, waitIds))) return;
+    }
+  }
+
+  /** First removes the consumed signals that are back because a failover lost their removal or their idempotency key (P32). */
+  async #readInbox(): Promise<Inbox> {
+    for (;;) {
+      const inbox = await this.#callStore(() => this.#inbox.read());
+      const ids = new Set(inbox.signals.map(({ id }) => id).filter((id) => this.#journal.receipts?.hasSignal(id)));
+      if (ids.size === 0) return inbox;
+      await this.#callStore(() => this.#inbox.markDelivered(ids));
+      await this.#callStore(() => this.#inbox.removeDelivered(ids, []));
     }
   }
 

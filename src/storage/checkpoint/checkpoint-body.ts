@@ -73,6 +73,16 @@ export type StoredCall = readonly [
   failureCountAtStart?: FailureCount,
 ];
 
+/** How many of its parent's calls each child log held. */
+export type ChildCallCounts = readonly (readonly [parentRunId: string, count: number])[];
+
+/** See src/engine/persistence/thread-receipts.ts. */
+export interface StoredReceipts {
+  /** The latest signals that the thread has consumed, oldest first. */
+  readonly signals?: readonly string[] | undefined;
+  readonly childCalls?: ChildCallCounts | undefined;
+}
+
 export interface CheckpointBody {
   readonly source: CheckpointSource;
   /** The node that a state update wrote as. Copies and forks keep the last writer of their source. */
@@ -102,6 +112,8 @@ export interface CheckpointBody {
   readonly call?: StoredCall;
   /** Set if the subgraph's call has a label or a position within a task. A release before 0.4 may look for it elsewhere. */
   readonly hasOwnSlot?: true | undefined;
+  /** Set only in root checkpoints, in a store that can fail over. Absent before release 0.4. */
+  readonly receipts?: StoredReceipts | undefined;
   /** The creation time in epoch milliseconds, for display only. */
   readonly atMs?: number;
   /** The timing of the work since the previous commit, for display only. */

@@ -31,6 +31,8 @@ export interface AwaitedChildren {
   /** How much of the log the task had seen, and when. */
   readonly position: number;
   readonly atMs: number;
+  /** See `ChildLogState.callCount`. Absent before release 0.4. */
+  readonly callCount?: number;
 }
 
 /** An interrupt that has not been resumed yet. */

@@ -65,8 +65,11 @@ export class SignalInbox {
   async append(name: string, payload: unknown, idempotencyKey?: string, sender: Owned = {}): Promise<boolean> {
     checkSignalName(name);
     if (idempotencyKey !== undefined) checkIdempotencyKey(idempotencyKey);
+    const nonce = this.#ports.ids.next();
+    // A signal without a key gets one, because a store may report a conflict for a write that it applied and retried.
+    const key = hashText(`${name}\n${idempotencyKey ?? nonce}`);
     const signal = {
-      id: this.#ports.ids.next(),
+      id: `${hashText(this.#key + key).slice(0, 12)}~${hashText(nonce).slice(0, 16)}`,
       name,
       payload: payload ?? null,
       sentAtMs: this.#ports.clock.wallMs(),
@@ -75,8 +78,6 @@ export class SignalInbox {
     const bytes = encodeValue(signal.payload, "payload").length;
     if (bytes > maxPendingBytes)
       throw invalid("payload", `is ${bytes} bytes, which exceeds the limit of ${maxPendingBytes}; send a reference`);
-    // A signal without a key gets one, because a store may report a conflict for a write that it applied and retried.
-    const key = hashText(`${name}\n${idempotencyKey ?? signal.id}`);
     let isNew = true;
     await this.#update((inbox) => {
       if (inbox.keys.includes(key)) {
@@ -148,6 +149,14 @@ export class SignalInbox {
 /** A pending wait has consumed a signal only if its thread has gone back in time without the inbox, as in Redis Cluster (P32). */
 export function hasConsumed(inbox: Inbox | undefined, waitId: string): boolean {
   return inbox?.consumers?.includes(hashText(waitId)) === true;
+}
+
+/**
+ * Returns the part of a signal's ID that stays the same if it is sent to its thread again with the same idempotency key. Before
+ * release 0.4, IDs were random and had only one part.
+ */
+export function receiptOf(signalId: string): string {
+  return signalId.split("~")[0]!;
 }
 
 function hashText(text: string): string {

@@ -1,6 +1,6 @@
 /** A Redis Cluster failover takes back only some of a parent, its children and the documents that connect them. */
 import { describe, expect, test } from "vitest";
-import { entrypoint, MemorySaver } from "../../../src/mod.ts";
+import { Annotation, type ChildHandle, entrypoint, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
 import { readLatestRun } from "../../../src/storage/waits/chain/read-chain.ts";
 import { generator, isLong } from "../../support/seed.ts";
@@ -14,9 +14,49 @@ const echo = entrypoint("echo", async (text: string, ctx) => {
   return result;
 });
 
-/** Each parent returns whether it got what it gave. */
+const lateListener = entrypoint("late-listener", async (_: unknown, ctx) => {
+  await ctx.sleep(80_000);
+  return await ctx.waitForSignal("text");
+});
+const lateSender = entrypoint("late-signals", async (_: unknown, ctx) => {
+  const handle = await ctx.startChild(lateListener, null);
+  await ctx.sleep(2_000);
+  await ctx.signalChild(handle, "text", "sent");
+  return (await ctx.waitForChild(handle)) === "sent";
+});
+
+const starter = new StateGraph({ handle: Annotation<ChildHandle<unknown>>(), result: Annotation<unknown>() })
+  .addNode("before", (_, ctx) => ctx.sleep(2_000).then(() => ({})))
+  .addNode("start", async (_, ctx) => ({ handle: await ctx.startChild(echo, "first") }))
+  .addNode("after", async ({ handle }, ctx) => {
+    await ctx.sleep(2_000);
+    await ctx.startChild(echo, "second");
+    return { result: await ctx.waitForChild(handle) };
+  })
+  .addEdge(START, "before")
+  .addEdge("before", "start")
+  .addEdge("start", "after")
+  .compile({ name: "handles-in-state" });
+
+const listener = new StateGraph({ first: Annotation<unknown>(), second: Annotation<unknown>() })
+  .addNode("a", async (_, ctx) => ({ first: await ctx.waitForSignal("text") }))
+  .addNode("b", async (_, ctx) => ({ second: await ctx.waitForSignal("text") }))
+  .addEdge(START, "a")
+  .addEdge("a", "b")
+  .compile({ name: "listener" });
+
+/** Each entrypoint returns whether it got what it gave. */
 const parents = [
-  entrypoint({ name: "handles", replay: "strict" }, async (_: unknown, ctx) => {
+  starter,
+  entrypoint("handles-in-a-subgraph", async (_: unknown, ctx) => (await starter.invoke({}, ctx)).result === "first"),
+  entrypoint("signals-in-a-task", async (_: unknown, ctx) => {
+    const handle = await ctx.startChild(echo, "signal");
+    await ctx.sleep(2_000);
+    await ctx.task("send", () => ctx.signalChild(handle, "text", "sent"));
+    await ctx.sleep(2_000);
+    return (await ctx.waitForChild(handle)) === "sent";
+  }),
+  entrypoint("handles", async (_: unknown, ctx) => {
     await ctx.sleep(2_000);
     const first = await ctx.task("start", () => ctx.startChild(echo, "first"));
     await ctx.sleep(2_000);
@@ -37,19 +77,21 @@ const parents = [
 ];
 
 /** Returns the parent's result, whether its error names the cause, or the status in which it hangs. */
-async function runWithFailover(graph: string, shard: string, lagsAfterMs: number): Promise<unknown> {
+async function runWithFailover(graph: string, shard: string, lagsAfterMs: number, lagMs = 2_000): Promise<unknown> {
   const sim = new Simulator(generator(1));
-  const cluster = new ChaoticCluster(sim, { graphs: [echo, ...parents].map(({ plan }) => plan) });
+  const cluster = new ChaoticCluster(sim, {
+    graphs: [echo, lateListener, lateSender, ...parents].map(({ plan }) => plan),
+  });
   const { store, checker } = cluster.world;
   const saver = new MemorySaver({ store });
   checker.onStoreCall = () => {};
   cluster.startAll();
-  void cluster.call((api) => api.submit({ graph, runId: "parent", maxAttempts: 100 }));
+  void cluster.call((api) => api.submit({ graph, runId: "parent", input: {}, maxAttempts: 100 }));
   await sim.run(() => store.runs.has("parent"), 10_000);
   await sim.run(() => false, lagsAfterMs);
   const partOf = (tag: string) => (tag === documentsTag ? "documents" : tag === "parent" ? tag : "children");
   const promote = snapshotShard(store, (tag) => shard.includes(partOf(tag)));
-  await sim.run(() => false, 2_000);
+  await sim.run(() => false, lagMs);
   promote();
   for (;;) {
     await sim.run(() => false, 5_000);
@@ -61,6 +103,35 @@ async function runWithFailover(graph: string, shard: string, lagsAfterMs: number
   }
 }
 
+test("a suspended parent sends a lost signal again", async () => {
+  expect(await runWithFailover("late-signals", "children and documents", 1_500, 70_000)).toBe(true);
+});
+
+test.each(["its removal", "the signal"])("a signal counts once if the inbox loses %s", async (lost) => {
+  const sim = new Simulator(generator(1));
+  const cluster = new ChaoticCluster(sim, { graphs: [listener.plan] });
+  const { store, checker } = cluster.world;
+  checker.onStoreCall = () => {};
+  cluster.startAll();
+  const call = async (request: Parameters<typeof cluster.call>[0]) => {
+    void cluster.call(request);
+    await sim.run(() => false, 5_000);
+  };
+  const send = (payload: string) =>
+    call((api) => api.signal({ threadId: "t", name: "text", payload, idempotencyKey: payload }));
+  if (lost === "its removal") await send("one");
+  const promote = snapshotShard(store, (tag) => tag === documentsTag);
+  await call((api) => api.submit({ graph: "listener", threadId: "t", runId: "r", input: {} }));
+  await send("one");
+  promote();
+
+  await send("one");
+  await send("two");
+
+  const { values } = threadState((await new MemorySaver({ store }).get("t", ""))!, false);
+  expect(values).toEqual({ first: "one", second: "two" });
+});
+
 const shards = [
   "parent",
   "children",
@@ -70,12 +141,20 @@ const shards = [
   "children and documents",
 ];
 
-describe.each(parents.map(({ plan }) => plan.name))("a parent that passes %s", (graph) => {
-  test.each(shards)("gets the right result or an error if the shard of the %s goes back", async (shard) => {
-    for (const lagsAfterMs of isLong ? [0, 500, 1_500, 2_500, 3_500, 4_500] : [1_500])
-      expect(await runWithFailover(graph, shard, lagsAfterMs), `after ${lagsAfterMs} ms`).toBeOneOf([
-        true,
-        "explained",
-      ]);
-  });
-});
+describe.each(parents.map(({ plan }, index) => [plan.name, index] as const))(
+  "a parent that passes %s",
+  (graph, index) => {
+    // The first three parents differ only in what happens when the child log goes back.
+    test.each(isLong || index >= 3 ? shards : ["children and documents"])(
+      "gets the right result or an error if the shard of the %s goes back",
+      async (shard) => {
+        for (const lagsAfterMs of isLong ? [0, 500, 1_500, 2_500, 3_500, 4_500] : [1_500])
+          expect(await runWithFailover(graph, shard, lagsAfterMs), `after ${lagsAfterMs} ms`).toBeOneOf([
+            true,
+            expect.objectContaining({ result: "first" }),
+            "explained",
+          ]);
+      },
+    );
+  },
+);

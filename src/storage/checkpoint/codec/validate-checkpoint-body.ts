@@ -22,6 +22,7 @@ export function isCheckpointBody(value: unknown): boolean {
     (deferred === undefined || isNames(deferred)) &&
     (caller === undefined || typeof caller === "string") &&
     (call === undefined || isCall(call)) &&
+    (value.receipts === undefined || isReceipts(value.receipts)) &&
     (atMs === undefined || typeof atMs === "number") &&
     (updates === null || (Array.isArray(updates) && updates.every(isUpdate)))
   );
@@ -29,6 +30,12 @@ export function isCheckpointBody(value: unknown): boolean {
 
 function isMigrated(value: unknown): boolean {
   return Array.isArray(value) && typeof value[0] === "string" && isNames(value[1]);
+}
+
+function isReceipts(value: unknown): boolean {
+  if (!isObject(value)) return false;
+  const { signals = [], childCalls = [] } = value;
+  return isNames(signals) && Array.isArray(childCalls) && childCalls.every(Array.isArray);
 }
 
 function isCall(value: unknown): boolean {

@@ -43,6 +43,8 @@ export interface Child {
 export class ChildLogState {
   /** The number of entries applied. */
   position = 0;
+  /** The number of starts, signals and cancellations by the parent's code. Only the parent can make up for lost ones (P32). */
+  callCount = 0;
   lastEndPosition = 0;
   lastContinuedPosition = 0;
   isClosed = false;
@@ -94,6 +96,8 @@ export class ChildLogState {
 
   apply(entry: LogEntry): void {
     this.position++;
+    if (entry.type === "start" || entry.type === "signal" || (entry.type === "cancel" && entry.cause === "call"))
+      this.callCount++;
     if (entry.type === "origin") this.origins.set(entry.key, entry);
     else if (entry.type === "start") this.#start(entry);
     else if (entry.type === "handled") this.#removeCommand(entry.key);

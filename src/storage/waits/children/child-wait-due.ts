@@ -26,8 +26,10 @@ export async function readChildWaitDueMs(
   for (const [runId, ofParent] of Map.groupBy(lists, ({ parentRunId }) => parentRunId)) {
     const { state } = await ChildLog.open(store, { threadId, runId }, ports);
     failuresInLogs += state.counts.failed + state.counts.cancelled;
-    for (const { indexes, position, atMs } of ofParent) {
+    for (const { indexes, position, atMs, callCount = 0 } of ofParent) {
       if (state.lastContinuedPosition > position) return 0;
+      // A failover has lost a call. The parent repeats it, or fails.
+      if (state.callCount < callCount) return 0;
       sinceMs = Math.max(sinceMs, atMs);
       for (const index of indexes) {
         const child = state.children[index];

@@ -1,0 +1,63 @@
+import { readFileSync } from "node:fs";
+import { expect, test } from "vitest";
+import { ThreadReceipts } from "../../../src/engine/persistence/thread-receipts.ts";
+import { entrypoint, MemorySaver, type Saver } from "../../../src/mod.ts";
+import { decodeBody } from "../../../src/storage/checkpoint/checkpoint-body.ts";
+import type { TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
+import { overrideMethods } from "../../../src/util/override-methods.ts";
+
+const encode = (text: string) => new TextEncoder().encode(text);
+const resultOf = (taskId: string, data = "\u0001null"): TaskWrites => ({
+  ns: "",
+  checkpointId: "c",
+  taskId,
+  path: "",
+  kind: "done",
+  data: encode(data),
+});
+
+test("reads the receipts that release 0.4 stores", () => {
+  const fixture = new URL("../../fixtures/documents/thread-receipts.json", import.meta.url);
+  const { body, write } = JSON.parse(readFileSync(fixture, "utf8"));
+  const receipts = new ThreadReceipts();
+
+  receipts.load(decodeBody({ checkpointId: "c", body: encode(body) }).receipts, [resultOf(write.taskId, write.data)]);
+
+  expect(["0123456789ab~resent", "s1", "s2"].map((id) => receipts.hasSignal(id))).toEqual([true, true, false]);
+  expect(["r", "earlier", "other"].map((runId) => receipts.childCallCount(runId))).toEqual([3, 1, 0]);
+});
+
+test("stores no receipt for a call that a replay would repeat", () => {
+  const receipts = new ThreadReceipts();
+  receipts.addChildCalls([["r", 1]], ["node/0", "node"]);
+  receipts.addChildCalls([["r", 2]], ["node"]);
+  const countStoredWith = (taskId: string) => {
+    const next = new ThreadReceipts();
+    next.load(undefined, receipts.attachTo({ writes: [resultOf(taskId)] }, "c").writes);
+    return next.childCallCount("r");
+  };
+
+  expect(["node/1", "node/0", "node"].map(countStoredWith)).toEqual([0, 1, 2]);
+});
+
+test.each([
+  ["postgres", true],
+  ["sqlite", false],
+])("a pause on %s stores task results again: %s", async (kind, isRepeated) => {
+  const store = Object.assign(new MemorySaver(), { kind }) as Saver;
+  const committed: TaskWrites[] = [];
+  const checkpointer = overrideMethods<Saver>(store, {
+    commit(batch) {
+      committed.push(...batch.flatMap(({ writes = [] }) => writes));
+      return store.commit(batch);
+    },
+  });
+  const asking = entrypoint({ name: "asking", checkpointer }, async (_: unknown, ctx) => {
+    await ctx.task("draft", () => "the draft");
+    return ctx.interrupt("send?");
+  });
+
+  await asking.invoke({}, { threadId: "t" });
+
+  expect(committed.some(({ data }) => new TextDecoder().decode(data).includes("the draft"))).toBe(isRepeated);
+});
