@@ -1,6 +1,6 @@
 /** Runs children through a coordinator's ordinary admission, queue and placement. */
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
-import { isWithinRule } from "../../run/residency/rule.ts";
+import { allowsRegion, isWithinRule } from "../../run/residency/rule.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
 import { hasCapability } from "../../run/worker-capabilities.ts";
@@ -41,11 +41,13 @@ export function createChildHost(
     async mayIgnoreRule(threadId, rule) {
       await coordinator.connect();
       const workers = coordinator.workers();
-      const newer = workers.filter(({ info }) => hasCapability(info, "child-residency"));
-      const run = newer.length < workers.length && (await activeRun(saver, threadId));
+      const safe = workers.filter(
+        ({ info }) => hasCapability(info, "child-residency") || allowsRegion(rule, info.region),
+      );
+      const run = safe.length < workers.length && (await activeRun(saver, threadId));
       if (!run || isWithinRule(run.spec.residency, rule)) return false;
       // A queued run may already be on its way to an older worker.
-      return run.state.status === "queued" || !newer.some(({ info }) => info.workerId === run.state.owner);
+      return run.state.status === "queued" || !safe.some(({ info }) => info.workerId === run.state.owner);
     },
     async start(request) {
       if (request.streams) await accept({ ...request, events: [...request.streams, "updates"], earlyUpdates: true });

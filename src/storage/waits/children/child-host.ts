@@ -22,7 +22,7 @@ export interface ChildHost {
   capacity(queueKey: string, inFlight: number): number;
   /** Throws if no worker could execute a run with this spec. */
   checkPlaceable?(spec: RunSpec): void;
-  /** Whether a worker of release 0.3 may be executing the thread under a wider rule than this one. */
+  /** Whether a worker of release 0.3 may be executing the thread in a region that this rule excludes. */
   mayIgnoreRule?(threadId: string, rule: ResidencyRule): Promise<boolean>;
   /** Admits and executes a run. Repeating the call does neither twice. */
   start(request: BoundRequest): Promise<void>;

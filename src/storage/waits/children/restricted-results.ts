@@ -30,8 +30,8 @@ export async function readStricterRule(
 }
 
 /**
- * Returns the label for the child's result or questions. A worker of release 0.3 ignores it, so this throws `Unavailable` until
- * that worker has suspended the parent. The wake run then needs the capability `child-residency`.
+ * Returns the label for the child's result or questions. A worker of release 0.3 ignores it, so this throws `Unavailable` while
+ * one executes the parent outside the rule. The wake run then needs the capability `child-residency`.
  */
 export async function readOutcomeRule(
   host: ChildHost,
