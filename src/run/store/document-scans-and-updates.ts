@@ -40,13 +40,13 @@ export async function* eachDocumentPage(
   }
 }
 
-/** Repeats a read-modify-write while it fails with `Conflict`. */
-export async function retryOnConflict<T>(update: () => Promise<T>): Promise<T> {
+/** Repeats a read-modify-write while it fails with `Conflict`. An update can lose a race to each of the `writes` of another. */
+export async function retryOnConflict<T>(update: () => Promise<T>, writes = 1): Promise<T> {
   for (let attempt = 1; ; attempt++) {
     try {
       return await update();
     } catch (thrown) {
-      if (!AgentmaticError.is(thrown, "Conflict") || attempt === maxAttempts) throw thrown;
+      if (!AgentmaticError.is(thrown, "Conflict") || attempt === maxAttempts * writes) throw thrown;
     }
   }
 }

@@ -55,6 +55,8 @@ const minRefreshShare = 0.01;
 /** Each request may scan the whole prefix, so a filter that rejects the best items must not need many. */
 const rankingSizes = [1_000, 16_000, maxScannedItems];
 const concurrentLoads = 16;
+/** The reservation and the value. */
+const writesPerPut = 2;
 /** What `SearchIndex.nearest` gives an item that has yet to be embedded. */
 const pendingScore = 2;
 
@@ -181,7 +183,7 @@ export class DocumentBackedStore implements ItemsApi {
           document?.version ?? null,
         );
       return true;
-    });
+    }, writesPerPut);
     if (!isWritten)
       throw new AgentmaticError(
         "Conflict",

@@ -1,4 +1,5 @@
 /** Long-term memory is outside the thread's fence, so each write checks that its attempt is still current. */
+import { setImmediate } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
 import { entrypoint, MemorySaver, type Saver } from "../../../src/mod.ts";
 import { longTermStore } from "../../../src/storage/long-term-store/store-for-saver.ts";
@@ -129,4 +130,21 @@ test("a write that the node did not await is stored after the run has succeeded"
   release();
   await write;
   expect(await longTermStore(saver).get(...address)).not.toBeNull();
+});
+
+test("60 users can write one shared item at once, although each must reserve it", async () => {
+  const saver = new MemorySaver();
+  const put = saver.putDocument.bind(saver);
+  // Over a network, all writers have read a version before the first write arrives.
+  let roundTrip: Promise<void> | undefined;
+  vi.spyOn(saver, "putDocument").mockImplementation(async (write) => {
+    roundTrip ??= setImmediate().then(() => (roundTrip = undefined));
+    await roundTrip;
+    return await put(write);
+  });
+  const graph = entrypoint({ name: "remember", checkpointer: saver }, (_: unknown, { store }) =>
+    store.put(...address, { likes: "tea" }),
+  );
+  const runs = Array.from({ length: 60 }, (_, at) => graph.invoke({}, { threadId: `t${at}`, user: `u${at}` }));
+  expect((await Promise.allSettled(runs)).filter(({ status }) => status === "rejected").length).toBe(0);
 });
