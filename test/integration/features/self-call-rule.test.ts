@@ -1,5 +1,5 @@
 // @isolate patches the process's HTTP clients
-import { once } from "node:events";
+import { EventEmitter, once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterAll, expect, test, vi } from "vitest";
@@ -45,4 +45,19 @@ test("a request that waits in a shared undici pool carries the rule of its own r
   const results = await Promise.all(rules.map((rule) => graph.invoke({}, rule ? { residency: rule.split(",") } : {})));
   await dispatcher.close();
   expect(results.map(({ rule }) => rule)).toEqual(rules);
+});
+
+test("an application's emitter keeps methods that are named like undici's", () => {
+  class Bus extends EventEmitter {
+    dispatch(...args: unknown[]) {
+      return args;
+    }
+    compose(...args: unknown[]) {
+      return args;
+    }
+    close() {}
+    destroy() {}
+  }
+  expect(new Bus().dispatch(1, 2, 3)).toEqual([1, 2, 3]);
+  expect(new Bus().compose(1, 2)).toEqual([1, 2]);
 });

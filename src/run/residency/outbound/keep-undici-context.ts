@@ -53,9 +53,14 @@ function patchPrototypes(instance: object): void {
   patchPrototypes(prototype);
 }
 
-/** undici's base class has `compose` since version 6, and `upgrade` in every version of the package. */
-function isUndiciClass(prototype: object): boolean {
-  return "dispatch" in prototype && "close" in prototype && ("compose" in prototype || "upgrade" in prototype);
+/**
+ * undici's base class has `compose` since version 6, and `upgrade` in every version of the package. Its abstract `close` tells it
+ * from an application's class with such methods, also after minification.
+ */
+function isUndiciClass(prototype: object | null): boolean {
+  if (!prototype || !("dispatch" in prototype && ("compose" in prototype || "upgrade" in prototype))) return false;
+  const close: unknown = Object.getOwnPropertyDescriptor(prototype, "close")?.value;
+  return String(close).includes("not implemented") || isUndiciClass(Object.getPrototypeOf(prototype));
 }
 
 function inSenderContext(dispatch: Dispatch): Dispatch {
@@ -64,7 +69,8 @@ function inSenderContext(dispatch: Dispatch): Dispatch {
     if (typeof options?.path !== "string") return dispatch.call(this, options, handler);
     const sender = options[senderKey];
     if (sender) return sender.runInAsyncScope(() => dispatch.call(this, options, handler));
-    // Several runs may pass the same object.
-    return dispatch.call(this, { ...options, [senderKey]: new hooks.AsyncResource("agentmatic.request") }, handler);
+    // Several runs may pass the same object, and it may inherit some options.
+    const copy = { ...options, [senderKey]: new hooks.AsyncResource("agentmatic.request") };
+    return dispatch.call(this, Object.setPrototypeOf(copy, Object.getPrototypeOf(options)), handler);
   };
 }
