@@ -219,7 +219,7 @@ export class WaitingRunResumer {
   }
 
   #fire(timer: Timer, anyVersion: boolean): Promise<boolean> {
-    const { graph, isStreamed } = this.#options;
+    const { graph, runner, isStreamed } = this.#options;
     const { runId, threadId, cancel } = timer;
     const serves = (run: RunRecord) => {
       // Unnamed graphs on one store share a name, so by default the version must match too.
@@ -231,8 +231,12 @@ export class WaitingRunResumer {
       finishTask: async (run, task) => {
         if (task.kind !== "remind-staff" || !serves(run)) return false;
         const { fireStaffReminder } = await import("../../storage/waits/held/staff-reminder.ts");
-        await fireStaffReminder(this.#options, run, task, (request) =>
-          this.#startInBackground(runId, { ...request, graph }),
+        await fireStaffReminder(
+          this.#options,
+          run,
+          task,
+          (request) => this.#startInBackground(runId, { ...request, graph }),
+          async (reminderId) => void (await runner.join?.(reminderId, []))?.end.catch(() => undefined),
         );
         return true;
       },
