@@ -31,7 +31,7 @@ export class ThreadReceipts {
     this.#childCalls = stored?.childCalls;
     for (const { taskId, data } of writes)
       if (taskId.startsWith(taskIdPrefix))
-        this.#childCalls = mergeCounts(this.#childCalls, decodeValue(data) as ChildCallCounts);
+        this.#childCalls = mergeCounts(this.#childCalls, (decodeValue(data) as StoredReceipts).childCalls ?? []);
   }
 
   /** Call this once the signal's delivery is stored. */
@@ -77,7 +77,9 @@ export class ThreadReceipts {
     // Concurrent requests may be stored in any order, so a receipt must not replace a different one.
     const taskId = taskIdPrefix + hashJson([callers[0]!, counts.join()], 16);
     const location = { ns: "", checkpointId: rootCheckpointId, taskId, path: taskId };
-    return { ...request, writes: [...writes, { ...location, kind: "done", data: encodeValue(counts) }] };
+    // Coordinators of every release since 0.2 take any array for the result of a node.
+    const data = encodeValue({ childCalls: counts } satisfies StoredReceipts);
+    return { ...request, writes: [...writes, { ...location, kind: "done", data }] };
   }
 }
 

@@ -1,5 +1,6 @@
 import { readFileSync } from "node:fs";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
+import { readRunPosition } from "../../../src/cluster/coordinator/graph-versions/read-run-position.ts";
 import { ThreadReceipts } from "../../../src/engine/persistence/thread-receipts.ts";
 import { entrypoint, MemorySaver, type Saver } from "../../../src/mod.ts";
 import { decodeBody } from "../../../src/storage/checkpoint/checkpoint-body.ts";
@@ -60,4 +61,23 @@ test.each([
   await asking.invoke({}, { threadId: "t" });
 
   expect(committed.some(({ data }) => new TextDecoder().decode(data).includes("the draft"))).toBe(isRepeated);
+});
+
+test("a coordinator that moves a run to another version does not take a receipt for a node's result", async () => {
+  const checkpointer = new MemorySaver();
+  const child = entrypoint("child", () => "done");
+  const parent = entrypoint({ name: "parent", checkpointer }, async (_: unknown, ctx) => {
+    await ctx.task("start", () => ctx.startChild(child, 0));
+    return ctx.interrupt("continue?");
+  });
+  onTestFinished(() => parent.stopTimers());
+  await parent.invoke({}, { threadId: "t", runId: "r" });
+
+  const position = await readRunPosition(
+    checkpointer,
+    { ...(await checkpointer.getRun("r"))!, active: true },
+    undefined,
+  );
+
+  expect(position).toMatchObject({ scheduledNodes: ["parent"], hasFinishedTasks: true });
 });
