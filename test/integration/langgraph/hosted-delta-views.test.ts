@@ -57,3 +57,36 @@ it.each([2, 100])("with a snapshot after every %i updates", async (snapshotFrequ
   expect(await tasksOf("copy")).toEqual(await tasksOf("t"));
   expect((await run({ log: ["more"] }, { threadId: "copy" })).interrupts).toMatchObject([{ value: "ok?" }]);
 });
+
+const byTime = (dates: Date[]) => dates.toSorted((a, b) => a.getTime() - b.getTime());
+const day = new Date(0);
+
+it.each([
+  { what: "value", write: day.toJSON(), shown: { days: [day.toJSON(), day.toJSON()] } },
+  { what: "writes", write: day, shown: {} },
+])("runs a subgraph whose reducer rejects its $what once serialized", async ({ what, write, shown }) => {
+  const toDate = (each: Date | string) => (what === "value" ? new Date(each) : (each as Date));
+  const State = Annotation.Root({
+    days: () =>
+      new DeltaChannel((before: Date[], writes: (Date | string)[]) => byTime([...before, ...writes.map(toDate)])),
+    count: Annotation<number>,
+  });
+  let ns = "";
+  const inner = new StateGraph(State)
+    .addNode("a", () => ({ days: write }))
+    .addNode("b", () => ({ days: write }))
+    .addNode("c", ({ days }, { configurable }) => {
+      ns = String(configurable!.checkpoint_ns).split("|")[0]!;
+      return { count: days.length };
+    })
+    .addEdge(START, "a")
+    .addEdge("a", "b")
+    .addEdge("b", "c");
+  const outer = new StateGraph(Annotation.Root({ count: Annotation<number> }));
+  const { runs, run } = await serveHosted(outer.addNode("inner", inner.compile()).addEdge(START, "inner"));
+
+  expect(await run({ count: 0 })).toMatchObject({ run: { status: "succeeded" } });
+
+  const history = await runs.getHistory({ threadId: "t", ns, limit: 2 });
+  expect(history.map(({ values }) => values)).toEqual([2, 0].map((count) => ({ ...shown, count })));
+});

@@ -4,12 +4,16 @@
  */
 import type { RunnableConfig } from "@langchain/core/runnables";
 import type { BaseCheckpointSaver, CheckpointMetadata, DeltaChannelHistory } from "@langchain/langgraph-checkpoint";
+import { AgentmaticError } from "../../../../src/errors.ts";
 import { deltaValuePrefix } from "../../../../src/storage/checkpoint/langgraph/interpret-checkpoint.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { type CompiledLangGraph, deltaChannelNames, findSubgraph } from "../definition/compiled-graph-helpers.ts";
 import { readGraphState } from "../state/read-graph-state.ts";
 
 export type PutArguments = Parameters<BaseCheckpointSaver["put"]>;
+
+/** What a value is rebuilt from: the one stored with the parent checkpoint, or else only LangGraph's own last snapshot. */
+type Seed = "stored-value" | "snapshot";
 
 /** Whether this is a checkpoint of a subgraph that has a `DeltaChannel`. */
 export function needsDeltaValues({ configurable }: RunnableConfig, metadata: CheckpointMetadata): boolean {
@@ -29,10 +33,13 @@ export async function addDeltaValues(
   const names = graph ? deltaChannelNames(graph) : [];
   if (!graph || names.length === 0) return put;
   const configAt = (id: string) => ({ configurable: { thread_id, checkpoint_ns, checkpoint_id: id } });
-  const getDeltaChannelHistory: BaseCheckpointSaver["getDeltaChannelHistory"] = async ({ channels }) =>
-    checkpoint_id ? await readHistoryThrough(reader, configAt(checkpoint_id), channels) : {};
   const tuple = { config: configAt(checkpoint.id), checkpoint, metadata };
-  const { values } = await readGraphState(graph, overrideMethods(reader, { getDeltaChannelHistory }), tuple);
+  const rebuild = (from: Seed) => {
+    const getDeltaChannelHistory: BaseCheckpointSaver["getDeltaChannelHistory"] = async ({ channels }) =>
+      checkpoint_id ? await readHistoryThrough(reader, configAt(checkpoint_id), channels, from) : {};
+    return readGraphState(graph, overrideMethods(reader, { getDeltaChannelHistory }), tuple).catch(ignoreReducerError);
+  };
+  const { values = {} } = (await rebuild("stored-value")) ?? (await rebuild("snapshot")) ?? {};
   const channelValues = { ...checkpoint.channel_values };
   const changed = { ...newVersions };
   for (const name of names.filter((each) => Object.hasOwn(values, each))) {
@@ -42,16 +49,23 @@ export async function addDeltaValues(
   return [parentConfig, { ...checkpoint, channel_values: channelValues }, metadata, changed];
 }
 
+/** A reducer may reject what serialization has changed, such as a `Date`. The run itself has the live values, and must continue. */
+function ignoreReducerError(thrown: unknown): undefined {
+  if (AgentmaticError.is(thrown)) throw thrown;
+}
+
 /** Returns the history of a child of this checkpoint. Earlier ancestors are read only if it has no value of its own. */
 async function readHistoryThrough(
   reader: BaseCheckpointSaver,
   config: RunnableConfig,
   channels: readonly string[],
+  from: Seed,
 ): Promise<Record<string, DeltaChannelHistory>> {
   const parent = await reader.getTuple(config);
   if (!parent) return {};
   const values = parent.checkpoint.channel_values;
-  const seedOf = (name: string) => values[name] ?? values[deltaValuePrefix + name];
+  const seedOf = (name: string) =>
+    values[name] ?? (from === "stored-value" ? values[deltaValuePrefix + name] : undefined);
   const unseeded = channels.filter((name) => seedOf(name) === undefined);
   const earlier = await reader.getDeltaChannelHistory({ config, channels: unseeded });
   const histories = channels.map((name) => {
