@@ -5,13 +5,12 @@
 import type { Budget, NodeContext } from "../../../engine/graph/nodes/node-context.ts";
 import type { TaskContext } from "../../../engine/tasks/task-context.ts";
 import { silentLogger } from "../../../ports.ts";
-import { wakeSeriesId } from "../../../run/chain-links.ts";
 import { emitWarning } from "../../../util/optional-runtime-apis.ts";
-import { type UsageCounts, usageChannel } from "./token-usage.ts";
+import type { UsageCounts } from "./token-usage.ts";
 
 /** What all agents have spent, by run attempt. */
 const totals: WeakMap<object, { calls: number; tokens: number; cost: number }> = new WeakMap();
-/** The run attempts and graphs that have had their warning. */
+/** The run attempts that have had their warning. */
 const warned: WeakSet<object> = new WeakSet();
 
 const advice =
@@ -27,22 +26,7 @@ export function warnAboutOverspending(context: NodeContext, call: UsageCounts, c
   const { budget, chainLimits, taskAttempt } = root;
   if (!taskAttempt || !(budget ?? chainLimits?.budget)) return;
   const { scope, location } = taskAttempt.options;
-  const { runId, submittedRunId = runId, ports } = scope;
-  const warnOnce = (subject: object, problem: string, fields: object) => {
-    if (warned.has(subject)) return;
-    warned.add(subject);
-    const text = `graph "${location.plan.name}": ${problem}. ${advice}`;
-    if (ports.logger === silentLogger) emitWarning(text);
-    else ports.logger.log("warn", text, { runId, ...fields });
-  };
-
-  const firstRunId = chainLimits?.budget ? submittedRunId : wakeSeriesId(runId);
-  // Only an agent stores its run's total. For any other graph, finding it would take a read of every subgraph's checkpoint.
-  if ((scope.attempt > 1 || firstRunId !== runId) && location.plan.channels.get("usage") !== usageChannel) {
-    const problem = `run ${runId} may exceed its budget unnoticed, because its usage before a pause or hand-off is unknown`;
-    warnOnce(location.plan, problem, { reason: "budget-total-unknown" });
-  }
-
+  const { runId, ports } = scope;
   const attempt = scope.cancellation.root;
   const { calls = 0, tokens = 0, cost = 0 } = totals.get(attempt) ?? {};
   const total = { calls: calls + 1, tokens: tokens + call.inputTokens + call.outputTokens, cost: cost + call.cost };
@@ -51,9 +35,11 @@ export function warnAboutOverspending(context: NodeContext, call: UsageCounts, c
   const check = (name: string, limits: Budget | undefined) => {
     for (const kind of ["tokens", "cost"] as const) {
       const [field, used, allowed] = [`${name}.${kind}`, total[kind], limits?.[kind]];
-      if (allowed === undefined || used <= allowed) continue;
-      const problem = `${field} is ${allowed}, but the agents of run ${runId} have together used ${used}`;
-      warnOnce(attempt, problem, { reason: "budget-overspent", field, used, allowed });
+      if (allowed === undefined || used <= allowed || warned.has(attempt)) continue;
+      warned.add(attempt);
+      const text = `graph "${location.plan.name}": ${field} is ${allowed}, but the agents of run ${runId} have together used ${used}. ${advice}`;
+      if (ports.logger === silentLogger) emitWarning(text);
+      else ports.logger.log("warn", text, { runId, reason: "budget-overspent", field, used, allowed });
     }
   };
   check("budget", budget);

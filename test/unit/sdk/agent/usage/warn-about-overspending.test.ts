@@ -37,15 +37,10 @@ test.each([
 
 test.each([
   ["agents that together fit the budget", ["call", "call"], { tokens: 20 }],
+  ["a run's only agent, after a wait", ["sleep", "call"], { tokens: 1_000 }],
   ["one agent's last response, whose size nobody can know before", ["call"], { tokens: 5 }],
 ] as const)("does not warn about %s", async (_what, steps, budget) => {
   const { graph, warnings } = setUp(steps);
   for (const threadId of ["a", "b"]) await graph.invoke(1, { threadId, budget });
   expect(warnings).toEqual([]);
-});
-
-test("warns once per graph that the total is unknown after a wait", async () => {
-  const { graph, warnings } = setUp(["call", "sleep", "call"]);
-  for (const threadId of ["a", "b"]) await graph.invoke(1, { threadId, budget: { tokens: 15 } });
-  expect(warnings).toMatchObject([{ reason: "budget-total-unknown" }]);
 });
