@@ -3,6 +3,7 @@
  * subgraph namespaces derive from the checkpoint ID, so a copy that continues the step keeps that ID.
  */
 
+import { AgentmaticError } from "../../errors.ts";
 import { storeOf } from "../../run/store/document-index.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
@@ -34,7 +35,6 @@ import { isCommandWrite } from "../persistence/pending-commands.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import { isCalledAtCheckpoint } from "../subgraphs/namespaces.ts";
 import { planTasks } from "../tasks/plan-superstep-tasks.ts";
-import { buildIncompleteCopyWrite } from "./incomplete-copy.ts";
 import { loadSnapshot } from "./load-snapshot.ts";
 
 /** The ID and the pending writes of the copy's root checkpoint. */
@@ -46,6 +46,8 @@ export interface StepProgress {
 /**
  * Commits the subgraphs' checkpoints. The caller commits the root checkpoint last, so a crash leaves no usable partial copy.
  * If the unfinished nodes cannot continue in a copy, only the finished ones are kept, under `newId`.
+ *
+ * @throws `FailedPrecondition` if the copy would repeat a task, subgraph or child run.
  */
 export async function copyStepProgress(
   source: StoredCheckpoint,
@@ -58,24 +60,33 @@ export async function copyStepProgress(
   const taskIds = new Set(planTasks(plan, loaded.snapshot, "").map(({ id }) => id));
   if (taskIds.size === 0) return { checkpointId: newId, writes: [] };
   const read = <T>(call: () => Promise<T>) => asInfrastructureCall(retryStoreCall(scope.ports, call));
-  const finished = loaded.writes.filter((write) => isDone(write) && taskIds.has(write.taskId));
-  const moved = finished.map((write) => ({
-    ...write,
-    checkpointId: newId,
-    taskId: moveTaskId(write.taskId, checkpointId, newId),
-  }));
-  if (await read(() => hasChildren(source.checkpoint, scope))) return { checkpointId: newId, writes: moved };
+  if (await read(() => hasChildren(source.checkpoint, scope))) throw incompleteCopyError("has started child runs");
   const subgraphs = await read(() => readSubgraphs(scope.saver!, source.checkpoint));
   // Several reads agree with each other only if nothing wrote to the source between them.
-  const isConsistent = subgraphs.length === 0 || (await read(() => isIdleAt(scope.saver!, source)));
-  if (!isConsistent || isActingOnAnswer(source)) {
+  if (subgraphs.length > 0 && !(await read(() => isIdleAt(scope.saver!, source))))
+    throw incompleteCopyError("is running a subgraph");
+  if (isActingOnAnswer(source)) {
+    const finished = loaded.writes.filter((write) => isDone(write) && taskIds.has(write.taskId));
     const unfinished = [...taskIds].filter((id) => !finished.some(({ taskId }) => taskId === id));
-    const losesWork = subgraphs.length > 0 || unfinished.some((id) => hasStoredCalls(loaded.writes, id));
-    return { checkpointId: newId, writes: losesWork ? [...moved, buildIncompleteCopyWrite(newId)] : moved };
+    if (subgraphs.length > 0 || unfinished.some((id) => hasStoredCalls(loaded.writes, id)))
+      throw incompleteCopyError("has not finished acting on an answer or a signal");
+    const writes = finished.map((write) => ({
+      ...write,
+      checkpointId: newId,
+      taskId: moveTaskId(write.taskId, checkpointId, newId),
+    }));
+    return { checkpointId: newId, writes };
   }
   for (const subgraph of subgraphs) await commitSubgraph(subgraph, scope);
   // The copied state includes the Commands already.
   return { checkpointId, writes: omitWaits(loaded.writes).filter((write) => !isCommandWrite(checkpointId, write)) };
+}
+
+function incompleteCopyError(obstacle: string): AgentmaticError {
+  const text = `keepProgress: the thread's current step ${obstacle}, so a copy would repeat finished work. Fork into another thread after this step, or without keepProgress to run the step again.`;
+  return new AgentmaticError("FailedPrecondition", text, {
+    details: { field: "keepProgress", reason: "incomplete-copy" },
+  });
 }
 
 function hasStoredCalls(writes: readonly TaskWrites[], taskId: string): boolean {

@@ -55,3 +55,14 @@ export interface TaskWrites {
 export function isDone({ kind, data }: Pick<TaskWrites, "kind" | "data">): boolean {
   return kind === "done" && data.length > 0;
 }
+
+/** Returns the commit number after which the subgraphs of a root checkpoint's step are stored. A copy stores them before its first one. */
+export function seqBeforeSubgraphs({
+  parentId,
+  seq,
+}: {
+  readonly parentId: string | null;
+  readonly seq: number;
+}): number {
+  return parentId === null ? 0 : seq;
+}

@@ -11,7 +11,7 @@ import { storeOf } from "../../../run/store/document-index.ts";
 import type { Capability } from "../../../run/worker-capabilities.ts";
 import { decodeBody } from "../../../storage/checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
-import { isDone } from "../../../storage/checkpoint/commit-types.ts";
+import { isDone, seqBeforeSubgraphs } from "../../../storage/checkpoint/commit-types.ts";
 import { readInterrupts, readResumeValues } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
 import type { Saver, StoredCheckpoint, TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import { threadKeyPrefix } from "../../../storage/waits/children/child-documents.ts";
@@ -61,7 +61,8 @@ export async function readStoredNeeds(access: StoreAccess, runId: string): Promi
 
 async function hasNewerCalls(saver: Saver, { checkpoint, writes }: StoredCheckpoint): Promise<boolean> {
   if (writes.some(isNewerCall)) return true;
-  const { threadId, seq: afterSeq } = checkpoint;
+  const { threadId } = checkpoint;
+  const afterSeq = seqBeforeSubgraphs(checkpoint);
   for (let after = ""; ; ) {
     const namespaces = await saver.namespaces({ threadId, afterSeq, after, limit: namespacesPerPage });
     for (const ns of namespaces) {

@@ -5,7 +5,7 @@ import type { RunRecord } from "../../../run/run-record.ts";
 import type { CatalogEntry } from "../../../run/store/graph-version-catalog.ts";
 import { decodeBody, sendTargets } from "../../../storage/checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
-import { isDone } from "../../../storage/checkpoint/commit-types.ts";
+import { isDone, seqBeforeSubgraphs } from "../../../storage/checkpoint/commit-types.ts";
 import { isPublished } from "../../../storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import type { Checkpoint, Saver, TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import { type RunPosition, startPosition } from "../../placement/run-version-compatibility.ts";
@@ -53,8 +53,10 @@ export async function readRunPosition(
 }
 
 /** Assumes that finished tasks exist if the run is inside too many subgraphs to read them all. */
-async function hasFinishedSubgraphTasks(saver: Saver, { threadId, seq }: Checkpoint): Promise<boolean> {
-  const namespaces = await saver.namespaces({ threadId, afterSeq: seq, after: "", limit: maxSubgraphsRead });
+async function hasFinishedSubgraphTasks(saver: Saver, checkpoint: Checkpoint): Promise<boolean> {
+  const { threadId } = checkpoint;
+  const afterSeq = seqBeforeSubgraphs(checkpoint);
+  const namespaces = await saver.namespaces({ threadId, afterSeq, after: "", limit: maxSubgraphsRead });
   if (namespaces.length === maxSubgraphsRead) return true;
   for (const ns of namespaces) {
     if ((await saver.get(threadId, ns))?.writes.some(isDone)) return true;

@@ -2,6 +2,7 @@
 import { expect, test, vi } from "vitest";
 // Loaded up front, because virtual time does not wait for an import.
 import "../../../../src/engine/state/copy-step-progress.ts";
+import { readRunPosition } from "../../../../src/cluster/coordinator/graph-versions/read-run-position.ts";
 import { entrypoint, MemorySaver, type NodeRunContext, START, StateGraph } from "../../../../src/mod.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { listChannel, TestCluster } from "../../cluster/test-cluster.ts";
@@ -125,29 +126,32 @@ test("a copy asks again instead of acting on the source's approval", async () =>
   expect(effects).toEqual(["pay"]);
 });
 
-test("a copy that cannot keep a finished task refuses to continue", async () => {
-  const { fork, resume, effects } = await setUp(async (ctx, effect) => {
+const refusal = { code: "FailedPrecondition", details: { reason: "incomplete-copy" } };
+
+test("a copy that cannot keep a finished task is refused", async () => {
+  const { fork, resume, saver } = await setUp(async (ctx, effect) => {
     throw new Error(await chargeAndAsk(ctx, effect));
   });
   await resume("t", "yes");
-  await fork();
-  await fork({ threadId: "copy", newThreadId: "second" });
-  for (const threadId of ["copy", "copy", "second"])
-    expect((await resume(threadId)).run.error).toMatchObject({ details: { reason: "incomplete-copy" } });
-  expect(effects).toEqual([]);
-  await fork({ threadId: "copy", newThreadId: "rerun", keepProgress: false });
-  await resume("rerun");
-  expect(effects).toContain("charge");
+  await expect(fork()).rejects.toMatchObject(refusal);
+  expect(await saver.get("copy", "")).toBeUndefined();
 });
 
-test("a copy of a step with children keeps only its finished nodes", async () => {
-  const { fork, resume, effects } = await setUp(async (ctx, effect) => {
+test("a copy of a step with children is refused", async () => {
+  const { fork } = await setUp(async (ctx, effect) => {
     await ctx.startChild(child, 0);
     return await chargeAndAsk(ctx, effect);
   });
+  await expect(fork()).rejects.toMatchObject(refusal);
+});
+
+test("a coordinator sees the finished tasks in a copy's subgraphs", async () => {
+  const { fork, saver } = await setUp(inSubgraph);
   await fork();
-  await resume("copy");
-  expect(effects).toEqual(["charge"]);
+  const [run] = await saver.listRuns({ threadId: "copy", limit: 1 });
+  expect(await readRunPosition(saver, { ...run!, active: true }, undefined)).toMatchObject({
+    hasFinishedSubgraphTasks: true,
+  });
 });
 
 test("a copy at a second question keeps the first answer and its task", async () => {
