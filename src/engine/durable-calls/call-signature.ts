@@ -1,6 +1,7 @@
 /** What is stored with a durable call, so that a replay can recognize it. */
 import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
 import { hash } from "../../util/string-hash.ts";
+import type { PrecedingFailure } from "./failure-tracker.ts";
 
 /** A `delayed` call followed plain I/O, an `overlapping` one began while another was running, and a `concurrent` one did both. */
 export type CallTiming = "delayed" | "overlapping" | "concurrent";
@@ -12,6 +13,10 @@ export interface CallSignature {
   readonly keyNeedsFailure?: string;
   /** A hash of the name, arguments, `id` and function. Set only in a node with nested tasks (`skipped-tasks.ts`). */
   readonly fingerprint?: string;
+  /** A hash of the names of the tasks up to this position. Set only with `fingerprint`, and before any plain I/O. */
+  readonly trail?: string;
+  /** Set if a task made the call through the `ctx` of its node or of an enclosing task. */
+  readonly usesOuterContext?: true;
   readonly timing?: CallTiming;
   /** The `CallTimingTracker.turn` in which the call was made. Absent before release 0.4. */
   readonly turn?: string;
@@ -19,6 +24,12 @@ export interface CallSignature {
   readonly isAmongChildren?: true;
   /** Set if this record only says that the call has started. */
   readonly isUnfinished?: true;
+}
+
+export interface StoredCall extends CallSignature {
+  readonly name: string;
+  readonly result: unknown;
+  readonly after?: PrecedingFailure;
 }
 
 export interface StartedCall {
@@ -52,4 +63,14 @@ export function hashArguments(args: readonly unknown[]): string {
   } catch {
     return "";
   }
+}
+
+/** See `CallSignature.fingerprint`. */
+export function fingerprintOf(call: {
+  name: string;
+  id: string | undefined;
+  args: readonly unknown[];
+  run?: unknown;
+}): string {
+  return hash(`${call.name}/${call.id ?? hashArguments(call.args)}/${call.run}`);
 }

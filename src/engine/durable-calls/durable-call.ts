@@ -20,6 +20,7 @@ import {
   callIdPattern,
   emptySignatures,
   hashArguments,
+  type StoredCall,
   type StoredSignatures,
 } from "./call-signature.ts";
 import { FailureReplay, isRepeatedFailure, saveOrStopRun } from "./failure-replay.ts";
@@ -36,12 +37,6 @@ export interface DurableCallOptions {
 
 /** A task that makes more calls than this is assumed to be in an endless loop. */
 const maxCallsPerTask = 10_000;
-
-interface StoredCall extends CallSignature {
-  readonly name: string;
-  readonly result: unknown;
-  readonly after?: PrecedingFailure;
-}
 
 /** The results of a superstep's durable calls, both stored ones and those from earlier retries in this process. */
 export class CallResults {

@@ -134,7 +134,7 @@ export class Superstep implements DurableCalls {
     return this.#durableCalls.call(from, attempt, index, options, args, work);
   }
 
-  storedInside(taskId: string): Iterable<string> {
+  storedInside(taskId: string): readonly string[] {
     return this.#durableCalls.storedInside(taskId);
   }
 

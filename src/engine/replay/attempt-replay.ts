@@ -17,6 +17,7 @@ import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { tagSubgraphError } from "../tasks/wrap-node-errors.ts";
 import { AttemptEnding, type AwaitedChildRuns } from "./attempt-ending.ts";
 import { BlockedCalls } from "./blocked-calls.ts";
+import type { PausePoint } from "./caches/skipped-tasks.ts";
 import { CallIdentifier, type Identity } from "./call-identifier.ts";
 import type { Starting } from "./call-matcher.ts";
 import { CallSite, traceAwaiters } from "./call-site.ts";
@@ -24,7 +25,6 @@ import { ObservedPromise } from "./observed-promise.ts";
 import { QuestionCheck } from "./question-check.ts";
 import { type Call, ReplayProblems } from "./replay-problems.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
-import { type PausePoint, SkippedTasks } from "./skipped-tasks.ts";
 
 const question = { kind: "wait", name: "interrupt" } as const;
 const signalWait = { kind: "wait", name: "waitForSignal" } as const;
@@ -41,6 +41,7 @@ interface PendingCall<T> {
   /** Set once a task has started. */
   taskId?: string;
   point?: PausePoint | undefined;
+  isFulfilled?: boolean;
   /** The number of results that had been delivered when code last began to wait for `result`. */
   awaitedAt?: number;
   /** What has to happen once the call has started. */
@@ -63,7 +64,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly #problems: ReplayProblems;
   readonly #identifier: CallIdentifier;
   readonly #questions: QuestionCheck;
-  readonly #skipped: SkippedTasks;
   /** The signal waits that received a signal after they had lost a race. */
   readonly #signalledLosers: { readonly hasLostRace: boolean }[] = [];
   #waitCount = 0;
@@ -76,10 +76,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.blocked = new BlockedCalls(attempt, this.outer?.blocked);
     this.#problems = new ReplayProblems(attempt, (error) => this.#fail(error));
     this.#questions = new QuestionCheck(attempt, this.#problems);
-    this.#skipped = new SkippedTasks(attempt, this.#problems);
     this.sequencer = new ResultSequencer(attempt, {
       onTurn: (turn) => {
         this.#identifier.late.onTurn(turn);
+        this.#identifier.caches.onTurn();
         this.ending.onProgress();
       },
       onIdle: () => this.ending.onIdle(),
@@ -126,13 +126,13 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     };
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
     try {
-      const starting = this.#identifier.identify(call, (identity) => {
-        pending.point = this.#skipped.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
+      const startAs = (identity: Identity) => {
+        pending.point = this.#identifier.caches.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
         const run = () => this.#start(pending, identity, start);
         const mayFollowCaughtQuestion = call.id === undefined && this.#identifier.late.isPastQuestion;
         return mayFollowCaughtQuestion ? this.#startUnlessCaught(run) : run();
-      });
-      starting?.catch(result.reject);
+      };
+      this.#identifier.identify(call, startAs, (taskId) => this.#reuse(pending, taskId))?.catch(result.reject);
     } catch (thrown) {
       result.reject(thrown);
     }
@@ -155,8 +155,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const isAnswered = resumeValues.has(id);
     if (!isAnswered) this.#identifier.checkLegacyAnswer();
     if (typeof identity.slot === "number") this.#questions.check(call, id, signature);
-    const point = this.#skipped.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
-    if (!isAnswered) this.#skipped.onPause(point);
+    const point = this.#identifier.caches.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
+    if (!isAnswered) this.#identifier.caches.onPause(point);
     this.#identifier.late.onQuestion(identity.slot, isAnswered);
     const open = isAnswered && identity.owner === attempt ? questions?.get(id)?.open : undefined;
     if (open && !open.signature) this.#identifier.adoptLegacyCalls();
@@ -237,9 +237,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (isNewTask && this.ending.handsOff()) return;
     if (isNewTask && !attempt.options.calls.failureTracker.findCaught(pending.taskId!))
       this.#identifier.checkLegacyAnswer();
+    const isRepeatable = pending.point && typeof identity.slot === "number";
     const checked =
       pending.taskId &&
-      this.#skipped.checkTask(call, pending.taskId, typeof identity.slot === "number" ? pending.point : undefined);
+      this.#identifier.caches.checkTask(call, pending.taskId, isRepeatable ? identity.slot : undefined);
     const key = this.#resultKey(call, identity);
     const index = attempt.children?.length ?? 0;
     this.sequencer.onCalled(key);
@@ -260,6 +261,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         deliver(false, () => {
           if (call.name === signalWait.name && value !== undefined && result.hasLostRace)
             this.#signalledLosers.push(result);
+          pending.isFulfilled = true;
           result.resolve(value);
         });
       },
@@ -274,6 +276,14 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         });
       },
     );
+    for (const step of pending.onStarted) step();
+  }
+
+  /** Fulfills a call within the current turn, as the cache did. */
+  #reuse<T>(pending: PendingCall<T>, taskId: string): undefined {
+    const value = this.#attempt.options.calls.stored(taskId)!.result as T;
+    Object.assign(pending, { taskId, work: Promise.resolve(value), isFulfilled: true });
+    pending.result.resolve(value);
     for (const step of pending.onStarted) step();
   }
 
@@ -296,7 +306,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       attempt.options.scope.childRuns!.defer!(attempt, thrown.interrupts);
       return;
     }
-    this.#skipped.onPause(pending.point);
+    this.#identifier.caches.onPause(pending.point);
     this.ending.pauses.hold({
       call,
       interrupt: thrown,
@@ -328,7 +338,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const user = maker.root.caller;
     // Without an async context, the maker's own code would be taken for the node's.
     if (user === maker.caller || !hasAsyncContext()) return;
-    whenStarted(pending, () => replayOf(user).#identifier.shared.onAwaited(pending.call, pending.taskId!, maker));
+    const { call, isFulfilled = false } = pending;
+    whenStarted(pending, () =>
+      replayOf(user).#identifier.caches.shared.onAwaited(call, pending.taskId!, maker, isFulfilled),
+    );
   }
 
   #reportOutlastedWait(hasReturned: boolean): void {
@@ -347,6 +360,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.#identifier.late.onReturned();
     if (this.ending.hasIgnoredWait) this.#problems.warn("replay-wait-ignored", wait);
     try {
+      this.#identifier.caches.checkReturn();
       this.#identifier.checkLegacyAnswer();
       if (this.#identifier.late.isPastQuestion) this.#problems.failOrWarn("replay-interrupt-caught", question);
     } catch {

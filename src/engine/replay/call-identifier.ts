@@ -7,16 +7,16 @@
  *    A strict graph then fails. Other graphs try to restore the order by arguments (`call-matcher.ts`).
  */
 import { hash } from "../../util/string-hash.ts";
-import { type CallSignature, hashArguments } from "../durable-calls/call-signature.ts";
+import { type CallSignature, hashArguments, type StoredCall } from "../durable-calls/call-signature.ts";
 import { plainIoTurn } from "../durable-calls/call-timing.ts";
 import type { CallIdentity, CallKind, Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { BorrowedPositions } from "./borrowed-positions.ts";
+import { TaskCaches } from "./caches/task-caches.ts";
 import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts";
 import { CallSite } from "./call-site.ts";
 import { LateCalls } from "./late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
-import { SharedCalls } from "./shared-calls.ts";
 
 export type Identity = CallIdentity<TaskAttempt>;
 
@@ -27,7 +27,7 @@ export interface IdentifierHost extends MatcherHost {
 
 export class CallIdentifier {
   readonly late: LateCalls;
-  readonly shared: SharedCalls;
+  readonly caches: TaskCaches;
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
   readonly #host: IdentifierHost;
@@ -40,14 +40,19 @@ export class CallIdentifier {
     this.#problems = problems;
     this.#host = host;
     this.late = new LateCalls(attempt, problems, host.atTurnEnd);
-    this.shared = new SharedCalls(attempt, problems);
+    this.caches = new TaskCaches(attempt, problems, host.atTurnEnd);
     this.borrowed = new BorrowedPositions(attempt, this.late.withPositions);
   }
 
-  /** Calls `start` with the identity of a task, subgraph or wait, as soon as that is known. Returns a promise if that is later. */
-  identify(call: Call, start: (identity: Identity) => Starting): Starting {
+  /**
+   * Calls `start` with the identity of a task, subgraph or wait, as soon as that is known. Returns a promise if that is later.
+   *
+   * @param reuse Called instead with the ID of a finished task, whose result an earlier execution took from a cache.
+   */
+  identify(call: Call, start: (identity: Identity) => Starting, reuse: (taskId: string) => undefined): Starting {
     const signature = { turn: this.#attempt.timing.turn };
-    const sharedId = this.shared.find(call);
+    const { taskId: sharedId, wasFulfilled } = this.caches.shared.find(call) ?? {};
+    if (sharedId && wasFulfilled && this.#attempt.options.calls.stored(sharedId)) return reuse(sharedId);
     if (sharedId) return start({ owner: this.#attempt, slot: `shared-${hash(sharedId)}`, sharedId });
     const fixed = this.#findFixedIdentity(call);
     if (fixed) return start({ ...fixed, signature });
@@ -55,6 +60,7 @@ export class CallIdentifier {
     const late = this.late.find(call) ?? this.#addIfLate(call);
     if (late instanceof Promise) return late.then(startAt);
     if (late !== undefined) return startAt(late);
+    if (call.kind === "task" && !this.late.isPastQuestion && this.caches.align(call, reuse)) return undefined;
     const startAtPosition = (matched?: CallSignature, reserved?: number) =>
       start({
         ...(reserved === undefined ? this.#takePosition(call) : { owner: this.#attempt, slot: reserved }),
@@ -123,8 +129,8 @@ export class CallIdentifier {
   }
 
   /** A call that was made in another turn than the stored one may come from another branch. */
-  #verify(call: Call, { turn, key }: CallSignature, stored: { readonly name: string } & CallSignature): void {
-    const { after } = stored as { readonly after?: readonly [string, string] };
+  #verify(call: Call, { turn, key }: CallSignature, stored: StoredCall): void {
+    const { after } = stored;
     if (!this.#problems.isStrict) {
       const mayBeReordered = this.#attempt.timing.hasPlainIo || stored.turn === plainIoTurn;
       if (!mayBeReordered || stored.name !== call.name) return;

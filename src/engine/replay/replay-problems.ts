@@ -31,6 +31,7 @@ export type ReplayProblem =
   | "replay-call-changed"
   | "replay-task-skipped"
   | "replay-task-repeated"
+  | "replay-retry-changed"
   | "replay-key-shared"
   | "replay-interrupt-caught";
 
@@ -56,6 +57,8 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-call-changed": `ran while a question was open, and was then called with other arguments or from other code. A replay cannot be sure whether both are the same call. ${questionFixes}`,
   "replay-task-skipped": `may not have been called here before. ${cacheFixes}`,
   "replay-task-repeated": `runs again, although a finished task has made an equal call. Ignore this unless the call is memoized. ${cacheFixes}`,
+  "replay-retry-changed":
+    "is not the call that the enclosing task made here before its retry, so this replay could confuse them. Give each call an id, or keep caches and timestamps inside the task that uses them.",
   "replay-key-shared":
     'reads the same idempotency key as another task, so a service could drop one of their requests. Give each task an id, or use replay: "strict".',
   "replay-interrupt-caught":

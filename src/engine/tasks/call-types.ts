@@ -1,5 +1,5 @@
 /** What a task attempt and the replay layer (`src/engine/replay`) tell each other about a call. */
-import type { CallSignature } from "../durable-calls/call-signature.ts";
+import type { CallSignature, StoredCall } from "../durable-calls/call-signature.ts";
 
 /** Each kind has its own sequence of positions. Questions count as waits. */
 export type CallKind = "task" | "subgraph" | "wait";
@@ -32,7 +32,7 @@ export interface CallIdentity<Attempt> {
   readonly sharedId?: string;
   readonly signature?: CallSignature;
   /** Throws unless the stored call at this slot may be replayed for this call. */
-  readonly verify?: (stored: { readonly name: string } & CallSignature) => void;
+  readonly verify?: (stored: StoredCall) => void;
 }
 
 export type Outcome = { readonly value: unknown } | { readonly thrown: unknown };

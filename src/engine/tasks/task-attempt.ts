@@ -3,7 +3,7 @@
 import { invalid } from "../../errors.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import type { TraceContext } from "../../run/run-record.ts";
-import type { CallSignature, StartedCall, StoredSignatures } from "../durable-calls/call-signature.ts";
+import type { StartedCall, StoredCall, StoredSignatures } from "../durable-calls/call-signature.ts";
 import { CallTimingTracker } from "../durable-calls/call-timing.ts";
 import { FailureLog, FailureReplay, isRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
@@ -49,9 +49,9 @@ export interface DurableCalls {
     work: () => unknown,
   ): Promise<unknown>;
   /** Returns the record with this ID, if an earlier attempt or run stored one. */
-  stored(id: string): ({ readonly name: string; readonly result: unknown } & CallSignature) | undefined;
+  stored(id: string): StoredCall | undefined;
   /** Lists the IDs of the records directly inside a task. */
-  storedInside(taskId: string): Iterable<string>;
+  storedInside(taskId: string): readonly string[];
   signaturesOf(sequenceId: string): StoredSignatures;
   /** Stores the signatures of calls that have no result here: unfinished tasks, and subgraphs. */
   saveSignatures(path: string, calls: readonly StartedCall[]): Promise<void>;

@@ -8,10 +8,10 @@
  * At step 1, B stores that it has used A's call. At step 3, B's call takes the ID of that call instead of one of B's positions.
  * Only the `await` can be seen, and not when B took the promise from the cache, so B's call fails if it could be any of several.
  */
-import { hashArguments } from "../durable-calls/call-signature.ts";
-import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import type { Call, ReplayProblems } from "./replay-problems.ts";
-import { StoredList } from "./stored-list.ts";
+import { hashArguments } from "../../durable-calls/call-signature.ts";
+import type { TaskAttempt } from "../../tasks/task-attempt.ts";
+import type { Call, ReplayProblems } from "../replay-problems.ts";
+import { StoredList } from "../stored-list.ts";
 
 interface SharedCall {
   readonly taskId: string;
@@ -19,6 +19,8 @@ interface SharedCall {
   readonly content: string;
   /** Whether the awaiting attempt had already made an equal call of its own. */
   readonly followsEqualCall?: boolean;
+  /** Whether the promise was already fulfilled, so that the awaiting code continued in the same turn. */
+  readonly wasFulfilled?: boolean;
 }
 
 export class SharedCalls {
@@ -36,7 +38,7 @@ export class SharedCalls {
   }
 
   /** Notes that this attempt awaits a task that `maker` has called. */
-  onAwaited(call: Call, taskId: string, maker: TaskAttempt): void {
+  onAwaited(call: Call, taskId: string, maker: TaskAttempt, wasFulfilled: boolean): void {
     const attempt = this.#attempt;
     if (this.#used.has(taskId) || attempt.isOver) return;
     this.#used.add(taskId);
@@ -45,13 +47,13 @@ export class SharedCalls {
     else if (!this.#stored.items.some((shared) => shared.taskId === taskId)) {
       const content = contentOf(call);
       const followsEqualCall = this.#ownTasks.some((own) => own.name === call.name && contentOf(own) === content);
-      const written = this.#stored.append([{ taskId, content, followsEqualCall }]);
+      const written = this.#stored.append([{ taskId, content, followsEqualCall, wasFulfilled }]);
       for (const { failures } of [attempt, maker]) failures.waitBeforeNextCall(written);
     }
   }
 
-  /** Returns the ID of the other task's call that this call repeats, if there is one. */
-  find(call: Call): string | undefined {
+  /** Returns the other task's call that this call repeats, if there is one. */
+  find(call: Call): SharedCall | undefined {
     if (call.kind !== "task") return undefined;
     const unused = this.#stored.items.filter(({ taskId }) => !this.#used.has(taskId));
     const content = unused.length > 0 && contentOf(call);
@@ -59,7 +61,7 @@ export class SharedCalls {
     if (other || shared?.followsEqualCall) this.#problems.fail("replay-task-skipped", call);
     if (shared) this.#used.add(shared.taskId);
     else this.#ownTasks.push(call);
-    return shared?.taskId;
+    return shared;
   }
 }
 
