@@ -53,6 +53,9 @@ const awsRegions: Readonly<Record<string, string>> = {
   syd1: "ap-southeast-2",
 };
 
+/** Matches the region names of AWS, Google Cloud and Vercel: `ap-south-1`, `asia-east1` and `bom1`. */
+const platformRegionPattern = /^([a-z]+-(north|south|east|west|central)[a-z]*-?|[a-z]{3})\d$/;
+
 /** Returns undefined on an ordinary server. Pass the incoming request, if there is one. */
 export function detectServerlessPlatform(request?: Request): ServerlessPlatform | undefined {
   return readPlatformReport(request)?.platform;
@@ -89,7 +92,9 @@ export function correctDeclaredRegion(declared: string, custom?: ZoneTable, isVe
   if ([location, awsRegions[location]].includes(normalizeRegion(declared))) return declared;
   const zones = new Zones(custom ?? zonesFromEnvironment());
   const zone = zones.zoneOf(declared);
-  return (zone ? zone === zones.zoneOf(toRegion(location, zones)) : isTrusted) ? declared : location;
+  // A name of the operator's own, such as `frankfurt`, cannot be compared unless it is in a zone.
+  const isOwnName = !platformRegionPattern.test(normalizeRegion(declared));
+  return (zone ? zone === zones.zoneOf(toRegion(location, zones)) : isTrusted || isOwnName) ? declared : location;
 }
 
 function readPlatformReport(request?: Request): PlatformReport | undefined {

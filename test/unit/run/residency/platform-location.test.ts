@@ -97,8 +97,8 @@ test.each([
   ["ap-south-1", { AWS_LAMBDA_FUNCTION_NAME: "f", AWS_REGION: "us-east-1" }, false],
   ["ap-south-1", { VERCEL_REGION: "bom1" }, true],
   ["ap-south-1", { VERCEL_REGION: "hnd1" }, false],
-  ["frankfurt", { VERCEL_REGION: "iad1" }, false],
-  ["frankfurt", { VERCEL_REGION: "fra1", AGENTMATIC_TRUST_REGION: "true" }, true],
+  ["frankfurt", { VERCEL_REGION: "fra1" }, true],
+  ["asia-south1", { VERCEL_REGION: "bom1", AGENTMATIC_TRUST_REGION: "true" }, true],
 ])("an embedded graph that declares %s under %j may run: %s", async (region, variables, isAllowed) => {
   for (const [name, value] of Object.entries(variables)) vi.stubEnv(name, value);
   const builder = new StateGraph({ text: Annotation<string>() })
