@@ -172,7 +172,7 @@ export class ChildCalls {
     const known = log.state.byKey.get(key);
     if (known) {
       if (unrepeated.children.delete(known) && unrepeated.children.size === 0) unrepeated.emptied.resolve(true);
-      return { log, child: known };
+      return { log, child: known, firstKey };
     }
     if (id === undefined && unrepeated.children.size > 0) {
       unrepeated.checked ??= this.#checkReplay(unrepeated, call.graph);
@@ -184,7 +184,7 @@ export class ChildCalls {
     const isInTask = this.#attempt.options.within !== undefined;
     // Programs of release 0.3 may rely on a handle's exact fields.
     const startId = scope.isStrict ? scope.ports.ids.next() : undefined;
-    return { log, child: await this.#writer.start(scope, call, { ...identity, isInTask, startId }) };
+    return { log, firstKey, child: await this.#writer.start(scope, call, { ...identity, isInTask, startId }) };
   }
 
   /** Without `install()`, release 0.3 took a call that a task made after an `await` for one of the node's own. */

@@ -22,6 +22,8 @@ import type { ChildLogWriter } from "./child-log-writer.ts";
 export interface FoundChild {
   readonly log: ChildLog;
   readonly child: Child;
+  /** The key of the call that started the child. A retry's replacement for the child has the same one. */
+  readonly firstKey?: string;
   /** Set if the task waits only until the child's questions are answered, and not for its result. */
   readonly onlyQuestions?: boolean;
 }

@@ -238,7 +238,7 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
         this.#failures.set(result.error, ready);
         ready.promise.reject(result.error);
       }
-      return `child${ready.child.index}`;
+      return `child${ready.firstKey ?? ready.child.index}`;
     };
     return { deliver };
   }

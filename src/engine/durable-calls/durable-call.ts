@@ -317,7 +317,7 @@ class DurableCall {
         path: task.path,
         ...(task.index === undefined ? {} : { index: task.index }),
       },
-      within: { node: task.node.name, position: parent.positionOf(this.#index), attempt: parent },
+      within: { node: task.node.name, slot: this.#index, attempt: parent },
       hasId: this.#callOptions.id !== undefined || parent.options.hasId === true,
       retryAttempt,
       trace,

@@ -120,7 +120,7 @@ function collectCauses(thrown: unknown): ReadonlySet<unknown> {
 
 const repeatedFailures: WeakSet<object> = new WeakSet();
 
-/** Marks an error that only replays the failure of a child run. An earlier execution has already counted it. */
+/** Marks an error that must not count as a new failure, such as a child run's that an earlier execution has already counted. */
 export function markRepeatedFailure(thrown: unknown): void {
   if (isObject(thrown)) repeatedFailures.add(thrown);
 }

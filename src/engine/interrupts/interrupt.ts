@@ -9,8 +9,8 @@ import { validateResumeValue } from "./resume-validation.ts";
 import { interruptId } from "./resume-values.ts";
 
 export interface InterruptLocation {
-  /** The ID that the task had in the first attempt of its parent task. */
-  readonly firstTaskId: string;
+  /** The ID that the interrupt had in the first attempt of its parent task. */
+  readonly firstId: string;
   readonly taskId: string;
   /** The position of this interrupt among the task's interrupts. */
   readonly index: number;
@@ -72,9 +72,8 @@ export function resumeOrInterrupt<Answer>(
 }
 
 /** An interrupt that was resumed in the first attempt of its parent task keeps that ID, and is not raised again. */
-export function resolveInterruptId({ scope, firstTaskId, taskId, index }: InterruptLocation): string {
-  const first = interruptId(firstTaskId, index);
-  return scope.resumeValues.has(first) ? first : interruptId(taskId, index);
+export function resolveInterruptId({ scope, firstId, taskId, index }: InterruptLocation): string {
+  return scope.resumeValues.has(firstId) ? firstId : interruptId(taskId, index);
 }
 
 function newDeadline({ scope }: InterruptSite, timeoutMs: number | undefined): Interrupt["wait"] {

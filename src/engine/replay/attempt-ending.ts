@@ -61,7 +61,7 @@ export class AttemptEnding {
   readonly #attempt: TaskAttempt;
   readonly #sequencer: ResultSequencer;
   readonly #blocked: BlockedCalls;
-  readonly #onQuestion: () => void;
+  readonly #onQuestions: (count: number) => void;
   /** Maps the error of a call to the pause that was being held when it failed. If the function throws that error, it pauses instead. */
   readonly #overtaking: Map<unknown, GraphInterrupt> = new Map();
   /** Set once the function has ended with an interrupt, or is treated as if it had. */
@@ -81,11 +81,16 @@ export class AttemptEnding {
   #trial: RaceTrial | undefined;
   #refusedCalls = 0;
 
-  constructor(attempt: TaskAttempt, sequencer: ResultSequencer, blocked: BlockedCalls, onQuestion: () => void) {
+  constructor(
+    attempt: TaskAttempt,
+    sequencer: ResultSequencer,
+    blocked: BlockedCalls,
+    onQuestions: (count: number) => void,
+  ) {
     this.#attempt = attempt;
     this.#sequencer = sequencer;
     this.#blocked = blocked;
-    this.#onQuestion = onQuestion;
+    this.#onQuestions = onQuestions;
     this.pauses = new Pauses(attempt);
   }
 
@@ -118,7 +123,7 @@ export class AttemptEnding {
   }
 
   onFailure(thrown: unknown): void {
-    const pause = this.pauses.firstCertain;
+    const pause = this.pauses.firstBeforeFailure;
     if (pause) this.#overtaking.set(thrown, pause);
   }
 
@@ -247,7 +252,7 @@ export class AttemptEnding {
     this.#restartHoldTimer();
     this.children?.onWaitReleased();
     this.#attempt.timing.onResult(pauseTurn);
-    if (pauses.release(isIdle)) this.#onQuestion();
+    this.#onQuestions(pauses.release(isIdle));
     const onTurnEnd = (): void => {
       if (pauses.releaseDeferred()) {
         this.#sequencer.atTurnEnd(onTurnEnd);

@@ -7,6 +7,7 @@
 import type { AgentmaticError } from "../../errors.ts";
 import type { QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hashArguments } from "../durable-calls/call-signature.ts";
+import { markRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { originalError, replaceByStoredForm } from "../durable-calls/stored-error.ts";
 import { type GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { resolveInterruptId } from "../interrupts/interrupt.ts";
@@ -24,6 +25,7 @@ import { CallSite, traceAwaiters } from "./call-site.ts";
 import { ObservedPromise } from "./observed-promise.ts";
 import { QuestionCheck } from "./question-check.ts";
 import { type Call, ReplayProblems } from "./replay-problems.ts";
+import { RestartedCalls } from "./restarted-calls.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
 
 const question = { kind: "wait", name: "interrupt" } as const;
@@ -64,6 +66,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly #problems: ReplayProblems;
   readonly #identifier: CallIdentifier;
   readonly #questions: QuestionCheck;
+  /** Present in a stored subgraph. */
+  readonly #restarted: RestartedCalls | undefined;
   /** The signal waits that received a signal after they had lost a race. */
   readonly #signalledLosers: { readonly hasLostRace: boolean }[] = [];
   #waitCount = 0;
@@ -76,10 +80,13 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.blocked = new BlockedCalls(attempt, this.outer?.blocked);
     this.#problems = new ReplayProblems(attempt, (error) => this.#fail(error));
     this.#questions = new QuestionCheck(attempt, this.#problems);
+    if (attempt.root.outer && attempt.options.scope.journal.persists)
+      this.#restarted = new RestartedCalls(attempt, this.#problems);
     this.sequencer = new ResultSequencer(attempt, {
       onTurn: (turn) => {
         this.#identifier.late.onTurn(turn);
         this.#identifier.caches.onTurn();
+        this.#restarted?.onTurn(turn);
         this.ending.onProgress();
       },
       onIdle: () => this.ending.onIdle(),
@@ -89,8 +96,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       identifierOf: (other) => replayOf(other).#identifier,
       isAmongChildren: () => this.ending.children?.isInterleaved === true,
     });
-    this.ending = new AttemptEnding(attempt, this.sequencer, this.blocked, () => {
-      this.#identifier.late.isPastQuestion = true;
+    this.ending = new AttemptEnding(attempt, this.sequencer, this.blocked, (count) => {
+      this.#identifier.late.questionCount += count;
     });
     attempt.onChildSettled = () => this.sequencer.wake();
   }
@@ -102,6 +109,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
 
   attachChildren(children: AwaitedChildRuns): void {
     this.sequencer.children = this.ending.children = children;
+    this.#restarted?.onChildren();
   }
 
   /** Notes a call. Returns what to give the caller instead if the call must not start. */
@@ -125,8 +133,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       isOutsideBranches: call.kind === "wait" && this.#isOutsideBranches(),
     };
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
+    const place = this.#restarted?.locate(call);
     try {
       const startAs = (identity: Identity) => {
+        this.#restarted?.onCall(place, identity);
         pending.point = this.#identifier.caches.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
         const run = () => this.#start(pending, identity, start);
         const mayFollowCaughtQuestion = call.id === undefined && this.#identifier.late.isPastQuestion;
@@ -145,6 +155,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (refusal) throw refusal;
     this.#onCall();
     const identity = this.#identifier.identifyQuestion(call);
+    this.#restarted?.onCall(this.#restarted.locate(call), identity);
     const signature = {
       hash: hashArguments(call.args),
       turn: attempt.timing.turn,
@@ -194,6 +205,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     }
     this.#reportOutlastedWait("value" in outcome);
     if ("value" in outcome) this.#checkReturn();
+    this.#restarted?.onFinished();
     const { error } = this.#problems;
     const final = error ? { thrown: error } : outcome;
     return this.ending.finish(final)?.then(() => final) ?? final;
@@ -249,7 +261,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         deliver: () => {
           if (this.#problems.error) result.reject(this.#problems.error);
           else pass();
-          return this.#identifier.late.onDelivered(call.kind, identity.slot, key);
+          const turn = this.#identifier.late.onDelivered(call.kind, identity.slot, key);
+          return this.#restarted?.onDelivered(call, identity.slot, turn) ?? turn;
         },
       });
     pending.work = attempt.trackChild(
@@ -371,6 +384,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** The enclosing attempts fail too, because they could otherwise catch the error and continue without the call's result. */
   #fail(error: AgentmaticError): void {
     tagSubgraphError(error);
+    // A refusal is no reason to restart the subgraphs that have completed.
+    markRepeatedFailure(error);
     for (let replay: AttemptReplay | undefined = this; replay; replay = replay.outer) replay.#problems.error ??= error;
   }
 }

@@ -31,6 +31,8 @@ export interface LateCall extends CallName {
   readonly trail?: string;
   /** Set if the function waited for the call before it passed the interrupt on, so a `catch` or `finally` may have made it. */
   readonly isUnwinding?: true;
+  /** Set if several branches had open questions, each of which may have its own `finally` block. */
+  readonly followsSeveralQuestions?: true;
   /** Present for tasks and subgraphs. */
   readonly origin?: CallOrigin;
   /** Set if a new sleep has replaced this one. */
@@ -41,6 +43,8 @@ export interface LateCall extends CallName {
 interface UndecidedCall {
   readonly call: Call;
   readonly content: string;
+  /** See `LateCall.position`. Other calls may take positions before the turn ends. */
+  readonly positionsTaken: number;
   readonly decided: PromiseWithResolvers<Slot>;
 }
 
@@ -48,8 +52,8 @@ interface UndecidedCall {
 export const pauseTurn = "pause";
 
 export class LateCalls {
-  /** Whether a question of this execution has been thrown at the function. */
-  isPastQuestion = false;
+  /** How many questions of this execution have been thrown at the function. */
+  questionCount = 0;
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
   readonly #atTurnEnd: (step: () => void) => void;
@@ -88,6 +92,10 @@ export class LateCalls {
     for (const late of latest.values()) if (!late.isReplaced) this.#addEarlier(late);
   }
 
+  get isPastQuestion(): boolean {
+    return this.questionCount > 0;
+  }
+
   /** The late calls that occupy a position, because an earlier release made them. */
   get withPositions(): readonly LateCall[] {
     return this.#stored.items.filter(({ slot }) => typeof slot === "number");
@@ -117,7 +125,12 @@ export class LateCalls {
     if (repeated && call.kind !== "wait") this.#checkRepeat(call, repeated);
     if (repeated) return this.#claim(repeated);
     if (!candidates.some((late) => this.#mayBeChangedTo(call, late))) return undefined;
-    const undecided = { call, content, decided: Promise.withResolvers<Slot>() };
+    const undecided = {
+      call,
+      content,
+      positionsTaken: this.#attempt.positions[call.kind],
+      decided: Promise.withResolvers<Slot>(),
+    };
     if (this.#attempt.timing.turn === plainIoTurn && !candidates.some((late) => late.content === content))
       return undefined;
     if (this.#undecided.push(undecided) === 1) this.#atTurnEnd(() => this.#decide());
@@ -136,9 +149,9 @@ export class LateCalls {
   }
 
   /** Adds a late call, which gets a label unless it keeps the position at which an earlier release stored it. */
-  add(call: Call, position?: number): Slot {
+  add(call: Call, position?: number, positionsTaken: number = this.#attempt.positions[call.kind]): Slot {
     const { kind, name } = call;
-    const { timing, positions } = this.#attempt;
+    const { timing } = this.#attempt;
     const content = contentOf(this.#attempt, call);
     const slot = position ?? `${this.#labelPrefix}-${this.#made.size}-${content.slice(0, 8)}`;
     const origin = this.#origins.originOf(call);
@@ -148,8 +161,9 @@ export class LateCalls {
       slot,
       content,
       turn: timing.turn,
-      position: position ?? positions[kind],
+      position: position ?? positionsTaken,
       ...(origin && { origin }),
+      ...(this.questionCount > 1 && { followsSeveralQuestions: true as const }),
     };
     const isQuestion = kind === "wait" && name === "interrupt";
     this.#made.set(slotKey(kind, slot), isQuestion ? { ...late, trail: this.#trail } : late);
@@ -169,14 +183,15 @@ export class LateCalls {
   onQuestion(slot: Slot, isAnswered: boolean): void {
     // A late question that never reached the caller gets a new label in each execution.
     this.#trail = hash(`${this.#trail}/${isAnswered ? slot : ""}`);
-    this.isPastQuestion ||= !isAnswered;
-    if (!isAnswered) this.#origins.onUnansweredQuestion();
+    if (isAnswered) return;
+    this.questionCount++;
+    this.#origins.onUnansweredQuestion();
   }
 
   /** Returns the name of the turn that a call's result starts. Equal late sleeps share one, since they replace each other. */
   onDelivered(kind: CallKind, slot: Slot, key: string): string {
     const late = this.#made.get(slotKey(kind, slot));
-    if (late) this.#delivered.push(late);
+    if (late && this.isPastQuestion) this.#delivered.push(late);
     return late?.kind === "wait" && late.name === "sleep" ? late.content : key;
   }
 
@@ -219,9 +234,21 @@ export class LateCalls {
     if (equal.some((late) => this.#claimed.has(late) && isSurplus(late)))
       this.#problems.fail("replay-ambiguous-call", call);
     // A call in a `finally` block moves to a later turn once the question is answered.
-    const moved = unclaimed.find((late) => late.turn === plainIoTurn || hasPlainIo || this.#hasPassed(late));
+    const moved =
+      unclaimed.find((late) => late.turn === plainIoTurn || hasPlainIo || this.#hasPassed(late)) ??
+      unclaimed.find((late) => this.#followsSkippedCatch(call, late));
     if (moved && call.args.length === 0) this.#problems.failIfStrict("replay-ambiguous-call", call);
-    return moved;
+    return moved && call.kind !== "wait" && !hasPlainIo ? this.#chooseBranch(call, moved, equal) : moved;
+  }
+
+  /** The `finally` blocks of several branches run in the order of the answers, so only their sites tell equal calls apart. */
+  #chooseBranch(call: Call, moved: LateCall, equal: readonly LateCall[]): LateCall {
+    const rivals = equal.filter((late) => late.turn === moved.turn);
+    if (rivals.length === 1 || !rivals.some((late) => late.followsSeveralQuestions)) return moved;
+    const [own, other] = rivals.filter((late) => this.#origins.compare(call, late.origin).site === "same");
+    if (own && !other && !this.#claimed.has(own)) return own;
+    // Calls that the function did not wait for come from a limiter, which starts them in one order.
+    return rivals.some((late) => late.isUnwinding) ? this.#problems.fail("replay-ambiguous-call", call) : moved;
   }
 
   /** Whether the code shows that a call is not the earlier one, although its name and arguments are equal. */
@@ -235,7 +262,8 @@ export class LateCalls {
   #checkRepeat(call: Call, late: LateCall): void {
     const { site, hasOtherSource, hasOtherCallers } = this.#origins.compare(call, late.origin);
     if (late.isUnwinding && hasOtherCallers) this.#problems.fail("replay-ambiguous-call", call);
-    if (late.isUnwinding && site === "same") this.#repeatTurns.set(late, this.#attempt.timing.turn);
+    if ((late.isUnwinding || late.turn === pauseTurn) && site === "same")
+      this.#repeatTurns.set(late, this.#attempt.timing.turn);
     const mayBeFromCatch = late.isUnwinding && call.args.length === 0;
     if (mayBeFromCatch && hasOtherSource && site !== "same") this.#problems.fail("replay-ambiguous-call", call);
     // Sites also look the same if both traces end inside a helper function.
@@ -276,8 +304,8 @@ export class LateCalls {
         this.#claimed.add(late);
         this.#store({ ...late, isReplaced: true });
       }
-      for (const [index, { call, decided }] of group.entries())
-        decided.resolve(isRepeated ? this.#claim(equal[index]!) : this.add(call));
+      for (const [index, { call, decided, positionsTaken }] of group.entries())
+        decided.resolve(isRepeated ? this.#claim(equal[index]!) : this.add(call, undefined, positionsTaken));
       return [];
     });
   }
@@ -290,18 +318,21 @@ export class LateCalls {
     if (group.length === 0) return;
     const { call } = group[0]!;
     // A `finally` block may pass the answer to its task, so its call with other arguments is a new one.
-    const mayRepeat = (late: LateCall, each: Call) => !late.isUnwinding && this.#mayBeChangedTo(each, late);
+    const mayRepeat = (late: LateCall, each: Call) =>
+      !late.isUnwinding &&
+      (late.turn !== pauseTurn || this.#origins.compare(each, late.origin).site === "same") &&
+      this.#mayBeChangedTo(each, late);
     const left = this.#leftInTurn(call).filter(
       (late) => !this.#hasReplacedSleep && group.some((each) => mayRepeat(late, each.call)),
     );
     if (left.length > 0 && left.length !== group.length && left[0]!.turn !== undefined)
       this.#problems.fail("replay-ambiguous-call", call);
     if (left.length > 0) this.#problems.failIfStrict("replay-ambiguous-call", call);
-    for (const [index, { call: each, decided }] of group.entries()) {
+    for (const [index, { call: each, decided, positionsTaken }] of group.entries()) {
       const late = left[index];
       if (late) this.#inferred.add(late);
       if (late?.origin) this.#problems.warn("replay-call-changed", each);
-      decided.resolve(late ? this.#claim(late) : this.add(each));
+      decided.resolve(late ? this.#claim(late) : this.add(each, undefined, positionsTaken));
     }
   }
 
@@ -322,6 +353,16 @@ export class LateCalls {
 
   #hasPassed({ turn = "" }: LateCall): boolean {
     return this.#passedTurns.has(turn);
+  }
+
+  /** A `finally` block follows the calls of its `catch` block, which an answered question no longer enters. */
+  #followsSkippedCatch(call: Call, late: LateCall): boolean {
+    if (!late.isUnwinding || this.#origins.compare(call, late.origin).site !== "same") return false;
+    const byTurn = new Map([...this.#earlier.values()].flat().map((each) => [`${each.kind}:${each.slot}`, each]));
+    const preceding = ({ turn = "" }: LateCall) => byTurn.get(turn);
+    for (let before = preceding(late); before && !this.#claimed.has(before); before = preceding(before))
+      if (this.#hasPassed(before)) return true;
+    return false;
   }
 
   #addEarlier(late: LateCall): void {

@@ -48,6 +48,8 @@ export class Pauses {
   isCaught = false;
   readonly #attempt: TaskAttempt;
   readonly #held: Set<PausedCall> = new Set();
+  /** The questions that were thrown together with a wait. A call in their `finally` block replaces them with the barrier. */
+  readonly #questions: Interrupt[] = [];
   readonly #thrownWaits: PausedCall[] = [];
   /** The held waits that could have ended before a running call did, had the run been able to pause. */
   readonly #outlasted: Set<PausedCall> = new Set();
@@ -81,10 +83,19 @@ export class Pauses {
 
   /** The interrupt of the first awaited call that cannot have lost a race since an earlier execution paused for it. */
   get firstCertain(): GraphInterrupt | undefined {
+    return this.#findCertain(() => true);
+  }
+
+  /** The interrupt that takes the place of a later failure. A wait in an async function may have lost a race, and never end. */
+  get firstBeforeFailure(): GraphInterrupt | undefined {
+    return this.#findCertain((paused) => !hasWait(paused.interrupt) || paused.rejectionHandler() !== undefined);
+  }
+
+  #findCertain(fits: (paused: PausedCall) => boolean): GraphInterrupt | undefined {
     const { questions } = this.#attempt.options.scope;
     for (const paused of this.#held) {
       const mayHaveLost = paused.isOvertaken() && paused.interrupt.interrupts.every(({ id }) => questions?.has(id));
-      if (isNeeded(paused) && !mayHaveLost) return paused.interrupt;
+      if (isNeeded(paused) && !mayHaveLost && fits(paused)) return paused.interrupt;
     }
     return undefined;
   }
@@ -111,11 +122,11 @@ export class Pauses {
   }
 
   /**
-   * Throws the pauses at the function, and returns whether one of them was only a question. Call `releaseDeferred` after the turn.
+   * Throws the pauses at the function, and returns how many of them were only questions. Call `releaseDeferred` after the turn.
    *
    * @param isIdle Whether only plain I/O could continue the function otherwise.
    */
-  release(isIdle: boolean): boolean {
+  release(isIdle: boolean): number {
     const awaited = [...this.#held].filter(isNeeded);
     // The function passes on the first interrupt that reaches it, which should be one that is reported anyway.
     const reported = awaited.filter((paused) => paused.isReported());
@@ -126,6 +137,8 @@ export class Pauses {
     this.wereOvertaken = waits.length > 0 && newWaits.length === 0;
     for (const paused of released) this.#held.delete(paused);
     for (const paused of waits) this.#addToBarrier(paused, isIdle);
+    for (const { interrupt } of this.barrier ? released : [])
+      if (!hasWait(interrupt)) this.#questions.push(...interrupt.interrupts);
     // Up to release 0.3, only an earlier member could win a race of waits, so the last member is the one to examine.
     const probe = !hasQuestion && newWaits.length > 1 ? newWaits.at(-1) : undefined;
     if (probe) {
@@ -134,7 +147,7 @@ export class Pauses {
       this.#deferred = released.filter((paused) => paused !== probe);
     }
     for (const paused of probe ? [probe] : released) this.#throw(paused);
-    return hasQuestion;
+    return released.length - waits.length;
   }
 
   /** Throws the rest of the latest release. Returns false if nothing was left. */
@@ -184,7 +197,7 @@ export class Pauses {
   /** Lists what the function pauses for. The order matters, because a signal goes to the first wait for its name. */
   listInterrupts(passedOn: GraphInterrupt | undefined): Interrupt[] {
     const first = passedOn === this.#probe?.interrupt ? this.#firstNew?.interrupt : passedOn;
-    const all = [...(first?.interrupts ?? []), ...this.waits];
+    const all = [...(first?.interrupts ?? []), ...this.waits, ...(passedOn === this.barrier ? this.#questions : [])];
     return [...new Map(all.map((interrupt) => [interrupt.id, interrupt])).values()];
   }
 

@@ -22,7 +22,9 @@ export class QuestionCheck {
   check(call: Call, id: string, asked: QuestionSignature): void {
     const { resumeValues, questions } = this.#attempt.options.scope;
     const answered = resumeValues.has(id) ? questions?.get(id)?.signature : undefined;
-    if (answered?.turn !== undefined && answered.turn !== asked.turn && this.#problems.isStrict)
+    // In a restarted subgraph, another member of a `Promise.all` may finish last.
+    const isRepeated = this.#attempt.firstTaskId !== this.#attempt.taskId && answered?.hash === asked.hash;
+    if (answered?.turn !== undefined && answered.turn !== asked.turn && !isRepeated && this.#problems.isStrict)
       this.#problems.fail("replay-order-changed", call);
     if (answered?.hash === asked.hash) return;
     if (this.#displaced.has(asked.hash)) this.#problems.fail("replay-answer-swapped", call);

@@ -68,8 +68,8 @@ export interface TaskAttemptOptions {
   readonly task: ContextTask;
   readonly retryAttempt: number;
   readonly trace: TraceContext | undefined;
-  /** For a durable call: the node that contains it, its position there, and the attempt that made the call. */
-  readonly within?: { readonly node: string; readonly position: string; readonly attempt: TaskAttempt };
+  /** For a durable call: the node that contains it, the attempt that made the call, and its slot there. */
+  readonly within?: { readonly node: string; readonly slot: Slot; readonly attempt: TaskAttempt };
   /** Set for a durable call with an `id`, and for the calls inside it. */
   readonly hasId?: boolean;
   /** For a part of a task that is retried on its own: the attempt of the whole task. */
@@ -99,6 +99,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   readonly timing: CallTimingTracker = new CallTimingTracker();
   /** The next position of each kind of call. */
   readonly positions: Record<CallKind, number> = { task: 0, subgraph: 0, wait: 0 };
+  /** In a restarted subgraph, maps the kind and slot of a call to its slot in the first invocation. */
+  firstSlots: Map<string, Slot> | undefined;
   /** Resolves when the attempt's latest async function has returned or thrown. */
   functionEnd: Promise<void> | undefined;
   onChildSettled: (() => void) | undefined;
@@ -135,7 +137,14 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
 
   /** The ID that this task had in the first attempt of its parent task, which keeps idempotency keys stable. */
   get firstTaskId(): string {
-    return originalTaskId(this.options.location, this.taskId);
+    const { location, within } = this.options;
+    const prefix = location.original && within && `${within.attempt.taskId}/${within.slot}`;
+    if (!prefix || !this.taskId.startsWith(prefix)) return originalTaskId(location, this.taskId);
+    return `${within.attempt.firstTaskId}/${within.attempt.#firstSlot("task", within.slot)}${this.taskId.slice(prefix.length)}`;
+  }
+
+  #firstSlot(kind: CallKind, slot: Slot): Slot {
+    return this.firstSlots?.get(kind + slot) ?? slot;
   }
 
   /** The enclosing attempt in the same graph. */
@@ -219,13 +228,15 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
    * answer, although it restarts the task's durable calls.
    */
   locateInterrupt({ contextOwner }: Call, { owner, slot }: Identity, offset = 0): InterruptLocation {
-    const path = owner.taskId.slice(contextOwner.taskId.length) + (typeof slot === "string" ? `/${slot}` : "");
-    const suffix = path && `!${path}`;
+    const locate = (contextId: string, ownerId: string, at: Slot) => {
+      const path = ownerId.slice(contextId.length) + (typeof at === "string" ? `/${at}` : "");
+      return { taskId: contextId + (path && `!${path}`), index: (typeof at === "string" ? 0 : at) + offset };
+    };
+    const first = locate(contextOwner.firstTaskId, owner.firstTaskId, owner.#firstSlot("wait", slot));
     return {
       scope: this.options.scope,
-      firstTaskId: contextOwner.firstTaskId + suffix,
-      taskId: contextOwner.taskId + suffix,
-      index: (typeof slot === "string" ? 0 : slot) + offset,
+      firstId: interruptId(first.taskId, first.index),
+      ...locate(contextOwner.taskId, owner.taskId, slot),
     };
   }
 
@@ -287,7 +298,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   get #approvalLocation(): InterruptLocation {
     return {
       scope: this.options.scope,
-      firstTaskId: this.firstTaskId,
+      firstId: interruptId(this.firstTaskId, this.#approvalIndex),
       taskId: this.taskId,
       index: this.#approvalIndex,
     };
@@ -384,7 +395,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   ): Promise<unknown> {
     if (this.#abandoned) return Promise.reject(attemptEndedError());
     const { scope, location, task, trace, retryAttempt, within, calls } = this.options;
-    const position = this.positionOf(slot);
+    const position = this.#positionOf("subgraph", slot, "now");
     const node = within?.node ?? task.node.name;
     const parentTask: ActivityListener = {
       heartbeat: () => this.heartbeat(),
@@ -405,7 +416,14 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
       input,
       overrides,
       // Without a checkpointer calls share no state, so each needs its own namespace.
-      ...subgraphNamespaces(location, scope.journal.persists ? state : "call", node, task.index, position),
+      ...subgraphNamespaces(
+        location,
+        scope.journal.persists ? state : "call",
+        node,
+        task.index,
+        position,
+        this.#positionOf("subgraph", slot, "first"),
+      ),
       caller: this.firstTaskId,
       checkpointPrefix: checkpointIdPrefix(location.checkpointId) || scope.runId,
       failureCount: location.original?.failureCount
@@ -438,10 +456,11 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     return calls.failureTracker.failureCount(this.taskId) + (within ? within.attempt.failureCount : 0);
   }
 
-  /** Identifies a durable call or subgraph within the node. */
-  positionOf(index: Slot): string {
+  /** Identifies a durable call or subgraph within the node, either now or in the first invocation of a restarted subgraph. */
+  #positionOf(kind: CallKind, slot: Slot, when: "now" | "first"): string {
     const { within, task } = this.options;
-    if (within) return `${within.position}.${index}`;
+    const index = when === "now" ? slot : this.#firstSlot(kind, slot);
+    if (within) return `${within.attempt.#positionOf("task", within.slot, when)}.${index}`;
     return task.isErrorHandler ? `~${index}` : String(index);
   }
 

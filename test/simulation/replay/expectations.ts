@@ -40,7 +40,15 @@ function mayBeRefused(program: Program, { hasEqualCalls }: Reference): boolean {
   // A task's wait for another task's promise counts as plain I/O.
   if (program.isStrict) return hasIo || contains(program.body, "shared") || asksInBranches || catchesQuestion;
   // A program with plain I/O that is neither strict nor has IDs is only generated with distinct arguments.
-  return !hasIo && (asksInBranches || catchesQuestion) && hasEqualCalls;
+  return !hasIo && (asksInBranches || catchesQuestion) && (hasEqualCalls || hasEqualCleanup(program));
+}
+
+/** The reference never runs a `catch` block that handles a pause, and so does not count its calls. */
+function hasEqualCleanup({ body }: Program): boolean {
+  const cleanups = allSteps(body).flatMap((step) =>
+    step.kind === "guard" && step.clause === "catch" ? step.cleanup : [],
+  );
+  return cleanups.some((step) => step.kind === "task" && step.args !== "distinct");
 }
 
 function asksWithin({ body }: Program, isEnclosing: (step: Step) => boolean): boolean {

@@ -43,7 +43,7 @@ const maxDepth = 3;
 const maxRepetitions = 4;
 
 export function generateProgram(programClass: ProgramClass, seed: number): Program {
-  return new ProgramGenerator(programClass, seed).program();
+  return new ProgramGenerator(programClass, seed).program(seed % 7 === 0);
 }
 
 class ProgramGenerator {
@@ -69,7 +69,7 @@ class ProgramGenerator {
     );
   }
 
-  program(): Program {
+  program(restartsSubgraph: boolean): Program {
     const place: Place = {
       depth: 0,
       mayThrow: this.#chance(0.2),
@@ -79,11 +79,21 @@ class ProgramGenerator {
       mayRepeat: this.#retriesNode,
       repetitions: 1,
     };
+    const steps = restartsSubgraph ? this.#restartedSubgraph(place) : this.#block(place);
     // A last pause replays everything before it.
-    const body = [...this.#block(place), ...(this.#chance(0.6) ? [this.#pause("question")] : [])];
+    const body = [...steps, ...(this.#chance(0.6) ? [this.#pause("question")] : [])];
     const hasIds = this.#class === "ids";
     const isStrict = this.#class === "strict" || (hasIds && this.#chance(0.5));
     return { root: this.#pick(["entrypoint", "node"]), style: this.#style, hasIds, isStrict, body };
+  }
+
+  /** A subgraph that completes, and then runs again in the node's retry. */
+  #restartedSubgraph(place: Place): Block {
+    const body = this.#block({ ...place, mayThrow: false, mayFailNode: false, mayAwaitSignal: false, mayRepeat: true });
+    return [
+      { kind: "subgraph", site: this.#sites++, args: "distinct", body },
+      { ...this.#taskAround([]), retriedBy: "node" },
+    ];
   }
 
   #block(place: Place): Block {

@@ -1,6 +1,6 @@
 /** Watches all executions of a program, and records the first thing that a durable run must never do. */
 import { isDeepStrictEqual } from "node:util";
-import { type Call, hasSwallowedPause, resultMarker } from "./interpreter.ts";
+import { answerTo, type Call, hasSwallowedPause, resultMarker } from "./interpreter.ts";
 import { type Pause, type Program, sleepMs } from "./program.ts";
 import type { Reference } from "./reference.ts";
 
@@ -51,7 +51,8 @@ export class Monitor {
 
   onResult({ id, step, scope }: Call, value: unknown, nowMs: number): void {
     if (scope.isPauseCleanup) return;
-    const expected = this.#reference.results.get(id);
+    // The reference never asks a question that follows a swallowed one.
+    const expected = step.kind === "question" && scope.followsPause ? answerTo(id) : this.#reference.results.get(id);
     if (!isDeepStrictEqual(value, expected)) {
       const kind = hasSwallowedPause(value) ? "a pause was skipped" : `a ${step.kind} got a wrong value`;
       this.#report(kind, `${id} got ${JSON.stringify(value)}, expected ${JSON.stringify(expected)}`);

@@ -19,7 +19,7 @@ export interface Reference {
   readonly tasks: ReadonlySet<string>;
   /** The signals that the program consumes, in order. */
   readonly signals: readonly Signal[];
-  /** Whether two tasks or subgraphs have the same name and arguments. */
+  /** Whether two tasks, subgraphs or losers of races have the same name and arguments. */
   readonly hasEqualCalls: boolean;
 }
 
@@ -41,7 +41,8 @@ export async function runReference(program: Program): Promise<Reference> {
     child: ({ step }, scope) => runBlock(step.body, scope, host),
     question: ({ id }) => answerTo(id),
     async signal(_call, name) {
-      if (name === unsentSignal) return await new Promise(() => undefined);
+      // The losers of all races share a name.
+      if (name === unsentSignal) return await new Promise(() => signatures.push(name));
       const payload = `signal ${signals.filter((signal) => signal.name === name).length} for ${name}`;
       signals.push({ name, payload });
       return payload;

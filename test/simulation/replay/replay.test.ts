@@ -40,6 +40,20 @@ for (const programClass of programClasses) {
   });
 }
 
+test.each<[string, ProgramClass, number]>([
+  ["a task that shares its name with one in a catch block", "no-io", 141],
+  ["a task after a child that a retry replaces", "no-io", 187],
+  ["a failure after a hidden race", "no-io", 438],
+  ["tasks in both a catch and a finally block", "no-io", 597],
+  ["a loop of signal waits beside a question", "no-io", 1483],
+  ["equal tasks after Promise.all in a restarted subgraph", "no-io", 1771],
+  ["a question with a cleanup after a hidden race", "no-io", 1949],
+  ["a crash after a refusal", "strict", 1250],
+  ["a crash in the catch blocks of two branches", "distinct-tasks", 1381],
+])("a rarely generated program keeps its promise: %s", async (_title, programClass, seed) => {
+  expect(await explore(generateProgram(programClass, seed), seed, effort)).toBeUndefined();
+});
+
 interface SeededFailure extends Failure {
   readonly seed: number;
 }

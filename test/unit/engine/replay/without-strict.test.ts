@@ -199,3 +199,17 @@ it.each([
   };
   expect(await runProgram(program, each)).toMatchObject({ output: each.keys, warnings: each.warnings });
 });
+
+it("gives the finally block of each branch its own result, whichever question is answered first", async () => {
+  const program: Program = (ctx, { effect }) =>
+    inBranches(async (name) => {
+      let released: string;
+      try {
+        await ctx.task("ask", () => ctx.interrupt(`Pay ${name}?`));
+      } finally {
+        released = await ctx.task("release", () => effect(name));
+      }
+      return released;
+    });
+  expect(await runProgram(program)).toMatchObject({ output: ["Ada", "Bo"], effects: ["Ada", "Bo"] });
+});
