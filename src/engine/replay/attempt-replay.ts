@@ -81,12 +81,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.#problems = new ReplayProblems(attempt, (error) => this.#fail(error));
     this.#questions = new QuestionCheck(attempt, this.#problems);
     if (attempt.root.outer && attempt.options.scope.journal.persists)
-      this.#restarted = new RestartedCalls(attempt, this.#problems);
-    this.sequencer = new ResultSequencer(attempt, {
+      this.#restarted = new RestartedCalls(attempt, this.#problems, () => this.sequencer.wake());
+    this.sequencer = new ResultSequencer(attempt, this.#restarted, {
       onTurn: (turn) => {
         this.#identifier.late.onTurn(turn);
         this.#identifier.caches.onTurn();
-        this.#restarted?.onTurn(turn);
         this.ending.onProgress();
       },
       onIdle: () => this.ending.onIdle(),
@@ -109,7 +108,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
 
   attachChildren(children: AwaitedChildRuns): void {
     this.sequencer.children = this.ending.children = children;
-    this.#restarted?.onChildren();
   }
 
   /** Notes a call. Returns what to give the caller instead if the call must not start. */
@@ -133,10 +131,9 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       isOutsideBranches: call.kind === "wait" && this.#isOutsideBranches(),
     };
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
-    const place = this.#restarted?.locate(call);
     try {
       const startAs = (identity: Identity) => {
-        this.#restarted?.onCall(place, identity);
+        this.#restarted?.onCall(call, identity);
         pending.point = this.#identifier.caches.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
         const run = () => this.#start(pending, identity, start);
         const mayFollowCaughtQuestion = call.id === undefined && this.#identifier.late.isPastQuestion;
@@ -155,7 +152,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (refusal) throw refusal;
     this.#onCall();
     const identity = this.#identifier.identifyQuestion(call);
-    this.#restarted?.onCall(this.#restarted.locate(call), identity);
+    this.#restarted?.onCall(call, identity);
     const signature = {
       hash: hashArguments(call.args),
       turn: attempt.timing.turn,
@@ -256,13 +253,13 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const key = this.#resultKey(call, identity);
     const index = attempt.children?.length ?? 0;
     this.sequencer.onCalled(key);
+    this.#restarted?.onStarted(call, identity.slot, key);
     const deliver = (hasFailed: boolean, pass: () => void) =>
       this.sequencer.onResult(key, hasFailed, {
         deliver: () => {
           if (this.#problems.error) result.reject(this.#problems.error);
           else pass();
-          const turn = this.#identifier.late.onDelivered(call.kind, identity.slot, key);
-          return this.#restarted?.onDelivered(call, identity.slot, turn) ?? turn;
+          return this.#identifier.late.onDelivered(call.kind, identity.slot, key);
         },
       });
     pending.work = attempt.trackChild(

@@ -32,13 +32,6 @@ export class CallSite {
     return this.#read().some((frame) => typeof frame.getPromiseIndex?.() === "number");
   }
 
-  /** The index of the calling code in each combinator that awaits it. */
-  get branch(): string {
-    return this.#read()
-      .flatMap((frame) => frame.getPromiseIndex?.() ?? [])
-      .join();
-  }
-
   /** Whether a chain of `await`s leads to a function that `traceAwaiters` has marked. `Promise.any` can end without any one member. */
   get reachesMarker(): boolean {
     const names = this.#read().map((frame) => frame.getFunctionName());

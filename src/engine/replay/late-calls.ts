@@ -33,6 +33,8 @@ export interface LateCall extends CallName {
   readonly isUnwinding?: true;
   /** Set if several branches had open questions, each of which may have its own `finally` block. */
   readonly followsSeveralQuestions?: true;
+  /** Set if a pause led straight to another call of an earlier task's name, as when it frees the slot of a limiter. */
+  readonly isQueued?: true;
   /** Present for tasks and subgraphs. */
   readonly origin?: CallOrigin;
   /** Set if a new sleep has replaced this one. */
@@ -73,6 +75,7 @@ export class LateCalls {
   readonly #origins: CallOrigins;
   /** The tasks and subgraphs of this execution that share a name with an earlier late call. */
   readonly #possibleRepeats: Map<string, CallName> = new Map();
+  readonly #namesBeforeQuestion: Set<string> = new Set();
   readonly #labelPrefix: string;
   #unstored: LateCall[] = [];
   #undecided: UndecidedCall[] = [];
@@ -104,6 +107,7 @@ export class LateCalls {
   /** Call this synchronously for every call that has no `id`. */
   onCall(call: Call): void {
     const mayBeLate = this.isPastQuestion || this.#earlier.has(nameKey(call));
+    if (!this.isPastQuestion && call.kind !== "wait") this.#namesBeforeQuestion.add(call.name);
     this.#origins.onCall(call, mayBeLate && call.kind !== "wait");
   }
 
@@ -124,7 +128,7 @@ export class LateCalls {
     const repeated = call.name === "sleep" && call.kind === "wait" ? undefined : this.#findEqual(call, content);
     if (repeated && call.kind !== "wait") this.#checkRepeat(call, repeated);
     if (repeated) return this.#claim(repeated);
-    if (!candidates.some((late) => this.#mayBeChangedTo(call, late))) return undefined;
+    if (!candidates.some((late) => this.#mayBeChangedTo(call, late))) return this.#findQueued(call, candidates);
     const undecided = {
       call,
       content,
@@ -163,6 +167,7 @@ export class LateCalls {
       turn: timing.turn,
       position: position ?? positionsTaken,
       ...(origin && { origin }),
+      ...(timing.turn === pauseTurn && this.#namesBeforeQuestion.has(name) && { isQueued: true as const }),
       ...(this.questionCount > 1 && { followsSeveralQuestions: true as const }),
     };
     const isQuestion = kind === "wait" && name === "interrupt";
@@ -247,8 +252,25 @@ export class LateCalls {
     if (rivals.length === 1 || !rivals.some((late) => late.followsSeveralQuestions)) return moved;
     const [own, other] = rivals.filter((late) => this.#origins.compare(call, late.origin).site === "same");
     if (own && !other && !this.#claimed.has(own)) return own;
-    // Calls that the function did not wait for come from a limiter, which starts them in one order.
-    return rivals.some((late) => late.isUnwinding) ? this.#problems.fail("replay-ambiguous-call", call) : moved;
+    const { options, taskId } = this.#attempt;
+    const outcomes = rivals.map(({ slot }) => {
+      const stored = options.calls.stored(`${taskId}/${slot}`);
+      return stored ? hashArguments([stored.result]) : slot;
+    });
+    if (new Set(outcomes).size === 1 || !rivals.some((late) => late.isUnwinding)) return moved;
+    // A limiter starts its calls in one order, whichever answer comes first.
+    if (moved.isQueued) this.#problems.failOrWarn("replay-ambiguous-call", call);
+    else this.#problems.fail("replay-ambiguous-call", call);
+    return moved;
+  }
+
+  /** A limiter starts its next call after a result instead of after the pause, perhaps with a new timestamp in its arguments. */
+  #findQueued(call: Call, candidates: readonly LateCall[]): Slot | undefined {
+    const next = candidates.find((late) => late.isQueued && !this.#claimed.has(late));
+    if (!next || this.#attempt.timing.hasPlainIo || candidates.some((late) => late.isUnwinding)) return undefined;
+    if (this.#origins.compare(call, next.origin).site !== "same") return undefined;
+    this.#problems.failOrWarn("replay-call-changed", call);
+    return this.#claim(next);
   }
 
   /** Whether the code shows that a call is not the earlier one, although its name and arguments are equal. */
@@ -357,7 +379,8 @@ export class LateCalls {
 
   /** A `finally` block follows the calls of its `catch` block, which an answered question no longer enters. */
   #followsSkippedCatch(call: Call, late: LateCall): boolean {
-    if (!late.isUnwinding || this.#origins.compare(call, late.origin).site !== "same") return false;
+    if (!(late.isUnwinding || late.followsSeveralQuestions) || this.#origins.compare(call, late.origin).site !== "same")
+      return false;
     const byTurn = new Map([...this.#earlier.values()].flat().map((each) => [`${each.kind}:${each.slot}`, each]));
     const preceding = ({ turn = "" }: LateCall) => byTurn.get(turn);
     for (let before = preceding(late); before && !this.#claimed.has(before); before = preceding(before))

@@ -88,7 +88,14 @@ export class Pauses {
 
   /** The interrupt that takes the place of a later failure. A wait in an async function may have lost a race, and never end. */
   get firstBeforeFailure(): GraphInterrupt | undefined {
-    return this.#findCertain((paused) => !hasWait(paused.interrupt) || paused.rejectionHandler() !== undefined);
+    const nowMs = this.#attempt.options.scope.ports.clock.wallMs();
+    const isDue = ({ wait }: Interrupt) => wait?.untilMs !== undefined && wait.untilMs <= nowMs;
+    return this.#findCertain(
+      (paused) =>
+        !hasWait(paused.interrupt) ||
+        paused.interrupt.interrupts.some(isDue) ||
+        paused.rejectionHandler() !== undefined,
+    );
   }
 
   #findCertain(fits: (paused: PausedCall) => boolean): GraphInterrupt | undefined {

@@ -23,11 +23,12 @@ export class QuestionCheck {
     const { resumeValues, questions } = this.#attempt.options.scope;
     const answered = resumeValues.has(id) ? questions?.get(id)?.signature : undefined;
     // In a restarted subgraph, another member of a `Promise.all` may finish last.
-    const isRepeated = this.#attempt.firstTaskId !== this.#attempt.taskId && answered?.hash === asked.hash;
-    if (answered?.turn !== undefined && answered.turn !== asked.turn && !isRepeated && this.#problems.isStrict)
+    const isRestarted = this.#attempt.firstTaskId !== this.#attempt.taskId;
+    if (answered?.turn !== undefined && answered.turn !== asked.turn && !isRestarted && this.#problems.isStrict)
       this.#problems.fail("replay-order-changed", call);
     if (answered?.hash === asked.hash) return;
     if (this.#displaced.has(asked.hash)) this.#problems.fail("replay-answer-swapped", call);
+    if (isRestarted && answered?.hash) this.#displaced.add(answered.hash);
     if (answered?.hash === undefined || !(this.#attempt.timing.hasPlainIo || answered.turn === plainIoTurn)) return;
     this.#displaced.add(answered.hash);
     this.#problems.failOrWarn("replay-question-changed", call);

@@ -50,7 +50,9 @@ export class ResultOrder {
   takeNext(results: PendingResults): { readonly key: string; readonly isStored: boolean } | undefined {
     const first = results.first();
     if (first === undefined) return undefined;
-    if (first !== childKey && this.#skipped.delete(first)) return { key: first, isStored: true };
+    // Without plain I/O, a skipped result has moved for good, as that of a `finally` block does. Its new turn has to be stored.
+    if (first !== childKey && this.#skipped.delete(first) && this.#attempt.timing.hasPlainIo)
+      return { key: first, isStored: true };
     while (this.isReplaying) {
       const key = this.#stored.items[this.#cursor]!;
       if (!results.has(key) && (results.expects(key) || (this.#isBehindPlainIo(key) && results.waitForPlainIo())))

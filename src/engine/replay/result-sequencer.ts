@@ -3,6 +3,7 @@
  * concurrent, their order is stored before the task's next call. Sequential calls cause no such write.
  */
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import type { RestartedCalls } from "./restarted-calls.ts";
 import { childKey, type PendingResults, ResultOrder } from "./result-order.ts";
 
 /** A result that has been read, and can be passed to the function without delay. */
@@ -37,6 +38,7 @@ export class ResultSequencer {
   readonly #attempt: TaskAttempt;
   readonly #listener: SequencerListener;
   readonly #order: ResultOrder;
+  readonly #restarted: RestartedCalls | undefined;
   readonly #running: Set<string> = new Set();
   readonly #held: Map<string, Delivery> = new Map();
   #turnEndSteps: (() => void)[] = [];
@@ -48,7 +50,8 @@ export class ResultSequencer {
   #cancelIoTimer: (() => void) | undefined;
   #hasIoTimedOut = false;
 
-  constructor(attempt: TaskAttempt, listener: SequencerListener) {
+  constructor(attempt: TaskAttempt, restarted: RestartedCalls | undefined, listener: SequencerListener) {
+    this.#restarted = restarted;
     this.#attempt = attempt;
     this.#listener = listener;
     this.#order = new ResultOrder(attempt);
@@ -149,6 +152,10 @@ export class ResultSequencer {
       if (!isChild) this.#held.delete(next.key);
       this.#deliver(delivery, isChild);
       const hasRivals = this.#undelivered > 0 || (!isChild && this.children?.hasUndelivered);
+      this.#restarted?.onDelivered(
+        withoutOutcome(next.key),
+        this.#undelivered > 0 || this.children?.hasUndelivered === true,
+      );
       if (hasRivals && !next.isStored) this.#storeOrderWithNextCall();
     }
     this.#isRunning = false;
@@ -172,15 +179,26 @@ export class ResultSequencer {
     return true;
   }
 
+  #firstInRestart(restarted: RestartedCalls): string | undefined {
+    const ready = [...this.#held.keys(), ...(this.children?.hasResult() ? [childKey] : [])];
+    const running = [...this.#running, ...(this.children?.isBusy ? [childKey] : [])];
+    return ready.length > 0 ? ready[restarted.chooseResult(ready.map(withoutOutcome), running)] : undefined;
+  }
+
   readonly #pending: PendingResults = {
     waitForPlainIo: () => this.#waitForPlainIo(),
     has: (key) => (key === childKey ? this.children?.hasResult() === true : this.#held.has(key)),
     expects: (key) => (key === childKey ? this.children?.isBusy === true : this.#running.has(key)),
     first: () => {
+      if (this.#restarted?.hasOrder && !this.#order.isReplaying) return this.#firstInRestart(this.#restarted);
       if (this.children?.hasResult()) return childKey;
       // A child that has ended wins a race against a wait, as it may already have done in an earlier execution.
       for (const key of this.#held.keys()) if (!this.children?.isBusy || !key.startsWith("wait")) return key;
       return undefined;
     },
   };
+}
+
+function withoutOutcome(key: string): string {
+  return key.replace(/-failed$/, "");
 }

@@ -45,13 +45,15 @@ function generateSource(random: () => number) {
 const price = ${helper};
 const log = (line) => ctx.task("log", () => work(line));
 return (async () => [await ctx.task("quote", () => price("tea")), ${sequence(steps)}, ${sequence(steps)}])();`;
-  return { text, hasCache: withCache.includes(helper) };
+  // Concurrent branches may both miss a cache of values, also without durability.
+  const hasRacingMisses = helper === withCache[0] && text.includes("Promise.all");
+  return { text, hasCache: withCache.includes(helper), hasRacingMisses };
 }
 
 /** Returns a description of the program's failure, if it has one. */
 async function check(seed: number): Promise<string | undefined> {
   const random = generator(seed);
-  const { text, hasCache } = generateSource(random);
+  const { text, hasCache, hasRacingMisses } = generateSource(random);
   const program = new Function("ctx", "work", "failOnce", text);
   const plainEffects: string[] = [];
   const expected = { output: await program(plainContext, (item: string) => plainEffects.push(item) && item, String) };
@@ -74,7 +76,7 @@ async function check(seed: number): Promise<string | undefined> {
     const error = outcome && "error" in outcome ? String(outcome.error) : undefined;
     const isRefused = hasCache && /replay/.test(error ?? "");
     // A cache miss that no stored call contradicts looks like a new call, and runs with a warning.
-    const mayRepeat = round > 0 || (hasCache && warnings.length > 0);
+    const mayRepeat = round > 0 || hasRacingMisses || (hasCache && warnings.length > 0);
     const isRight = isDeepStrictEqual(outcome, expected) && (mayRepeat || effects.length <= plainEffects.length);
     if (!isRefused && !(isRight && (hasCache || effects.length >= plainEffects.length)))
       return `AGENTMATIC_TEST_SEED=${seed}, round ${round}\n${text}\ngot ${error ?? JSON.stringify(outcome)} after ${effects}`;

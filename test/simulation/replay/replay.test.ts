@@ -48,6 +48,7 @@ test.each<[string, ProgramClass, number]>([
   ["a loop of signal waits beside a question", "no-io", 1483],
   ["equal tasks after Promise.all in a restarted subgraph", "no-io", 1771],
   ["a question with a cleanup after a hidden race", "no-io", 1949],
+  ["a task after a finally block that a later answer overtakes", "distinct-tasks", 2736],
   ["a crash after a refusal", "strict", 1250],
   ["a crash in the catch blocks of two branches", "distinct-tasks", 1381],
 ])("a rarely generated program keeps its promise: %s", async (_title, programClass, seed) => {

@@ -25,6 +25,19 @@ describe.each(setups)("a subgraph that a retry restarts in $title", (setup) => {
     expect(await runTwice(subgraph, setup)).toEqual(Array(2).fill(["yes", "no"]));
   });
 
+  it("keeps the answers of workers that share a queue", async () => {
+    const subgraph: Program = async (ctx, { lookUp }) => {
+      const queue = ["Ada", "Bo"];
+      const answers = await inBranches(async (_worker, index) => {
+        await ctx.task("look up", () => lookUp(index));
+        const name = queue.shift();
+        return [name, await ctx.task("ask", () => ctx.interrupt(`Refund ${name}?`))];
+      });
+      return Object.fromEntries(answers);
+    };
+    expect(await runTwice(subgraph, setup)).toEqual(Array(2).fill({ Ada: "yes", Bo: "no" }));
+  });
+
   it("keeps an answer that follows concurrent tasks", async () => {
     const subgraph: Program = async (ctx, { lookUp }) => {
       await inBranches((_name, index) => ctx.task("look up", () => lookUp(index)));
