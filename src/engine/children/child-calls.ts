@@ -174,7 +174,8 @@ export class ChildCalls {
       if (unrepeated.children.delete(known) && unrepeated.children.size === 0) unrepeated.emptied.resolve(true);
       return { log, child: known, firstKey };
     }
-    if (id === undefined && unrepeated.children.size > 0) {
+    // The replacement of a failed child repeats that child's input.
+    if (id === undefined && key === firstKey && unrepeated.children.size > 0) {
       unrepeated.checked ??= this.#checkReplay(unrepeated, call.graph);
       await unrepeated.checked;
     }

@@ -2,6 +2,7 @@
  * Tracks the children that one task attempt waits for, and offers their results in the order of the log. The promise of an
  * unfinished child stays pending at a suspension, because `Promise.allSettled` or a `catch` would swallow a thrown interrupt.
  */
+
 import { AgentmaticError } from "../../errors.ts";
 import type { ChildLog } from "../../storage/waits/children/child-log.ts";
 import { currentTry } from "../../storage/waits/children/child-log-state.ts";
@@ -13,6 +14,7 @@ import type { AwaitedChildRuns } from "../replay/attempt-ending.ts";
 import { type AttemptReplay, rejected, replayOf } from "../replay/attempt-replay.ts";
 import { ObservedPromise } from "../replay/observed-promise.ts";
 import { warn } from "../replay/replay-problems.ts";
+import { childKey } from "../replay/result-order.ts";
 import type { Delivery } from "../replay/result-sequencer.ts";
 import type { Outcome } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
@@ -218,15 +220,20 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     warn(this.#attempt, text, { reason: "question-held-back" });
   }
 
-  hasResult(): boolean {
+  findResult(key: string): string | undefined {
     this.#findResults();
-    return this.#ready.length > 0;
+    const ready = this.#ready[this.#indexOfResult(key)];
+    return ready && resultKey(ready);
   }
 
-  async takeResult(): Promise<Delivery> {
+  #indexOfResult(key: string): number {
     if (!this.#isSorted) this.#ready.sort((a, b) => b.position - a.position);
     this.#isSorted = true;
-    const ready = this.#ready.pop()!;
+    return this.#ready.findLastIndex((ready) => key === childKey || key === resultKey(ready));
+  }
+
+  async takeResult(key: string): Promise<Delivery> {
+    const ready = this.#ready.splice(this.#indexOfResult(key), 1)[0]!;
     const result = await ready.result;
     const deliver = () => {
       const usage = ready.child.end?.usage;
@@ -359,4 +366,9 @@ function hasFinished(replay: AttemptReplay | undefined): boolean {
 function unanswerableError(graph: string): AgentmaticError {
   const text = `A child run of graph "${graph}" called interrupt(), but its parent cannot be resumed; use compile({ checkpointer })`;
   return new AgentmaticError("FailedPrecondition", text);
+}
+
+/** A child that replaces a failed one in a retry must not take the failure's turn. */
+function resultKey({ child }: FoundChild): string {
+  return `${childKey}#${child.start.key.slice(-12)}${child.end?.status === "succeeded" ? "" : "-failed"}`;
 }

@@ -32,6 +32,8 @@ interface Failure {
 
 /** The failed durable calls and subgraphs of one task attempt, in order. */
 export class FailureLog {
+  /** The ID of the call or subgraph that failed last. It also covers the branches that continue after the attempt has failed. */
+  lastId: string | undefined;
   #failures: Failure[] = [];
   /** How many of the failures the attempt has continued past. */
   #handled = 0;
@@ -39,17 +41,13 @@ export class FailureLog {
   #storeOrder: (() => Promise<void>) | undefined;
   #closed = false;
 
-  /** The ID of the call or subgraph that failed last. */
-  get lastId(): string | undefined {
-    return this.#failures.at(-1)?.id;
-  }
-
   /** Resolves once the writes that `persist` started are stored. */
   get persisting(): Promise<unknown> | undefined {
     return this.#persisting;
   }
 
   add(failure: Failure): void {
+    this.lastId = failure.id;
     if (!this.#closed) this.#failures.push(failure);
   }
 

@@ -5,11 +5,19 @@
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { StoredList } from "./stored-list.ts";
 
-/** Stands for the next result of a child. The child log has the order of those. */
+/** Stands for the next result of a child. Release 0.3 reads only this entry, which follows the one that names the child. */
 export const childKey = "child";
+
+export function isChildKey(key: string): boolean {
+  return key === childKey || key.startsWith(`${childKey}#`);
+}
 
 /** Marks the point at which plain I/O led to a call. It is followed by the number of calls up to that one. */
 const callPrefix = "call";
+
+/** Precedes a result that follows a failed branch. It is followed by the positions that each kind of call had reached. */
+const positionsPrefix = "at:";
+const kinds = ["task", "subgraph", "wait"] as const;
 
 export interface PendingResults {
   /** Whether the result is ready to be delivered. */
@@ -23,6 +31,11 @@ export interface PendingResults {
 }
 
 export class ResultOrder {
+  /**
+   * Whether a call has failed while others were running. In a retry it may succeed, so that its branch competes with the others
+   * again and leaves out its cleanup. The order and the positions of the others are therefore stored even if only one is left.
+   */
+  hasFailedBranch = false;
   readonly #attempt: TaskAttempt;
   readonly #stored: StoredList<string>;
   /** The results that were missing at their turn, as after plain I/O. They are already in the stored order. */
@@ -51,23 +64,37 @@ export class ResultOrder {
     const first = results.first();
     if (first === undefined) return undefined;
     // Without plain I/O, a skipped result has moved for good, as that of a `finally` block does. Its new turn has to be stored.
-    if (first !== childKey && this.#skipped.delete(first) && this.#attempt.timing.hasPlainIo)
+    if (!isChildKey(first) && this.#skipped.delete(first) && this.#attempt.timing.hasPlainIo)
       return { key: first, isStored: true };
     while (this.isReplaying) {
       const key = this.#stored.items[this.#cursor]!;
       if (!results.has(key) && (results.expects(key) || (this.#isBehindPlainIo(key) && results.waitForPlainIo())))
         return undefined;
-      this.#cursor++;
-      if (results.has(key)) return { key, isStored: true };
+      const previous = this.#stored.items[this.#cursor - 1];
+      this.#cursor += isChildKey(key) && key !== childKey ? 2 : 1;
+      if (results.has(key)) {
+        this.#restorePositions(previous);
+        return { key, isStored: true };
+      }
       this.#skipped.add(key);
     }
-    this.#unstored.push(first);
+    const { positions, timing } = this.#attempt;
+    if (this.hasFailedBranch && !timing.hasPlainIo)
+      this.#unstored.push(positionsPrefix + kinds.map((kind) => positions[kind]).join());
+    this.#unstored.push(first, ...(isChildKey(first) ? [childKey] : []));
     return { key: first, isStored: false };
   }
 
   /** Notes a call that follows plain I/O. */
   onDelayedCall(): void {
     if (!this.isReplaying) this.#unstored.push(callPrefix + this.#attempt.timing.callCount);
+  }
+
+  #restorePositions(entry: string | undefined): void {
+    const { positions, timing } = this.#attempt;
+    if (!entry?.startsWith(positionsPrefix) || timing.hasPlainIo) return;
+    const stored = entry.slice(positionsPrefix.length).split(",").map(Number);
+    for (const [index, kind] of kinds.entries()) positions[kind] = Math.max(positions[kind], stored[index]!);
   }
 
   #isBehindPlainIo(key: string): boolean {

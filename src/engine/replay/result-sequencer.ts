@@ -4,7 +4,7 @@
  */
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { RestartedCalls } from "./restarted-calls.ts";
-import { childKey, type PendingResults, ResultOrder } from "./result-order.ts";
+import { childKey, isChildKey, type PendingResults, ResultOrder } from "./result-order.ts";
 
 /** A result that has been read, and can be passed to the function without delay. */
 export interface Delivery {
@@ -18,8 +18,9 @@ export interface ChildResults {
   readonly isBusy: boolean;
   /** Whether any result is still to be delivered. */
   readonly hasUndelivered: boolean;
-  hasResult(): boolean;
-  takeResult(): Promise<Delivery>;
+  /** Returns the key of the earliest result that is ready and has this key. `childKey` stands for any. */
+  findResult(key: string): string | undefined;
+  takeResult(key: string): Promise<Delivery>;
 }
 
 export interface SequencerListener {
@@ -147,16 +148,16 @@ export class ResultSequencer {
         this.#listener.onIdle();
         continue;
       }
-      const isChild = next.key === childKey;
-      const delivery = isChild ? await this.children!.takeResult() : this.#held.get(next.key)!;
+      const isChild = isChildKey(next.key);
+      const delivery = isChild ? await this.children!.takeResult(next.key) : this.#held.get(next.key)!;
       if (!isChild) this.#held.delete(next.key);
       this.#deliver(delivery, isChild);
       const hasRivals = this.#undelivered > 0 || (!isChild && this.children?.hasUndelivered);
-      this.#restarted?.onDelivered(
-        withoutOutcome(next.key),
-        this.#undelivered > 0 || this.children?.hasUndelivered === true,
-      );
-      if (hasRivals && !next.isStored) this.#storeOrderWithNextCall();
+      const isConcurrent = hasRivals || this.children?.hasUndelivered === true;
+      const key = withoutOutcome(next.key);
+      this.#restarted?.onDelivered(isChild ? childKey : key, isConcurrent);
+      this.#order.hasFailedBranch ||= isConcurrent && key !== next.key;
+      if ((hasRivals || this.#order.hasFailedBranch) && !next.isStored) this.#storeOrderWithNextCall();
     }
     this.#isRunning = false;
   }
@@ -180,18 +181,21 @@ export class ResultSequencer {
   }
 
   #firstInRestart(restarted: RestartedCalls): string | undefined {
-    const ready = [...this.#held.keys(), ...(this.children?.hasResult() ? [childKey] : [])];
+    const child = this.children?.findResult(childKey);
+    const ready = [...this.#held.keys(), ...(child ? [childKey] : [])];
     const running = [...this.#running, ...(this.children?.isBusy ? [childKey] : [])];
-    return ready.length > 0 ? ready[restarted.chooseResult(ready.map(withoutOutcome), running)] : undefined;
+    const key = ready.length > 0 ? ready[restarted.chooseResult(ready.map(withoutOutcome), running)] : undefined;
+    return key === childKey ? child : key;
   }
 
   readonly #pending: PendingResults = {
     waitForPlainIo: () => this.#waitForPlainIo(),
-    has: (key) => (key === childKey ? this.children?.hasResult() === true : this.#held.has(key)),
-    expects: (key) => (key === childKey ? this.children?.isBusy === true : this.#running.has(key)),
+    has: (key) => (isChildKey(key) ? this.children?.findResult(key) !== undefined : this.#held.has(key)),
+    expects: (key) => (isChildKey(key) ? this.children?.isBusy === true : this.#running.has(key)),
     first: () => {
       if (this.#restarted?.hasOrder && !this.#order.isReplaying) return this.#firstInRestart(this.#restarted);
-      if (this.children?.hasResult()) return childKey;
+      const child = this.children?.findResult(childKey);
+      if (child) return child;
       // A child that has ended wins a race against a wait, as it may already have done in an earlier execution.
       for (const key of this.#held.keys()) if (!this.children?.isBusy || !key.startsWith("wait")) return key;
       return undefined;
