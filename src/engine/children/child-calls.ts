@@ -168,7 +168,7 @@ export class ChildCalls {
     const checking = this.#writer.checkReceipts(log);
     if (checking) await checking;
     const unrepeated = this.#unrepeatedAt(log, site);
-    const key = this.#skipFailedAttempts(legacyKey && log.state.byKey.has(legacyKey) ? legacyKey : firstKey);
+    const key = this.#skipFailedAttempts(log, legacyKey && log.state.byKey.has(legacyKey) ? legacyKey : firstKey);
     const known = log.state.byKey.get(key);
     if (known) {
       if (unrepeated.children.delete(known) && unrepeated.children.size === 0) unrepeated.emptied.resolve(true);
@@ -198,10 +198,16 @@ export class ChildCalls {
     return `${hashJson([taskKeyOf(node), "start", graph, input, context ? stringifyTagged(context, "context") : ""], 24)}.0`;
   }
 
-  /** Under a retry policy, a new child takes the place of each one that has failed an attempt of the task. */
-  #skipFailedAttempts(firstKey: string): string {
+  /**
+   * Under a retry policy, a new child takes the place of each one that has failed an attempt of the task. A replay repeats those
+   * failures, which counts the attempts, until a replacement has succeeded. The stored calls of other branches then depend on it.
+   */
+  #skipFailedAttempts({ state: { byKey } }: ChildLog, firstKey: string): string {
+    const replace = (key: string) => hashJson([key, "retry"], 24);
+    for (let key = firstKey; byKey.has(key); key = replace(key))
+      if (byKey.get(key)!.end?.status === "succeeded") return key;
     let key = firstKey;
-    while (this.#writer.uncaughtKeys.has(key)) key = hashJson([key, "retry"], 24);
+    while (this.#writer.uncaughtKeys.has(key)) key = replace(key);
     return key;
   }
 

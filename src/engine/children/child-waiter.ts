@@ -14,7 +14,7 @@ import type { AwaitedChildRuns } from "../replay/attempt-ending.ts";
 import { type AttemptReplay, rejected, replayOf } from "../replay/attempt-replay.ts";
 import { ObservedPromise } from "../replay/observed-promise.ts";
 import { warn } from "../replay/replay-problems.ts";
-import { childKey } from "../replay/result-order.ts";
+import { childKey, failedSuffix } from "../replay/result-order.ts";
 import type { Delivery } from "../replay/result-sequencer.ts";
 import type { Outcome } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
@@ -98,7 +98,11 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
   }
 
   get hasUndelivered(): boolean {
-    return this.#waiting.size + this.#ready.length + this.#operations.size + this.#deferred.length > 0;
+    return this.undeliveredCount > 0;
+  }
+
+  get undeliveredCount(): number {
+    return this.#waiting.size + this.#ready.length + this.#operations.size + this.#deferred.length;
   }
 
   get isInterleaved(): boolean {
@@ -370,5 +374,5 @@ function unanswerableError(graph: string): AgentmaticError {
 
 /** A child that replaces a failed one in a retry must not take the failure's turn. */
 function resultKey({ child }: FoundChild): string {
-  return `${childKey}#${child.start.key.slice(-12)}${child.end?.status === "succeeded" ? "" : "-failed"}`;
+  return `${childKey}#${child.start.key.slice(-12)}${child.end?.status === "succeeded" ? "" : failedSuffix}`;
 }

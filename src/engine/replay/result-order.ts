@@ -12,6 +12,8 @@ export function isChildKey(key: string): boolean {
   return key === childKey || key.startsWith(`${childKey}#`);
 }
 
+export const failedSuffix = "-failed";
+
 /** Marks the point at which plain I/O led to a call. It is followed by the number of calls up to that one. */
 const callPrefix = "call";
 
@@ -26,6 +28,8 @@ export interface PendingResults {
   expects(key: string): boolean;
   /** Called if plain I/O has yet to lead to a stored call. Returns whether results should still wait for it. */
   waitForPlainIo(): boolean;
+  /** Whether more than one result is still to be delivered. */
+  hasRivals(): boolean;
   /** The result to deliver if no stored order applies. */
   first(): string | undefined;
 }
@@ -35,18 +39,25 @@ export class ResultOrder {
    * Whether a call has failed while others were running. In a retry it may succeed, so that its branch competes with the others
    * again and leaves out its cleanup. The order and the positions of the others are therefore stored even if only one is left.
    */
-  hasFailedBranch = false;
+  hasFailedBranch: boolean;
+  /** The latest positions in the stored order, until the first new result. */
+  #lastPositions: string | undefined;
   readonly #attempt: TaskAttempt;
   readonly #stored: StoredList<string>;
   /** The results that were missing at their turn, as after plain I/O. They are already in the stored order. */
   readonly #skipped: Set<string> = new Set();
   /** The results that were delivered after the stored ones. */
   #unstored: string[] = [];
+  /** The last entry of each result. An execution that gave a result a new turn has passed over its earlier ones. */
+  readonly #lastEntries: ReadonlyMap<string, number>;
   #cursor = 0;
 
   constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
     this.#stored = StoredList.open(attempt, "order");
+    this.#lastPositions = this.#stored.items.findLast((entry) => entry.startsWith(positionsPrefix));
+    this.hasFailedBranch = this.#lastPositions !== undefined;
+    this.#lastEntries = new Map(this.#stored.items.map((key, index) => [key, index]));
   }
 
   get isReplaying(): boolean {
@@ -68,6 +79,11 @@ export class ResultOrder {
       return { key: first, isStored: true };
     while (this.isReplaying) {
       const key = this.#stored.items[this.#cursor]!;
+      // Several calls may await one child.
+      if (!isChildKey(key) && this.#lastEntries.get(key)! > this.#cursor) {
+        this.#cursor++;
+        continue;
+      }
       if (!results.has(key) && (results.expects(key) || (this.#isBehindPlainIo(key) && results.waitForPlainIo())))
         return undefined;
       const previous = this.#stored.items[this.#cursor - 1];
@@ -78,9 +94,9 @@ export class ResultOrder {
       }
       this.#skipped.add(key);
     }
-    const { positions, timing } = this.#attempt;
-    if (this.hasFailedBranch && !timing.hasPlainIo)
-      this.#unstored.push(positionsPrefix + kinds.map((kind) => positions[kind]).join());
+    const hasRivals = results.hasRivals();
+    this.hasFailedBranch ||= hasRivals && first.endsWith(failedSuffix);
+    if (this.hasFailedBranch && !this.#attempt.timing.hasPlainIo) this.#addPositions(hasRivals);
     this.#unstored.push(first, ...(isChildKey(first) ? [childKey] : []));
     return { key: first, isStored: false };
   }
@@ -88,6 +104,17 @@ export class ResultOrder {
   /** Notes a call that follows plain I/O. */
   onDelayedCall(): void {
     if (!this.isReplaying) this.#unstored.push(callPrefix + this.#attempt.timing.callCount);
+  }
+
+  /** The last stored calls may have handled a failure that has not recurred. Only the failed branch itself may repeat them. */
+  #addPositions(hasRivals: boolean): void {
+    const { positions, options, taskId } = this.#attempt;
+    if (hasRivals && this.#lastPositions) {
+      this.#restorePositions(this.#lastPositions);
+      while (options.calls.stored(`${taskId}/${positions.task}`)) positions.task++;
+    }
+    this.#lastPositions = undefined;
+    this.#unstored.push(positionsPrefix + kinds.map((kind) => positions[kind]).join());
   }
 
   #restorePositions(entry: string | undefined): void {

@@ -4,7 +4,7 @@
  */
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { RestartedCalls } from "./restarted-calls.ts";
-import { childKey, isChildKey, type PendingResults, ResultOrder } from "./result-order.ts";
+import { childKey, failedSuffix, isChildKey, type PendingResults, ResultOrder } from "./result-order.ts";
 
 /** A result that has been read, and can be passed to the function without delay. */
 export interface Delivery {
@@ -18,6 +18,7 @@ export interface ChildResults {
   readonly isBusy: boolean;
   /** Whether any result is still to be delivered. */
   readonly hasUndelivered: boolean;
+  readonly undeliveredCount: number;
   /** Returns the key of the earliest result that is ready and has this key. `childKey` stands for any. */
   findResult(key: string): string | undefined;
   takeResult(key: string): Promise<Delivery>;
@@ -103,7 +104,7 @@ export class ResultSequencer {
     if (this.#undelivered > 1) this.#isLegacy ??= this.#order.isMissing;
     if (this.#isLegacy || this.isOver) this.#deliver(delivery);
     // A call that failed may succeed in a retry, and then takes a new turn.
-    else this.#held.set(hasFailed ? `${key}-failed` : key, delivery);
+    else this.#held.set(hasFailed ? key + failedSuffix : key, delivery);
     this.wake();
   }
 
@@ -154,9 +155,7 @@ export class ResultSequencer {
       this.#deliver(delivery, isChild);
       const hasRivals = this.#undelivered > 0 || (!isChild && this.children?.hasUndelivered);
       const isConcurrent = hasRivals || this.children?.hasUndelivered === true;
-      const key = withoutOutcome(next.key);
-      this.#restarted?.onDelivered(isChild ? childKey : key, isConcurrent);
-      this.#order.hasFailedBranch ||= isConcurrent && key !== next.key;
+      this.#restarted?.onDelivered(isChild ? childKey : withoutOutcome(next.key), isConcurrent);
       if ((hasRivals || this.#order.hasFailedBranch) && !next.isStored) this.#storeOrderWithNextCall();
     }
     this.#isRunning = false;
@@ -192,6 +191,7 @@ export class ResultSequencer {
     waitForPlainIo: () => this.#waitForPlainIo(),
     has: (key) => (isChildKey(key) ? this.children?.findResult(key) !== undefined : this.#held.has(key)),
     expects: (key) => (isChildKey(key) ? this.children?.isBusy === true : this.#running.has(key)),
+    hasRivals: () => this.#undelivered + (this.children?.undeliveredCount ?? 0) > 1,
     first: () => {
       if (this.#restarted?.hasOrder && !this.#order.isReplaying) return this.#firstInRestart(this.#restarted);
       const child = this.children?.findResult(childKey);
@@ -204,5 +204,5 @@ export class ResultSequencer {
 }
 
 function withoutOutcome(key: string): string {
-  return key.replace(/-failed$/, "");
+  return key.endsWith(failedSuffix) ? key.slice(0, -failedSuffix.length) : key;
 }

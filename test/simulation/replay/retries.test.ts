@@ -95,8 +95,8 @@ async function check(seed: number): Promise<string | undefined> {
     const { outcome, writes } = await drive(world, build, [], { seed, answers, crashes });
     const error = outcome && "error" in outcome ? String(outcome.error) : undefined;
     const hasRepeated = round === 0 && new Set(effects).size < effects.length;
-    // A cleanup that the retry leaves out is another path through the program.
-    const isRefused = isStrict && text.includes("withCleanup") && /replay/.test(error ?? "");
+    // A strict graph may refuse a cleanup that the retry leaves out, and a question under `allSettled`.
+    const isRefused = isStrict && /withCleanup|settled.*\bask/.test(text) && /replay/.test(error ?? "");
     if (hasRepeated || !(isRefused || isDeepStrictEqual(outcome, expected)))
       return `AGENTMATIC_TEST_SEED=${seed}, round ${round}\n${text}\ngot ${error ?? JSON.stringify(outcome)} after ${effects}`;
     crashes = [{ write: 1 + Math.floor(random() * writes), when: "after" }];
