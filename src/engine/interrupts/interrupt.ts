@@ -9,8 +9,8 @@ import { validateResumeValue } from "./resume-validation.ts";
 import { interruptId } from "./resume-values.ts";
 
 export interface InterruptLocation {
-  /** The ID that the interrupt had in the first attempt of its parent task. */
-  readonly firstId: string;
+  /** Where the interrupt was in the first attempt of its parent task. */
+  readonly first: { readonly taskId: string; readonly index: number };
   readonly taskId: string;
   /** The position of this interrupt among the task's interrupts. */
   readonly index: number;
@@ -72,8 +72,9 @@ export function resumeOrInterrupt<Answer>(
 }
 
 /** An interrupt that was resumed in the first attempt of its parent task keeps that ID, and is not raised again. */
-export function resolveInterruptId({ scope, firstId, taskId, index }: InterruptLocation): string {
-  return scope.resumeValues.has(firstId) ? firstId : interruptId(taskId, index);
+export function resolveInterruptId({ scope, first, taskId, index }: InterruptLocation, offset = 0): string {
+  const firstId = interruptId(first.taskId, first.index + offset);
+  return scope.resumeValues.has(firstId) ? firstId : interruptId(taskId, index + offset);
 }
 
 function newDeadline({ scope }: InterruptSite, timeoutMs: number | undefined): Interrupt["wait"] {

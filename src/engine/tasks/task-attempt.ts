@@ -235,7 +235,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     const first = locate(contextOwner.firstTaskId, owner.firstTaskId, owner.#firstSlot("wait", slot));
     return {
       scope: this.options.scope,
-      firstId: interruptId(first.taskId, first.index),
+      first,
       ...locate(contextOwner.taskId, owner.taskId, slot),
     };
   }
@@ -298,7 +298,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   get #approvalLocation(): InterruptLocation {
     return {
       scope: this.options.scope,
-      firstId: interruptId(this.firstTaskId, this.#approvalIndex),
+      first: { taskId: this.firstTaskId, index: this.#approvalIndex },
       taskId: this.taskId,
       index: this.#approvalIndex,
     };

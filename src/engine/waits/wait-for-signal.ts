@@ -21,13 +21,13 @@ export async function waitForSignalDurably<Payload>(
   const { waits, resumeValues, ports, runId } = site.scope;
   if (!waits) throw invalid("checkpointer", "is required by waitForSignal(); use compile({ checkpointer })");
   let untilMs = timeoutMs === undefined ? undefined : wakeTimeAfter("waitForSignal: timeoutMs", timeoutMs, ports.clock);
-  for (let { index } = site; ; index += discardOffset) {
-    const id = resolveInterruptId({ ...site, index });
+  for (let offset = 0; ; offset += discardOffset) {
+    const id = resolveInterruptId(site, offset);
     const stored = waits.find(id);
     if (stored && stored.wait.signal !== name) throw changedWaitError(name);
     if (stored) untilMs = stored.wait.untilMs;
     if (!resumeValues.has(id)) {
-      if (index !== site.index && !stored)
+      if (offset > 0 && !stored)
         ports.logger.log("warn", "Discarded a signal that does not match its schema", { runId, node: site.node });
       const limit = untilMs === undefined ? {} : { untilMs };
       const value = { type: "signal", name, ...limit };
