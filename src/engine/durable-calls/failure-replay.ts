@@ -40,8 +40,6 @@ export class FailureLog {
   #persisting: Promise<unknown> | undefined;
   #storeOrder: (() => Promise<void>) | undefined;
   #closed = false;
-  /** The failures that the attempt had not continued past when it failed, and those of its other branches since. */
-  #unhandled: Failure[] = [];
 
   /** Resolves once the writes that `persist` started are stored. */
   get persisting(): Promise<unknown> | undefined {
@@ -50,13 +48,7 @@ export class FailureLog {
 
   add(failure: Failure): void {
     this.lastId = failure.id;
-    (this.#closed ? this.#unhandled : this.#failures).push(failure);
-  }
-
-  /** Notes that a failure has led straight to a call. A branch that outlives its failed attempt must take that path in the retry too. */
-  onHandled(thrown: unknown): void {
-    const index = this.#unhandled.findIndex((failure) => failure.thrown === thrown);
-    if (index >= 0) this.waitBeforeNextCall(this.#unhandled.splice(index, 1)[0]!.store(true));
+    if (!this.#closed) this.#failures.push(failure);
   }
 
   /** Adds a write to the next `persist`. Like a caught failure, the order of results decides which calls follow. */
@@ -105,9 +97,6 @@ export class FailureLog {
     const retried = failures.filter((failure, index) =>
       index < this.#handled ? causes.has(failure.thrown) : failure.wasStored,
     );
-    this.#unhandled = failures
-      .slice(this.#handled)
-      .filter((failure) => !failure.wasStored && !causes.has(failure.thrown));
     await persisting;
     await Promise.all(retried.map(({ store }) => store(false)));
   }

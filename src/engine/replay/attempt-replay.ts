@@ -71,8 +71,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** The signal waits that received a signal after they had lost a race. */
   readonly #signalledLosers: { readonly hasLostRace: boolean }[] = [];
   #waitCount = 0;
-  /** The latest failure that the function has received, with the number of results up to it. */
-  #lastFailure: { readonly thrown: unknown; readonly resultCount: number } | undefined;
   /** The ID of the first task that has read this attempt's idempotency key. */
   #keyReader: string | undefined;
 
@@ -94,6 +92,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     });
     this.#identifier = new CallIdentifier(attempt, this.#problems, {
       atTurnEnd: (step) => this.sequencer.atTurnEnd(step),
+      hasRetriedBranch: () => this.sequencer.hasRetriedBranch,
       identifierOf: (other) => replayOf(other).#identifier,
       isAmongChildren: () => this.ending.children?.isInterleaved === true,
     });
@@ -218,8 +217,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
 
   #onCall(): void {
     this.#attempt.timing.onCall();
-    if (this.#lastFailure?.resultCount === this.sequencer.deliveredCount && !this.#attempt.isOver)
-      this.#attempt.failures.onHandled(this.#lastFailure.thrown);
     this.ending.onProgress();
     this.sequencer.wake();
   }
@@ -286,7 +283,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         }
         deliver(true, () => {
           this.ending.onFailure(thrown);
-          this.#lastFailure = { thrown, resultCount: this.sequencer.deliveredCount };
           result.reject(this.#problems.isStrict ? replaceByStoredForm(thrown) : thrown);
         });
       },

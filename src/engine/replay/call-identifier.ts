@@ -15,6 +15,7 @@ import { BorrowedPositions } from "./borrowed-positions.ts";
 import { TaskCaches } from "./caches/task-caches.ts";
 import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts";
 import { CallSite } from "./call-site.ts";
+import { DisplacedTasks } from "./displaced-tasks.ts";
 import { LateCalls } from "./late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
 
@@ -22,6 +23,7 @@ export type Identity = CallIdentity<TaskAttempt>;
 
 export interface IdentifierHost extends MatcherHost {
   atTurnEnd(step: () => void): void;
+  hasRetriedBranch(): boolean;
   identifierOf(attempt: TaskAttempt): CallIdentifier;
 }
 
@@ -33,6 +35,7 @@ export class CallIdentifier {
   readonly #host: IdentifierHost;
   readonly borrowed: BorrowedPositions;
   readonly #matchers: Partial<Record<CallKind, CallMatcher>> = {};
+  #displaced: DisplacedTasks | undefined;
   #callsThroughOuterContext = 0;
 
   constructor(attempt: TaskAttempt, problems: ReplayProblems, host: IdentifierHost) {
@@ -60,6 +63,8 @@ export class CallIdentifier {
     const late = this.late.find(call) ?? this.#addIfLate(call);
     if (late instanceof Promise) return late.then(startAt);
     if (late !== undefined) return startAt(late);
+    const displaced = this.#findDisplaced(call);
+    if (displaced !== undefined) return startAt(displaced);
     if (call.kind === "task" && !this.late.isPastQuestion && this.caches.align(call, reuse)) return undefined;
     const startAtPosition = (matched?: CallSignature, reserved?: number) =>
       start({
@@ -115,6 +120,12 @@ export class CallIdentifier {
     // A label would give a subgraph with `checkpointer: true` a new, empty state.
     const position = call.sharesState ? this.#takePosition(call).slot : this.borrowed.takeLegacyPosition(call);
     return this.late.add(call, position as number | undefined);
+  }
+
+  #findDisplaced(call: Call): number | undefined {
+    if (call.kind !== "task" || this.#attempt.timing.hasPlainIo || !this.#host.hasRetriedBranch()) return undefined;
+    this.#displaced ??= new DisplacedTasks(this.#attempt, this.#problems);
+    return this.#displaced.align(call);
   }
 
   #takePosition(call: Call): Identity {

@@ -17,9 +17,8 @@ export const failedSuffix = "-failed";
 /** Marks the point at which plain I/O led to a call. It is followed by the number of calls up to that one. */
 const callPrefix = "call";
 
-/** Precedes a result that follows a failed branch. It is followed by the positions that each kind of call had reached. */
-const positionsPrefix = "at:";
-const kinds = ["task", "subgraph", "wait"] as const;
+/** Precedes the first failure that had rivals. */
+const failedBranchMark = "failed-branch";
 
 export interface PendingResults {
   /** Whether the result is ready to be delivered. */
@@ -28,6 +27,8 @@ export interface PendingResults {
   expects(key: string): boolean;
   /** Called if plain I/O has yet to lead to a stored call. Returns whether results should still wait for it. */
   waitForPlainIo(): boolean;
+  /** Likewise, for a retried call. The wait has a limit, because that call may itself need a later result. */
+  waitForRetry(): boolean;
   /** Whether more than one result is still to be delivered. */
   hasRivals(): boolean;
   /** The result to deliver if no stored order applies. */
@@ -37,11 +38,11 @@ export interface PendingResults {
 export class ResultOrder {
   /**
    * Whether a call has failed while others were running. In a retry it may succeed, so that its branch competes with the others
-   * again and leaves out its cleanup. The order and the positions of the others are therefore stored even if only one is left.
+   * again. Their order is therefore stored even if only one is left.
    */
   hasFailedBranch: boolean;
-  /** The latest positions in the stored order, until the first new result. */
-  #lastPositions: string | undefined;
+  /** Whether this execution has passed over such a failure. */
+  hasRetriedBranch = false;
   readonly #attempt: TaskAttempt;
   readonly #stored: StoredList<string>;
   /** The results that were missing at their turn, as after plain I/O. They are already in the stored order. */
@@ -55,8 +56,7 @@ export class ResultOrder {
   constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
     this.#stored = StoredList.open(attempt, "order");
-    this.#lastPositions = this.#stored.items.findLast((entry) => entry.startsWith(positionsPrefix));
-    this.hasFailedBranch = this.#lastPositions !== undefined;
+    this.hasFailedBranch = this.#stored.items.includes(failedBranchMark);
     this.#lastEntries = new Map(this.#stored.items.map((key, index) => [key, index]));
   }
 
@@ -81,22 +81,22 @@ export class ResultOrder {
       const key = this.#stored.items[this.#cursor]!;
       // Several calls may await one child.
       if (!isChildKey(key) && this.#lastEntries.get(key)! > this.#cursor) {
+        this.hasRetriedBranch ||= this.hasFailedBranch && key.endsWith(failedSuffix);
         this.#cursor++;
         continue;
       }
       if (!results.has(key) && (results.expects(key) || (this.#isBehindPlainIo(key) && results.waitForPlainIo())))
         return undefined;
-      const previous = this.#stored.items[this.#cursor - 1];
+      if (this.#mayFailAgain(key, results) && results.waitForRetry()) return undefined;
       this.#cursor += isChildKey(key) && key !== childKey ? 2 : 1;
-      if (results.has(key)) {
-        this.#restorePositions(previous);
-        return { key, isStored: true };
-      }
+      if (results.has(key)) return { key, isStored: true };
+      this.hasRetriedBranch ||= this.hasFailedBranch && key.endsWith(failedSuffix);
       this.#skipped.add(key);
     }
-    const hasRivals = results.hasRivals();
-    this.hasFailedBranch ||= hasRivals && first.endsWith(failedSuffix);
-    if (this.hasFailedBranch && !this.#attempt.timing.hasPlainIo) this.#addPositions(hasRivals);
+    if (!this.hasFailedBranch && first.endsWith(failedSuffix) && results.hasRivals()) {
+      this.hasFailedBranch = true;
+      this.#unstored.push(failedBranchMark);
+    }
     this.#unstored.push(first, ...(isChildKey(first) ? [childKey] : []));
     return { key: first, isStored: false };
   }
@@ -106,22 +106,12 @@ export class ResultOrder {
     if (!this.isReplaying) this.#unstored.push(callPrefix + this.#attempt.timing.callCount);
   }
 
-  /** The last stored calls may have handled a failure that has not recurred. Only the failed branch itself may repeat them. */
-  #addPositions(hasRivals: boolean): void {
-    const { positions, options, taskId } = this.#attempt;
-    if (hasRivals && this.#lastPositions) {
-      this.#restorePositions(this.#lastPositions);
-      while (options.calls.stored(`${taskId}/${positions.task}`)) positions.task++;
-    }
-    this.#lastPositions = undefined;
-    this.#unstored.push(positionsPrefix + kinds.map((kind) => positions[kind]).join());
-  }
-
-  #restorePositions(entry: string | undefined): void {
-    const { positions, timing } = this.#attempt;
-    if (!entry?.startsWith(positionsPrefix) || timing.hasPlainIo) return;
-    const stored = entry.slice(positionsPrefix.length).split(",").map(Number);
-    for (const [index, kind] of kinds.entries()) positions[kind] = Math.max(positions[kind], stored[index]!);
+  /** Whether a failure led to a stored task, such as a fallback, and the failed call is running again. */
+  #mayFailAgain(key: string, results: PendingResults): boolean {
+    const { options, taskId, positions } = this.#attempt;
+    const call = key.slice(0, -failedSuffix.length);
+    if (!this.hasFailedBranch || !key.endsWith(failedSuffix) || !results.expects(call)) return false;
+    return options.calls.stored(`${taskId}/${positions.task}`)?.turn === call;
   }
 
   #isBehindPlainIo(key: string): boolean {

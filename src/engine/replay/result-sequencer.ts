@@ -30,7 +30,7 @@ export interface SequencerListener {
   onIdle(): void;
 }
 
-/** How long results wait for a call that the replay should reach after plain I/O. */
+/** How long results wait for a call that the replay should reach after plain I/O, or that may fail again. */
 const maxPlainIoMs = 60_000;
 
 export class ResultSequencer {
@@ -61,6 +61,11 @@ export class ResultSequencer {
 
   get isOver(): boolean {
     return this.#attempt.isAbandoned || this.#attempt.options.scope.cancellation.stopped;
+  }
+
+  /** See `ResultOrder.hasRetriedBranch`. */
+  get hasRetriedBranch(): boolean {
+    return this.#order.hasRetriedBranch;
   }
 
   /** Whether a call is waiting for the end of the turn. */
@@ -169,9 +174,9 @@ export class ResultSequencer {
     this.#listener.onTurn(turn);
   }
 
-  #waitForPlainIo(): boolean {
+  #holdResults(): boolean {
     const { options } = this.#attempt;
-    if (!this.children || this.#hasIoTimedOut) return false;
+    if (this.#hasIoTimedOut) return false;
     this.#cancelIoTimer ??= options.scope.ports.timers.after(maxPlainIoMs, () => {
       this.#hasIoTimedOut = true;
       this.wake();
@@ -188,7 +193,8 @@ export class ResultSequencer {
   }
 
   readonly #pending: PendingResults = {
-    waitForPlainIo: () => this.#waitForPlainIo(),
+    waitForPlainIo: () => this.children !== undefined && this.#holdResults(),
+    waitForRetry: () => this.#holdResults(),
     has: (key) => (isChildKey(key) ? this.children?.findResult(key) !== undefined : this.#held.has(key)),
     expects: (key) => (isChildKey(key) ? this.children?.isBusy === true : this.#running.has(key)),
     hasRivals: () => this.#undelivered + (this.children?.undeliveredCount ?? 0) > 1,
