@@ -92,7 +92,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     });
     this.#identifier = new CallIdentifier(attempt, this.#problems, {
       atTurnEnd: (step) => this.sequencer.atTurnEnd(step),
-      hasRetriedBranch: () => this.sequencer.hasRetriedBranch,
+      branches: this.sequencer,
       identifierOf: (other) => replayOf(other).#identifier,
       isAmongChildren: () => this.ending.children?.isInterleaved === true,
     });

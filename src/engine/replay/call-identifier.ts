@@ -15,7 +15,7 @@ import { BorrowedPositions } from "./borrowed-positions.ts";
 import { TaskCaches } from "./caches/task-caches.ts";
 import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts";
 import { CallSite } from "./call-site.ts";
-import { DisplacedTasks } from "./displaced-tasks.ts";
+import { DisplacedTasks, type FailedBranches } from "./displaced-tasks.ts";
 import { LateCalls } from "./late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
 
@@ -23,7 +23,7 @@ export type Identity = CallIdentity<TaskAttempt>;
 
 export interface IdentifierHost extends MatcherHost {
   atTurnEnd(step: () => void): void;
-  hasRetriedBranch(): boolean;
+  readonly branches: FailedBranches;
   identifierOf(attempt: TaskAttempt): CallIdentifier;
 }
 
@@ -123,8 +123,10 @@ export class CallIdentifier {
   }
 
   #findDisplaced(call: Call): number | undefined {
-    if (call.kind !== "task" || this.#attempt.timing.hasPlainIo || !this.#host.hasRetriedBranch()) return undefined;
-    this.#displaced ??= new DisplacedTasks(this.#attempt, this.#problems);
+    if (call.kind !== "task" || this.#attempt.timing.hasPlainIo) return undefined;
+    const { branches } = this.#host;
+    if (!branches.hasRetriedBranch && !branches.isHandlingFailure) return undefined;
+    this.#displaced ??= new DisplacedTasks(this.#attempt, this.#problems, branches);
     return this.#displaced.align(call);
   }
 

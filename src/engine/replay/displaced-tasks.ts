@@ -8,42 +8,91 @@
  * limiter's next call and the calls after `Promise.allSettled`, which follow whichever result comes. A task that was passed keeps its
  * position for a later, equal call.
  */
-import { hashArguments, type StoredCall } from "../durable-calls/call-signature.ts";
+import { hashArguments } from "../durable-calls/call-signature.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
+import { StoredList } from "./stored-list.ts";
+
+export interface FailedBranches {
+  /** See `ResultOrder.hasRetriedBranch`. */
+  readonly hasRetriedBranch: boolean;
+  /** Whether the function is reacting to the failure of one of several branches. */
+  readonly isHandlingFailure: boolean;
+}
+
+interface EarlierTask {
+  readonly position: number;
+  readonly name: string;
+  /** A hash of the arguments, if it is known. */
+  readonly args: string | undefined;
+  readonly turn: string | undefined;
+}
 
 export class DisplacedTasks {
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
-  readonly #passed: Map<number, StoredCall> = new Map();
+  readonly #branches: FailedBranches;
+  /** The tasks that a failure led straight to. They are stored before they start, since a crash may leave them without a result. */
+  readonly #storedHandlers: StoredList<EarlierTask>;
+  readonly #handlers: ReadonlyMap<number, EarlierTask>;
+  readonly #passed: Map<number, EarlierTask> = new Map();
 
-  constructor(attempt: TaskAttempt, problems: ReplayProblems) {
-    this.#problems = problems;
+  constructor(attempt: TaskAttempt, problems: ReplayProblems, branches: FailedBranches) {
     this.#attempt = attempt;
+    this.#problems = problems;
+    this.#branches = branches;
+    this.#storedHandlers = StoredList.open(attempt, "handlers");
+    this.#handlers = new Map(this.#storedHandlers.items.map((task) => [task.position, task]));
   }
 
   /** Returns the earlier position that a task repeats. Otherwise moves the attempt's next position to the task's own. */
   align(call: Call): number | undefined {
-    const { options, taskId, positions, timing } = this.#attempt;
+    const { positions, timing, failures, isOver } = this.#attempt;
     const args = hashArguments(call.args);
-    const isEqual = ({ name, after }: StoredCall) => name === call.name && (after?.[1] ?? args) === args;
-    const next = () => options.calls.stored(`${taskId}/${positions.task}`);
-    let stored = next();
-    if (stored?.turn === timing.turn && isEqual(stored)) return undefined;
-    for (const [position, passed] of this.#passed) {
+    const passed = this.#branches.hasRetriedBranch ? this.#find(call, args) : undefined;
+    if (passed === undefined && this.#branches.isHandlingFailure && !this.#next && !isOver) {
+      const handler = { position: positions.task, name: call.name, args, turn: timing.turn };
+      failures.waitBeforeNextCall(
+        Promise.resolve(failures.persist()).then(() => this.#storedHandlers.append([handler])),
+      );
+    }
+    return passed;
+  }
+
+  #find(call: Call, args: string): number | undefined {
+    const isEqual = (task: EarlierTask) => task.name === call.name && (task.args ?? args) === args;
+    let next = this.#next;
+    if (next && this.#isInTurn(next) && isEqual(next)) return undefined;
+    for (const passed of this.#passed.values()) {
       if (!isEqual(passed)) continue;
       this.#checkDistinct(call, passed);
-      this.#passed.delete(position);
-      return position;
+      this.#passed.delete(passed.position);
+      return passed.position;
     }
-    for (; stored && stored.turn !== timing.turn && !isEqual(stored); stored = next())
-      this.#passed.set(positions.task++, stored);
-    if (stored) this.#checkDistinct(call, stored);
+    for (; next && !this.#isInTurn(next) && !isEqual(next); next = this.#next)
+      this.#passed.set(this.#attempt.positions.task++, next);
+    if (next) this.#checkDistinct(call, next);
     return undefined;
   }
 
+  /** The task that an earlier execution called at the next position. */
+  get #next(): EarlierTask | undefined {
+    const { options, taskId, positions } = this.#attempt;
+    const position = positions.task;
+    const stored = options.calls.stored(`${taskId}/${position}`);
+    return (
+      this.#handlers.get(position) ??
+      (stored && { position, name: stored.name, args: stored.after?.[1], turn: stored.turn })
+    );
+  }
+
+  /** A call's failure and its later success start turns of the same name. */
+  #isInTurn({ position, turn }: EarlierTask): boolean {
+    return turn === this.#attempt.timing.turn && (this.#branches.isHandlingFailure || !this.#handlers.has(position));
+  }
+
   /** Without arguments, nothing shows which branch now makes a call that followed a passed task. */
-  #checkDistinct(call: Call, { turn = "" }: StoredCall): void {
+  #checkDistinct(call: Call, { turn = "" }: EarlierTask): void {
     const followsPassedTask = this.#passed.has(Number(/^task(\d+)$/.exec(turn)?.[1]));
     if (followsPassedTask && call.args.length === 0) this.#problems.fail("replay-order-changed", call);
   }

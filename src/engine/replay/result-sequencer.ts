@@ -37,6 +37,8 @@ export class ResultSequencer {
   children: ChildResults | undefined;
   /** The number of results so far. */
   deliveredCount = 0;
+  /** Whether the latest result is the failure of one of several branches. */
+  isHandlingFailure = false;
   readonly #attempt: TaskAttempt;
   readonly #listener: SequencerListener;
   readonly #order: ResultOrder;
@@ -157,6 +159,7 @@ export class ResultSequencer {
       const isChild = isChildKey(next.key);
       const delivery = isChild ? await this.children!.takeResult(next.key) : this.#held.get(next.key)!;
       if (!isChild) this.#held.delete(next.key);
+      this.isHandlingFailure = this.#order.hasFailedBranch && next.key.endsWith(failedSuffix);
       this.#deliver(delivery, isChild);
       const hasRivals = this.#undelivered > 0 || (!isChild && this.children?.hasUndelivered);
       const isConcurrent = hasRivals || this.children?.hasUndelivered === true;
