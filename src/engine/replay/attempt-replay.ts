@@ -27,6 +27,7 @@ import { QuestionCheck } from "./question-check.ts";
 import { type Call, ReplayProblems } from "./replay-problems.ts";
 import { RestartedCalls } from "./restarted-calls.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
+import { precedingFailure } from "./waits-after-failures.ts";
 
 const question = { kind: "wait", name: "interrupt" } as const;
 const signalWait = { kind: "wait", name: "waitForSignal" } as const;
@@ -36,8 +37,8 @@ const wait = { kind: "wait", name: "sleep() or waitForSignal" } as const;
 interface PendingCall<T> {
   readonly call: Call;
   readonly result: ObservedPromise<T>;
-  /** See `QuestionSignature.isOutsideBranches`. */
-  readonly isOutsideBranches: boolean;
+  /** What a wait adds to the signatures of its interrupts. */
+  readonly signature: QuestionSignature | undefined;
   /** Set once the call has started. */
   work?: Promise<T>;
   /** Set once a task has started. */
@@ -129,7 +130,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       call,
       result,
       onStarted: [],
-      isOutsideBranches: call.kind === "wait" && this.#isOutsideBranches(),
+      signature: call.kind === "wait" ? this.#describeWait(call) : undefined,
     };
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
     try {
@@ -157,7 +158,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const signature = {
       hash: hashArguments(call.args),
       turn: attempt.timing.turn,
-      ...(this.#isOutsideBranches() && { isOutsideBranches: true }),
+      ...this.#describeWait(call),
     };
     const id = resolveInterruptId(attempt.locateInterrupt(call, identity));
     const { resumeValues, questions } = attempt.options.scope;
@@ -207,6 +208,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const { error } = this.#problems;
     const final = error ? { thrown: error } : outcome;
     return this.ending.finish(final)?.then(() => final) ?? final;
+  }
+
+  #describeWait(call: Call): QuestionSignature {
+    return { ...(this.#isOutsideBranches() && { isOutsideBranches: true }), ...precedingFailure(this.#attempt, call) };
   }
 
   /** Only the matcher uses the answer, so an attempt without plain I/O saves the stack trace. */
@@ -310,7 +315,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       // What an inner function has noted about its own branches does not hold for this one.
       const { isOutsideBranches: _inner, ...signature }: QuestionSignature = interrupt.signature ?? {};
       Object.assign(interrupt, {
-        signature: { ...signature, ...(pending.isOutsideBranches && { isOutsideBranches: true }) },
+        signature: { ...signature, ...pending.signature },
       });
     }
     if (isChildWait(thrown)) {

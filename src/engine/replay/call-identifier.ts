@@ -18,6 +18,7 @@ import { CallSite } from "./call-site.ts";
 import { DisplacedTasks, type FailedBranches } from "./displaced-tasks.ts";
 import { LateCalls } from "./late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
+import { skipWaitsAfterFailures } from "./waits-after-failures.ts";
 
 export type Identity = CallIdentity<TaskAttempt>;
 
@@ -131,7 +132,10 @@ export class CallIdentifier {
   }
 
   #takePosition(call: Call): Identity {
-    if (call.kind === "wait") this.borrowed.onOwnWait(call);
+    if (call.kind === "wait") {
+      skipWaitsAfterFailures(this.#attempt, call);
+      this.borrowed.onOwnWait(call);
+    }
     this.borrowed.nextPosition(call.kind);
     return { owner: this.#attempt, slot: this.#attempt.takePosition(call) };
   }

@@ -334,11 +334,13 @@ function resumeValuesIn(writes: readonly TaskWrites[]): StoredResumeValue[] {
 function buildEndWrites(head: StoredCheckpoint, ended: readonly EndedWait[], runId: string): TaskWrites[] {
   const endedById = new Map(ended.map((end) => [end.id, end]));
   return head.writes.flatMap((write): TaskWrites[] => {
-    const values = raisedWaits({ writes: [write] }).flatMap(({ id, value, wait }): StoredResumeValue[] => {
+    const values = raisedWaits({ writes: [write] }).flatMap(({ id, value, wait, signature }): StoredResumeValue[] => {
       const end = endedById.get(id);
       if (!end) return [];
       const outcome = end.signal ? { value: end.signal.payload, signalId: end.signal.id } : { value: null };
-      return [{ id, runId, wait, approval: isApprovalRequest(value), ...outcome }];
+      return [
+        { id, runId, wait, approval: isApprovalRequest(value), ...outcome, ...(signature?.after && { signature }) },
+      ];
     });
     if (values.length === 0) return [];
     const data = encodeValue([...earlierResumeValues(head, write.taskId), ...values], "resume");

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import type { NodeRunContext } from "../../../../src/mod.ts";
-import { runProgram, setups } from "./program.ts";
+import { type Program, runProgram, setups } from "./program.ts";
 
 /** A task that takes this long. If its name starts with "flaky", it fails in the node's first attempt. */
 type Work = (name: string, durationMs?: number) => Promise<string>;
@@ -47,5 +47,26 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("the retry of $title",
       ),
     );
     expect(report.output).toEqual(names);
+  });
+});
+
+describe.each(setups)("a retry of $title that leaves out a catch block", (setup) => {
+  it.each<[string, (ctx: NodeRunContext) => unknown]>([
+    ["question", (ctx) => ctx.interrupt("Charge Ada again?")],
+    ["question in a task", (ctx) => ctx.task("ask", () => ctx.interrupt("Charge Ada again?"))],
+    ["sleep", (ctx) => ctx.sleep(10)],
+    ["signal", (ctx) => ctx.waitForSignal("repaired")],
+  ])("does not give the result of its %s to the next question", async (_title, pause) => {
+    const program: Program = async (ctx, { execution }) => {
+      try {
+        await ctx.task("charge", () => execution > 0 || Promise.reject(new Error("Offline")));
+      } catch (error) {
+        await pause(ctx);
+        throw error;
+      }
+      return [ctx.interrupt("Refund Bo?"), ctx.interrupt("Tell Ada?")];
+    };
+    const report = await runProgram(program, { ...setup, maxAttempts: 2, signals: [["repaired", "yes"]] });
+    expect(report).toMatchObject({ output: ["no", "yes"] });
   });
 });
