@@ -267,6 +267,8 @@ describe("one server", () => {
       const from = child.lineCount;
       child.signal("SIGCONT");
       await child.line(/^gone coordinator-b$/, { from, timeoutMs: 30_000 });
+      // The first admission may have been stored before the freeze, and so taken over.
+      await child.line(/^admitted /, { from: child.lineCount, timeoutMs: 30_000 });
       const next = await child.line(/^admitted (b-\d+)$/, { from: child.lineCount, timeoutMs: 30_000 });
       const runs = await readRuns(server, cluster);
       expect(runs.get(next[1]!)?.by.coordinatorId).toBe("coordinator-b");

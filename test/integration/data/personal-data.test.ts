@@ -1,6 +1,7 @@
 /** Checks encryption, export, erasure, expiry and deletion against the raw contents of each store. */
 import { expect, test } from "vitest";
 import type { Saver } from "../../../src/mod.ts";
+import { InputReaders } from "../../../src/run/residency/input-readers.ts";
 import { ownedCollections } from "../../../src/storage/retention/declared-documents.ts";
 import {
   deleteThread,
@@ -60,6 +61,9 @@ test.each(sampled(stores, 3))("%s holds exactly the strings that should remain a
   await using stack = new AsyncDisposableStack();
   const { saver, dump } = await openStore(kind, stack);
   const [subject = [], ...others] = await storePersonalData(saver, people);
+  // A worker that dies while it reads a thread's signals leaves its registration behind.
+  for (const { tenant, tag } of people)
+    await new InputReaders(saver, `${tenant}/${tag}-asleep`, portsAt(Date.now)).register(region);
   // A new collection fails here until the application writes to it. Markers exist only during a deletion.
   expect(await usedPrefixes(saver, allPrefixes)).toEqual(
     allPrefixes.filter((prefix) => !/^(deletion|erasure)/.test(prefix)),
