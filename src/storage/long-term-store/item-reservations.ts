@@ -2,7 +2,7 @@
  * Stops a write that is on its way to the store throughout the erasure of its writer. A write depends on the item's version, which
  * an erasure changes only if the item is the writer's already. For any other item:
  *
- * 1. The worker stores a reservation, which names nobody and has none of the new value.
+ * 1. The worker stores a reservation, which contains neither the owner nor the new value.
  * 2. The worker checks that its run still exists, and then replaces the reserved version.
  * 3. An erasure deletes the runs, revokes all reservations, and then deletes the items.
  *

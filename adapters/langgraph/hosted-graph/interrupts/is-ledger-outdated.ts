@@ -22,7 +22,7 @@ export async function isLedgerOutdated(
   const isBehind = companionSeq < asOf.seq;
   // One more commit releases the claim. Stored answers account for any others.
   if (!isBehind && (companionSeq <= asOf.seq + 1 || answers.length > 0)) return false;
-  // A copy or an import numbers its commits anew, and leaves the runs behind.
+  // A copy or an import renumbers its commits, and does not include the runs.
   if ((await saver.getRun(asOf.runId))?.spec.threadId !== threadId) return false;
   return isBehind || (await hasWritesOfLostRun(saver, threadId, asOf.seq));
 }
