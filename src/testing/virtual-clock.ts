@@ -2,6 +2,7 @@
 
 import { Breakers } from "../engine/policy/circuit-breaker.ts";
 import { loadCacheSupport } from "../engine/tasks/apply-policies.ts";
+import { loadInboxRestore } from "../engine/waits/durable-wait-manager.ts";
 import { AgentmaticError, invalid } from "../errors.ts";
 import type { Clock, Logger, Ports, Timers } from "../ports.ts";
 import { prepareOutboundChecks } from "../run/residency/outbound/outbound-guard.ts";
@@ -196,6 +197,7 @@ async function preloadLazyModules(): Promise<void> {
     prepareOutboundChecks(),
     loadCacheSupport(),
     loadCroner(),
+    loadInboxRestore(),
     loadRecordsApi(),
     loadMessageTracker(),
     loadStoredThreads(),

@@ -65,6 +65,7 @@ export class ChildCalls {
     const start = async () => {
       const { log, child } = await this.#retryIfNeeded(await this.#start(graph, input, options), options);
       this.#writer.addReceipt(log, callersOf(this.#attempt));
+      this.#writer.addHandleReceipt(log, child, rootCheckpointId(this.#attempt));
       const runId = log.idOf(child);
       const handle = { runId, threadId: runId, graph: child.start.graph, parentRunId: log.parent.runId };
       const { startId } = child.start;
@@ -172,6 +173,7 @@ export class ChildCalls {
     const known = log.state.byKey.get(key);
     if (known) {
       if (unrepeated.children.delete(known) && unrepeated.children.size === 0) unrepeated.emptied.resolve(true);
+      this.#writer.checkHandleReceipt(log, known);
       return { log, child: known, firstKey };
     }
     // The replacement of a failed child repeats that child's input.
@@ -185,7 +187,9 @@ export class ChildCalls {
     const isInTask = this.#attempt.options.within !== undefined;
     // Programs of release 0.3 may rely on a handle's exact fields.
     const startId = scope.isStrict ? scope.ports.ids.next() : undefined;
-    return { log, firstKey, child: await this.#writer.start(scope, call, { ...identity, isInTask, startId }) };
+    const child = await this.#writer.start(scope, call, { ...identity, isInTask, startId });
+    this.#writer.checkHandleReceipt(log, child);
+    return { log, firstKey, child };
   }
 
   /** Without `install()`, release 0.3 took a call that a task made after an `await` for one of the node's own. */
@@ -244,6 +248,7 @@ export class ChildCalls {
     const checking = this.#writer.checkReceipts(log);
     if (checking) await checking;
     const child = log.find(handle.runId);
+    if (child) this.#writer.checkHandleReceipt(log, child);
     if (child && (!handle.startId || handle.startId === child.start.startId)) return { log, child };
     const text = `Child run ${handle.runId} was not found. A handle works only on the thread that started the child, until the parent run expires or a store failover loses the child.`;
     throw new AgentmaticError("NotFound", text);

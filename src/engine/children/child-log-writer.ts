@@ -124,6 +124,19 @@ export class ChildLogWriter {
     });
   }
 
+  /** Makes the thread remember which call has this child's ID, together with the step's next write. */
+  addHandleReceipt(log: ChildLog, child: Child, rootCheckpointId: string): void {
+    this.#options.scope.journal.receipts?.addHandle(rootCheckpointId, log.idOf(child), child.start.key);
+  }
+
+  /** Throws `DataLoss` if the child has the ID of a lost one whose handle may have been passed on (P32). */
+  checkHandleReceipt(log: ChildLog, child: Child): void {
+    const call = this.#options.scope.journal.receipts?.callOf(log.idOf(child));
+    if (call === undefined || call === child.start.key) return;
+    const text = `A store failover lost the start of child run ${log.idOf(child)}, and another child has taken its ID. Submit the parent's input again.`;
+    throw new AgentmaticError("DataLoss", text, { details: { reason: "child-call-lost" } });
+  }
+
   /** Stores the request for a child. Throws `ResourceExhausted` beyond the limits. */
   async start(
     scope: RunScope,

@@ -31,6 +31,8 @@ export interface Journal {
   readonly writesOnExit: boolean;
   /** Absent if no failover can affect the store. */
   readonly receipts?: ThreadReceipts | undefined;
+  /** Rejects if the store no longer has this attempt's claim. Every journal with `receipts` has it. */
+  checkClaim?(): Promise<void>;
   /** Creates what encodes and decodes one graph's checkpoints. Only a journal that persists has any. */
   createBuilder(plan: Plan, objectDeltas: ObjectDeltaGate | undefined): CheckpointBuilder;
   /** Loads the given checkpoint, or the latest one in the namespace. */

@@ -23,10 +23,13 @@ type SendWrites = (request: Pick<TaskWritesRequest, "writes" | "afterWrites">) =
 
 /** A request that names more writes goes first and alone. Otherwise every task of a fan-out would name the whole previous one. */
 const maxSharedKeys = 16;
+/** So does a request with a larger receipt, which every concurrent one would otherwise repeat. */
+const maxSharedReceiptBytes = 1_024;
 
 export class PendingWriteChain {
   readonly #saved: SavedWrites = new SavedWrites();
   readonly #send: SendWrites;
+  readonly #unstoredReceipt: (() => TaskWrites | undefined) | undefined;
   /** The acknowledged writes that no acknowledged request has named. A store that has these has all earlier ones. */
   readonly #latest: Set<WriteKey> = new Set();
   /** Answers replace those of earlier runs, so their keys prove nothing. The next request that can be named repeats them. */
@@ -39,12 +42,16 @@ export class PendingWriteChain {
   #repeatingCommit: Promise<unknown> | undefined;
   #repair: Promise<void> | undefined;
 
-  constructor(send: SendWrites) {
+  /** `unstoredReceipt` returns a write that no later one may be stored without. */
+  constructor(send: SendWrites, unstoredReceipt?: () => TaskWrites | undefined) {
+    this.#unstoredReceipt = unstoredReceipt;
     this.#send = send;
   }
 
-  async append(writes: readonly TaskWrites[]): Promise<void> {
-    for (let earlier = this.#blockerOf(writes); earlier; earlier = this.#blockerOf(writes)) await earlier;
+  async append(given: readonly TaskWrites[]): Promise<void> {
+    for (let earlier = this.#blockerOf(given); earlier; earlier = this.#blockerOf(given)) await earlier;
+    const receipt = this.#unstoredReceipt?.();
+    const writes = receipt ? [receipt, ...given] : given;
     const isAnswer = writes.some(({ kind }) => kind === "resume");
     // A replacement cannot stand for its request, since its key also exists without it. An interrupt's key may exist from an earlier run.
     const added = !isAnswer && writes.findLast((write) => write.kind !== "interrupt" && !this.#saved.find(write));
@@ -52,7 +59,9 @@ export class PendingWriteChain {
     this.#saved.add(writes);
     const answers = added ? this.#saved.selectCurrent(this.#answers) : [];
     const request = this.#sendOrRepair([...answers, ...writes], afterWrites);
-    const isExclusive = added && (answers.length > 0 || afterWrites.length > maxSharedKeys);
+    const isExclusive =
+      added &&
+      (answers.length > 0 || afterWrites.length > maxSharedKeys || (receipt?.data.length ?? 0) > maxSharedReceiptBytes);
     if (isExclusive) this.#exclusiveRequest = Promise.allSettled([request]);
     this.#requests.add(request);
     try {

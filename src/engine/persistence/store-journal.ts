@@ -66,8 +66,13 @@ export class StoreJournal implements Journal {
     this.#saver = options.saver;
     this.#fence = fence;
     this.#traced = options.traced;
-    this.#chain = mayRollBack(options.saver) ? new PendingWriteChain((request) => this.#putWrites(request)) : undefined;
-    this.receipts = this.#chain && new ThreadReceipts();
+    this.#chain = mayRollBack(options.saver)
+      ? new PendingWriteChain(
+          (request) => this.#putWrites(request),
+          () => this.receipts?.unstoredHandles(this.#currentRootId),
+        )
+      : undefined;
+    this.receipts = this.#chain && new ThreadReceipts(fence.threadId);
     this.#commitId = head.commitId;
     this.#seq = head.seq;
     this.#rootId = head.runId === record.spec.runId ? head.checkpointId : null;
@@ -90,6 +95,10 @@ export class StoreJournal implements Journal {
     return (this.#chain?.append(writes) ?? this.#putWrites({ writes })).catch((thrown: unknown) => {
       throw new InfrastructureError(thrown);
     });
+  }
+
+  checkClaim(): Promise<void> {
+    return asInfrastructureCall(this.#putWrites({ writes: [] }));
   }
 
   commit(entry: JournalEntry): Promise<number> {
@@ -170,11 +179,20 @@ export class StoreJournal implements Journal {
 
   #putWrites(request: Omit<TaskWritesRequest, "fence">): Promise<void> {
     const fenced = { ...request, fence: this.#fence, afterSeq: this.#seq };
-    return putWritesDurably(this.#saver, this.#withReceipt(fenced), this.options.ports);
+    return this.#noteReceipts(request, putWritesDurably(this.#saver, this.#withReceipt(fenced), this.options.ports));
+  }
+
+  #noteReceipts({ writes }: Pick<Commit, "writes">, storing: Promise<void>): Promise<void> {
+    const { receipts } = this;
+    return writes && receipts?.hasHandles ? storing.then(() => receipts.addStored(writes)) : storing;
+  }
+
+  get #currentRootId(): string | null {
+    return this.#rootId ?? this.options.claim.head.checkpointId;
   }
 
   #withReceipt<Request extends Commit | TaskWritesRequest>(request: Request, ns?: string): Request {
-    return this.receipts?.attachTo(request, this.#rootId ?? this.options.claim.head.checkpointId, ns) ?? request;
+    return this.receipts?.attachTo(request, this.#currentRootId, ns) ?? request;
   }
 
   #send(commit: Commit): Promise<void> {
@@ -183,7 +201,11 @@ export class StoreJournal implements Journal {
       this.#commitId = commit.commitId;
       this.#seq = commit.seq;
     };
-    return this.#chain?.commit(commit, commit.checkpoint?.ns, send) ?? send(commit);
+    const { checkpoint, finish } = commit;
+    const rootId = checkpoint?.ns === "" ? checkpoint.checkpointId : this.#currentRootId;
+    const handles = (checkpoint ?? finish) && this.receipts?.unstoredHandles(rootId);
+    const request = handles ? { ...commit, writes: [handles, ...(commit.writes ?? [])] } : commit;
+    return this.#noteReceipts(request, this.#chain?.commit(request, checkpoint?.ns, send) ?? send(request));
   }
 
   #commitEmpty(): Promise<number> {

@@ -4,44 +4,110 @@
  *
  * A receipt is stored atomically with the work that relies on it, so it costs no request: as a pending write beside a result, and
  * then in the body of each root checkpoint. A signal needs no pending write, because its delivery names it.
+ *
+ * A replay of unfinished work starts its lost children again, possibly in another order and so under each other's IDs. Anything that
+ * is stored after `startChild` may hold the handle, so the next write of any kind records which call the handle stands for.
  */
 
 import { hashJson } from "../../run/request/metadata.ts";
-import type { ChildCallCounts, StoredReceipts } from "../../storage/checkpoint/checkpoint-body.ts";
+import {
+  type ChildCallCounts,
+  receiptPrefix,
+  type SignalReceipts,
+  type StoredReceipts,
+} from "../../storage/checkpoint/checkpoint-body.ts";
 import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { StoredResumeValue } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import { maxPendingSignals, receiptOf } from "../../storage/waits/signal-inbox.ts";
 
-const taskIdPrefix = "__receipt__";
+interface ReceiptWrite {
+  readonly childCalls?: ChildCallCounts;
+  readonly handles?: readonly (readonly [handle: string, call: string])[];
+}
 
 export class ThreadReceipts {
-  #signals: readonly string[] | undefined;
+  /** The signals that this branch of the thread has consumed. */
+  consumed: SignalReceipts | undefined;
+  readonly #threadId: string;
+  #threadHash: string | undefined;
+  /** The call that each handle stands for, as far as that is stored. */
+  #handles: Map<string, string> | undefined;
+  /** The other handles, by the root checkpoint of the step that received them. */
+  #unstoredHandles: Map<string | null, Map<string, string>> | undefined;
   #childCalls: ChildCallCounts | undefined;
   /** The calls of this attempt, by the ID of each task and the namespace of each subgraph around them. */
   #callsByCaller: Map<string, ChildCallCounts> | undefined;
 
+  constructor(threadId: string) {
+    this.#threadId = threadId;
+  }
+
+  get threadHash(): string {
+    this.#threadHash ??= hashJson(this.#threadId, 12);
+    return this.#threadHash;
+  }
+
   /** What the next root checkpoint stores. */
   get current(): StoredReceipts | undefined {
-    return (this.#signals ?? this.#childCalls) && { signals: this.#signals, childCalls: this.#childCalls };
+    return (this.consumed ?? this.#childCalls) && { consumed: this.consumed, childCalls: this.#childCalls };
   }
 
   /** Continues from a root checkpoint's receipts and pending writes. */
   load(stored: StoredReceipts | undefined, writes: readonly TaskWrites[]): void {
-    this.#signals = stored?.signals;
+    this.consumed = stored?.consumed && stored.consumed.thread === this.threadHash ? stored.consumed : undefined;
     this.#childCalls = stored?.childCalls;
-    for (const { taskId, data } of writes)
-      if (taskId.startsWith(taskIdPrefix))
-        this.#childCalls = mergeCounts(this.#childCalls, (decodeValue(data) as StoredReceipts).childCalls ?? []);
+    this.addStored(writes);
   }
 
-  /** Call this once the signal's delivery is stored. */
-  addSignal(signalId: string): void {
-    if (this.hasSignal(signalId)) return;
-    this.#signals = [...(this.#signals ?? []), receiptOf(signalId)].slice(-maxPendingSignals);
+  /** Reads the receipts among writes that the store has accepted. */
+  addStored(writes: readonly TaskWrites[]): void {
+    for (const { taskId, checkpointId, data } of writes) {
+      if (!taskId.startsWith(receiptPrefix)) continue;
+      const { childCalls, handles = [] } = decodeValue(data) as ReceiptWrite;
+      if (childCalls) this.#childCalls = mergeCounts(this.#childCalls, childCalls);
+      this.#handles ??= new Map();
+      for (const [handle, call] of handles) {
+        this.#handles.set(handle, call);
+        this.#unstoredHandles?.get(checkpointId)?.delete(handle);
+      }
+    }
   }
 
-  hasSignal(signalId: string): boolean {
-    return this.#signals?.includes(receiptOf(signalId)) === true;
+  /** Call this once the deliveries are stored. Other resume values are ignored. */
+  addDeliveries(values: readonly StoredResumeValue[]): void {
+    const own = values.filter(({ receipt }) => receipt && receipt.thread === this.threadHash);
+    for (const { receipt, signalId } of own.sort((a, b) => a.receipt!.count - b.receipt!.count)) {
+      const { count = 0, latest = [] } = this.consumed ?? {};
+      if (receipt!.count <= count) continue;
+      // After time travel, another branch has consumed the signals in between.
+      const earlier = receipt!.count === count + 1 ? latest : [];
+      this.consumed = { ...receipt!, latest: [...earlier, receiptOf(signalId!)].slice(-maxPendingSignals) };
+    }
+  }
+
+  /** Whether this attempt has added a handle. */
+  get hasHandles(): boolean {
+    return this.#unstoredHandles !== undefined;
+  }
+
+  /** Call this before a node receives the handle. */
+  addHandle(rootCheckpointId: string, handle: string, call: string): void {
+    if (this.callOf(handle)) return;
+    this.#unstoredHandles ??= new Map();
+    const ofStep = this.#unstoredHandles.get(rootCheckpointId) ?? new Map();
+    this.#unstoredHandles.set(rootCheckpointId, ofStep.set(handle, call));
+  }
+
+  /** Returns the call that stored data may know the handle from. */
+  callOf(handle: string): string | undefined {
+    return this.#handles?.get(handle);
+  }
+
+  /** Returns the receipt that the step's next write must include. Once the step has finished, its count of calls covers them. */
+  unstoredHandles(rootCheckpointId: string | null): TaskWrites | undefined {
+    const handles = this.#unstoredHandles?.get(rootCheckpointId);
+    return handles?.size ? encodeReceipt(rootCheckpointId!, "", { handles: [...handles] }) : undefined;
   }
 
   /** Notes calls that a replay would repeat until one of their callers has stored its result. */
@@ -58,7 +124,7 @@ export class ThreadReceipts {
 
   /** New input starts its children in a log of its own. */
   forgetChildCalls(): void {
-    this.#childCalls = undefined;
+    this.#childCalls = this.#handles = undefined;
   }
 
   /** Adds the receipt for the results in a request, and for the checkpoint of subgraph `ns` if the request has one. */
@@ -74,13 +140,15 @@ export class ThreadReceipts {
     const callers = finished.concat(ns ?? []).filter((caller) => calls.has(caller));
     if (callers.length === 0) return request;
     const counts = callers.map((caller) => calls.get(caller)!).reduce(mergeCounts);
-    // Concurrent requests may be stored in any order, so a receipt must not replace a different one.
-    const taskId = taskIdPrefix + hashJson([callers[0]!, counts.join()], 16);
-    const location = { ns: "", checkpointId: rootCheckpointId, taskId, path: taskId };
-    // Coordinators of every release since 0.2 take any array for the result of a node.
-    const data = encodeValue({ childCalls: counts } satisfies StoredReceipts);
-    return { ...request, writes: [...writes, { ...location, kind: "done", data }] };
+    return { ...request, writes: [...writes, encodeReceipt(rootCheckpointId, callers[0]!, { childCalls: counts })] };
   }
+}
+
+/** A receipt is an object, because coordinators of every release since 0.2 take any array for the result of a node. */
+function encodeReceipt(checkpointId: string, caller: string, receipt: ReceiptWrite): TaskWrites {
+  // Concurrent requests may be stored in any order, so a receipt must not replace a different one.
+  const taskId = receiptPrefix + hashJson([caller, JSON.stringify(receipt)], 16);
+  return { ns: "", checkpointId, taskId, path: taskId, kind: "done", data: encodeValue(receipt) };
 }
 
 function mergeCounts(known: ChildCallCounts | undefined, added: ChildCallCounts): ChildCallCounts {

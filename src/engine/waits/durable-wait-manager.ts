@@ -34,9 +34,10 @@ import {
   selectEndedWaits,
   type WaitInterrupt,
 } from "../../storage/waits/pending-waits.ts";
-import { hasConsumed, type Inbox, SignalInbox } from "../../storage/waits/signal-inbox.ts";
+import { countMissing, hasConsumed, type Inbox, SignalInbox } from "../../storage/waits/signal-inbox.ts";
 import { type WakeInput, wakeInputOf } from "../../storage/waits/wake-run-request.ts";
-import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
+import { type LazyModule, lazyImport } from "../../util/lazy-import.ts";
+import { asInfrastructureCall, InfrastructureError } from "../execution/infrastructure-error.ts";
 import { type ReadingScope, readPendingInput, throwRuleNarrowed } from "../execution/read-pending-input.ts";
 import { earlierResumeValues } from "../interrupts/resume-writes.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";
@@ -48,6 +49,13 @@ export interface StoredWait {
 }
 
 const noExpiryMs = Number.POSITIVE_INFINITY;
+/** Only another failover can undo a removal or a repair of the inbox. Beyond this many, the run is left to its next attempt. */
+const maxInboxRounds = 10;
+
+/** Only a failover or a crash leaves an inbox out of date. */
+export const loadInboxRestore: LazyModule<typeof import("./restore-inbox.ts")> = lazyImport(
+  () => import("./restore-inbox.ts"),
+);
 
 export class DurableWaitManager {
   readonly #saver: Saver;
@@ -107,10 +115,10 @@ export class DurableWaitManager {
       this.#stored.set(raised.id, { wait, timedOut: false });
       this.#inherited.push(raised);
     }
-    for (const { id, wait, signalId } of resumeValuesIn(writes)) {
+    const values = resumeValuesIn(writes);
+    for (const { id, wait, signalId } of values)
       if (wait) this.#stored.set(id, { wait, timedOut: signalId === undefined });
-      if (signalId) this.#journal.receipts?.addSignal(signalId);
-    }
+    this.#journal.receipts?.addDeliveries(values);
   }
 
   /** Whether this is a wake run that must not continue the graph: a cancellation, or one that another run overtook. */
@@ -193,7 +201,10 @@ export class DurableWaitManager {
       const text = `A store failover lost the signal "${lost.wait.signal}". Send it with a new idempotency key, and retry the run.`;
       throw new AgentmaticError("DataLoss", text, { details: { reason: "signal-lost" } });
     }
-    const writes = buildEndWrites(answered, ended, this.#spec.runId);
+    let count = inbox?.consumedCount ?? 0;
+    const { receipts } = this.#journal;
+    const nextReceipt = () => receipts && { receipt: { thread: receipts.threadHash, count: ++count } };
+    const writes = buildEndWrites(answered, ended, this.#spec.runId, nextReceipt);
     if (writes.length === 0) return writes;
     await this.#journal.save(writes);
     await this.#journal.flush();
@@ -292,22 +303,30 @@ export class DurableWaitManager {
     const deliveries = resumeValuesIn(writes).filter(({ signalId }) => signalId);
     const ids = new Set(deliveries.map(({ signalId }) => signalId!));
     const waitIds = deliveries.map(({ id }) => id);
-    while (ids.size > 0 && (await this.#callStore(() => this.#inbox.markDelivered(ids)))) {
+    const { receipts } = this.#journal;
+    receipts?.addDeliveries(deliveries);
+    for (let round = 0; round < maxInboxRounds; round++) {
+      if (ids.size === 0 || !(await this.#callStore(() => this.#inbox.markDelivered(ids)))) return;
       await this.#journal.save(writes.filter((write) => resumeValuesIn([write]).some(({ signalId }) => signalId)));
       await this.#journal.flush();
-      if (await this.#callStore(() => this.#inbox.removeDelivered(ids, waitIds))) return;
+      if (await this.#callStore(() => this.#inbox.removeDelivered(ids, waitIds, receipts?.consumed))) return;
     }
+    throw unstableInboxError();
   }
 
-  /** First removes the consumed signals that are back because a failover lost their removal or their idempotency key (P32). */
+  /** First restores an inbox that has counted fewer consumed signals than its thread (P32). Throws `DataLoss` if it cannot. */
   async #readInbox(): Promise<Inbox> {
-    for (;;) {
+    const consumed = this.#journal.receipts?.consumed;
+    for (let round = 0; round < maxInboxRounds; round++) {
       const inbox = await this.#callStore(() => this.#inbox.read());
-      const ids = new Set(inbox.signals.map(({ id }) => id).filter((id) => this.#journal.receipts?.hasSignal(id)));
-      if (ids.size === 0) return inbox;
-      await this.#callStore(() => this.#inbox.markDelivered(ids));
-      await this.#callStore(() => this.#inbox.removeDelivered(ids, []));
+      if (!consumed || countMissing(consumed, inbox) <= 0) return inbox;
+      // If the failover took the thread back too, its next attempt needs these signals.
+      await this.#journal.checkClaim?.();
+      const { restoreInbox } = await loadInboxRestore();
+      const refusal = await this.#callStore(() => restoreInbox(this.#inbox, consumed, this.#saver, this.#spec));
+      if (refusal) throw refusal;
     }
+    throw unstableInboxError();
   }
 
   /** A sender narrows the thread's rule before it stores its signal, possibly after this claim. The next claim has that rule. */
@@ -327,17 +346,30 @@ export class DurableWaitManager {
   }
 }
 
+function unstableInboxError(): InfrastructureError {
+  return new InfrastructureError(
+    new AgentmaticError("Unavailable", "The store keeps losing writes to the thread's signals."),
+  );
+}
+
 function resumeValuesIn(writes: readonly TaskWrites[]): StoredResumeValue[] {
   return writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
 }
 
-function buildEndWrites(head: StoredCheckpoint, ended: readonly EndedWait[], runId: string): TaskWrites[] {
+function buildEndWrites(
+  head: StoredCheckpoint,
+  ended: readonly EndedWait[],
+  runId: string,
+  nextReceipt: () => Pick<StoredResumeValue, "receipt"> | undefined,
+): TaskWrites[] {
   const endedById = new Map(ended.map((end) => [end.id, end]));
   return head.writes.flatMap((write): TaskWrites[] => {
     const values = raisedWaits({ writes: [write] }).flatMap(({ id, value, wait, signature }): StoredResumeValue[] => {
       const end = endedById.get(id);
       if (!end) return [];
-      const outcome = end.signal ? { value: end.signal.payload, signalId: end.signal.id } : { value: null };
+      const outcome = end.signal
+        ? { value: end.signal.payload, signalId: end.signal.id, ...nextReceipt() }
+        : { value: null };
       return [
         { id, runId, wait, approval: isApprovalRequest(value), ...outcome, ...(signature?.after && { signature }) },
       ];

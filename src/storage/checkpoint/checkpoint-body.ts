@@ -76,10 +76,21 @@ export type StoredCall = readonly [
 /** How many of its parent's calls each child log held. */
 export type ChildCallCounts = readonly (readonly [parentRunId: string, count: number])[];
 
+/** Begins the task ID of a pending write that holds a receipt instead of a result. */
+export const receiptPrefix = "__receipt__";
+
+export interface SignalReceipts {
+  /** A hash of the thread's ID. A copy of the thread has another inbox, to which the receipts do not apply. */
+  readonly thread: string;
+  /** The inbox's `consumedCount` once these signals have left it. */
+  readonly count: number;
+  /** Names the signals that were consumed last, oldest first and without gaps. See `receiptOf`. */
+  readonly latest: readonly string[];
+}
+
 /** See src/engine/persistence/thread-receipts.ts. */
 export interface StoredReceipts {
-  /** The latest signals that the thread has consumed, oldest first. */
-  readonly signals?: readonly string[] | undefined;
+  readonly consumed?: SignalReceipts | undefined;
   readonly childCalls?: ChildCallCounts | undefined;
 }
 

@@ -88,6 +88,8 @@ export interface StoredResumeValue {
   readonly wait?: Wait;
   /** The signal that ended the wait. */
   readonly signalId?: string;
+  /** The signal's place among those that were consumed from its inbox. See `SignalReceipts`. Absent before release 0.4. */
+  readonly receipt?: { readonly thread: string; readonly count: number };
 }
 
 /** Also reads the first format, which stored one interrupt instead of a list. Throws `DataLoss` for corrupt data. */

@@ -8,6 +8,7 @@ import { type Owned, type Owner, ownerOf } from "../../run/owner.ts";
 import { checkSignalName } from "../../run/request/signal-request.ts";
 import { type DocumentKey, writeDocument } from "../../run/store/collections.ts";
 import { type DocumentStore, damagedDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
+import type { SignalReceipts } from "../checkpoint/checkpoint-body.ts";
 import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
 
 export const inboxPrefix = "signal/";
@@ -33,11 +34,13 @@ export interface Inbox {
   readonly format: 1;
   /** Oldest first. */
   readonly signals: readonly StoredSignal[];
-  /** Hashes of the latest idempotency keys. They outlive their signals, because a sender may retry late. */
+  /** Hashes of the latest idempotency keys. They outlive their signals, because a sender may retry late. A restored key is only a receipt. */
   readonly keys: readonly string[];
   readonly lastSentAtMs: number;
   /** Hashes of the latest waits that have consumed a signal. Absent before release 0.4. */
   readonly consumers?: readonly string[];
+  /** How many signals have left with a receipt. If the thread counts more, the inbox is out of date. Absent before release 0.4. */
+  readonly consumedCount?: number;
 }
 
 const emptyInbox: Inbox = { format: 1, signals: [], keys: [], lastSentAtMs: 0 };
@@ -68,8 +71,9 @@ export class SignalInbox {
     const nonce = this.#ports.ids.next();
     // A signal without a key gets one, because a store may report a conflict for a write that it applied and retried.
     const key = hashText(`${name}\n${idempotencyKey ?? nonce}`);
+    const receipt = key.slice(0, 16);
     const signal = {
-      id: `${hashText(this.#key + key).slice(0, 12)}~${hashText(nonce).slice(0, 16)}`,
+      id: `${receipt}~${hashText(nonce).slice(0, 12)}`,
       name,
       payload: payload ?? null,
       sentAtMs: this.#ports.clock.wallMs(),
@@ -79,8 +83,8 @@ export class SignalInbox {
     if (bytes > maxPendingBytes)
       throw invalid("payload", `is ${bytes} bytes, which exceeds the limit of ${maxPendingBytes}; send a reference`);
     let isNew = true;
-    await this.#update((inbox) => {
-      if (inbox.keys.includes(key)) {
+    await this.update((inbox) => {
+      if (inbox.keys.includes(key) || inbox.keys.includes(receipt)) {
         isNew = idempotencyKey === undefined || inbox.signals.some(({ id }) => id === signal.id);
         return undefined;
       }
@@ -93,18 +97,24 @@ export class SignalInbox {
 
   /** Adds an imported thread's signals ahead of those already here. Throws `ResourceExhausted` if they do not fit. */
   async merge(imported: Inbox): Promise<void> {
-    await this.#update((inbox) => {
+    await this.update((inbox) => {
       const known = new Set(inbox.signals.map(({ id }) => id));
       const signals = [...imported.signals.filter(({ id }) => !known.has(id)), ...inbox.signals];
       checkCapacity(signals);
-      return { ...inbox, signals, keys: [...new Set([...imported.keys, ...inbox.keys])].slice(-maxRememberedKeys) };
+      const keys = [...new Set([...imported.keys, ...inbox.keys])].slice(-maxRememberedKeys);
+      return {
+        ...inbox,
+        signals,
+        keys,
+        consumedCount: Math.max(imported.consumedCount ?? 0, inbox.consumedCount ?? 0),
+      };
     });
   }
 
   /** Prepares the removal of these signals. Returns false if none of them is here. */
   async markDelivered(ids: ReadonlySet<string>): Promise<boolean> {
     let isAnyHere = false;
-    await this.#update((inbox) => {
+    await this.update((inbox) => {
       isAnyHere = inbox.signals.some(({ id }) => ids.has(id));
       const signals = inbox.signals.map((signal) =>
         ids.has(signal.id) ? { ...signal, isDelivered: true as const } : signal,
@@ -115,21 +125,27 @@ export class SignalInbox {
   }
 
   /** Removes those of the signals that are marked as delivered, and notes the waits that took them. Returns false if others remain. */
-  async removeDelivered(ids: ReadonlySet<string>, waitIds: readonly string[]): Promise<boolean> {
+  async removeDelivered(
+    ids: ReadonlySet<string>,
+    waitIds: readonly string[],
+    receipts?: SignalReceipts,
+  ): Promise<boolean> {
     let isComplete = true;
-    await this.#update((inbox) => {
-      const signals = inbox.signals.filter(({ id, isDelivered }) => !(isDelivered && ids.has(id)));
-      isComplete = !signals.some(({ id }) => ids.has(id));
+    await this.update((inbox) => {
+      const stays = ({ id, isDelivered }: StoredSignal) => !(isDelivered && ids.has(id));
+      isComplete = !inbox.signals.some(({ id, isDelivered }) => !isDelivered && ids.has(id));
+      if (inbox.signals.every(stays)) return undefined;
+      const counted = isComplete && receipts && coversLoss(receipts, inbox) ? applyReceipts(inbox, receipts) : inbox;
       const consumers = [
         ...new Set([...(inbox.consumers ?? []), ...waitIds.slice(-maxRememberedWaits).map(hashText)]),
       ].slice(-maxRememberedWaits);
-      return signals.length === inbox.signals.length ? undefined : { ...inbox, signals, consumers };
+      return { ...counted, signals: counted.signals.filter(stays), consumers };
     });
     return isComplete;
   }
 
   /** Applies `change` by compare-and-set, unless it returns undefined. */
-  async #update(change: (inbox: Inbox) => Inbox | undefined): Promise<void> {
+  async update(change: (inbox: Inbox) => Inbox | undefined): Promise<void> {
     for (let attempt = 0; attempt < maxWriteAttempts; attempt++) {
       const stored = await this.#store.getDocument(this.#key);
       const next = change(decodeInbox(stored));
@@ -144,6 +160,33 @@ export class SignalInbox {
     }
     throw new AgentmaticError("Unavailable", "Too many signals are being sent to this thread at once. Try again.");
   }
+}
+
+/** Returns how many signals the thread has consumed that the inbox has not counted. It is negative after time travel. */
+export function countMissing({ count }: SignalReceipts, { consumedCount = 0 }: Inbox): number {
+  return count - consumedCount;
+}
+
+/** Whether the receipts name every signal that the inbox has not counted. */
+export function coversLoss(receipts: SignalReceipts, inbox: Inbox): boolean {
+  return countMissing(receipts, inbox) <= receipts.latest.length;
+}
+
+/**
+ * Removes one signal for each receipt that the inbox has not counted. If a failover lost the signal too, its key is restored
+ * instead. A counted receipt has no effect, so it cannot discard a later signal with the same key.
+ */
+export function applyReceipts(inbox: Inbox, receipts: SignalReceipts): Inbox {
+  const missing = countMissing(receipts, inbox);
+  if (missing <= 0) return inbox;
+  let { signals, keys } = inbox;
+  for (const receipt of receipts.latest.slice(-missing)) {
+    const matches = signals.filter(({ id }) => receiptOf(id) === receipt);
+    const consumed = matches.find(({ isDelivered }) => isDelivered) ?? matches[0];
+    if (consumed) signals = signals.filter((signal) => signal !== consumed);
+    else keys = [...keys, receipt].slice(-maxRememberedKeys);
+  }
+  return { ...inbox, signals, keys, consumedCount: receipts.count };
 }
 
 /** A pending wait has consumed a signal only if its thread has gone back in time without the inbox, as in Redis Cluster (P32). */
@@ -163,11 +206,13 @@ function hashText(text: string): string {
   return bytesToHex(sha256(utf8ToBytes(text))).slice(0, 24);
 }
 
-/** Returns an inbox's stored value with only the signals of some senders, or undefined if that leaves none. */
+/** Returns an inbox's stored value with only the signals of some senders, or undefined if that leaves nothing. */
 export function filterInbox(document: StoredDocument, keeps: (sender: Owner) => boolean): Uint8Array | undefined {
   const inbox = decodeInbox(document);
   const signals = inbox.signals.filter((signal) => keeps(signal));
-  return signals.length > 0 ? encodeValue({ ...inbox, signals }, "signal") : undefined;
+  if (signals.length > 0) return encodeValue({ ...inbox, signals }, "signal");
+  // Without the count, the thread would take an erasure for a failover.
+  return inbox.consumedCount ? encodeValue({ ...inbox, signals, keys: [] }, "signal") : undefined;
 }
 
 /** Throws `DataLoss` if the document is corrupt. */

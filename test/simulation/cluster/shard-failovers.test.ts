@@ -1,6 +1,9 @@
 /** A Redis Cluster failover takes back only some of a parent, its children and the documents that connect them. */
 import { describe, expect, test } from "vitest";
+import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
+import { loadInboxRestore } from "../../../src/engine/waits/durable-wait-manager.ts";
 import { Annotation, type ChildHandle, entrypoint, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
 import { readLatestRun } from "../../../src/storage/waits/chain/read-chain.ts";
 import { generator, isLong } from "../../support/seed.ts";
@@ -76,17 +79,32 @@ const parents = [
   }),
 ];
 
+/** Stores one of two handles in a task's result. `delaysMs` are the latencies of the plain I/O before each start. */
+function createHandlePasser(delaysMs: number[]) {
+  return entrypoint("passes-a-handle", async (_: unknown, ctx) => {
+    await ctx.sleep(2_000);
+    const start = async (text: string) => {
+      await sleep(ctx.ports.timers, delaysMs.shift() ?? 1);
+      return await ctx.startChild(echo, text);
+    };
+    const [first] = await Promise.all([start("first"), start("second")]);
+    const passed = await ctx.task("pass", () => first);
+    await ctx.sleep(2_000);
+    return (await ctx.waitForChild(passed)) === "first";
+  });
+}
+
 /** Returns the parent's result, whether its error names the cause, or the status in which it hangs. */
-async function runWithFailover(graph: string, shard: string, lagsAfterMs: number, lagMs = 2_000): Promise<unknown> {
+async function runWithFailover(plan: Plan, shard: string, lagsAfterMs: number, lagMs = 2_000): Promise<unknown> {
   const sim = new Simulator(generator(1));
   const cluster = new ChaoticCluster(sim, {
-    graphs: [echo, lateListener, lateSender, ...parents].map(({ plan }) => plan),
+    graphs: [echo.plan, lateListener.plan, plan],
   });
   const { store, checker } = cluster.world;
   const saver = new MemorySaver({ store });
   checker.onStoreCall = () => {};
   cluster.startAll();
-  void cluster.call((api) => api.submit({ graph, runId: "parent", input: {}, maxAttempts: 100 }));
+  void cluster.call((api) => api.submit({ graph: plan.name, runId: "parent", input: {}, maxAttempts: 100 }));
   await sim.run(() => store.runs.has("parent"), 10_000);
   await sim.run(() => false, lagsAfterMs);
   const partOf = (tag: string) => (tag === documentsTag ? "documents" : tag === "parent" ? tag : "children");
@@ -104,10 +122,18 @@ async function runWithFailover(graph: string, shard: string, lagsAfterMs: number
 }
 
 test("a suspended parent sends a lost signal again", async () => {
-  expect(await runWithFailover("late-signals", "children and documents", 1_500, 70_000)).toBe(true);
+  expect(await runWithFailover(lateSender.plan, "children and documents", 1_500, 70_000)).toBe(true);
+});
+
+test.each([
+  ["the same order keep their handles", [1, 200, 1, 200], true],
+  ["another order fail the parent", [1, 200, 200, 1], "explained"],
+])("lost children that start again in %s", async (_title, delaysMs, expected) => {
+  expect(await runWithFailover(createHandlePasser([...delaysMs]).plan, "children and documents", 1_500)).toBe(expected);
 });
 
 test.each(["its removal", "the signal"])("a signal counts once if the inbox loses %s", async (lost) => {
+  await loadInboxRestore();
   const sim = new Simulator(generator(1));
   const cluster = new ChaoticCluster(sim, { graphs: [listener.plan] });
   const { store, checker } = cluster.world;
@@ -141,15 +167,15 @@ const shards = [
   "children and documents",
 ];
 
-describe.each(parents.map(({ plan }, index) => [plan.name, index] as const))(
+describe.each(parents.map(({ plan }, index) => [plan.name, plan, index] as const))(
   "a parent that passes %s",
-  (graph, index) => {
+  (_name, plan, index) => {
     // The first three parents differ only in what happens when the child log goes back.
     test.each(isLong || index >= 3 ? shards : ["children and documents"])(
       "gets the right result or an error if the shard of the %s goes back",
       async (shard) => {
         for (const lagsAfterMs of isLong ? [0, 500, 1_500, 2_500, 3_500, 4_500] : [1_500])
-          expect(await runWithFailover(graph, shard, lagsAfterMs), `after ${lagsAfterMs} ms`).toBeOneOf([
+          expect(await runWithFailover(plan, shard, lagsAfterMs), `after ${lagsAfterMs} ms`).toBeOneOf([
             true,
             expect.objectContaining({ result: "first" }),
             "explained",

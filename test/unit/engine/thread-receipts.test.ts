@@ -1,5 +1,5 @@
 import { readFileSync } from "node:fs";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { readRunPosition } from "../../../src/cluster/coordinator/graph-versions/read-run-position.ts";
 import { ThreadReceipts } from "../../../src/engine/persistence/thread-receipts.ts";
 import { entrypoint, MemorySaver, type Saver } from "../../../src/mod.ts";
@@ -19,21 +19,26 @@ const resultOf = (taskId: string, data = "\u0001null"): TaskWrites => ({
 
 test("reads the receipts that release 0.4 stores", () => {
   const fixture = new URL("../../fixtures/documents/thread-receipts.json", import.meta.url);
-  const { body, write } = JSON.parse(readFileSync(fixture, "utf8"));
-  const receipts = new ThreadReceipts();
+  const { body, writes, delivery } = JSON.parse(readFileSync(fixture, "utf8"));
+  const receipts = new ThreadReceipts("t");
 
-  receipts.load(decodeBody({ checkpointId: "c", body: encode(body) }).receipts, [resultOf(write.taskId, write.data)]);
+  receipts.load(
+    decodeBody({ checkpointId: "c", body: encode(body) }).receipts,
+    Object.entries<string>(writes).map(([taskId, data]) => resultOf(taskId, data)),
+  );
+  receipts.addDeliveries([delivery]);
 
-  expect(["0123456789ab~resent", "s1", "s2"].map((id) => receipts.hasSignal(id))).toEqual([true, true, false]);
+  expect(receipts.consumed).toMatchObject({ count: 8, latest: ["0123456789abcdef", "s1", "fedcba9876543210"] });
+  expect(receipts.callOf("child")).toBe("call.0");
   expect(["r", "earlier", "other"].map((runId) => receipts.childCallCount(runId))).toEqual([3, 1, 0]);
 });
 
 test("stores no receipt for a call that a replay would repeat", () => {
-  const receipts = new ThreadReceipts();
+  const receipts = new ThreadReceipts("t");
   receipts.addChildCalls([["r", 1]], ["node/0", "node"]);
   receipts.addChildCalls([["r", 2]], ["node"]);
   const countStoredWith = (taskId: string) => {
-    const next = new ThreadReceipts();
+    const next = new ThreadReceipts("t");
     next.load(undefined, receipts.attachTo({ writes: [resultOf(taskId)] }, "c").writes);
     return next.childCallCount("r");
   };
@@ -61,6 +66,23 @@ test.each([
   await asking.invoke({}, { threadId: "t" });
 
   expect(committed.some(({ data }) => new TextDecoder().decode(data).includes("the draft"))).toBe(isRepeated);
+});
+
+test("concurrent results do not each repeat the handles of a fan-out", async () => {
+  const checkpointer = new MemorySaver();
+  const putWrites = vi.spyOn(checkpointer, "putWrites");
+  const child = entrypoint("child", () => "done");
+  const parent = entrypoint({ name: "parent", checkpointer }, async (_: unknown, ctx) => {
+    const handles = await Promise.all(Array.from({ length: 40 }, (_, index) => ctx.startChild(child, index)));
+    await Promise.all(handles.map((handle) => ctx.task("pass", () => handle)));
+    await Promise.all(handles.map((handle) => ctx.waitForChild(handle)));
+  });
+  onTestFinished(() => parent.stopTimers());
+
+  await parent.invoke({}, { threadId: "t" });
+
+  const sent = putWrites.mock.calls.flatMap(([batch]) => batch.flatMap(({ writes }) => writes));
+  expect(sent.filter(({ data }) => new TextDecoder().decode(data).includes('"handles"'))).toHaveLength(1);
 });
 
 test("a coordinator that moves a run to another version does not take a receipt for a node's result", async () => {

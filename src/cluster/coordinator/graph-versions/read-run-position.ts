@@ -3,7 +3,7 @@
 import { isPlainObject } from "../../../run/request/field-validators.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import type { CatalogEntry } from "../../../run/store/graph-version-catalog.ts";
-import { decodeBody, sendTargets } from "../../../storage/checkpoint/checkpoint-body.ts";
+import { decodeBody, receiptPrefix, sendTargets } from "../../../storage/checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { isDone, seqBeforeSubgraphs } from "../../../storage/checkpoint/commit-types.ts";
 import { isPublished } from "../../../storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
@@ -47,7 +47,7 @@ export async function readRunPosition(
     scheduledNodes: [...new Set([...next, ...sendTargets(sends), ...deferred, ...targets])],
     storedChannels: Object.keys(stored.checkpoint.values),
     inputChannels: [],
-    hasFinishedTasks: finished.length > 0,
+    hasFinishedTasks: finished.some(({ taskId }) => !taskId.startsWith(receiptPrefix)),
     hasFinishedSubgraphTasks: !isFork && (await hasFinishedSubgraphTasks(saver, stored.checkpoint)),
   };
 }

@@ -34,8 +34,10 @@ function isMigrated(value: unknown): boolean {
 
 function isReceipts(value: unknown): boolean {
   if (!isObject(value)) return false;
-  const { signals = [], childCalls = [] } = value;
-  return isNames(signals) && Array.isArray(childCalls) && childCalls.every(Array.isArray);
+  const { consumed, childCalls = [] } = value;
+  if (consumed !== undefined && !(isObject(consumed) && typeof consumed.count === "number" && isNames(consumed.latest)))
+    return false;
+  return Array.isArray(childCalls) && childCalls.every(Array.isArray);
 }
 
 function isCall(value: unknown): boolean {
