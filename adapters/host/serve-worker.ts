@@ -15,12 +15,12 @@ import { metricNames, workerServiceName } from "../../src/run/telemetry/metrics/
 import type { WorkerEndpoint, WorkerInfo } from "../../src/run/worker-protocol-types.ts";
 import { createOperationsApp, type Health } from "../../src/server/http/routes/health-and-metrics-routes.ts";
 import { workerRoutes } from "../../src/server/rpc/worker/routes.ts";
+import { closeJobs, startJobs, type WorkerJobs } from "../../src/server/runs-service/background-jobs.ts";
+import { createRetentionJobs } from "../../src/server/runs-service/retention-jobs.ts";
 import { valueToJson } from "../../src/storage/checkpoint/codec/to-lossy-json.ts";
 import { objectDeltasFromEnvironment } from "../../src/storage/checkpoint/deltas/object-delta-setting.ts";
 import { ErasureWatcher } from "../../src/storage/checkpoint/erasure-watcher.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
-import { RunExpiry } from "../../src/storage/retention/run-expiry.ts";
-import { ThreadExpiry } from "../../src/storage/retention/thread-expiry.ts";
 import { install } from "./async-context.ts";
 import { resolveLocalRegion } from "./auth/certificate-region.ts";
 import { isExposedWithoutAuth } from "./auth/port-authentication.ts";
@@ -165,7 +165,7 @@ class Server implements WorkerServer {
   readonly #storeHealth: StoreHealthMonitor;
   readonly #erasures: ErasureWatcher;
   readonly #sampler: MetricsSampler;
-  readonly #sweeps: (ThreadExpiry | RunExpiry)[] = [];
+  readonly #jobs: WorkerJobs;
   readonly #stopping = new AbortController();
   #rpc: RpcListener | undefined;
   #operations: Listener | undefined;
@@ -198,11 +198,7 @@ class Server implements WorkerServer {
     this.#storeHealth = new StoreHealthMonitor(saver, ports, isIdle);
     this.#erasures = new ErasureWatcher(saver, ports);
     this.#sampler = new MetricsSampler(saver, ports, telemetry.metrics, isIdle);
-    const { threadTtlMs, runTtlMs, expireInterrupted } = options;
-    if (threadTtlMs !== undefined) {
-      this.#sweeps.push(new ThreadExpiry(saver, { ttlMs: threadTtlMs, expireInterrupted, ports }));
-    }
-    if (runTtlMs !== undefined) this.#sweeps.push(new RunExpiry(saver, { ttlMs: runTtlMs, ports }));
+    this.#jobs = createRetentionJobs(saver, ports, options);
   }
 
   get id(): string {
@@ -323,7 +319,7 @@ class Server implements WorkerServer {
     this.#storeHealth.start();
     this.#erasures.start();
     this.#sampler.start();
-    for (const sweep of this.#sweeps) sweep.start();
+    startJobs(this.#jobs, "worker");
   }
 
   /** Closes the ports and releases all resources. The worker must have drained or never have started. */
@@ -332,7 +328,7 @@ class Server implements WorkerServer {
     this.#storeHealth.close();
     this.#erasures.close();
     this.#sampler.close();
-    for (const sweep of this.#sweeps) sweep.stop();
+    void closeJobs(this.#jobs);
     this.#liveness?.close();
     await this.#peer?.close();
     await Promise.all([this.#rpc?.close({ graceMs }), this.#operations?.close({ graceMs })]);

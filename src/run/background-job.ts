@@ -1,23 +1,24 @@
 /** The lifecycle and default intervals of the jobs that poll a store. Any number of processes may run a job at once. */
 
 /**
- * How much background work a coordinator's process does. Each role includes those before it.
+ * How much background work a process does. Each role includes those before it.
  *
- * - `application`: it has connected, for example to call `invoke`.
+ * - `worker`: it needs only the store.
+ * - `application`: its coordinator has connected, for example to call `invoke`.
  * - `recovery`: it also finishes what other processes left, but does not serve the runs API.
  * - `server`: it serves the runs API.
  */
-export const processRoles = ["application", "recovery", "server"] as const;
+export const processRoles = ["worker", "application", "recovery", "server"] as const;
 export type ProcessRole = (typeof processRoles)[number];
 
 export interface BackgroundJob {
   /** May be called again, also with another role. */
   start(role: ProcessRole): void;
-  /** Stops the job permanently, and waits for the poll in progress. */
+  /** Stops the job permanently. A job of the runs service also waits for its poll in progress. */
   close(): Promise<void>;
 }
 
-/** The jobs of the runs service, with the longest time between two polls. A process polls sooner for work that it has stored or seen itself. */
+/** The longest time between two polls of each job. A process polls sooner for work that it has stored or seen itself. */
 export const jobIntervalsMs = {
   timers: 15_000,
   heldRuns: 60_000,
@@ -28,11 +29,14 @@ export const jobIntervalsMs = {
   /** Once a minute, because the TTLs of single threads are set in minutes. */
   threadExpiry: 60_000,
   cleanup: 3_600_000,
+  /** A short TTL shortens these two intervals. */
+  threadRetention: 3_600_000,
+  runRetention: 3_600_000,
 } as const;
 
 export type JobName = keyof typeof jobIntervalsMs;
 
-/** The jobs that run without a runs service. Each starts and stops with the object named here. */
+/** The pollers that are part of another object. Each starts and stops with the object named here. */
 export const standaloneJobIntervalsMs = {
   /** `QueueDepthReporter`. Frequent enough for autoscalers, which poll at most every 15 seconds. */
   queueDepth: 5_000,
@@ -42,6 +46,4 @@ export const standaloneJobIntervalsMs = {
   quotaSweep: 60_000,
   /** `ErasureWatcher`, which clears the caches of its process. */
   erasures: 5_000,
-  /** `ThreadExpiry` and `RunExpiry`. A short TTL shortens the interval. */
-  retention: 3_600_000,
 } as const;

@@ -76,7 +76,7 @@ import { feedDelivery } from "../../storage/feed/run-feed.ts";
 import { isDeletedTick, isStartedTickGone, readDeletionMarkers } from "../../storage/retention/unscheduled-threads.ts";
 import { readAnswer } from "../../storage/waits/chain/approver-documents.ts";
 import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
-import { type BackgroundJobs, closeJobs, startJobs } from "./background-jobs.ts";
+import { closeJobs, type ServiceJobs, startJobs } from "./background-jobs.ts";
 import { type CallerRule, createCallerApi } from "./bind-caller-residency-rule.ts";
 import { ChainFollower, checkFollow, parseChainCursor } from "./chain-follower.ts";
 import { createCleanupJobs } from "./cleanup-jobs.ts";
@@ -121,7 +121,7 @@ export class RunsService implements RunsApi {
   readonly #feeds: FeedRegistry;
   readonly #disconnectCanceller: DisconnectCanceller;
   readonly #chainCanceller: DisconnectCanceller;
-  readonly #jobs: BackgroundJobs;
+  readonly #jobs: ServiceJobs;
   readonly #schedules: Schedules;
   readonly #waits: WaitingRuns;
   readonly #follower: ChainFollower;

@@ -25,7 +25,7 @@ import { fireStaffReminder } from "../../storage/waits/held/staff-reminder.ts";
 import { WaitRepair } from "../../storage/waits/repair/wait-repair.ts";
 import { sendSignal } from "../../storage/waits/send-signal.ts";
 import { TimerScheduler } from "../../storage/waits/timer-scheduler.ts";
-import type { BackgroundJobs } from "./background-jobs.ts";
+import type { ServiceJobs } from "./background-jobs.ts";
 import type { CallerRule } from "./bind-caller-residency-rule.ts";
 import { createChildHost } from "./coordinator-child-host.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
@@ -110,7 +110,7 @@ export class WaitingRuns {
   }
 
   /** These jobs also cover the runs of other coordinators. */
-  get jobs(): Pick<BackgroundJobs, "timers" | "heldRuns" | "waitRepair"> {
+  get jobs(): Pick<ServiceJobs, "timers" | "heldRuns" | "waitRepair"> {
     return { timers: this.#scheduler, heldRuns: this.#held, waitRepair: this.#repair };
   }
 

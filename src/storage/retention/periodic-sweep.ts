@@ -1,6 +1,6 @@
 import { invalid } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
-import { standaloneJobIntervalsMs } from "../../run/background-job.ts";
+import { jobIntervalsMs } from "../../run/background-job.ts";
 import { Poller } from "../../util/poller.ts";
 
 export interface SweepOptions {
@@ -27,9 +27,10 @@ export abstract class PeriodicSweep {
     this.ports = ports;
     this.ttlMs = checkDurationMs("ttlMs", ttlMs);
     this.#subject = subject;
+    const maxIntervalMs = subject === "threads" ? jobIntervalsMs.threadRetention : jobIntervalsMs.runRetention;
     this.#intervalMs = checkDurationMs(
       "everyMs",
-      everyMs ?? Math.min(standaloneJobIntervalsMs.retention, Math.max(minIntervalMs, ttlMs / 10)),
+      everyMs ?? Math.min(maxIntervalMs, Math.max(minIntervalMs, ttlMs / 10)),
     );
   }
 
