@@ -73,7 +73,12 @@ import type { FeedEvent } from "../../storage/feed/feed-reader.ts";
 import { FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { lostEventsError } from "../../storage/feed/lost-events-error.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";
-import { isDeletedTick, isStartedTickGone, readDeletionMarkers } from "../../storage/retention/unscheduled-threads.ts";
+import {
+  isDeletedTick,
+  isStartedTickGone,
+  readDeletionMarkers,
+  withAdmissionId,
+} from "../../storage/retention/unscheduled-threads.ts";
 import { readAnswer } from "../../storage/waits/chain/approver-documents.ts";
 import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
 import { closeJobs, type ServiceJobs, startJobs } from "./background-jobs.ts";
@@ -161,13 +166,13 @@ export class RunsService implements RunsApi {
       ports,
       zones: async () => [...(documents.zones?.keys() ?? new Set(["", (await documents.identity()).zone]))],
       prepareTick: async (schedule, tickId) => {
-        const [deletionMarkers, isGone] = await Promise.all([
-          readDeletionMarkers(documents, schedule, tickId, ports),
-          isStartedTickGone(documents, schedule, tickId),
-        ]);
-        // The schedule only has to advance.
-        if (deletionMarkers && (isGone || isDeletedTick(deletionMarkers, tickId))) return async () => {};
-        return deletionMarkers && ((request) => this.#submit(request, { deletionMarkers }));
+        const markers = await readDeletionMarkers(documents, schedule, tickId, ports);
+        if (!markers) return undefined;
+        return async (request) => {
+          // The schedule only has to advance.
+          if (isDeletedTick(markers, tickId) || (await isStartedTickGone(documents, schedule, tickId))) return;
+          await this.#submit(request, { deletionMarkers: withAdmissionId(markers, tickId, ports) });
+        };
       },
       beforePut: (view) => enforcer.checkSchedule(view),
     });

@@ -4,7 +4,8 @@
  * A store cannot admit a run on condition that its schedule still exists. A deletion therefore writes a marker after it has
  * removed the schedules and before its commit point, and the run records the markers that it saw while its schedule existed.
  * Deleting a scheduled run leaves a marker too, because only the run's record kept its tick from being submitted again.
- * A marker holds only hashes and a time.
+ * The store's own `deleteThread` writes none, so a further marker names the one admission of each tick that may start.
+ * A marker holds only hashes, a random ID and a time.
  */
 
 import { AgentmaticError } from "../../errors.ts";
@@ -25,6 +26,7 @@ import {
 } from "../../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../../run/store/document-store-interface.ts";
 import { schedulePrefix } from "../../run/store/schedule-documents.ts";
+import { mayRollBack } from "../checkpoint/may-roll-back.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { factsOf, findDocument } from "./declared-documents.ts";
 import { deleteOrphanedTickRecords } from "./orphaned-tick-records.ts";
@@ -37,6 +39,7 @@ const activityKey = `${prefix}active` as const;
 const tickPrefix = `${prefix}tick-` as const;
 /** A tick's marker has only its run's time at first. Its lifetime starts when a sweep finds it. */
 const undatedVersion = "deleted";
+const startedPrefix = "started-";
 const format = 1;
 const hashDigits = 32;
 const activityRefreshMs = 60 * 60 * 1000;
@@ -79,21 +82,45 @@ export function isDeletedTick(markers: DeletionMarkers, tickId: string): boolean
   return markers[tickKey(tickId)] !== null;
 }
 
-/** Whether the tick has had a run that the store's own `deleteThread` has removed, which writes no marker. */
-export async function isStartedTickGone(saver: Saver, schedule: StoredDocument, tickId: string): Promise<boolean> {
-  const runId = dueRunId(schedule);
-  const marker = await readDocumentVersion(storeOf(saver, runId), startedKey(tickKey(tickId)));
-  return marker !== undefined && !(await saver.getRun(runId));
+/**
+ * Tells the admissions of one tick apart, which share a run ID. The tick's marker is absent at any admission, so the run records a
+ * random version for it. To every release that means the same as null: a marker that appears has changed.
+ */
+export function withAdmissionId(markers: DeletionMarkers, tickId: string, { ids }: MarkerPorts): DeletionMarkers {
+  return { ...markers, [tickKey(tickId)]: ids.next() };
 }
 
-/** Call this before dispatching a scheduled run. It writes a marker only if the schedule has not advanced yet. */
-export async function markTickStarted(saver: Saver, run: RunRecord): Promise<void> {
-  const { runId } = run.spec;
-  const key = tickKeyOf(run);
-  if (!key || run.state.claimSeq !== null) return;
-  const scheduleId = runId.slice(0, runId.lastIndexOf("@"));
-  const schedule = await findDocument(storeOf(saver, runId), schedulePrefix + scheduleId);
-  if (schedule && dueTickKeys(schedule).includes(key)) await createTickMarker(saver, run, startedKey(key));
+/** Whether the tick has had a run that the store's own `deleteThread` has removed. */
+export async function isStartedTickGone(saver: Saver, schedule: StoredDocument, tickId: string): Promise<boolean> {
+  const runId = dueRunId(schedule);
+  const version = await readDocumentVersion(storeOf(saver, runId), startedKey(tickKey(tickId)));
+  return isStarted(version) && !(await saver.getRun(runId));
+}
+
+/**
+ * Call this before dispatching a scheduled run. A marker that outlived its run in a failover would drop the tick (P32). The
+ * coordinator therefore writes a pending version, looks for the run again, and then replaces that version.
+ */
+export async function markTickStarted(saver: Saver, run: RunRecord, ports: MarkerPorts): Promise<void> {
+  const tick = tickKeyOf(run);
+  if (!tick || run.state.claimSeq !== null) return;
+  const store = storeOf(saver, run.spec.runId);
+  const marker = { key: startedKey(tick), value: encodeMarker(ports.clock.wallMs()) };
+  const admissionId = admissionIdOf(run);
+  await retryOnConflict(async () => {
+    let expected = (await readDocumentVersion(store, marker.key)) ?? null;
+    if (isStarted(expected)) return;
+    if (mayRollBack(store)) {
+      if (!expected?.startsWith(`${admissionId}-`)) {
+        const version = `${admissionId}-${ports.ids.next()}`;
+        await writeDocument(store, { ...marker, version, expected });
+        expected = version;
+      }
+      const current = await saver.getRun(run.spec.runId);
+      if (!current || admissionIdOf(current) !== admissionId) return;
+    }
+    await writeDocument(store, { ...marker, version: startedPrefix + admissionId, expected });
+  });
 }
 
 /** Call this before deleting any run. It does nothing unless the run is a finished tick of a schedule. */
@@ -102,31 +129,33 @@ export async function markTickDeleted(saver: Saver, runId: string): Promise<void
   try {
     const run = await saver.getRun(runId);
     const key = run && tickKeyOf(run);
-    if (run && key && isTerminal(run.state.status)) await createTickMarker(saver, run, key);
+    if (!run || !key || !isTerminal(run.state.status)) return;
+    const marker = { key, value: encodeMarker(run.spec.createdAtMs), version: undatedVersion, expected: null };
+    await writeDocument(storeOf(saver, runId), marker);
   } catch (thrown) {
-    // A run must be deleted even if it cannot be decrypted.
-    if (!isUnreadable(thrown)) throw thrown;
+    // A run must be deleted even if it cannot be decrypted. After a conflict, the marker exists.
+    if (!isUnreadable(thrown) && !AgentmaticError.is(thrown, "Conflict")) throw thrown;
   }
 }
 
-async function createTickMarker(saver: Saver, { spec }: RunRecord, key: DocumentKey): Promise<void> {
-  try {
-    const marker = { key, value: encodeMarker(spec.createdAtMs), version: undatedVersion, expected: null };
-    await writeDocument(storeOf(saver, spec.runId), marker);
-  } catch (thrown) {
-    // After a conflict, the marker exists.
-    if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
-  }
-}
-
-/** Whether this is a scheduled run that has not started, and whose thread or owner was deleted after it became due. */
-export async function isLateTick(saver: Saver, { spec, state }: RunRecord): Promise<boolean> {
+/**
+ * Whether this is a scheduled run that has not started, and whose thread or owner was deleted after it became due. That includes
+ * the deletion of an earlier run of its tick.
+ */
+export async function isLateTick(saver: Saver, run: RunRecord): Promise<boolean> {
+  const { spec, state } = run;
   if (!spec.deletionMarkers || state.claimSeq !== null) return false;
   const changes = Object.entries(spec.deletionMarkers).map(async ([key, seen]) => {
     const version = await readDocumentVersion(storeOf(saver, spec.threadId), key);
     return version !== undefined && version !== seen;
   });
-  return (await Promise.all(changes)).includes(true);
+  return (await Promise.all([...changes, hasOtherAdmissionStarted(saver, run)])).includes(true);
+}
+
+async function hasOtherAdmissionStarted(saver: Saver, run: RunRecord): Promise<boolean> {
+  const tick = tickKeyOf(run);
+  const version = tick && (await readDocumentVersion(storeOf(saver, run.spec.runId), startedKey(tick)));
+  return isStarted(version) && version !== startedPrefix + admissionIdOf(run);
 }
 
 /** Call this after deleting the thread's schedules. */
@@ -251,6 +280,16 @@ function dueTickKeys(schedule: StoredDocument): DocumentKey[] {
 
 function tickKeyOf({ spec }: RunRecord): DocumentKey | undefined {
   return Object.keys(spec.deletionMarkers ?? {}).find((key): key is DocumentKey => key.startsWith(tickPrefix));
+}
+
+/** A run that release 0.3 admitted has only its time. */
+function admissionIdOf(run: RunRecord): string {
+  const tick = tickKeyOf(run);
+  return (tick && run.spec.deletionMarkers?.[tick]) ?? String(run.spec.createdAtMs);
+}
+
+function isStarted(markerVersion: string | null | undefined): boolean {
+  return markerVersion?.startsWith(startedPrefix) === true;
 }
 
 /** This key is not among a run's markers, whose changes cancel it. */

@@ -118,7 +118,7 @@ export class RunReconciler implements UnplacedRunHandler {
         ? await this.#options.residencyGuard.threadViolation(tracked)
         : undefined;
     const [isLate] = record?.spec.deletionMarkers
-      ? await Promise.all([isLateTick(saver, record), markTickStarted(saver, record)])
+      ? await Promise.all([isLateTick(saver, record), markTickStarted(saver, record, ports)])
       : [];
     const withdrawal = record && isChildAdmission(record.spec) && (await this.#childGuard.check(record));
     // The run was cancelled or expired during the read, so the record may be stale.

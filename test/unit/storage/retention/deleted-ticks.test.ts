@@ -7,6 +7,7 @@ import { ThreadExpiry } from "../../../../src/storage/retention/thread-expiry.ts
 import { ThreadHistory } from "../../../../src/storage/retention/thread-history.ts";
 import { expireUnscheduledMarkers } from "../../../../src/storage/retention/unscheduled-threads.ts";
 import { deleteThread } from "../../../../src/storage/savers.ts";
+import { snapshotStore } from "../../../simulation/cluster/store-failovers.ts";
 import { stepsGraph, TestCluster } from "../../cluster/test-cluster.ts";
 
 const dueMs = 60_000;
@@ -24,6 +25,7 @@ describe.each([{ atMs: dueMs }, { cron: "* * * * *" }])("the tick of %o", (timin
     ["thread", "continues"],
     ["expired thread", "dies"],
     ["stored thread", "dies"],
+    ["stored thread", "continues"],
     ["run", "dies"],
     ["run", "continues"],
   ])("runs once if its %s is deleted and the coordinator %s", async (deleted, fate) => {
@@ -62,5 +64,59 @@ describe.each([{ atMs: dueMs }, { cron: "* * * * *" }])("the tick of %o", (timin
     expect(onStep).toHaveBeenCalledTimes(2 * stepsPerRun);
     for (const days of [6, 8]) await expireUnscheduledMarkers(saver, days * 86_400_000);
     expect(await saver.listDocuments({ prefix: "unscheduled/", limit: 9 })).toEqual([]);
+  });
+
+  test("runs once if a stalled admission arrives after the store has deleted another coordinator's run", async () => {
+    const onStep = vi.fn();
+    const cluster = new TestCluster(stepsGraph(onStep));
+    await cluster.addWorker("w0");
+    const saver = new MemorySaver({ store: cluster.world.store });
+    const { coordinator } = cluster.addCoordinator();
+    const stall = Promise.withResolvers<void>();
+    vi.spyOn(coordinator, "start").mockImplementationOnce((request) =>
+      stall.promise.then(() => coordinator.start(request)),
+    );
+    await cluster.settle(
+      new RunsService(coordinator).putSchedule({ scheduleId: "s", ...timing, run: { graph: "steps" } }),
+    );
+    await cluster.advance(dueMs + 1_000);
+    new RunsService(cluster.addCoordinator().coordinator).startBackgroundJobs();
+    await cluster.advance(20_000);
+    expect((await saver.getRun(runId))?.state.status).toBe("succeeded");
+
+    await saver.deleteThread(runId);
+    onStep.mockClear();
+    stall.resolve();
+    await cluster.advance(20_000);
+    expect([onStep.mock.calls.length, await saver.getRun(runId)]).toEqual([0, undefined]);
+  });
+
+  test.each([1, 2])("runs if a failover loses its run just before write %i of its marker", async (nth) => {
+    const cluster = new TestCluster(stepsGraph(() => {}));
+    await cluster.addWorker("w0");
+    const { store } = cluster.world;
+    const saver = Object.assign(new MemorySaver({ store }), { shared: true });
+    const { coordinator } = cluster.addCoordinator({ saver });
+    const stall = Promise.withResolvers<void>();
+    let rollBack = () => {};
+    vi.spyOn(coordinator, "start").mockImplementationOnce((request) => {
+      rollBack = snapshotStore(store);
+      return coordinator.start(request).finally(() => stall.promise);
+    });
+    const put = saver.putDocument.bind(saver);
+    let writes = 0;
+    vi.spyOn(saver, "putDocument").mockImplementation((write) => {
+      if (write.key.endsWith("-started") && ++writes === nth) rollBack();
+      return put(write);
+    });
+    await cluster.settle(
+      new RunsService(coordinator).putSchedule({ scheduleId: "s", ...timing, run: { graph: "steps" } }),
+    );
+    await cluster.advance(dueMs + 5_000);
+    expect(await saver.getRun(runId)).toBeUndefined();
+
+    stall.resolve();
+    await cluster.advance(30_000);
+    expect((await saver.getRun(runId))?.state.status).toBe("succeeded");
   });
 });
