@@ -63,7 +63,7 @@ export class ChildCalls {
   startChild(graph: unknown, input: unknown, given?: ChildCall["options"]): Promise<ChildHandle> {
     const options = this.#withUsage(given);
     const start = async () => {
-      const { log, child } = await this.#retryIfNeeded(await this.#start(graph, input, options), options);
+      const { log, child } = await this.#retryIfNeeded(await this.#start(graph, input, options, true), options);
       this.#writer.addReceipt(log, callersOf(this.#attempt));
       this.#writer.addHandleReceipt(log, child, rootCheckpointId(this.#attempt));
       const runId = log.idOf(child);
@@ -151,7 +151,12 @@ export class ChildCalls {
     return tracker && isObject(options) ? { ...tracker.childOptions?.(), ...options } : options;
   }
 
-  async #start(graph: unknown, input: unknown, options: ChildCall["options"] | undefined): Promise<FoundChild> {
+  async #start(
+    graph: unknown,
+    input: unknown,
+    options: ChildCall["options"] | undefined,
+    hasHandle = false,
+  ): Promise<FoundChild> {
     const { scope, trace } = this.#attempt.options;
     const call = parseChildCall(scope, graph, input, options);
     const { id, context } = call.options;
@@ -187,7 +192,7 @@ export class ChildCalls {
     const isInTask = this.#attempt.options.within !== undefined;
     // Programs of release 0.3 may rely on a handle's exact fields.
     const startId = scope.isStrict ? scope.ports.ids.next() : undefined;
-    const child = await this.#writer.start(scope, call, { ...identity, isInTask, startId });
+    const child = await this.#writer.start(scope, call, { ...identity, isInTask, hasHandle, startId });
     this.#writer.checkHandleReceipt(log, child);
     return { log, firstKey, child };
   }

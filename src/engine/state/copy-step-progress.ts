@@ -3,9 +3,7 @@
  * subgraph namespaces derive from the checkpoint ID, so a copy that continues the step keeps that ID.
  */
 
-import { AgentmaticError } from "../../errors.ts";
 import { storeOf } from "../../run/store/document-index.ts";
-import { activeRun } from "../../run/store/run-store-interface.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { isDone } from "../../storage/checkpoint/commit-types.ts";
 import { decodeChannelValues } from "../../storage/checkpoint/decode-channel-values.ts";
@@ -25,17 +23,17 @@ import {
 } from "../../storage/checkpoint/saver.ts";
 import { threadKeyPrefix } from "../../storage/waits/children/child-documents.ts";
 import { ChildLog } from "../../storage/waits/children/child-log.ts";
+import type { Child } from "../../storage/waits/children/child-log-state.ts";
 import { eachParent } from "../../storage/waits/children/each-parent.ts";
-import { errorHandlerTaskId } from "../durable-calls/failure-tracker.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import type { Plan } from "../graph/execution-plan.ts";
-import { moveTaskId } from "../interrupts/resume-writes.ts";
 import { isCommandWrite } from "../persistence/pending-commands.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import { isCalledAtCheckpoint } from "../subgraphs/namespaces.ts";
 import { planTasks } from "../tasks/plan-superstep-tasks.ts";
 import { loadSnapshot } from "./load-snapshot.ts";
+import { restartCopiedStep } from "./restart-copied-step.ts";
 
 /** The ID and the pending writes of the copy's root checkpoint. */
 export interface StepProgress {
@@ -46,8 +44,6 @@ export interface StepProgress {
 /**
  * Commits the subgraphs' checkpoints. The caller commits the root checkpoint last, so a crash leaves no usable partial copy.
  * If the unfinished nodes cannot continue in a copy, only the finished ones are kept, under `newId`.
- *
- * @throws `FailedPrecondition` if the copy would repeat a task, subgraph or child run.
  */
 export async function copyStepProgress(
   source: StoredCheckpoint,
@@ -57,62 +53,66 @@ export async function copyStepProgress(
 ): Promise<StepProgress> {
   const { checkpointId } = source.checkpoint;
   const loaded = loadSnapshot(plan, source);
-  const taskIds = new Set(planTasks(plan, loaded.snapshot, "").map(({ id }) => id));
-  if (taskIds.size === 0) return { checkpointId: newId, writes: [] };
+  const tasks = planTasks(plan, loaded.snapshot, "");
+  if (tasks.length === 0) return { checkpointId: newId, writes: [] };
   const read = <T>(call: () => Promise<T>) => asInfrastructureCall(retryStoreCall(scope.ports, call));
-  if (await read(() => hasChildren(source.checkpoint, scope))) throw incompleteCopyError("has started child runs");
   const subgraphs = await read(() => readSubgraphs(scope.saver!, source.checkpoint));
-  // Several reads agree with each other only if nothing wrote to the source between them.
-  if (subgraphs.length > 0 && !(await read(() => isIdleAt(scope.saver!, source))))
-    throw incompleteCopyError("is running a subgraph");
-  if (isActingOnAnswer(source)) {
-    const finished = loaded.writes.filter((write) => isDone(write) && taskIds.has(write.taskId));
-    const unfinished = [...taskIds].filter((id) => !finished.some(({ taskId }) => taskId === id));
-    if (subgraphs.length > 0 || unfinished.some((id) => hasStoredCalls(loaded.writes, id)))
-      throw incompleteCopyError("has not finished acting on an answer or a signal");
-    const writes = finished.map((write) => ({
-      ...write,
+  // The children are read after the results, so that they include every child that a result depends on.
+  const children = await read(() => readChildren(source.checkpoint, scope));
+  const step = [source, ...subgraphs];
+  const canContinue =
+    !step.some(isActingOnAnswer) &&
+    canReplaceChildren([...children.values()], step) &&
+    (subgraphs.length === 0 || (await read(() => isUnchanged(scope.saver!, source, subgraphs))));
+  if (!canContinue) {
+    const root = { ...source, writes: loaded.writes };
+    return {
       checkpointId: newId,
-      taskId: moveTaskId(write.taskId, checkpointId, newId),
-    }));
-    return { checkpointId: newId, writes };
+      writes: restartCopiedStep({ root, tasks, subgraphs, childIds: [...children.keys()] }, newId),
+    };
   }
   for (const subgraph of subgraphs) await commitSubgraph(subgraph, scope);
   // The copied state includes the Commands already.
   return { checkpointId, writes: omitWaits(loaded.writes).filter((write) => !isCommandWrite(checkpointId, write)) };
 }
 
-function incompleteCopyError(obstacle: string): AgentmaticError {
-  const text = `keepProgress: the thread's current step ${obstacle}, so a copy would repeat finished work. Fork into another thread after this step, or without keepProgress to run the step again.`;
-  return new AgentmaticError("FailedPrecondition", text, {
-    details: { field: "keepProgress", reason: "incomplete-copy" },
-  });
-}
-
-function hasStoredCalls(writes: readonly TaskWrites[], taskId: string): boolean {
-  const callers = [taskId, errorHandlerTaskId(taskId)];
-  return writes.some((write) => isDone(write) && callers.some((id) => write.taskId.startsWith(`${id}/`)));
-}
-
 /** Whether an unfinished node has not asked a question since its last answer. One approval would otherwise let every copy act. */
 function isActingOnAnswer(source: StoredCheckpoint): boolean {
   return [...Map.groupBy(source.writes, ({ taskId }) => taskId).values()].some((writes) => {
-    const answers = writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
-    const isAnswered = answers.some(({ wait }) => wait?.kind !== "sleep");
-    if (!isAnswered || writes.some(isDone)) return false;
+    if (!writes.some(hasAnswer) || writes.some(isDone)) return false;
     // A node that pauses again replaces its interrupts, so an answered one shows that it has not.
     const pending = pendingInterrupts({ ...source, writes });
     return pending.length < openInterrupts(writes).length || !pending.some(needsAnswer);
   });
 }
 
-/** Children stay with the source, so results that came from them must not mix with those of new ones. */
-async function hasChildren({ threadId, checkpointId }: Checkpoint, { saver, ports }: RunScope): Promise<boolean> {
+/** The end of a sleep approves nothing. */
+function hasAnswer(write: TaskWrites): boolean {
+  return write.kind === "resume" && readResumeValues(write).some(({ wait }) => wait?.kind !== "sleep");
+}
+
+/**
+ * Children stay with the source, and the copy starts new ones. That fits its stored results only if the step has received neither a
+ * handle nor an outcome of the old ones. Nor may an answer that led to a child lead to a second one.
+ */
+function canReplaceChildren(children: readonly Child[], step: readonly StoredCheckpoint[]): boolean {
+  if (children.length === 0) return true;
+  const isOnlyAwaited = ({ start, end, retries }: Child) => start.hasHandle === false && !end && retries === 0;
+  return children.every(isOnlyAwaited) && !step.some(({ writes }) => writes.some(hasAnswer));
+}
+
+/** Returns the children that the checkpoint's step has started, by run ID. */
+async function readChildren(
+  { threadId, checkpointId }: Checkpoint,
+  { saver, ports }: RunScope,
+): Promise<Map<string, Child>> {
+  const children = new Map<string, Child>();
   for await (const parent of eachParent(storeOf(saver!, threadId), threadKeyPrefix(threadId))) {
-    const { state } = await ChildLog.read(saver!, parent, ports);
-    if (state.children.some(({ start }) => start.checkpointId === checkpointId)) return true;
+    const log = await ChildLog.read(saver!, parent, ports);
+    for (const child of log.state.children)
+      if (child.start.checkpointId === checkpointId) children.set(log.idOf(child), child);
   }
-  return false;
+  return children;
 }
 
 /** Returns the latest checkpoint of each subgraph that the step can resume. A namespace sorts after that of its caller. */
@@ -131,10 +131,19 @@ async function readSubgraphs(saver: Saver, { threadId, checkpointId }: Checkpoin
   }
 }
 
-async function isIdleAt(saver: Saver, { checkpoint, writes }: StoredCheckpoint): Promise<boolean> {
-  if (await activeRun(saver, checkpoint.threadId)) return false;
-  const head = await saver.get(checkpoint.threadId, "");
-  if (head?.checkpoint.checkpointId !== checkpoint.checkpointId || head.writes.length !== writes.length) return false;
+/** If a second round of reads agrees with the first, they show one moment of the source, even while it is running. */
+async function isUnchanged(
+  saver: Saver,
+  source: StoredCheckpoint,
+  subgraphs: readonly StoredCheckpoint[],
+): Promise<boolean> {
+  const current = await readSubgraphs(saver, source.checkpoint);
+  if (current.length !== subgraphs.length || !subgraphs.every((read, at) => isSame(read, current[at]))) return false;
+  return isSame(source, await saver.get(source.checkpoint.threadId, ""));
+}
+
+function isSame({ checkpoint, writes }: StoredCheckpoint, head: StoredCheckpoint | undefined): boolean {
+  if (head?.checkpoint.seq !== checkpoint.seq || head.writes.length !== writes.length) return false;
   return head.writes.every(({ data }, index) => equalBytes(data, writes[index]!.data));
 }
 

@@ -241,8 +241,8 @@ export interface ForkRequest {
   readonly checkpointId?: string;
   /**
    * Also copies the finished nodes and tasks of the current step, and its open questions. It cannot be combined with
-   * `checkpointId`. Default: false, so the copy of a native graph runs that step again. The fork fails with
-   * `FailedPrecondition` if the work cannot be copied, as when the step has started child runs.
+   * `checkpointId`. Default: false, so the copy of a native graph runs that step again. If finished work cannot be copied,
+   * continuing the copy fails with `FailedPrecondition`.
    */
   readonly keepProgress?: boolean;
   /** Default: generated. If a call fails with `details.newThreadId`, the thread may exist; retry with that ID. */

@@ -35,10 +35,11 @@ it.each(["native", "hosted"])("a copy of a paused %s thread does not repeat a fi
   expect(charge).toHaveBeenCalledOnce();
 });
 
-it("a copy of a thread that failed after an answer runs the step again", async () => {
+it("a copy of a thread that failed after an answer repeats a task only after a state update", async () => {
+  const draft = vi.fn(() => "Ship?");
   const graph = new NativeGraph({ answer: NativeAnnotation<string>() })
     .addNode("ask", async (_, ctx) => {
-      const answer = ctx.interrupt<string>(await ctx.task("draft", () => "Ship?"));
+      const answer = ctx.interrupt<string>(await ctx.task("draft", draft));
       if (answer === "bad") throw new Error("planned");
       return { answer };
     })
@@ -52,6 +53,9 @@ it("a copy of a thread that failed after an answer runs the step again", async (
 
   const { thread_id: copy } = await threads.copy(source);
 
+  await expect(runs.wait(copy, "asking", { input: null })).rejects.toThrow("updateState");
+  expect(draft).toHaveBeenCalledOnce();
+  await threads.updateState(copy, { values: null });
   await runs.wait(copy, "asking", { input: null });
   expect(await runs.wait(copy, "asking", { command: { resume: "yes" } })).toEqual({ answer: "yes" });
   expect(await threads.search()).toHaveLength(2);

@@ -41,17 +41,16 @@ export function threadRoutes(): Hono<ApiEnv> {
 }
 
 /** The record is created first, so that the copied state never exists without an owner. */
-async function copyThread(call: ApiCall, id: string, keepProgress = true): Promise<ThreadView> {
+async function copyThread(call: ApiCall, id: string): Promise<ThreadView> {
   const source = await authorizeThread(call, id);
   const { [temporaryKey]: _temporary, ...metadata } = source.metadata;
   const { threadId } = await createThread(call, new RequestFields({ metadata }));
   try {
-    await call.runs.fork({ threadId: source.threadId, newThreadId: threadId, keepProgress }).catch(ignoreNotFound);
+    await call.runs
+      .fork({ threadId: source.threadId, newThreadId: threadId, keepProgress: true })
+      .catch(ignoreNotFound);
   } catch (thrown) {
     await call.data.deleteThread({ threadId }).catch(call.onError);
-    // This API has no option to run the step again instead, and release 0.3 copied a thread in any state.
-    if (keepProgress && AgentmaticError.is(thrown) && thrown.details.reason === "incomplete-copy")
-      return await copyThread(call, id, false);
     throw thrown;
   }
   return await call.data.getThread({ threadId });

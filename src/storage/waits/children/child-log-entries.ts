@@ -47,6 +47,8 @@ export interface StartEntry extends InheritedLimits {
   readonly checkpointId?: string;
   /** Whether a task made the call, for which release 0.3 may derive another key. Absent before release 0.4. */
   readonly isInTask?: boolean;
+  /** Whether the caller got a handle, which its stored results may depend on. Absent before release 0.4. */
+  readonly hasHandle?: boolean;
   /** See `ChildHandle.startId`. */
   readonly startId?: string | undefined;
   readonly origin: string;

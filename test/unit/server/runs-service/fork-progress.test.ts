@@ -2,15 +2,16 @@
 import { expect, test, vi } from "vitest";
 // Loaded up front, because virtual time does not wait for an import.
 import "../../../../src/engine/state/copy-step-progress.ts";
+import "../../../../src/engine/children/run-children.ts";
 import { readRunPosition } from "../../../../src/cluster/coordinator/graph-versions/read-run-position.ts";
 import { entrypoint, MemorySaver, type NodeRunContext, START, StateGraph } from "../../../../src/mod.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { listChannel, TestCluster } from "../../cluster/test-cluster.ts";
 
 type Effect = (name: string) => { log: string[] };
-const child = entrypoint("child", () => "done");
+const child = entrypoint("child", (asks: unknown, ctx) => (asks ? ctx.interrupt<string>("Go on?") : "done"));
 
-/** Runs thread "t" until it stops, in a step with a finished sibling node. */
+/** Runs thread "t" until it stops or stalls, in a step with a finished sibling node. */
 async function setUp(body: (ctx: NodeRunContext, effect: Effect) => Promise<string>) {
   const effects: string[] = [];
   const effect: Effect = (name) => {
@@ -30,7 +31,8 @@ async function setUp(body: (ctx: NodeRunContext, effect: Effect) => Promise<stri
   const runs = new RunsService(cluster.addCoordinator().coordinator);
   runs.startBackgroundJobs();
   const finish = (run: Promise<{ runId: string }>) => cluster.settle(run.then(({ runId }) => runs.wait(runId)));
-  await finish(runs.submit({ graph: "steps", threadId: "t", input: {} }));
+  await cluster.settle(runs.submit({ graph: "steps", threadId: "t", input: {} }));
+  await cluster.advance(5_000);
   effects.length = 0;
   return {
     cluster,
@@ -128,21 +130,93 @@ test("a copy asks again instead of acting on the source's approval", async () =>
 
 const refusal = { code: "FailedPrecondition", details: { reason: "incomplete-copy" } };
 
-test("a copy that cannot keep a finished task is refused", async () => {
-  const { fork, resume, saver } = await setUp(async (ctx, effect) => {
-    throw new Error(await chargeAndAsk(ctx, effect));
+test.each([chargeAndAsk, inSubgraph])("a copy that lacks finished work refuses to continue: %o", async (body) => {
+  const { fork, resume, effects } = await setUp(async (ctx, effect) => {
+    throw new Error(await body(ctx, effect));
   });
   await resume("t", "yes");
-  await expect(fork()).rejects.toMatchObject(refusal);
-  expect(await saver.get("copy", "")).toBeUndefined();
+  await fork();
+  await fork({ threadId: "copy", newThreadId: "second" });
+  for (const threadId of ["copy", "copy", "second"]) expect((await resume(threadId)).run.error).toMatchObject(refusal);
+  expect(effects).toEqual([]);
 });
 
-test("a copy of a step with children is refused", async () => {
-  const { fork } = await setUp(async (ctx, effect) => {
-    await ctx.startChild(child, 0);
-    return await chargeAndAsk(ctx, effect);
+test("a copy asks again inside a subgraph that has finished nothing", async () => {
+  const inner = new StateGraph({ log: listChannel() })
+    .addNode("ask", (_, ctx) => Promise.reject(new Error(ctx.interrupt<string>("Pay?"))))
+    .addEdge(START, "ask")
+    .compile();
+  const { fork, resume, effects } = await setUp(async (ctx) => String(await inner.invoke({}, ctx)));
+  await resume("t", "yes");
+  await fork();
+  expect([(await resume("copy")).run.status, effects]).toEqual(["interrupted", []]);
+});
+
+test.each([false, true])(
+  "a copy of a running subgraph repeats nothing (it advances meanwhile: %s)",
+  async (advances) => {
+    const work = Promise.withResolvers<object>();
+    const { fork, resume, effects, saver, cluster } = await setUp(async (ctx, effect) => {
+      const inner = new StateGraph({ log: listChannel() })
+        .addNode("reserve", () => effect("reserve"))
+        .addNode("work", () => work.promise)
+        .addEdge(START, "reserve")
+        .addEdge("reserve", "work");
+      return (await inner.compile().invoke({}, ctx)).log[0]!;
+    });
+    const list = saver.listDocuments.bind(saver);
+    if (advances)
+      vi.spyOn(saver, "listDocuments").mockImplementationOnce(async (query) => {
+        work.resolve({});
+        await cluster.advance(100);
+        return await list(query);
+      });
+    await fork();
+    work.resolve({});
+    expect((await resume("copy")).run).toMatchObject(advances ? { error: refusal } : { status: "succeeded" });
+    expect(effects).toEqual([]);
+  },
+);
+
+test("a copy keeps the tasks before an awaited child, and starts its own child", async () => {
+  const { cluster, fork, resume, state, effects } = await setUp(async (ctx, effect) => {
+    await ctx.task("charge", () => effect("charge"));
+    return await ctx.runChild(child, true);
   });
-  await expect(fork()).rejects.toMatchObject(refusal);
+  await fork();
+  await resume("copy");
+  await cluster.advance(5_000);
+  for (const threadId of ["copy", "t"]) {
+    await resume(threadId, threadId);
+    await cluster.advance(5_000);
+    expect((await state(threadId)).values).toEqual({ log: ["sibling", threadId] });
+  }
+  expect(effects).toEqual([]);
+});
+
+test("a copy asks again before it starts an approved child", async () => {
+  const { cluster, fork, resume, state } = await setUp((ctx) => ctx.runChild(child, ctx.interrupt("Delegate?")));
+  await resume("t", "yes");
+  await cluster.advance(5_000);
+  await fork();
+  await resume("copy");
+  expect((await state("copy")).interrupts).toMatchObject([{ value: "Delegate?" }]);
+});
+
+test.each([
+  ["startChild", false],
+  ["startChild", true],
+  ["runChild", false],
+  ["runChild", true],
+] as const)("a node starts over after %s has returned, unless it has finished a task: %s", async (method, hasTask) => {
+  const { fork, resume, effects } = await setUp(async (ctx, effect) => {
+    const call = () => (method === "runChild" ? ctx.runChild(child, 0) : ctx.startChild(child, 0));
+    await Promise.all([call(), call()]);
+    return hasTask ? await chargeAndAsk(ctx, effect) : ctx.interrupt<string>("Ship?");
+  });
+  await fork();
+  expect((await resume("copy")).run).toMatchObject(hasTask ? { error: refusal } : { status: "interrupted" });
+  expect(effects).toEqual([]);
 });
 
 test("a coordinator sees the finished tasks in a copy's subgraphs", async () => {

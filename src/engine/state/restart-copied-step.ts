@@ -1,0 +1,66 @@
+/** Decides what a copy keeps of a step whose unfinished nodes must start over. */
+
+import { decodeBody } from "../../storage/checkpoint/checkpoint-body.ts";
+import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import { isDone, seqBeforeSubgraphs } from "../../storage/checkpoint/commit-types.ts";
+import type { StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
+import { errorHandlerTaskId } from "../durable-calls/failure-tracker.ts";
+import { moveTaskId } from "../interrupts/resume-writes.ts";
+import { callNamespace, threadNamespace } from "../subgraphs/namespaces.ts";
+import type { Task } from "../tasks/plan-superstep-tasks.ts";
+import { incompleteCopyPath } from "./incomplete-copy.ts";
+
+interface SourceStep {
+  readonly root: StoredCheckpoint;
+  readonly tasks: readonly Task[];
+  readonly subgraphs: readonly StoredCheckpoint[];
+  /** The run IDs of the children that the step has started. */
+  readonly childIds: readonly string[];
+}
+
+/** Returns the finished nodes' results under `newId`, and marks the copy as incomplete if another node has finished work. */
+export function restartCopiedStep(step: SourceStep, newId: string): TaskWrites[] {
+  const { root, tasks, childIds } = step;
+  const results = new Map(root.writes.filter(isDone).map((write) => [write.taskId, write]));
+  const writes: TaskWrites[] = [];
+  let isIncomplete = false;
+  for (const task of tasks) {
+    const result = results.get(task.id);
+    if (result && !hasHandle(result, childIds))
+      writes.push({ ...result, checkpointId: newId, taskId: moveTaskId(task.id, root.checkpoint.checkpointId, newId) });
+    else isIncomplete ||= hasFinishedCalls(root, task) || hasAdvancedSubgraphs(step, task);
+  }
+  if (!isIncomplete) return writes;
+  const path = incompleteCopyPath;
+  return [...writes, { ns: "", checkpointId: newId, taskId: newId + path, path, kind: "done", data: encodeValue({}) }];
+}
+
+/** A handle does not work in the copy, so the node that returned it has to start a new child. */
+function hasHandle({ data }: TaskWrites, childIds: readonly string[]): boolean {
+  const json = new TextDecoder().decode(data);
+  return json.includes("parentRunId") && childIds.some((runId) => json.includes(JSON.stringify(runId)));
+}
+
+function hasFinishedCalls({ writes }: StoredCheckpoint, { id }: Task): boolean {
+  const prefixes = [`${id}/`, `${errorHandlerTaskId(id)}/`];
+  return writes.some((write) => prefixes.some((prefix) => write.taskId.startsWith(prefix)) && isResult(write));
+}
+
+function hasAdvancedSubgraphs({ root, subgraphs }: SourceStep, { node, index }: Task): boolean {
+  const caller = root.checkpoint;
+  const prefixes = [callNamespace(caller, node.name, index, ""), threadNamespace(caller, node.name, "")];
+  return subgraphs.some(({ checkpoint, writes }) => {
+    // A subgraph with `checkpointer: true` may have run only in earlier steps.
+    if (checkpoint.seq <= seqBeforeSubgraphs(caller)) return false;
+    if (!prefixes.some((prefix) => checkpoint.ns.startsWith(prefix))) return false;
+    return decodeBody(checkpoint).source !== "input" || writes.some(isResult);
+  });
+}
+
+/** Leaves out what a replay stores about its calls: their signatures, and the numbered segments of its lists. */
+function isResult(write: TaskWrites): boolean {
+  const name = write.path.slice(write.path.lastIndexOf("/") + 1);
+  const isSignature = name === "tasks" || name === "subgraphs";
+  const isListSegment = write.taskId.replace(/\d+$/, "").endsWith(`${name}-`);
+  return isDone(write) && !isSignature && !isListSegment;
+}
