@@ -85,13 +85,12 @@ import { closeJobs, type ServiceJobs, startJobs } from "./background-jobs.ts";
 import { type CallerRule, createCallerApi } from "./bind-caller-residency-rule.ts";
 import { ChainFollower, checkFollow, parseChainCursor } from "./chain-follower.ts";
 import { createCleanupJobs } from "./cleanup-jobs.ts";
-import { createDataApi } from "./data/data-api.ts";
+import { createDataApi, loadRecordsApi } from "./data/data-api.ts";
 import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";
 import { DisconnectCanceller } from "./disconnect-canceller.ts";
 import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.ts";
 import { listThreadIds } from "./operations/list-thread-ids.ts";
 import { prepareRetryRequest } from "./operations/prepare-retry-request.ts";
-import { prepareFork } from "./operations/prepare-thread-fork.ts";
 import { readThreadHistory, readThreadState } from "./operations/read-thread-state.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
 import { validateEncodedRun } from "./operations/validate-encoded-run.ts";
@@ -425,6 +424,7 @@ export class RunsService implements RunsApi {
     if (checkpointId !== undefined) checkId("checkpointId", checkpointId);
     const newThreadId = request.newThreadId ?? newThreadIdInSameZone(this.#coordinator.ports.ids, threadId);
     checkCopy(threadId, newThreadId);
+    const { prepareFork } = await loadRecordsApi();
     const { options, previousRun, runFields } = await prepareFork(this.#coordinator, request, newThreadId, callerRule);
     try {
       const fork = await this.#waitForUpdate(await this.#start(options, previousRun, runFields));
