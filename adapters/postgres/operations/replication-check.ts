@@ -1,4 +1,5 @@
 /** Tells the operator if a failover could lose acknowledged writes (P32). */
+import { AgentmaticError } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
 import type { RetryingClient } from "../connection/retrying-client.ts";
 
@@ -18,8 +19,16 @@ export async function warnOfAsynchronousStandby(
 ): Promise<void> {
   if (checkedStoreIds.has(storeId)) return;
   checkedStoreIds.add(storeId);
-  const standbys = await client.run(findAsynchronousStandby, []).catch(() => []);
-  if (standbys.length === 0) return;
+  try {
+    if ((await client.run(findAsynchronousStandby, [])).length === 0) return;
+  } catch (thrown) {
+    logger.log("warn", "Could not check Postgres replication; promoting an asynchronous standby can lose runs", {
+      store: "postgres",
+      code: AgentmaticError.from(thrown).code,
+      needed: "SELECT on pg_stat_replication and pg_replication_slots",
+    });
+    return;
+  }
   logger.log("warn", "Postgres replicates asynchronously, so promoting a standby can lose runs and repeat steps", {
     store: "postgres",
     needed: "synchronous_standby_names, synchronous_commit = on",

@@ -11,7 +11,7 @@ import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { until } from "../../../support/wait.ts";
 import { PostgresProxy, RestartableServer } from "./fixture.ts";
 
-test("setup warns a role without privileges only while a standby is asynchronous", async () => {
+test("setup warns a role without privileges while a standby is asynchronous, or if it cannot tell", async () => {
   await using primary = await RestartableServer.start();
   await using stack = new AsyncDisposableStack();
   const sql = stack.adopt(postgres(primary.url, { max: 1 }), (client) => client.end({ timeout: 0 }));
@@ -38,6 +38,10 @@ test("setup warns a role without privileges only while a standby is asynchronous
   await sql`SELECT pg_reload_conf()`;
   await untilStandbyIs("sync");
   expect(await countWarnings("safe")).toBe(0);
+
+  const admin = stack.adopt(postgres(primary.url, { database: "plain" }), (client) => client.end({ timeout: 0 }));
+  await admin`REVOKE SELECT ON pg_stat_replication FROM PUBLIC`;
+  expect([await countWarnings("withheld"), await countWarnings("withheld")]).toEqual([1, 0]);
 });
 
 test("P32: after an asynchronous failover, a parent, a sleep and a finished run all end with their own results", async () => {
