@@ -307,6 +307,13 @@ export class Placer {
       void this.#options.unplaced.failUnplaced(tracked, AgentmaticError.from(thrown));
       return true;
     }
+    const misplaced = worker.info.store.region && this.#options.residencyGuard.storeViolation(tracked.record);
+    if (misplaced) {
+      // A caller that only submits never reads the run's error.
+      this.#options.ports.logger.log("error", misplaced.message, { runId: spec.runId });
+      void this.#options.unplaced.failUnplaced(tracked, misplaced);
+      return true;
+    }
     const violation = this.#options.residencyGuard.runViolation(tracked.record);
     if (violation) {
       void this.#options.unplaced.rejectForResidency(tracked, violation);

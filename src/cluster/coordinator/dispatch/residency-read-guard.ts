@@ -9,7 +9,8 @@ import { transientCodes } from "../../../run/errors/transient-store-errors.ts";
 import type { AuditWriter } from "../../../run/residency/audit/audit-writer.ts";
 import { checkEachEvent } from "../../../run/residency/check-each-event.ts";
 import type { ResidencyEnforcer } from "../../../run/residency/residency-enforcer.ts";
-import { currentGraph, logNames, type RunRecord, type RunSpec } from "../../../run/run-record.ts";
+import { allowsRegion } from "../../../run/residency/rule.ts";
+import { currentGraph, logNames, type ResidencyRule, type RunRecord, type RunSpec } from "../../../run/run-record.ts";
 import type { RunSummary, SpecSummary } from "../../../run/run-summary.ts";
 import type { RunHandle } from "../../../run/runner-interface.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../util/backoff.ts";
@@ -17,7 +18,7 @@ import type { Fleet } from "../workers/fleet.ts";
 import type { TrackedRun } from "./tracked-run.ts";
 
 export interface ResidencyReadGuardOptions {
-  readonly enforcer: Pick<ResidencyEnforcer, "read" | "checkReader" | "checkRunReader" | "canBeExcluded">;
+  readonly enforcer: Pick<ResidencyEnforcer, "read" | "checkReader" | "checkRunReader" | "canBeExcluded" | "region">;
   readonly fleet: Fleet;
   readonly ports: Ports;
   readonly auditWriter: AuditWriter;
@@ -41,6 +42,8 @@ export class ResidencyReadGuard {
   /** Whether the run's residency rule excludes this process. Adopting a run means receiving its events and result. */
   isExcluded(record: RunRecord): boolean {
     if (this.#excludedRuns.has(record.spec.runId)) return true;
+    // A coordinator beside an excluded store adopts the run in order to fail it. The input is in its region already.
+    if (this.#findExcludedStoreRegion(record) === this.#options.enforcer.region) return false;
     const violation = this.runViolation(record);
     if (violation) this.reportExcluded(record, violation);
     return violation !== undefined;
@@ -69,6 +72,23 @@ export class ResidencyReadGuard {
     } catch (thrown) {
       return violationOrThrow(thrown);
     }
+  }
+
+  /** Returns the error for new work whose graph has turned out to exclude the store that accepted its input. */
+  storeViolation(run: RunSummary): AgentmaticError | undefined {
+    const region = this.#findExcludedStoreRegion(run);
+    if (region === undefined) return undefined;
+    const text = `residency: graph "${run.spec.graph.name}" excludes the store in ${region}, which accepted this run before that rule was known and still holds its input. Remove it with deleteThread, and run "agentmatic graphs register" before submitting.`;
+    const details = { filter: "residency", gate: "claim", reason: "input-stored" };
+    return new AgentmaticError("ResidencyViolation", text, { details });
+  }
+
+  #findExcludedStoreRegion({ spec, state }: RunSummary): string | undefined {
+    if (spec.kind !== "input" || state.base !== undefined) return undefined;
+    const { enforcer, fleet } = this.#options;
+    // A store without a region can still be given one.
+    const allows = (rule: ResidencyRule, region: string) => region === "" || allowsRegion(enforcer.read(rule)!, region);
+    return fleet.findExcludedStoreRegion(currentGraph({ spec, state }), spec.threadId, allows);
   }
 
   /**

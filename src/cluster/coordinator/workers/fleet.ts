@@ -136,6 +136,22 @@ export class Fleet {
     return [...rules.values()];
   }
 
+  /** Returns the region of the thread's store if every known worker of this version declares a rule that excludes it. */
+  findExcludedStoreRegion(
+    graph: GraphRef,
+    threadId: string,
+    allows: (rule: ResidencyRule, region: string) => boolean,
+  ): string | undefined {
+    let region: string | undefined;
+    for (const view of this.views()) {
+      const served = findServedGraph(view, graph);
+      if (!served || (this.#options.saver.zones && view.info.store.zone !== zoneOf(threadId))) continue;
+      region = view.info.store.region;
+      if (!served.residency || allows(served.residency, region)) return undefined;
+    }
+    return region;
+  }
+
   /** True if a known worker has a cleanup handler for this version. */
   hasCleanup(graph: GraphRef): boolean {
     return this.views().some((view) => findServedGraph(view, graph)?.hasCleanup);

@@ -12,6 +12,7 @@ import { anyone } from "../../../../src/run/run-record.ts";
 import type { Dialer, NewRun } from "../../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { MemorySaver } from "../../../../src/storage/checkpoint/memory/memory-saver.ts";
+import { deleteThread } from "../../../../src/storage/savers.ts";
 import { errorWith, mentioning } from "../../../support/error-matchers.ts";
 import { until } from "../../../support/wait.ts";
 
@@ -154,6 +155,29 @@ test("fails a run accepted outside the region once a worker reports the graph's 
   expect(result).toMatchObject({ run: { status: "failed", error: violation }, output: {} });
   expect(ran).toEqual([]);
   expect(await saver.getDocument("residency/t")).toBeUndefined();
+});
+
+test.each([
+  ["its coordinator", "eu-west-1", false],
+  ["a coordinator inside the rule", "eu-north-1", false],
+  ["the next coordinator", "eu-west-1", true],
+])("%s fails a run whose graph excludes the store, and says how to delete its input", async (_, region, isOrphan) => {
+  await using stack = new AsyncDisposableStack();
+  const { saver, ran, serve, start, workers } = await setUp(stack);
+  const first = serve(region, ["later"]);
+  const { runId } = await first.submit({ graph: "free", version: "1", threadId: "t", input: { text: "a secret" } });
+  if (isOrphan) await first.coordinator.close();
+  workers.later = await start("eu-north-1", "eu-north-1");
+  const runs = isOrphan ? serve(region, ["later"]) : first;
+  await runs.coordinator.connect();
+  await until(async () => (await runs.get(runId)).status === "failed", { what: "the run to fail" });
+  expect((await runs.wait(runId)).run.error).toMatchObject({
+    code: "ResidencyViolation",
+    message: mentioning("eu-west-1", "deleteThread"),
+  });
+  expect(ran).toEqual([]);
+  await deleteThread(saver, "t");
+  expect(await saver.getRun(runId)).toBeUndefined();
 });
 
 test("before a graph's first worker, its input crosses no zone and gets every rule that is known", async () => {
