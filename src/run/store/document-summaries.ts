@@ -5,12 +5,13 @@
  * missing or outdated, the next search loads that document once and writes the summary.
  */
 import { AgentmaticError } from "../../errors.ts";
-import { type DocumentKey, writeDocument } from "./collections.ts";
+import { type DocumentKey, type DocumentWrite, writeDocument } from "./collections.ts";
 import {
   deleteByKey,
   deleteIfUnchanged,
   eachDocumentPage,
   isUnreadable,
+  readDocumentVersion,
   readVersionedDocument,
 } from "./document-scans-and-updates.ts";
 import type { DocumentStore, StoredDocument } from "./document-store-interface.ts";
@@ -52,14 +53,31 @@ export async function writeSummary(
     version,
     value: new TextEncoder().encode(JSON.stringify({ format, ...summary })),
   };
+  const create = () => createSummary(store, key, write);
   const replaceOutdated = async (thrown: unknown) => {
     if (!AgentmaticError.is(thrown, "Conflict")) return;
     await deleteSummary(store, key);
-    await writeDocument(store, { ...write, expected: null });
+    await create();
   };
-  await writeDocument(store, { ...write, expected })
+  await (expected === null ? create() : writeDocument(store, { ...write, expected }))
     .catch(replaceOutdated)
     .catch(() => {});
+}
+
+/**
+ * A write that expects no summary would succeed after an erasure. This therefore stores an empty reservation, checks the document,
+ * and replaces the reservation. An erasure deletes the document and then its summary, so the check or the replacement fails.
+ */
+async function createSummary(
+  store: DocumentStore,
+  documentKey: string,
+  write: Omit<DocumentWrite, "expected">,
+): Promise<void> {
+  const reservation = { key: write.key, version: `${write.version}.reserved`, value: new Uint8Array() };
+  await writeDocument(store, { ...reservation, expected: null });
+  if ((await readDocumentVersion(store, documentKey)) === write.version)
+    await writeDocument(store, { ...write, expected: reservation.version });
+  else await deleteSummary(store, documentKey);
 }
 
 export function deleteSummary(store: DocumentStore, documentKey: string): Promise<void> {

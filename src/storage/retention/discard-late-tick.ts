@@ -55,8 +55,9 @@ async function readRunsIfRecreated(saver: Saver, threadId: string): Promise<RunR
 /** Deletes a cancelled late tick. Resolves with false if its thread is busy. */
 export async function deleteRunIfIdle(saver: Saver, runId: string): Promise<boolean> {
   try {
-    await saver.deleteRun(runId);
+    // The run goes last, because after a crash its timer finds nothing without it.
     await deleteAuditRecord(saver, runId);
+    await saver.deleteRun(runId);
     return true;
   } catch (thrown) {
     if (AgentmaticError.is(thrown, "ThreadBusy")) return false;

@@ -3,7 +3,7 @@
  *
  * 1. A coordinator reads a schedule that is due.
  * 2. An erasure deletes the schedule and all audit records of its owner.
- * 3. The coordinator writes the run's audit record. It dies before it stores the run, or just after it has discarded it.
+ * 3. The coordinator writes the run's audit record. It dies before it stores the run.
  */
 
 import { mayBeScheduledRunId } from "../../run/request/normalize-scheduled-run.ts";

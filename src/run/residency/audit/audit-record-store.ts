@@ -65,6 +65,9 @@ export class AuditRecordStore {
       const found = await store.getDocument(auditRecordPrefix + runId);
       // A rejection never creates a record, because the run may belong to a different store.
       if (!found && events.every(({ event }) => event === "refused")) return;
+      // A worker may still be executing a run that has been erased. Only an admission is recorded ahead of its run.
+      const needsRun = !found && !events.some(({ event }) => event === "admitted");
+      if (needsRun && !(await store.getRun(runId))) return;
       const before = found ? decodeAuditRecord(runId, found.value) : emptyRecord(runId);
       const key = before.keyed ? installedAuditKey() : undefined;
       if (before.keyed && !key) {
@@ -74,7 +77,8 @@ export class AuditRecordStore {
       const next = appendAuditEvents(before, events, key);
       if (next.entries.length === before.entries.length) return;
       try {
-        await this.#put(next, found?.version ?? null, found && readAttribution(found.value));
+        const version = await this.#put(next, found?.version ?? null, found && readAttribution(found.value));
+        if (needsRun) await this.discard(runId, version);
         return;
       } catch (thrown) {
         if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
@@ -86,7 +90,7 @@ export class AuditRecordStore {
     );
   }
 
-  /** Deletes a rejected run's record, unless another caller has since admitted a run with the same ID. */
+  /** Deletes the record of a run that was rejected or erased, unless a run with its ID exists. */
   async discard(runId: string, version: string): Promise<void> {
     const store = this.#store;
     try {

@@ -8,6 +8,7 @@ import type { Dialer, ToCoordinator } from "../../../../src/run/worker-protocol-
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { MemorySaver } from "../../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
+import { erase } from "../../../../src/storage/savers.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { until } from "../../../support/wait.ts";
 
@@ -73,7 +74,7 @@ async function setUp(stack: AsyncDisposableStack) {
     events: [],
     context: { caller: "Ada", correlationId: "for Ada", residency: { regions: ["eu-west-1"] } },
   });
-  return { addCoordinator, request, gate, ran, store };
+  return { addCoordinator, request, gate, ran, store, worker };
 }
 
 const decoder = new TextDecoder("latin1");
@@ -174,4 +175,17 @@ test("sends a run's webhook only from its allowed regions", async () => {
   first.runs.startBackgroundJobs();
   await until(() => sentFrom.length > 0, { what: "the webhook" });
   expect(sentFrom).toEqual(["eu-west-1"]);
+});
+
+test("a worker that finishes an erased run does not bring back its audit record", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { addCoordinator, request, gate, ran, worker } = await setUp(stack);
+  const { coordinator } = addCoordinator("eu-west-1");
+  const { end } = await coordinator.start(request("r"));
+  await until(() => ran.length === 1, { what: "the run to start its step" });
+  await erase(coordinator.saver, { caller: "Ada" }, { cancel: true });
+  gate.resolve();
+  await end.catch(() => undefined);
+  await worker.enforcer.auditWriter.flush();
+  expect(await coordinator.saver.listDocuments({ prefix: "evidence/", limit: 1 })).toEqual([]);
 });

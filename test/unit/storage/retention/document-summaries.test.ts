@@ -4,6 +4,8 @@ import { MemorySaver, type Saver } from "../../../../src/mod.ts";
 import type { JsonObject } from "../../../../src/run/request/json-types.ts";
 import { createSummaryFilter } from "../../../../src/server/langgraph-api/request/metadata-filters.ts";
 import { deleteExpiredItems } from "../../../../src/storage/long-term-store/delete-expired-items.ts";
+import { erase } from "../../../../src/storage/savers.ts";
+import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { openDataApi, portsAt } from "../../../support/data-api.ts";
 
 const namespace = ["notes"];
@@ -69,4 +71,37 @@ test("another owner's expired item does not block its address", async () => {
   await openDataApi(saver, { ports: portsAt(() => 1) }).putItem({ ...address, value: { owner: "bob" }, ttlMs: 1 });
   await openDataApi(saver).putItem({ ...address, value: { owner: "ada" }, mayAccept });
   expect(await search(saver)).toEqual({ found: 1, loaded: 1 });
+});
+
+const putNote = (saver: Saver) => put(saver, "k", { owner: "bob" });
+
+test.each([
+  ["a new item", async () => {}, putNote],
+  ["a changed item", putNote, putNote],
+  [
+    "a search",
+    async (saver: Saver) => {
+      await putNote(saver);
+      for (const { key, version } of await list(saver, "itemsummary/")) await saver.deleteDocument(key, version);
+    },
+    (saver: Saver) => openDataApi(saver).searchItems({ mayAccept }),
+  ],
+])("the summary of %s is never stored after an erasure has overtaken it", async (_, prepare, write) => {
+  for (let stalledWrite = 1, hasErased = true; hasErased; stalledWrite++) {
+    const saver = new MemorySaver();
+    await prepare(saver);
+    let [writes, lateBytes] = [0, 0];
+    hasErased = false;
+    const putDocument: Saver["putDocument"] = async (document) => {
+      if (document.key.startsWith("itemsummary/") && ++writes === stalledWrite) {
+        await erase(saver, { user: "bob" });
+        hasErased = true;
+      }
+      await saver.putDocument(document);
+      if (hasErased) lateBytes += document.value.length;
+    };
+    await write(overrideMethods<Saver>(saver, { putDocument }));
+    expect(lateBytes).toBe(0);
+    expect(await list(saver, "itemsummary/")).toHaveLength(hasErased ? 0 : 1);
+  }
 });

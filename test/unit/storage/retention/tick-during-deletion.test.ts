@@ -133,13 +133,17 @@ test("a tick beside other work is deleted although its coordinator dies after ca
   expect(await saver.listRuns({ limit: 2 })).toMatchObject([{ spec: { runId: "new" } }]);
 });
 
-test.each([
-  ["before the run is stored", (calls: string[]) => calls.indexOf("admit") - 1],
-  ["after the run is deleted", (calls: string[]) => calls.indexOf("deleteRun")],
-])("the audit record of an erased person's tick expires if its coordinator dies %s", async (_, findLastCall) => {
+test("an erased person's tick leaves no audit record if its coordinator dies after deleting the run", async () => {
   const meanwhile = both(eraseMia, (saver) => seedRun(saver, { runId: "new", threadId: "t", atMs: 0 }));
   const { calls } = await tick(meanwhile, "t", undefined, "eu-west-1");
-  const { saver } = await tick(meanwhile, "t", findLastCall(calls) + 1, "eu-west-1");
+  const { saver } = await tick(meanwhile, "t", calls.indexOf("deleteRun") + 1, "eu-west-1");
+  expect(await saver.listDocuments({ prefix: "evidence/", limit: 1 })).toEqual([]);
+});
+
+test("the audit record of an erased person's tick expires if its coordinator dies before storing the run", async () => {
+  const meanwhile = both(eraseMia, (saver) => seedRun(saver, { runId: "new", threadId: "t", atMs: 0 }));
+  const { calls } = await tick(meanwhile, "t", undefined, "eu-west-1");
+  const { saver } = await tick(meanwhile, "t", calls.indexOf("admit"), "eu-west-1");
   const listRecords = () => saver.listDocuments({ prefix: "evidence/", limit: 2 });
   expect(await listRecords()).toHaveLength(1);
   await finishThreadDeletions(saver, Date.now() + 2 * 86_400_000);
