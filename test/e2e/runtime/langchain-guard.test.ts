@@ -81,7 +81,9 @@ test.each(["langgraph-oldest", "network-clients"] as const)(
     await build({ input: join(folder, "main.mjs"), platform: "node", output });
     const options = { cwd: output.dir, env: { AGENTMATIC_REGION: "eu-west-1" } };
     const execute = async (...args: string[]) => (await run(process.execPath, ["main.mjs", ...args], options)).output;
-    expect(await execute()).toContain("ResidencyViolation called called");
+    const printed = await execute();
+    expect(printed).toContain("ResidencyViolation called called");
+    expect(printed).toContain("AGENTMATIC_OUTBOUND_GUARD=enforce");
     expect(await execute("without-async-hooks")).toContain("ResidencyViolation ResidencyViolation called");
   },
 );

@@ -1,4 +1,5 @@
 // @isolate patches the process's HTTP clients
+import { channel } from "node:diagnostics_channel";
 import { EventEmitter, once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -60,4 +61,18 @@ test("an application's emitter keeps methods that are named like undici's", () =
   }
   expect(new Bus().dispatch(1, 2, 3)).toEqual([1, 2, 3]);
   expect(new Bus().compose(1, 2)).toEqual([1, 2]);
+});
+
+test("a request from an unrecognized copy of undici causes one warning", async () => {
+  using emitWarning = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+  const announce = () => channel("undici:request:create").publish({ request: { origin: url, headers: [] } });
+  await new StateGraph({ rule: Annotation<string>() })
+    .addNode("call", async () => ({ rule: await (await undiciFetch(url)).text() }))
+    .addEdge(START, "call")
+    .compile({ name: "g", region: "eu-west-1" })
+    .invoke({}, { residency: "eu" });
+  expect(emitWarning).not.toHaveBeenCalled();
+  announce();
+  announce();
+  expect(emitWarning).toHaveBeenCalledOnce();
 });

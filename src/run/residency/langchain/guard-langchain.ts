@@ -1,8 +1,14 @@
 /** Adapts the installed copies of LangChain to the outbound guard, and verifies that the check of models works on them. */
-import { createModuleLoader, findBuiltinModule, findNativeApis } from "../../../util/optional-runtime-apis.ts";
+import {
+  createModuleLoader,
+  emitWarning,
+  findBuiltinModule,
+  findNativeApis,
+} from "../../../util/optional-runtime-apis.ts";
 import { wrapMethodOnce } from "../../../util/wrap-method-once.ts";
 import { findRefusal } from "../outbound/check-request.ts";
 import { guardFetch } from "../outbound/guard-fetch.ts";
+import { isGuardEnforced } from "../outbound/outbound-settings.ts";
 import { findInstalledPackages, type InstalledPackage } from "./find-installed-packages.ts";
 import { uncheckedVersions } from "./langchain-presence.ts";
 import { withLangChainScope } from "./langchain-scope.ts";
@@ -27,7 +33,13 @@ export async function guardLangChain(isLoaded: boolean): Promise<void> {
     findInstalledPackages(name).map((installed) => ({ installed, className })),
   );
   const providerFolders = providers.map(({ installed }) => installed.folder);
-  for (const core of findInstalledPackages("@langchain/core", providerFolders)) {
+  const cores = findInstalledPackages("@langchain/core", providerFolders);
+  // A bundled copy exposes neither its version nor its classes.
+  if (isLoaded && cores.length === 0 && !isGuardEnforced())
+    emitWarning(
+      "@langchain/core is bundled, so the residency check of its models cannot be tested. If it is newer than 1.5, set AGENTMATIC_OUTBOUND_GUARD=enforce.",
+    );
+  for (const core of cores) {
     await bindQueuedCalls(core).catch(() => {});
     if (isLoaded && !(await callsScopeHandler(core).catch(() => false))) uncheckedVersions.add(core.version);
   }

@@ -2,7 +2,9 @@
  * Keeps each request of undici in the async context of its sender. Until late in version 8, a full pool starts a waiting request in
  * the context of whichever connection became free, which may be another run's. A retry or a redirect can do the same.
  */
-import { findBuiltinModule } from "../../../util/optional-runtime-apis.ts";
+import { emitWarning, findBuiltinModule } from "../../../util/optional-runtime-apis.ts";
+import { hasAmbientRuns } from "../ambient-run.ts";
+import { outboundSettings } from "./outbound-settings.ts";
 
 interface AsyncResource {
   runInAsyncScope<T>(body: () => T): T;
@@ -23,6 +25,9 @@ interface Dispatcher {
 /** undici copies a request's options, with their symbols, from one dispatcher to the next. */
 const senderKey = Symbol("sender");
 const patched: WeakSet<object> = new WeakSet();
+/** The number of patched `dispatch` calls on the stack. */
+let dispatchDepth = 0;
+let hasWarned = false;
 
 /**
  * Node, each package and each bundle may have their own copy of undici, and most cannot be imported. All dispatchers are event
@@ -37,6 +42,28 @@ export function keepUndiciContext(): void {
     if ("dispatch" in this && "destroy" in this) patchPrototypes(this);
     return Reflect.apply(init, this, args);
   });
+  type Channels = { subscribe(name: string, listener: () => void): void };
+  findBuiltinModule<Channels>("node:diagnostics_channel")?.subscribe("undici:request:create", warnIfUnpatched);
+}
+
+/** undici announces each request from inside `dispatch`, so this reveals every copy that `isUndiciClass` has missed. */
+function warnIfUnpatched(): void {
+  if (dispatchDepth > 0 || hasWarned || !hasAmbientRuns() || outboundSettings().guard === "pinned") return;
+  hasWarned = true;
+  emitWarning(
+    "A copy of undici was not recognized, so a request that waits in its pool may get another run's residency rule. Load agentmatic/preload first, or set AGENTMATIC_OUTBOUND_GUARD=pinned.",
+  );
+}
+
+function countDepth(dispatch: Dispatch): Dispatch {
+  return function (options, handler) {
+    dispatchDepth++;
+    try {
+      return dispatch.call(this, options, handler);
+    } finally {
+      dispatchDepth--;
+    }
+  };
 }
 
 function patchPrototypes(instance: object): void {
@@ -44,7 +71,7 @@ function patchPrototypes(instance: object): void {
   if (!prototype || patched.has(prototype) || !isUndiciClass(prototype)) return;
   patched.add(prototype);
   const { dispatch, compose } = prototype;
-  if (Object.hasOwn(prototype, "dispatch")) prototype.dispatch = inSenderContext(dispatch);
+  if (Object.hasOwn(prototype, "dispatch")) prototype.dispatch = inSenderContext(countDepth(dispatch));
   // The last interceptor is the first to see a request.
   if (compose && Object.hasOwn(prototype, "compose"))
     prototype.compose = function (...interceptors) {
