@@ -9,7 +9,14 @@ import {
   maxDocumentsPerQuery,
   type StoredDocument,
 } from "../../src/run/store/document-store-interface.ts";
-import type { Admission, Admitted, Member, OwnedRunsQuery, RunQuery } from "../../src/run/store/run-store-interface.ts";
+import type {
+  Admission,
+  Admitted,
+  Member,
+  OwnedRunsQuery,
+  RunQuery,
+  RunReadOptions,
+} from "../../src/run/store/run-store-interface.ts";
 import type {
   CheckpointQuery,
   Claim,
@@ -204,8 +211,8 @@ export class PostgresSaver implements Saver {
     return admit(this.#store, this.#batchers.admits[admission.whenBusy], admission);
   }
 
-  getRun(runId: string): Promise<RunRecord | undefined> {
-    return getRun(this.#store, runId);
+  getRun(runId: string, options?: RunReadOptions): Promise<RunRecord | undefined> {
+    return getRun(this.#store, runId, options);
   }
 
   listRuns(query: RunQuery): Promise<readonly RunRecord[]> {

@@ -44,7 +44,9 @@ export interface StoreConnection {
 export class StoreContext {
   readonly client: StoreConnection;
   readonly statements: Statements;
-  readonly reads: Readonly<Record<"document" | "documentRange" | "head" | "run" | "currentCheckpoint", ReadBatcher>>;
+  readonly reads: Readonly<
+    Record<"document" | "documentRange" | "head" | "run" | "runWithoutInput" | "currentCheckpoint", ReadBatcher>
+  >;
   readonly #options: StoreContextOptions;
   #pendingIdentity: Promise<StoreIdentity> | undefined;
   #verifiedIdentity: StoreIdentity | undefined;
@@ -71,6 +73,7 @@ export class StoreContext {
       documentRange: batched(listDocuments, "length(value)"),
       head: batched(head),
       run: batched(getRun, "length(spec) + length(input)"),
+      runWithoutInput: batched(this.statements.withoutInput.getRun, "length(spec)"),
       currentCheckpoint: batched(getCurrentSince, "length(written) + coalesce(length(body), 0)"),
     };
   }

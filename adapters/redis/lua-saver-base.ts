@@ -15,6 +15,7 @@ import type {
   Member,
   RunAndThreadIds,
   RunQuery,
+  RunReadOptions,
 } from "../../src/run/store/run-store-interface.ts";
 import type {
   CheckpointQuery,
@@ -112,8 +113,8 @@ export class LuaSaverBase implements Saver {
     return admit(this.#store, admission);
   }
 
-  getRun(runId: string): Promise<RunRecord | undefined> {
-    return runs.getRun(this.#store, runId);
+  getRun(runId: string, options?: RunReadOptions): Promise<RunRecord | undefined> {
+    return runs.getRun(this.#store, runId, options);
   }
 
   listRuns(query: RunQuery): Promise<readonly RunRecord[]> {

@@ -17,7 +17,7 @@ import { end } from "../../../src/run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { ThreadRuleStore } from "../../../src/run/residency/thread-rule-store.ts";
 import { isTerminal, type ResidencyRule, type RunRecord, type RunSpec } from "../../../src/run/run-record.ts";
-import { activeRun, liveRuns } from "../../../src/run/store/run-store-interface.ts";
+import { activeRun, liveRuns, withInput } from "../../../src/run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../../src/run/store/update-run-record.ts";
 import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import {
@@ -135,7 +135,8 @@ async function waitUntilActive(options: ClaimThreadOptions, runId: string, expec
     const claimRun = await saver.getRun(runId);
     if (!claimRun || isTerminal(claimRun.state.status)) throw writeConflictError(threadId);
     if (claimRun.active) return;
-    const other = await activeRun(saver, threadId);
+    const active = await activeRun(saver, threadId);
+    const other = active && (await withInput(saver, active));
     if (!other || other.spec.runId === runId) continue;
     if (other.spec.graph.name !== invokeGraph.name) {
       throw new AgentmaticError(

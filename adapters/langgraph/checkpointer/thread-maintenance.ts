@@ -63,7 +63,7 @@ export async function deleteRuns(context: MaintenanceContext, runId: string): Pr
   for (const zone of saver.zones?.keys() ?? [(await saver.identity()).zone]) {
     const start = zoned(zone, `${langgraphPrefix}${runId}/`);
     for (let after = start; ; ) {
-      const page = await saver.listRuns({ after, limit: maxRunsPerQuery });
+      const page = await saver.listRuns({ after, limit: maxRunsPerQuery, omitInput: true });
       const matching = page.filter(({ spec }) => spec.runId.startsWith(start));
       for (const record of matching) await deleteRun(context, record);
       if (matching.length < maxRunsPerQuery) break;

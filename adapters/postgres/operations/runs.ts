@@ -9,6 +9,7 @@ import {
   maxRunsPerQuery,
   type OwnedRunsQuery,
   type RunQuery,
+  type RunReadOptions,
 } from "../../../src/run/store/run-store-interface.ts";
 import {
   checkLimit,
@@ -69,9 +70,13 @@ function existingAdmission({ spec, claimer }: Admission, values: Row): Admitted 
   return { record, created: false, ...(holds && { claim: toTaken(spec.threadId, claimer.nonce, row) }) };
 }
 
-export async function getRun(store: StoreContext, runId: string): Promise<RunRecord | undefined> {
+export async function getRun(
+  store: StoreContext,
+  runId: string,
+  options?: RunReadOptions,
+): Promise<RunRecord | undefined> {
   await store.checkIds({ runId });
-  const [row] = await store.reads.run.read(runId);
+  const [row] = await (options?.omitInput ? store.reads.runWithoutInput : store.reads.run).read(runId);
   return row && toRecord(nameRecordRow(row));
 }
 
@@ -86,10 +91,11 @@ export async function listRuns(store: StoreContext, query: RunQuery): Promise<re
     textArray([...new Set(query.statuses ?? runStatuses)]),
     query.limit,
   ];
+  const statements = query.omitInput ? store.statements.withoutInput : store.statements;
   const rows =
     threadId === undefined
-      ? await store.client.run(store.statements.listRuns, [...parameters, textArray(skipQueuedBy), before])
-      : await store.client.run(store.statements.listThreadRuns, [...parameters, threadId]);
+      ? await store.client.run(statements.listRuns, [...parameters, textArray(skipQueuedBy), before])
+      : await store.client.run(statements.listThreadRuns, [...parameters, threadId]);
   return rows.map((row) => toRecord(nameRecordRow(row)));
 }
 

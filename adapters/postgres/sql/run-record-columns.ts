@@ -5,8 +5,9 @@ import { runSpecFromJson } from "../../../src/storage/checkpoint/codec/run-spec-
 import { bytes, json, type NamedRow, nameRow, type Row, text } from "./rows.ts";
 
 /** The select list for a run record. The run has the alias `r`, and `spec` is the alias of its spec. */
-export function recordColumns(spec: string): string {
-  return `${spec}.spec, ${spec}.input, r.status, r.revision, r.attempt, r.poison, r.owner, r.coordinator, r.lease,
+export function recordColumns(spec: string, omitInput = false): string {
+  const input = omitInput ? "''::bytea" : `${spec}.input`;
+  return `${spec}.spec, ${input}, r.status, r.revision, r.attempt, r.poison, r.owner, r.coordinator, r.lease,
       r.claimed_seq, r.base_set, r.base, r.cancel_requested, r.outcome, r.history, r.ticket`;
 }
 

@@ -14,19 +14,32 @@ export interface RunStatements {
   readonly listOwnedRunIds: string;
   readonly listThreadRuns: string;
   readonly updateRun: string;
+  readonly withoutInput: Pick<RunStatements, "getRun" | "listRuns" | "listThreadRuns">;
 }
 
 export function runStatements(schema: string): RunStatements {
+  const { getRun, listRuns, listThreadRuns } = readStatements(schema, true);
+  return {
+    ...readStatements(schema, false),
+    withoutInput: { getRun, listRuns, listThreadRuns },
+    admit: { enqueue: admit(schema, true), reject: admit(schema, false) },
+    updateRun: updateRun(schema),
+  };
+}
+
+function readStatements(
+  schema: string,
+  omitInput: boolean,
+): Omit<RunStatements, "admit" | "updateRun" | "withoutInput"> {
   // LATERAL forces index lookups. A join planned for small tables would scan all specs and threads.
   const joinSpecAndThread = `CROSS JOIN LATERAL (SELECT * FROM ${schema}.specs WHERE run_id = r.run_id LIMIT 1) s
       CROSS JOIN LATERAL (SELECT * FROM ${schema}.threads WHERE thread_id = r.thread_id LIMIT 1) h`;
-  const record = `${recordColumns("s")}, h.active_run IS NOT DISTINCT FROM r.run_id, h.seq`;
+  const record = `${recordColumns("s", omitInput)}, h.active_run IS NOT DISTINCT FROM r.run_id, h.seq`;
   const coordinatorFilter = `AND ($2::text IS NULL OR r.coordinator = $2)
     AND ($3::text IS NULL OR r.coordinator IS DISTINCT FROM $3)`;
   const activeTicket = `SELECT a.ticket FROM ${schema}.runs a
     WHERE a.run_id = (SELECT t.active_run FROM ${schema}.threads t WHERE t.thread_id = $6)`;
   return {
-    admit: { enqueue: admit(schema, true), reject: admit(schema, false) },
     getRun: `SELECT ${record} FROM ${schema}.runs r ${joinSpecAndThread} WHERE r.run_id = $1`,
     // A row lock is written to the WAL, so the commit waits for a synchronous standby. It is taken in a subquery,
     // because after a lock wait the run would be newer than the thread row read with it.
@@ -52,7 +65,6 @@ export function runStatements(schema: string): RunStatements {
         WHERE r.ticket >= CASE WHEN $4::text[] <@ '{queued,running}' THEN (${activeTicket}) ELSE 0 END
         AND r.run_id || '' > $1 ${coordinatorFilter} AND r.status || '' = ANY ($4::text[]) ORDER BY r.run_id || '' LIMIT $5::bigint
       ) r ${joinSpecAndThread} ORDER BY r.run_id`,
-    updateRun: updateRun(schema),
   };
 }
 

@@ -5,7 +5,8 @@ import { headPrelude, readPrelude, threadPrelude } from "./helpers.ts";
 
 /**
  * Returns a run's record, or "<status> <token>" if it is filtered out. ARGV: run, then optional filters ("" for none):
- * statuses, "=<coordinator>" to require, "=<coordinator>" to exclude.
+ * statuses, "=<coordinator>" to require, "=<coordinator>" to exclude, "1" to omit the input.
+ * The input follows the spec's line, after one character that names its encoding.
  */
 export const record: string = `${threadPrelude}
 local found = record(ARGV[1])
@@ -16,6 +17,7 @@ local coordinator = runState[${field.coordinator}] or ''
 local wanted = (ARGV[2] == '' or string.find(ARGV[2], ',' .. runState[${field.status}] .. ',', 1, true))
   and (ARGV[3] == '' or ARGV[3] == '=' .. coordinator)
   and (ARGV[4] == '' or ARGV[4] ~= '=' .. coordinator)
+if wanted and ARGV[5] == '1' then found[1] = string.sub(found[1], 1, string.find(found[1], '\\n', 1, true) + 1) end
 if wanted then return found end
 return runState[${field.status}] .. ' ' .. (runState[${field.token}] or '')
 `;

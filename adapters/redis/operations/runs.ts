@@ -6,6 +6,7 @@ import {
   maxRunsPerQuery,
   type RunAndThreadIds,
   type RunQuery,
+  type RunReadOptions,
 } from "../../../src/run/store/run-store-interface.ts";
 import { compareCodePoints, pageOf } from "../../../src/storage/checkpoint/code-point-order.ts";
 import { checkLimit, revisionConflict, runNotFound } from "../../../src/storage/checkpoint/store-errors.ts";
@@ -22,9 +23,13 @@ const maxOrphanEvictions = 20;
 /** The maximum number of index entries fetched per call. */
 const maxPageSize = 250;
 
-export async function getRun(store: StoreContext, runId: string): Promise<RunRecord | undefined> {
+export async function getRun(
+  store: StoreContext,
+  runId: string,
+  options?: RunReadOptions,
+): Promise<RunRecord | undefined> {
   await store.checkIds({ runId });
-  return (await locateRun(store, runId))?.record;
+  return (await locateRun(store, runId, options))?.record;
 }
 
 interface LocatedRun {
@@ -38,22 +43,31 @@ export async function readRecord(
   store: StoreContext,
   runId: string,
   threadId: string,
+  options?: RunReadOptions,
 ): Promise<LocatedRun | undefined> {
-  const reply = await store.onThread(recordScript, threadId, [runId]);
+  const reply = await store.onThread(
+    recordScript,
+    threadId,
+    options?.omitInput ? [runId, ...filterOf({ omitInput: true })] : [runId],
+  );
   return reply === null ? undefined : { threadId, record: toRecord(reply), token: tokenOf(reply) };
 }
 
 /** Finds a run with one call if its thread ID is cached, and with two otherwise. */
-export async function locateRun(store: StoreContext, runId: string): Promise<LocatedRun | undefined> {
+export async function locateRun(
+  store: StoreContext,
+  runId: string,
+  options?: RunReadOptions,
+): Promise<LocatedRun | undefined> {
   const known = store.runThreads.get(runId);
   if (known !== undefined) {
-    const found = await readRecord(store, runId, known);
+    const found = await readRecord(store, runId, known, options);
     if (found) return found;
     store.runThreads.delete(runId);
   }
   const threadId = await store.onIndex(index.find, [runId]);
   if (typeof threadId !== "string") return undefined;
-  const found = await readRecord(store, runId, threadId);
+  const found = await readRecord(store, runId, threadId, options);
   if (found) store.runThreads.set(runId, threadId);
   return found;
 }
@@ -158,11 +172,12 @@ async function listEntries(
   return members.map((member) => member.split("\0", 2) as unknown as Entry);
 }
 
-function filterOf({ statuses, coordinator, notCoordinator }: RunQuery): readonly string[] {
+function filterOf({ statuses, coordinator, notCoordinator, omitInput }: Partial<RunQuery>): readonly string[] {
   return [
     statuses ? `,${statuses.join(",")},` : "",
     coordinator === undefined ? "" : `=${coordinator}`,
     notCoordinator === undefined ? "" : `=${notCoordinator}`,
+    omitInput ? "1" : "",
   ];
 }
 

@@ -152,6 +152,8 @@ async function listDisplaced(
 /** Lists a thread's runs in admission order. */
 async function listThreadRuns(store: RunStore, threadId: string, statuses: readonly RunStatus[]): Promise<RunRecord[]> {
   const runs: RunRecord[] = [];
-  for await (const run of eachRun(store, { threadId, statuses, limit: maxRunsPerQuery })) runs.push(run);
+  // A run that is still queued may have a stricter residency rule than the caller's.
+  const omitInput = statuses.includes("queued");
+  for await (const run of eachRun(store, { threadId, statuses, limit: maxRunsPerQuery, omitInput })) runs.push(run);
   return runs.sort((a, b) => a.ticket - b.ticket);
 }

@@ -253,7 +253,7 @@ export class ResidencyEnforcer {
 
   /** Returns the intersection of the run's rule and its thread's current rule. Throws `NotFound`. */
   async ruleOf(runId: string): Promise<ResidencyRule | undefined> {
-    const record = await this.#options.store.getRun(runId);
+    const record = await this.#options.store.getRun(runId, { omitInput: true });
     if (!record)
       throw new AgentmaticError(
         "NotFound",

@@ -78,7 +78,7 @@ export async function reclaimPermits(
   const checks = [...permits].map(async ([runId, attempt]) => {
     if (isInUse(runId)) return;
     try {
-      const state = (await store.getRun(runId))?.state;
+      const state = (await store.getRun(runId, { omitInput: true }))?.state;
       if (!state || isTerminal(state.status) || (state.claimSeq === null && state.attempt > attempt))
         permits.delete(runId);
     } catch (thrown) {

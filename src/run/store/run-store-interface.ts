@@ -28,7 +28,15 @@ export interface Admitted {
   readonly claim?: Taken;
 }
 
-export interface RunQuery {
+export interface RunReadOptions {
+  /**
+   * The caller does not need `spec.input`, so a store may return it empty. This keeps the input from a process that the run's
+   * residency rule excludes, which learns the rule only from the record. Default: false.
+   */
+  readonly omitInput?: boolean;
+}
+
+export interface RunQuery extends RunReadOptions {
   /** An empty list matches no runs. */
   readonly statuses?: readonly RunStatus[];
   readonly threadId?: string;
@@ -70,14 +78,25 @@ export async function* eachRun(store: Pick<RunStore, "listRuns">, query: RunQuer
 }
 
 /** Iterates over a thread's queued and running runs in ID order. */
-export function liveRuns(store: Pick<RunStore, "listRuns">, threadId: string): AsyncGenerator<RunRecord, void> {
-  return eachRun(store, { threadId, statuses: ["queued", "running"], limit: maxRunsPerQuery });
+export function liveRuns(
+  store: Pick<RunStore, "listRuns">,
+  threadId: string,
+  options?: RunReadOptions,
+): AsyncGenerator<RunRecord, void> {
+  return eachRun(store, { ...options, threadId, statuses: ["queued", "running"], limit: maxRunsPerQuery });
 }
 
-/** Returns the thread's active run. Undefined if there is none, or if it changed between two pages. */
+/** Returns the thread's active run, without its input. Undefined if there is none, or if it changed between two pages. */
 export async function activeRun(store: Pick<RunStore, "listRuns">, threadId: string): Promise<RunRecord | undefined> {
-  for await (const run of liveRuns(store, threadId)) if (run.active) return run;
+  for await (const run of liveRuns(store, threadId, { omitInput: true })) if (run.active) return run;
   return undefined;
+}
+
+/** Adds the input to a record that was read with `omitInput`. Returns undefined if the run has been deleted since. */
+export async function withInput(store: Pick<RunStore, "getRun">, record: RunRecord): Promise<RunRecord | undefined> {
+  if (record.spec.input.length > 0) return record;
+  const stored = await store.getRun(record.spec.runId);
+  return stored && { ...record, spec: stored.spec };
 }
 
 /** A coordinator's or peer's heartbeat entry. Liveness is judged by `beat` changing, never by comparing clocks. */
@@ -98,7 +117,7 @@ export interface RunStore {
    */
   admit(admission: Admission): Promise<Admitted>;
 
-  getRun(runId: string): Promise<RunRecord | undefined>;
+  getRun(runId: string, options?: RunReadOptions): Promise<RunRecord | undefined>;
 
   listRuns(query: RunQuery): Promise<readonly RunRecord[]>;
 

@@ -86,7 +86,7 @@ export class CallerScope {
     // Comparing up to the last slash keeps the user "a" out of the threads of the user "a/b".
     const localId = withoutZone(threadId);
     const namesUser = localId.slice(0, localId.lastIndexOf("/") + 1) === userPrefix;
-    const [run] = await saver.listRuns({ threadId, limit: 1 });
+    const [run] = await saver.listRuns({ threadId, limit: 1, omitInput: true });
     const isAllowed = run
       ? run.spec.graph.name === graph && (namesUser || (await isThreadOf(saver, run, endUser, tenant)))
       : namesUser && localId.startsWith(graphPrefix);

@@ -19,7 +19,7 @@ export async function deleteModelCalls(saver: Saver, threadId: string, runIds: r
   const stored: StoredDocument[] = [];
   for await (const document of eachDocument(saver, keys.prefix, { omitValues: true })) stored.push(document);
   if (stored.length === 0) return;
-  const running = await saver.listRuns({ threadId, statuses: ["running"], limit: 1 });
+  const running = await saver.listRuns({ threadId, statuses: ["running"], limit: 1, omitInput: true });
   const { used, references } = await mark(saver, keys, new Set(runIds), running[0]?.spec.runId);
   const unused = stored.filter(({ key }) => !used.has(key));
   // Writers assume that a stored part has all of its children, so parents go first.

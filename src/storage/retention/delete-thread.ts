@@ -143,7 +143,7 @@ export class ThreadDeletion {
     const [saver, threadId] = [this.#saver, this.#threadId];
     if ((await saver.identity(threadId)).region === "") return;
     const records = new AuditRecordStore(saver, { ...systemPorts, ...this.#ports });
-    for await (const { spec } of eachRun(saver, { threadId, limit: 100, strict: false }))
+    for await (const { spec } of eachRun(saver, { threadId, limit: 100, strict: false, omitInput: true }))
       if (spec.residency) await records.attribute(spec);
   }
 }
@@ -165,7 +165,7 @@ export async function deleteChildThread(
   const error = { code: "Cancelled", message: parentDeletedMessage } as const;
   const stopRuns = async (threadId: string) => {
     const auditWriter = AuditWriter.forMaintenance(saver, { ...systemPorts, ...ports });
-    for await (const { spec } of liveRuns(saver, threadId))
+    for await (const { spec } of liveRuns(saver, threadId, { omitInput: true }))
       await auditWriter.change(spec.runId, (current) => end(current, "cancelled", { checkpointId: null, error }));
   };
   await new ThreadDeletion(saver, childId, { ports, stopRuns }).run();
@@ -253,6 +253,12 @@ async function removeAll(saver: Saver, find: () => Promise<readonly (StoredDocum
 }
 
 async function assertIdle(saver: Saver, threadId: string): Promise<void> {
-  const [run] = await saver.listRuns({ threadId, statuses: ["queued", "running"], limit: 1, strict: false });
+  const [run] = await saver.listRuns({
+    threadId,
+    statuses: ["queued", "running"],
+    limit: 1,
+    strict: false,
+    omitInput: true,
+  });
   if (run) throw threadBusy(threadId, run.spec.runId);
 }

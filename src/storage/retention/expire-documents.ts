@@ -67,7 +67,7 @@ export async function deleteOrphanedDocuments(saver: Saver, sweep: OrphanSweep):
       const facts = describe(document);
       const id = owner === "history" ? facts.threadId! : documentName(document.key);
       if (!isUnusedSince(facts, sweep.beforeMs) || id === lastUsedId) return;
-      if (await (owner === "run" ? saver.getRun(id) : isInUse(saver, id, sweep))) lastUsedId = id;
+      if (await (owner === "run" ? saver.getRun(id, { omitInput: true }) : isInUse(saver, id, sweep))) lastUsedId = id;
       else if ((await removeDocument(saver, document)) && prefix === threadRecordPrefix) threadRecords++;
     });
   }

@@ -7,7 +7,7 @@ const maxPageSize = 100;
 export async function* listRunIds(store: RunStore, threadId: string): AsyncGenerator<string, void> {
   for (let query: RunQuery = { threadId, limit: maxPageSize, strict: true }; ; ) {
     try {
-      const runIds = (await store.listRuns(query)).map(({ spec }) => spec.runId);
+      const runIds = (await store.listRuns({ ...query, omitInput: true })).map(({ spec }) => spec.runId);
       yield* runIds;
       if (runIds.length < query.limit) return;
       query = { ...query, after: runIds.at(-1)!, limit: Math.min(2 * query.limit, maxPageSize) };

@@ -50,7 +50,11 @@ export class RunExpiry extends PeriodicSweep {
     const beforeMs = this.ports.clock.wallMs() - this.ttlMs;
     const swept = new Set<string>();
     let deleted = 0;
-    for await (const { spec } of eachRun(this.#saver, { statuses: expirableStatuses, limit: maxRunsPerQuery })) {
+    for await (const { spec } of eachRun(this.#saver, {
+      statuses: expirableStatuses,
+      limit: maxRunsPerQuery,
+      omitInput: true,
+    })) {
       // A LangGraph.js thread is swept with the hosted runs that wrote it, or pruned by `AgentmaticSaver`.
       const isLangGraphThread = threadOf(spec.threadId) !== undefined;
       if (spec.createdAtMs >= beforeMs || isLangGraphThread || swept.has(spec.threadId)) continue;

@@ -75,7 +75,11 @@ export class ThreadExpiry extends PeriodicSweep {
 
   async #keepInterruptedThreads(beforeMs: number, nowMs: number): Promise<void> {
     const checked = new Set<string>();
-    for await (const { spec } of eachRun(this.#saver, { statuses: ["interrupted"], limit: maxRunsPerQuery })) {
+    for await (const { spec } of eachRun(this.#saver, {
+      statuses: ["interrupted"],
+      limit: maxRunsPerQuery,
+      omitInput: true,
+    })) {
       const { threadId, createdAtMs } = spec;
       if (createdAtMs >= beforeMs || checked.has(threadId)) continue;
       checked.add(threadId);

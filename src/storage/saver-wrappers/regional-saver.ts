@@ -8,7 +8,7 @@ import { checkZoneName, zoneOf, zoneSeparator } from "../../run/ids.ts";
 import type { RunRecord, RunState } from "../../run/run-record.ts";
 import { joinStoreIds } from "../../run/store/check-same-store.ts";
 import type { DocumentPut, DocumentsQuery, StoredDocument } from "../../run/store/document-store-interface.ts";
-import type { Admission, Admitted, Member, RunQuery } from "../../run/store/run-store-interface.ts";
+import type { Admission, Admitted, Member, RunQuery, RunReadOptions } from "../../run/store/run-store-interface.ts";
 import { compareCodePoints } from "../checkpoint/code-point-order.ts";
 import type {
   CheckpointQuery,
@@ -113,8 +113,8 @@ export class RegionalSaver implements Saver {
     return await this.#saverFor(admission.spec.threadId).admit(admission);
   }
 
-  async getRun(runId: string): Promise<RunRecord | undefined> {
-    return await this.#saverFor(runId).getRun(runId);
+  async getRun(runId: string, options?: RunReadOptions): Promise<RunRecord | undefined> {
+    return await this.#saverFor(runId).getRun(runId, options);
   }
 
   async listRuns(query: RunQuery): Promise<readonly RunRecord[]> {

@@ -140,6 +140,7 @@ async function* scanRuns(
     ...(statuses && { statuses }),
     ...(tenantPrefix && { threadPrefix: tenantPrefix }),
     limit: runsPerPage,
+    omitInput: true,
   })) {
     if (++scanned > maxScannedRuns) {
       const text = `The ${saver.kind} store has no search index, and this search would read more than ${maxScannedRuns} runs. Narrow it, expire old runs, or use Postgres or SQLite.`;

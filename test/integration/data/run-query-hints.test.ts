@@ -2,7 +2,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { BucketClient } from "../../../adapters/s3/connection/bucket-client.ts";
 import { listRuns } from "../../../src/server/runs-service/operations/list-runs.ts";
 import { runView } from "../../../src/server/runs-service/response-views.ts";
-import { compressed } from "../../../src/storage/savers.ts";
+import { compressed, encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { openDataApi, seedRun } from "../../support/data-api.ts";
 import { harness as postgres } from "../conformance/postgres.ts";
 import { harness as redis } from "../conformance/redis.ts";
@@ -72,4 +72,25 @@ test("Redis lists the IDs of unfinished runs", async () => {
   const wrapped = compressed(saver);
   expect(await wrapped.listLiveRunIds!({ limit: 1 })).toEqual([{ runId: "r0", threadId: "t0" }]);
   expect(await wrapped.listLiveRunIds!({ after: "r0", limit: 5 })).toMatchObject([{ runId: "r1" }, { runId: "r2" }]);
+});
+
+test.each([postgres, redis])("$name sends a run without its input on request, also if encrypted", async (harness) => {
+  const plain = await openSaver(harness);
+  const wrapped = compressed(encrypted(plain, { keys: KeyRing.parse(`k:${btoa("k".repeat(32))}`) }));
+  for (const [runId, saver] of Object.entries({ plain, wrapped })) {
+    await seedRun(saver, { runId, threadId: runId, atMs: 1, status: "queued" });
+    for (const reader of [saver, plain]) {
+      const full = (await reader.getRun(runId))!;
+      expect(full.spec.input).not.toHaveLength(0);
+      const query = { omitInput: true, after: runId.slice(0, 1), limit: 1 };
+      // Postgres combines concurrent reads into one statement.
+      const records = await Promise.all([
+        reader.getRun(runId, query),
+        reader.getRun(runId, query),
+        reader.listRuns(query),
+        reader.listRuns({ ...query, threadId: runId }),
+      ]);
+      expect(records.flat()).toEqual(Array(4).fill({ ...full, spec: { ...full.spec, input: new Uint8Array() } }));
+    }
+  }
 });

@@ -40,7 +40,7 @@ export class ChildAdmissionGuard {
     const { saver, ports, auditWriter } = this.#options;
     const { runId, threadId } = record.spec;
     await auditWriter.recordEnd(record, "cancelled");
-    if ((await saver.listRuns({ threadId, limit: 2 })).length > 1)
+    if ((await saver.listRuns({ threadId, limit: 2, omitInput: true })).length > 1)
       return await deleteChildThread(saver, threadId, ports);
     await deleteRunDocuments(saver, runId);
     await saver.deleteThread(threadId, runId);

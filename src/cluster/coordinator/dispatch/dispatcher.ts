@@ -167,7 +167,10 @@ export class Dispatcher {
 
   start(store: StoreIdentity): void {
     this.#memoryAffinity.start(store);
-    for (const sweeper of this.#sweepers.all) sweeper.start();
+    const { saver, enforcer } = this.#options;
+    // A rule always allows its store's region. Elsewhere, a run's input is read only once the run has been adopted.
+    const omitInput = saver.zones !== undefined || (store.region !== "" && store.region !== enforcer.region);
+    for (const sweeper of this.#sweepers.all) sweeper.start({ omitInput });
     if (!this.#options.requestScoped) for (const depth of this.#depthReporters.all) depth.start();
   }
 

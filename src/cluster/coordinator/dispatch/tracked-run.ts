@@ -18,6 +18,9 @@ import { RunEventStream, type StreamProgress } from "../../../storage/feed/run-e
 import type { BacklogStats } from "../queue/backlog-stats.ts";
 import type { WorkerLink } from "../workers/worker-link.ts";
 
+/** A run that was listed without its input counts as large until it is read, so that a takeover loads few at a time. */
+const assumedPayloadBytes = 64 * 1024;
+
 /**
  * - `checking`: the record is being read or written to decide the next phase. Every run starts here.
  * - `waiting`: an earlier run holds the thread, or another process is handling the run.
@@ -220,7 +223,7 @@ export class TrackedRun {
     this.#record = summarizeRun(record);
     this.#settings = spec.settings ? { durability, subgraphs, keepStoppedText } : noSettings;
     this.#capabilities = capabilities.length > 0 ? capabilities : noCapabilities;
-    this.#payloadBytes = payloadBytesOf(spec);
+    this.#payloadBytes = spec.input.length > 0 ? payloadBytesOf(spec) : assumedPayloadBytes;
     this.#fullSpec &&= spec;
   }
 

@@ -13,6 +13,7 @@ import {
   isRetired,
   readCatalog,
 } from "../../../run/store/graph-version-catalog.ts";
+import { withInput } from "../../../run/store/run-store-interface.ts";
 import type { GraphRef, WorkerInfo } from "../../../run/worker-protocol-types.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
@@ -120,7 +121,9 @@ export class FallbackVersionPlanner {
       return { obstacle: "The run's version has not been deployed to any worker yet." };
     }
     await this.#options.enforcer.checkRunReader(record.spec);
-    const position = await readRunPosition(this.#options.saver, record, entry);
+    const run = await withInput(this.#options.saver, record);
+    if (!run) return { obstacle: "The run has been deleted." };
+    const position = await readRunPosition(this.#options.saver, run, entry);
     const findObstacle = mode === "forced" ? obstacleToForcedMove : obstacleToAutomaticMove;
     const obstacles: string[] = [];
     for (const to of [...versions].sort((a, b) => indexOfVersion(catalog, b) - indexOfVersion(catalog, a))) {

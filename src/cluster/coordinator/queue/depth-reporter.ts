@@ -97,7 +97,7 @@ export class QueueDepthReporter {
     this.#mayHaveReports = reports.length > 0 || !isIdle();
     for (const { key, version, coordinatorId: other } of reports) {
       if (other === coordinatorId || (isAlive(other) && !isIdle())) continue;
-      const remaining = await saver.listRuns({ statuses: ["queued"], coordinator: other, limit: 1 });
+      const remaining = await saver.listRuns({ statuses: ["queued"], coordinator: other, limit: 1, omitInput: true });
       if (remaining.length === 0) await saver.deleteDocument(key, version);
     }
   }

@@ -14,7 +14,7 @@ import { StallDetector } from "../../../run/lifecycle/heartbeat-stall-detector.t
 import type { PeerProcess } from "../../../run/peer-ownership-interface.ts";
 import { anyone, isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
-import type { RunQuery } from "../../../run/store/run-store-interface.ts";
+import { type RunQuery, type RunReadOptions, withInput } from "../../../run/store/run-store-interface.ts";
 import {
   readClaimHolder,
   releaseAbandonedClaim,
@@ -101,6 +101,7 @@ export class RecoverySweeper {
   #unsubscribe: (() => void) | undefined;
   #running: Promise<void> | undefined;
   #sweeps = 0;
+  #readOptions: RunReadOptions = {};
   #started = false;
   #closed = false;
 
@@ -113,15 +114,16 @@ export class RecoverySweeper {
     this.#otherRunsScan = createScan({ notCoordinator: coordinatorId }, this.#leases);
     this.#runningScan = createScan({ notCoordinator: coordinatorId, statuses: ["running"] });
     this.#runningRuns = new RunningRunReader(options.saver, (runId) =>
-      options.saver.getRun(runId).catch(ignoreUnreadable),
+      options.saver.getRun(runId, this.#readOptions).catch(ignoreUnreadable),
     );
     this.#ownRecords = watch(takeoverMs * 2);
     this.#ownRunsScan = createScan({ coordinator: coordinatorId }, this.#ownRecords);
     this.#backlog = new BacklogReadLimiter(options.saver, this.liveness, options.stranded);
   }
 
-  start(): void {
+  start(readOptions: RunReadOptions = {}): void {
     if (this.#started) return;
+    this.#readOptions = readOptions;
     this.#started = true;
     this.#unsubscribe = this.#options.saver.releases?.listen(this.#options.released);
     this.#startSweep();
@@ -257,7 +259,7 @@ export class RecoverySweeper {
     const { saver, hasRuns, hasConsensus } = this.#options;
     this.#quietSweeps = hasRuns() || !hasConsensus() ? 0 : this.#quietSweeps + 1;
     if (this.isIdle && this.#quietSweeps % sweepsPerTimeout === 0) {
-      const unfinished = await saver.listRuns({ statuses: ["queued", "running"], limit: 1 });
+      const unfinished = await saver.listRuns({ statuses: ["queued", "running"], limit: 1, omitInput: true });
       if (unfinished.length > 0) this.wake();
     }
     return this.isIdle;
@@ -283,7 +285,10 @@ export class RecoverySweeper {
       this.liveness.finishScan();
       this.#backlog.finishScan(() => [...this.#options.queued(), ...this.#options.waiting()]);
     }
-    for (const record of abandoned) {
+    for (const listed of abandoned) {
+      // The input of a claim only names its holder.
+      const record = await withInput(this.#options.saver, listed).catch(ignoreUnreadable);
+      if (!record) continue;
       // An unfinished run keeps its claim or replaces it in its next attempt, so its record need not be read.
       const holderId = readClaimHolder(record)?.runId;
       if (holderId && (unfinished.has(holderId) || this.#options.isTracked(holderId))) continue;
@@ -382,6 +387,7 @@ export class RecoverySweeper {
     const records = await this.#options.saver.listRuns({
       statuses: ["queued", "running"],
       ...filter,
+      ...this.#readOptions,
       limit: pageSize,
       ...(after === undefined ? {} : { after }),
       ...(skipped.length > 0 && { skipQueuedBy: skipped }),

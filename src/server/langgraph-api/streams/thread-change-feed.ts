@@ -137,7 +137,7 @@ class StoreWatcher {
     this.#seenRunIds = new Set(hits.map(({ id }) => id));
     if (added.length > this.threads.size) return this.#notifyAll();
     await inBatches(added, async ({ id }) => {
-      const run = await saver.getRun(id);
+      const run = await saver.getRun(id, { omitInput: true });
       if (run) this.notify(run.spec.threadId);
     });
   }
@@ -155,7 +155,7 @@ class StoreWatcher {
     const added = watched.filter(({ runId }) => !seen.has(runId));
     await inBatches(added, async ({ runId, threadId }) => {
       // A run can be listed before it is stored, when the streams would not find it yet.
-      if (!(await saver.getRun(runId))) return;
+      if (!(await saver.getRun(runId, { omitInput: true }))) return;
       seen.add(runId);
       this.notify(threadId);
     });
@@ -164,7 +164,7 @@ class StoreWatcher {
 
   async #findRunningRuns(saver: Saver): Promise<void> {
     const running = new Set<string>();
-    for await (const { spec } of eachRun(saver, { statuses: ["running"], limit: maxRunsPerQuery })) {
+    for await (const { spec } of eachRun(saver, { statuses: ["running"], limit: maxRunsPerQuery, omitInput: true })) {
       running.add(spec.runId);
       if (!this.#seenRunIds.has(spec.runId)) this.notify(spec.threadId);
     }

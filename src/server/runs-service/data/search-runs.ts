@@ -23,11 +23,11 @@ export async function searchRuns(options: DataOptions, request: SearchRunsReques
     load: async ({ id }, { statuses }) => {
       // Checking the ID saves reading every record of a large fan-out.
       if (excludeChildren && isFirstChildRun(id)) return undefined;
-      const record = await readIntactRun(options, id);
+      const record = await readIntactRun(options, id, { omitInput: true });
       if (excludeChildren && record?.spec.parent) return undefined;
       if (user !== undefined && record?.spec.user !== user) return undefined;
-      if (!record || (statuses && !(await hasStatus(options, record, statuses)))) return undefined;
-      return (await mayReadRun(options, request, record)) ? await options.viewRun(record) : undefined;
+      if (!record || !(await mayReadRun(options, request, record))) return undefined;
+      return !statuses || (await hasStatus(options, record, statuses)) ? await options.viewRun(record) : undefined;
     },
   });
   return { runs: views, ...cursor };

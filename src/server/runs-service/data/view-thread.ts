@@ -21,7 +21,7 @@ export async function viewThread(
 ): Promise<ThreadView> {
   const [record, lastRun] = await Promise.all([
     loadThreadRecord(options.saver, id),
-    lastRunId === undefined ? undefined : readIntactRun(options, lastRunId),
+    lastRunId === undefined ? undefined : readIntactRun(options, lastRunId, { omitInput: true }),
   ]);
   const last = lastRun?.spec;
   return {

@@ -31,6 +31,7 @@ export async function listRuns(
       ...(threadId === undefined ? {} : { threadId }),
       ...(after === undefined ? {} : { after }),
       limit,
+      omitInput: true,
     };
     const isRange = tenant !== undefined && threadId === undefined;
     const records = await (isRange ? listTenantRuns(saver, tenant, query) : saver.listRuns(query));

@@ -67,7 +67,12 @@ function preferZone(workers: readonly WorkerView[], name: string, zone: string):
 
 /** The version that will have written the thread when a new run gets its turn. */
 async function threadVersion(saver: Saver, name: string, threadId: string): Promise<string | undefined> {
-  const pending = await saver.listRuns({ threadId, statuses: ["queued", "running"], limit: maxPendingRuns });
+  const pending = await saver.listRuns({
+    threadId,
+    statuses: ["queued", "running"],
+    limit: maxPendingRuns,
+    omitInput: true,
+  });
   let last = pending.toSorted((a, b) => a.ticket - b.ticket).at(-1);
   if (!last) {
     const head = await saver.head(threadId);

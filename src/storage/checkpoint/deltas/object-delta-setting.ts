@@ -35,7 +35,7 @@ export function objectDeltasFromEnvironment(): boolean | undefined {
  */
 export async function enableObjectDeltasIfNew(store: Saver, ids: Ids): Promise<boolean> {
   const initialState = async () =>
-    (await store.listRuns({ limit: 1, strict: false })).length === 0 ? "allowed" : undefined;
+    (await store.listRuns({ limit: 1, strict: false, omitInput: true })).length === 0 ? "allowed" : undefined;
   try {
     const state = await updateState(store, ids, (current) => current ?? initialState());
     return state === "allowed" || state === "used";

@@ -7,7 +7,7 @@ import { invokeGraph } from "../../../run/lifecycle/claim-only-runs.ts";
 import { end } from "../../../run/lifecycle/state-transitions.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { isHostedClaim } from "../../../run/store/langgraph-thread-ids.ts";
-import { eachRun, maxRunsPerQuery, type RunStore } from "../../../run/store/run-store-interface.ts";
+import { eachRun, maxRunsPerQuery, type RunStore, withInput } from "../../../run/store/run-store-interface.ts";
 import { decodeValue } from "../codec/state-codec.ts";
 import type { HistoryStore } from "../history-maintenance-interface.ts";
 
@@ -31,7 +31,7 @@ export function readClaimHolder({ spec }: RunRecord): ClaimHolder | undefined {
 
 /** Whether the attempt still holds the fence of its own run. */
 export async function isHolderRunning(store: RunStore, { runId, attempt }: ClaimHolder): Promise<boolean> {
-  const state = (await store.getRun(runId))?.state;
+  const state = (await store.getRun(runId, { omitInput: true }))?.state;
   return state?.status === "running" && state.attempt === attempt;
 }
 
@@ -64,9 +64,11 @@ export async function releaseIdleClaims(
     ...threadFilter,
     statuses: ["queued", "running"],
     limit: maxRunsPerQuery,
+    omitInput: true,
   })) {
     if (run.spec.graph.name !== invokeGraph.name || !(await isIdle(store, run, beforeMs))) continue;
-    if (await releaseAbandonedClaim(store, run)) released++;
+    const claim = await withInput(store, run);
+    if (claim && (await releaseAbandonedClaim(store, claim))) released++;
   }
   return released;
 }

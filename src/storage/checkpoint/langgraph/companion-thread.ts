@@ -142,7 +142,7 @@ export async function refreshCompanions(saver: Saver, beforeMs: number, nowMs: n
     const after = zoned((await store.identity()).zone, langgraphPrefix);
     const [first = ""] = await store.threads({ after, limit: 1 });
     if (threadOf(first) === undefined) continue;
-    for await (const { spec, active } of eachRun(store, { statuses, limit: maxRunsPerQuery })) {
+    for await (const { spec, active } of eachRun(store, { statuses, limit: maxRunsPerQuery, omitInput: true })) {
       const companionId = stateThreadOf(spec.threadId);
       const usedAtMs = active ? nowMs : spec.createdAtMs;
       if (companionId && usedAtMs >= beforeMs) await store.touch(companionId, usedAtMs);

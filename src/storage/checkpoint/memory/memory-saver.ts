@@ -20,6 +20,7 @@ import {
   maxMembers,
   maxRunsPerQuery,
   type RunQuery,
+  type RunReadOptions,
 } from "../../../run/store/run-store-interface.ts";
 import { compareCodePoints, pageOf } from "../code-point-order.ts";
 import { validateDeltas } from "../deltas/channel-commit-references.ts";
@@ -141,10 +142,10 @@ export class MemorySaver implements Saver {
     return { record: recordOf(run), created, claim };
   }
 
-  async getRun(runId: string): Promise<RunRecord | undefined> {
+  async getRun(runId: string, options?: RunReadOptions): Promise<RunRecord | undefined> {
     this.#checkIds(runId);
     const run = this.#store.runs.get(runId);
-    return run && recordOf(run);
+    return run && recordOf(run, options?.omitInput);
   }
 
   async listRuns(query: RunQuery): Promise<readonly RunRecord[]> {
@@ -153,7 +154,7 @@ export class MemorySaver implements Saver {
       .filter((run) => matchesRunQuery(run, query))
       .sort((a, b) => compareCodePoints(a.spec.runId, b.spec.runId))
       .slice(0, query.limit)
-      .map((run) => recordOf(run));
+      .map((run) => recordOf(run, query.omitInput));
   }
 
   async updateRun(runId: string, next: RunState): Promise<RunRecord> {

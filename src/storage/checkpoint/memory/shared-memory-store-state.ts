@@ -131,10 +131,10 @@ export class MemoryStore {
   }
 }
 
-export function recordOf(run: Run): RunRecord {
+export function recordOf(run: Run, omitInput = false): RunRecord {
   const { thread } = run;
   const active = thread.activeRun === run.spec.runId;
-  const spec = { ...run.spec, input: run.spec.input.slice() };
+  const spec = { ...run.spec, input: omitInput ? new Uint8Array() : run.spec.input.slice() };
   return { spec, state: run.state, ticket: run.ticket, active, headSeq: thread.head.seq };
 }
 

@@ -98,10 +98,10 @@ class Compression implements ContentTransform {
     return { ...spec, input, ...(settings && { settings }) };
   }
 
-  async readRecord(record: RunRecord): Promise<RunRecord> {
+  async readRecord(record: RunRecord, omitInput?: boolean): Promise<RunRecord> {
     const { spec } = record;
     const [input, settings] = await Promise.all([
-      this.read(spec.input, inputLocation(spec)),
+      omitInput ? new Uint8Array() : this.read(spec.input, inputLocation(spec)),
       spec.settings ? this.read(spec.settings, settingsLocation(spec)) : undefined,
     ]);
     return { ...record, spec: { ...spec, input, ...(settings && { settings }) } };

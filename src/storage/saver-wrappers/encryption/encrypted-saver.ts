@@ -110,16 +110,16 @@ class Encryption implements ContentTransform {
     return { ...plainFields, ...traced, ...indexed, ...linked, input, settings, inputHash };
   }
 
-  async readRecord(record: RunRecord): Promise<RunRecord> {
-    const { spec, isEndSealed } = await this.#readSpec(record.spec);
+  async readRecord(record: RunRecord, omitInput?: boolean): Promise<RunRecord> {
+    const { spec, isEndSealed } = await this.#readSpec(record.spec, omitInput);
     const outcome = await this.#readOutcome(spec.runId, record.state, isEndSealed);
     return { ...record, spec, state: { ...record.state, outcome } };
   }
 
-  async #readSpec(stored: RunSpec): Promise<{ spec: RunSpec; isEndSealed: boolean }> {
+  async #readSpec(stored: RunSpec, omitInput = false): Promise<{ spec: RunSpec; isEndSealed: boolean }> {
     const { settings: sealed = noBytes, trace, ...plainFields } = stored;
     const [input, packed] = await Promise.all([
-      this.read(stored.input, inputLocation(stored)),
+      omitInput ? noBytes : this.read(stored.input, inputLocation(stored)),
       this.read(sealed, settingsLocation(stored)),
     ]);
     const {

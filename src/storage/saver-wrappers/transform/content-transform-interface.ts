@@ -14,7 +14,7 @@ export interface ContentTransform {
   writeSpec(spec: RunSpec): Promise<RunSpec>;
   writeOutcome(runId: string, status: RunStatus, outcome: RunOutcome): Promise<RunOutcome>;
   /** Reverses `writeSpec` and `writeOutcome` together, because the spec may determine how the outcome is verified. */
-  readRecord(record: RunRecord): Promise<RunRecord>;
+  readRecord(record: RunRecord, omitInput?: boolean): Promise<RunRecord>;
   /**
    * Recomputes the spec's input hash with the key that produced `stored`. Omit it if the transform's hashes never
    * change.

@@ -14,7 +14,7 @@ import {
   type DocumentsQuery,
   type StoredDocument,
 } from "../../../run/store/document-store-interface.ts";
-import type { Admission, Admitted, Member, RunQuery } from "../../../run/store/run-store-interface.ts";
+import type { Admission, Admitted, Member, RunQuery, RunReadOptions } from "../../../run/store/run-store-interface.ts";
 import type {
   CheckpointQuery,
   Claim,
@@ -157,9 +157,9 @@ export class TransformedSaver implements Saver {
     return (await this.#transform.rehashInput?.(spec, stored)) === stored ? stored : undefined;
   }
 
-  async getRun(runId: string): Promise<RunRecord | undefined> {
-    const record = await this.#inner.getRun(runId);
-    return record && (await this.#decodeRecord(record, runId));
+  async getRun(runId: string, options?: RunReadOptions): Promise<RunRecord | undefined> {
+    const record = await this.#inner.getRun(runId, options);
+    return record && (await this.#decodeRecord(record, runId, options));
   }
 
   /**
@@ -173,7 +173,9 @@ export class TransformedSaver implements Saver {
     for (let skipped = 0; ; ) {
       const limit = query.limit - found.length;
       const page = await this.#inner.listRuns({ ...query, limit, ...(after === undefined ? {} : { after }) });
-      for (const [at, entry] of (await Promise.all(page.map((record) => this.#tryDecodeRecord(record)))).entries()) {
+      for (const [at, entry] of (
+        await Promise.all(page.map((record) => this.#tryDecodeRecord(record, query)))
+      ).entries()) {
         if (!(entry instanceof AgentmaticError)) found.push(entry);
         else if (!this.#canSkip(query, entry) || skipped++ >= maxSkipped) throw entry;
         else if (this.#shouldReport(`run ${page[at]!.spec.runId}`))
@@ -202,9 +204,9 @@ export class TransformedSaver implements Saver {
     return threadId === undefined && (code === "DataLoss" || this.#hasRead);
   }
 
-  async #tryDecodeRecord(record: RunRecord): Promise<RunRecord | AgentmaticError> {
+  async #tryDecodeRecord(record: RunRecord, options: RunReadOptions): Promise<RunRecord | AgentmaticError> {
     try {
-      return await this.#decodeRecord(record);
+      return await this.#decodeRecord(record, record.spec.runId, options);
     } catch (thrown) {
       if (!isUnreadable(thrown)) throw thrown;
       // The ID lets erasure delete the documents of a run that it cannot read.
@@ -220,10 +222,14 @@ export class TransformedSaver implements Saver {
   }
 
   /** Decodes a record, after checking that it belongs to the requested run. */
-  async #decodeRecord(record: RunRecord, runId: string = record.spec.runId): Promise<RunRecord> {
+  async #decodeRecord(
+    record: RunRecord,
+    runId: string = record.spec.runId,
+    options?: RunReadOptions,
+  ): Promise<RunRecord> {
     const { spec } = record;
     if (spec.runId !== runId) throw wrongRecordError(`run ${runId}`, `run ${spec.runId}`);
-    const read = await this.#transform.readRecord(record);
+    const read = await this.#transform.readRecord(record, options?.omitInput);
     this.#hasRead = true;
     return read;
   }

@@ -32,7 +32,7 @@ export async function readScanPage(store: Saver, { afterRunId = "", afterParent 
   const filter = store.searchIndex ? { statuses: ["interrupted"] as const } : {};
   const runs = afterParent
     ? []
-    : await store.listRuns({ ...filter, after: afterRunId, limit: runsPerPage, strict: false });
+    : await store.listRuns({ ...filter, after: afterRunId, limit: runsPerPage, strict: false, omitInput: true });
   const byId = new Map(runs.map((run) => [run.spec.runId, run]));
   const isWoken = (run: RunRecord, wakeRun = byId.get(wakeRunId(run.spec.runId))) =>
     wakeRun && !isStrayWake(run, wakeRun);

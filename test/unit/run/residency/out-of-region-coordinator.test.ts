@@ -1,5 +1,5 @@
 /** Tests a coordinator outside a run's allowed regions that shares the store and workers with one inside. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { CoordinatorCore } from "../../../../src/cluster/coordinator/coordinator-core.ts";
 import { Worker } from "../../../../src/cluster/worker/worker.ts";
 import { Annotation, encodeValue, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
@@ -43,9 +43,9 @@ async function setUp(stack: AsyncDisposableStack) {
     const ports = { ...systemPorts, logger };
     const saver = open();
     const getRun = saver.getRun.bind(saver);
-    saver.getRun = (runId) => {
+    saver.getRun = (runId, options) => {
       reads.push(runId);
-      return getRun(runId);
+      return getRun(runId, options);
     };
     const dialer: Dialer = {
       dial: () => ({
@@ -188,4 +188,29 @@ test("a worker that finishes an erased run does not bring back its audit record"
   await end.catch(() => undefined);
   await worker.enforcer.auditWriter.flush();
   expect(await coordinator.saver.listDocuments({ prefix: "evidence/", limit: 1 })).toEqual([]);
+});
+
+test("an excluded coordinator fetches no input when it sweeps, lists or searches runs", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { addCoordinator, request, gate, ran } = await setUp(stack);
+  stack.defer(gate.resolve);
+  const inside = addCoordinator("eu-west-1").coordinator;
+  (await inside.start(request("r"))).end.catch(() => undefined);
+  await inside.accept({ ...request("queued"), threadId: "r" });
+  await until(() => ran.length === 1, { what: "the run to start its step" });
+  await inside.close();
+
+  const { coordinator, warnedRuns } = addCoordinator("us-east-1");
+  const reads = [vi.spyOn(coordinator.saver, "listRuns"), vi.spyOn(coordinator.saver, "getRun")] as const;
+  const runs = new RunsService(coordinator);
+  stack.defer(() => runs.close());
+  runs.startBackgroundJobs();
+  await coordinator.connect();
+  await until(() => warnedRuns.includes("r"), { what: "the recovery sweep to find the run" });
+  expect((await runs.list()).runs).toHaveLength(2);
+  expect((await runs.list({ threadId: "r" })).runs).toHaveLength(2);
+  expect((await runs.api.searchRuns({})).runs).toEqual([]);
+  expect((await runs.api.searchThreads({})).threads).toEqual([]);
+  const records = await Promise.all(reads.flatMap(({ mock }) => mock.results.map(({ value }) => value)));
+  expect(records.flat().filter((record) => record?.spec.input.length > 0)).toEqual([]);
 });

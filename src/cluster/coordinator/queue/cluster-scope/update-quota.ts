@@ -31,7 +31,7 @@ export async function reclaimWaiting(store: QuotaStore, { waiting }: Quota): Pro
   const { saver, ports, coordinatorId, takeoverMs } = store;
   for (const [coordinator, { atMs }] of waiting) {
     if (coordinator === coordinatorId || ports.clock.wallMs() - atMs < takeoverMs) continue;
-    if ((await saver.listRuns({ statuses: ["queued"], coordinator, limit: 1 })).length === 0)
+    if ((await saver.listRuns({ statuses: ["queued"], coordinator, limit: 1, omitInput: true })).length === 0)
       waiting.delete(coordinator);
   }
 }
