@@ -35,6 +35,7 @@ test("statements planned on empty tables use an index condition on every table t
     const texts: [string, string][] = Object.entries(all).flatMap(([name, text]): [string, string][] => {
       if (name === "commit") return shapes.map((shape) => [`commit ${JSON.stringify(shape)}`, all.commit(shape)]);
       if (name === "admit") return Object.entries(all[name]).map(([how, each]) => [`${name} ${how}`, each]);
+      if (name === "withoutInput") return Object.entries(all[name]);
       // This is a procedural block, which has no cached plan.
       if (name === "deleteLarge") return [];
       return [[name, String(text)]];
