@@ -6,6 +6,7 @@ import type { AuditWriter } from "../../run/residency/audit/audit-writer.ts";
 import type { RunRecord } from "../../run/run-record.ts";
 import type { RunSummary } from "../../run/run-summary.ts";
 import { readDocumentVersion, retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
+import { activeRun } from "../../run/store/run-store-interface.ts";
 import { storeTimerTask } from "../../run/store/timer-documents.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { readThreadRuns } from "../waits/chain/read-chain.ts";
@@ -54,6 +55,9 @@ async function readRunsIfRecreated(saver: Saver, threadId: string): Promise<RunR
 
 /** Deletes a cancelled late tick. Resolves with false if its thread is busy. */
 export async function deleteRunIfIdle(saver: Saver, runId: string): Promise<boolean> {
+  // While the run has to stay, an audit needs its record.
+  const run = await saver.getRun(runId, { omitInput: true });
+  if (run && (await activeRun(saver, run.spec.threadId))) return false;
   try {
     // The run goes last, because after a crash its timer finds nothing without it.
     await deleteAuditRecord(saver, runId);
