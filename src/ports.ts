@@ -53,6 +53,8 @@ export interface Ids {
 export interface AsyncContext {
   run<T>(value: unknown, body: () => T): T;
   get(): unknown;
+  /** Keeps `error` from ending the process as an unhandled rejection. It is thrown into code whose node has stopped. */
+  allowUnhandled?(error: Error): void;
 }
 
 /** A structured logger. Never pass it graph state or secrets. */

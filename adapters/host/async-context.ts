@@ -2,6 +2,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { asyncContext, installAsyncContext } from "../../src/engine/graph/nodes/node-context.ts";
 import type { AsyncContext } from "../../src/ports.ts";
+import { allowUnhandled } from "./liveness/allowed-rejections.ts";
 
 /**
  * Enables `interrupt()` and the other functions that find the current node through async context. Safe to call
@@ -10,6 +11,10 @@ import type { AsyncContext } from "../../src/ports.ts";
 export function install(): void {
   if (asyncContext()) return;
   const storage = new AsyncLocalStorage<unknown>();
-  const context: AsyncContext = { run: (value, body) => storage.run(value, body), get: () => storage.getStore() };
+  const context: AsyncContext = {
+    run: (value, body) => storage.run(value, body),
+    get: () => storage.getStore(),
+    allowUnhandled,
+  };
   installAsyncContext(context);
 }

@@ -8,6 +8,7 @@ import type { Clock, Logger, Ports, Timers } from "../ports.ts";
 import { prepareOutboundChecks } from "../run/residency/outbound/outbound-guard.ts";
 import { loadMessageTracker } from "../sdk/agent/stream-text.ts";
 import { loadStoredThreads } from "../sdk/state-graph/compiled-graph.ts";
+import { loadRefusals } from "../sdk/state-graph/nested-invoke-config.ts";
 import { loadRecordsApi } from "../server/runs-service/data/data-api.ts";
 import { loadCroner } from "../server/runs-service/next-tick.ts";
 
@@ -190,12 +191,14 @@ async function preloadLazyModules(): Promise<void> {
     import("../sdk/state-graph/waiting-run-resumer.ts"),
     import("../sdk/state-graph/local-child-host.ts"),
     import("../sdk/state-graph/ephemeral-children.ts"),
+    import("../sdk/state-graph/report-gap.ts"),
     import("../engine/replay/attempt-replay.ts"),
     import("../sdk/state-graph/create-private-saver.ts"),
     import("../engine/policy/rate-limit/limit-registry.ts"),
     import("../run/residency/langchain/check-langchain-model.ts"),
     prepareOutboundChecks(),
     loadCacheSupport(),
+    loadRefusals(),
     loadCroner(),
     loadInboxRestore(),
     loadRecordsApi(),

@@ -18,6 +18,7 @@ import { parseNodeReturn } from "./parse-node-return.ts";
 import type { Task } from "./plan-superstep-tasks.ts";
 import { isNodeTarget, resolveBranchTarget, validateSend } from "./routing-targets.ts";
 import type { TaskAttempt } from "./task-attempt.ts";
+import type { TaskContext } from "./task-context.ts";
 import { emptyResult, type NodeOutcome, type TaskResult } from "./task-result.ts";
 import { wrapNodeError } from "./wrap-node-errors.ts";
 
@@ -93,14 +94,18 @@ export async function callUserCode(
   input: unknown,
   attempt: TaskAttempt,
 ): Promise<unknown> {
-  const { context } = attempt;
+  const context = attempt.context as TaskContext;
   const scope = asyncContext();
+  let result: unknown;
+  context.hasReturned = false;
   try {
     const call = () => (scope ? scope.run(context, () => run(input, context)) : run(input, context));
-    return await attempt.runSuspendable(context.residency ? () => checkLangChainCalls(call) : call);
+    result = await attempt.runSuspendable(context.residency ? () => checkLangChainCalls(call) : call);
   } catch (thrown) {
-    return await handleThrown(plan, node, thrown, attempt);
+    result = await handleThrown(plan, node, thrown, attempt);
   }
+  context.hasReturned = !attempt.options.scope.cancellation.stopped;
+  return result;
 }
 
 async function handleThrown(plan: Plan, node: string, raw: unknown, attempt: TaskAttempt): Promise<unknown> {

@@ -1,4 +1,4 @@
-/** The `ctx` argument of nodes, edges and tools: a stateless view of a `TaskAttempt`. */
+/** The `ctx` argument of nodes, edges and tools: a view of a `TaskAttempt`. */
 
 import { AgentmaticError, checkNames, invalid } from "../../errors.ts";
 import { isMessageChunk, type MessageChunk } from "../../run/events/message-chunk-type.ts";
@@ -31,6 +31,7 @@ import type { TimeoutScope } from "../policy/timeout.ts";
 import { raceDurably } from "../waits/durable-race.ts";
 import { sleepDurably } from "../waits/durable-sleep.ts";
 import { waitForSignalDurably } from "../waits/wait-for-signal.ts";
+import { isCutOff } from "./cut-off-attempts.ts";
 import { createTaskStore } from "./long-term-store-access.ts";
 import { acquireSharedLimit } from "./shared-rate-limit.ts";
 import { TaskAttempt, type TaskAttemptOptions } from "./task-attempt.ts";
@@ -48,6 +49,7 @@ export class TaskContext implements NodeContext, ChildRunContext {
   /** The metadata of the messages that this attempt has streamed, by message ID. */
   #drafts: Map<string, Readonly<Record<string, unknown>>> | undefined;
   #tokenPacker: TokenEventPacker | undefined;
+  #hasReturned = false;
 
   constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
@@ -256,6 +258,16 @@ export class TaskContext implements NodeContext, ChildRunContext {
   }
   get isOver(): boolean {
     return this.#attempt.isOver;
+  }
+  get isCutOff(): boolean {
+    return this.isOver && isCutOff(this.#attempt);
+  }
+  /** Whether the node's latest function, which may be an edge, returned before its graph was stopped. */
+  get hasReturned(): boolean {
+    return this.#hasReturned;
+  }
+  set hasReturned(value: boolean) {
+    this.#hasReturned = value;
   }
   /** See `TaskAttempt.startPart`. */
   part(attempt: number): PartContext {

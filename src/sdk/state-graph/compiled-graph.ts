@@ -66,14 +66,13 @@ import {
   toInvokeResult,
 } from "./invoke-result.ts";
 import type { LocalChildHost } from "./local-child-host.ts";
-import { checkNoSelfDeadlock, findParentContext, withCallOverrides } from "./nested-invoke-config.ts";
+import { findParentContext, loadRefusals, refuseIfCutOff, withCallOverrides } from "./nested-invoke-config.ts";
 import { encodeSettings, parseRunSettings } from "./parse-run-settings.ts";
 import { buildRunContext, type ProcessResidency, resolveLocalResidency } from "./resolve-run-residency.ts";
 import { type CheckpointConfig, checkpointConfig, type StateSnapshot } from "./state-snapshot.ts";
 import type { StreamChunk, StreamData, StreamModes, TypedStreamConfig } from "./stream-chunk-types.ts";
 import {
   parseStreamFormat,
-  reportGap,
   requiredEventKinds,
   type StreamConfig,
   type StreamFormat,
@@ -204,6 +203,8 @@ export class CompiledGraph<
   ): Promise<Result<S, Output>> {
     try {
       const parent = findParentContext(config, this.#hasCheckpointer);
+      const refusal = parent && refuseIfCutOff(parent, config, this.name);
+      if (refusal) return refusal;
       const graph = parent && parent !== config ? withCallOverrides(this, config as InvokeConfig, parent) : this;
       // Return the engine's promise itself, which causes no unhandled rejection if the node never awaits it.
       if (parent) return parent.invoke(graph, input) as Promise<Result<S, Output>>;
@@ -224,7 +225,7 @@ export class CompiledGraph<
       checkDrained(this.plan, config, result);
       return result;
     }
-    if (currentContextOrNone()) await checkNoSelfDeadlock(await this.#openSaver(), config);
+    if (currentContextOrNone()) await (await loadRefusals()).checkNoSelfDeadlock(await this.#openSaver(), config);
     let end = await (await this.start(input, config, [])).end;
     while (followsWait(end, config)) {
       const next = await this.#followWait(end, config, []);
@@ -258,12 +259,12 @@ export class CompiledGraph<
   ): AsyncGenerator<unknown, void> {
     checkObject("config", config);
     const format = parseStreamFormat(config);
-    if (findParentContext(config, this.#hasCheckpointer)) {
-      const text =
-        "stream: a subgraph cannot be streamed from inside a node; call invoke() there and stream the parent graph with subgraphs: true";
-      throw new AgentmaticError("Unsupported", text);
+    const parent = findParentContext(config, this.#hasCheckpointer);
+    if (parent) {
+      await refuseIfCutOff(parent, config, this.name);
+      (await loadRefusals()).refuseSubgraphStream();
     }
-    if (currentContextOrNone()) await checkNoSelfDeadlock(await this.#openSaver(), config);
+    if (currentContextOrNone()) await (await loadRefusals()).checkNoSelfDeadlock(await this.#openSaver(), config);
     const streamed = { threadId: parseCheckpointRef(config).threadId };
     this.#streams.add(streamed);
     try {
@@ -293,7 +294,7 @@ export class CompiledGraph<
     const result = "type" in end ? decodeRunResult<S>(this.plan, end) : toInvokeResult<S>(this.plan, end);
     checkDrained(this.plan, config, result);
     if (isInterrupted(result)) yield* format.interrupted(result.__interrupt__);
-    if (unreportedGap) reportGap(format, unreportedGap.runId, this.#ports.logger);
+    if (unreportedGap) (await import("./report-gap.ts")).reportGap(format, unreportedGap.runId, this.#ports.logger);
   }
 
   /**

@@ -1,6 +1,5 @@
 /** Resolves the config of an `invoke` inside a node, which runs the graph as a subgraph of that node's run. */
 
-import { getWorkerAccess } from "../../engine/execution/worker-access-for-adapters.ts";
 import type { Plan } from "../../engine/graph/execution-plan.ts";
 import {
   currentContextOrNone,
@@ -9,13 +8,18 @@ import {
   originalContext,
   type SubgraphCallSettings,
 } from "../../engine/graph/nodes/node-context.ts";
+import type { TaskContext } from "../../engine/tasks/task-context.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { ownerFields } from "../../run/owner.ts";
 import { checkCount, checkObject, checkSignal } from "../../run/request/field-validators.ts";
 import { checkSettings } from "../../run/request/run-settings.ts";
-import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { type LazyModule, lazyImport } from "../../util/lazy-import.ts";
 import { checkOptions, type InvokeConfig, parseCheckpointRef } from "./invoke-config.ts";
 import { omitCheckpointKeys, parseRunSettings } from "./parse-run-settings.ts";
+
+export const loadRefusals: LazyModule<typeof import("./nested-call-refusals.ts")> = lazyImport(
+  () => import("./nested-call-refusals.ts"),
+);
 
 /**
  * Returns the calling node's context, from `config` or from the async context enabled by `install()`. Returns
@@ -30,27 +34,17 @@ export function findParentContext(
   if (parseCheckpointRef(config).threadId !== undefined) return undefined;
   const copied = (config as Partial<NodeContext>)[originalContext];
   if (copied || hasCheckpointer) return copied;
-  const parent = currentContextOrNone();
-  // A call made after the node has ended, for example from a timer, starts an independent run.
-  return parent && !hasNodeEnded(parent) ? parent : undefined;
+  const parent = currentContextOrNone() as TaskContext | undefined;
+  // A call made after the node has returned, for example from a timer, starts an independent run.
+  return parent?.isOver && !parent.isCutOff ? undefined : parent;
 }
 
-/**
- * Throws `FailedPrecondition` if a node enqueues a run on its own thread, which would deadlock. Detection requires
- * `install()`.
- */
-export async function checkNoSelfDeadlock(saver: Saver | undefined, config: InvokeConfig): Promise<void> {
-  const { whenBusy = "enqueue" } = config;
-  const { threadId } = parseCheckpointRef(config);
-  const parent = currentContextOrNone();
-  const queues = whenBusy === "enqueue" || whenBusy === "hold";
-  if (!parent || parent.threadId !== threadId || !queues || hasNodeEnded(parent)) return;
-  const host = getWorkerAccess(parent);
-  if (!host || !saver) return;
-  const [store, parentStore] = await Promise.all([saver.identity(threadId), host.saver.identity(threadId)]);
-  if (store.id !== parentStore.id) return;
-  const text = `threadId: node "${parent.node}" is running on thread ${threadId}, so waiting for another run on that thread would deadlock; use ctx.invoke, or another thread`;
-  throw new AgentmaticError("FailedPrecondition", text, { details: { field: "threadId", node: parent.node } });
+/** Returns a rejection if `parent` came from the async context and was cut off. The engine itself refuses calls that pass `ctx`. */
+export function refuseIfCutOff(parent: NodeContext, config: object, graph: string): Promise<never> | undefined {
+  if (originalContext in config || !(parent as TaskContext).isCutOff) return undefined;
+  const refusal = (async () => (await loadRefusals()).refuseCutOffCall(parent, graph))();
+  refusal.catch(() => undefined);
+  return refusal;
 }
 
 /** Options that apply to a whole run and cannot be set for a subgraph call. */
@@ -120,9 +114,4 @@ function parseCallOverrides(plan: Plan, config: InvokeConfig, parent: NodeContex
     return settings.then((checked) => ({ ...overrides, ...checked }));
   }
   return { ...overrides, ...settings };
-}
-
-/** Whether the node's attempt or run has ended, so that its result would be ignored. */
-function hasNodeEnded(context: NodeContext): boolean {
-  return (context as { readonly isOver?: boolean }).isOver === true;
 }

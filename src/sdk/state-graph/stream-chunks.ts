@@ -3,8 +3,8 @@
 import { END, INTERRUPT, type Plan } from "../../engine/graph/execution-plan.ts";
 import { visibleOutput } from "../../engine/state/select-graph-output.ts";
 import { findPlanByNamespace } from "../../engine/subgraphs/namespaces.ts";
-import { AgentmaticError, invalid } from "../../errors.ts";
-import type { Clock, Logger } from "../../ports.ts";
+import { invalid } from "../../errors.ts";
+import type { Clock } from "../../ports.ts";
 import { UpdateDeduplicator } from "../../run/events/early-task-updates.ts";
 import { type EventKind, eventKinds, isNotice, type NoticeKind, type RunEvent } from "../../run/events/run-event.ts";
 import { isObject } from "../../run/request/field-validators.ts";
@@ -114,17 +114,6 @@ function retractRestarted(token: unknown, { attempt }: RunEvent, attempts: Map<u
   const previous = attempts.get(chunk.id) ?? attempt;
   attempts.set(chunk.id, attempt);
   return previous < attempt && [{ type: "retract", id: chunk.id, delta: "" }, metadata];
-}
-
-/** Missing tokens corrupt the text that the caller has assembled, so they are an error. Other gaps are logged. */
-export function reportGap({ modes }: StreamFormat, runId: string, logger: Logger): void {
-  if (modes.has("messages")) throw missingTokensError(runId);
-  logger.log("warn", "Stream events may be missing; pass a list as streamMode to receive gap events", { runId });
-}
-
-function missingTokensError(runId: string): AgentmaticError {
-  const text = `Run ${runId} has ended and its state is saved, but some of its tokens may be missing from this stream. Read the answer with getState(), or use streamMode: ["messages"] to handle gap events yourself.`;
-  return new AgentmaticError("DataLoss", text, { details: { runId, reason: "gap" } });
 }
 
 function formatChunk({ isMultiMode, subgraphs }: StreamFormat, ns: string, mode: string, data: unknown): unknown {

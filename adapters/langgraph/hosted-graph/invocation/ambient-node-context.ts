@@ -22,5 +22,6 @@ export function createAmbientContext({ scope, plan }: RuntimeContext): NodeConte
     trace: scope.trace,
     stateChanges: undefined,
   });
-  return superstep.startAttempt(task, scope.trace).context;
+  // Code that outlives the run may belong to any finished LangGraph node, so its calls start independent runs.
+  return Object.assign(superstep.startAttempt(task, scope.trace).context, { hasReturned: true });
 }

@@ -1,0 +1,17 @@
+/**
+ * Classifies code that still runs after its attempt is over. A function that returned is not executed again, so what it left
+ * behind, such as a timer, is work of its own. A function that was cut off may be, and would then repeat the same calls.
+ */
+import { runEndedError } from "../execution/cancellation-scope.ts";
+import type { TaskAttempt } from "./task-attempt.ts";
+
+/** Whether an attempt that is over has paused, failed, timed out or been cancelled, instead of returning. */
+export function isCutOff(attempt: TaskAttempt): boolean {
+  const { options, parent, outer } = attempt;
+  if (attempt.isAbandoned || attempt.timeout?.signal.aborted) return true;
+  // While the task may still be running, its stored result may be that of the node's retry.
+  const isFinishedTask = options.within?.attempt.runningChildren === 0 && options.calls.stored(attempt.taskId);
+  if (isFinishedTask || (attempt.context as { readonly hasReturned?: boolean }).hasReturned) return false;
+  // A task or subgraph that its caller did not await is repeated only if that caller is.
+  return outer && (parent || options.scope.cancellation.reason === runEndedError) ? isCutOff(outer) : true;
+}
