@@ -20,6 +20,7 @@ import type { ChildHandle } from "../graph/nodes/child-runs.ts";
 import { asyncContext } from "../graph/nodes/node-context.ts";
 import { nearestUsageTracker } from "../graph/nodes/usage-tracker-lookup.ts";
 import { rejected, replayOf } from "../replay/attempt-replay.ts";
+import { pauseTurn } from "../replay/late-calls.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { tagSubgraphError } from "../tasks/wrap-node-errors.ts";
 import { type ChildCall, checkHandle, parseChildCall, type UsageOptions } from "./child-call-arguments.ts";
@@ -164,7 +165,9 @@ export class ChildCalls {
       id === undefined
         ? this.#nextKey("start", call.graph, call.input, context ? stringifyTagged(context, "context") : "")
         : hashJson([this.#taskKey, call.graph, id], 24);
-    const site = `${this.#taskKey}${call.graph}`;
+    if (id === undefined && !firstKey.endsWith(".0")) replayOf(this.#attempt).onEqualChild(call.graph);
+    const { turn } = this.#attempt.timing;
+    const site = this.#siteOf(call.graph, scope.isStrict ? undefined : replayOf(this.#attempt).lateTurn);
     // Without an async context, the call may come from inside a durable call, which a replay skips.
     const mustRepeat = id === undefined && this.#attempt.runningChildren === 0;
     if (call.plan) this.#writer.listener.onGraph?.(call.plan);
@@ -173,19 +176,19 @@ export class ChildCalls {
     const log = await this.#writer.open();
     const checking = this.#writer.checkReceipts(log);
     if (checking) await checking;
-    const unrepeated = this.#unrepeatedAt(log, site);
+    // The earlier children are listed before this execution adds to them.
+    this.#unrepeatedAt(log, site);
     const key = this.#skipFailedAttempts(log, legacyKey && log.state.byKey.has(legacyKey) ? legacyKey : firstKey);
     const known = log.state.byKey.get(key);
     if (known) {
+      const unrepeated = this.#unrepeatedAt(log, known.start.site ?? site);
       if (unrepeated.children.delete(known) && unrepeated.children.size === 0) unrepeated.emptied.resolve(true);
       this.#writer.checkHandleReceipt(log, known);
       return { log, child: known, firstKey };
     }
     // The replacement of a failed child repeats that child's input.
-    if (id === undefined && key === firstKey && unrepeated.children.size > 0) {
-      unrepeated.checked ??= this.#checkReplay(unrepeated, call.graph);
-      await unrepeated.checked;
-    }
+    const checks = id === undefined && key === firstKey ? this.#checkNewChild(log, call.graph, turn) : [];
+    if (checks.length > 0) await Promise.all(checks);
     if (persisting) await persisting;
     scope.cancellation.throwIfStopped();
     const identity = { key, trace, site: mustRepeat ? site : undefined, checkpointId: rootCheckpointId(this.#attempt) };
@@ -195,6 +198,24 @@ export class ChildCalls {
     const child = await this.#writer.start(scope, call, { ...identity, isInTask, hasHandle, startId });
     this.#writer.checkHandleReceipt(log, child);
     return { log, firstKey, child };
+  }
+
+  /** A child that follows an unanswered question need not be repeated before the answered branch's children, unless their turn is the same. */
+  #siteOf(graph: string, lateTurn?: string): string {
+    return this.#taskKey + graph + (lateTurn === undefined ? "" : `/${lateTurn}`);
+  }
+
+  /** Returns the checks that a new child has to wait for. */
+  #checkNewChild(log: ChildLog, graph: string, turn: string): Promise<void>[] {
+    const unrepeatedIn = (lateTurn?: string) => this.#unrepeatedAt(log, this.#siteOf(graph, lateTurn));
+    // An interrupt frees a limiter's slot, but after the answer the next child waits for this one.
+    const replay = replayOf(this.#attempt);
+    replay.unrepeatedChildren ??= new Map();
+    replay.unrepeatedChildren.set(graph, unrepeatedIn(pauseTurn).children);
+    const due = turn === pauseTurn ? [unrepeatedIn()] : [unrepeatedIn(), unrepeatedIn(turn)];
+    return due
+      .filter(({ children }) => children.size > 0)
+      .map((unrepeated) => (unrepeated.checked ??= this.#checkReplay(unrepeated, graph)));
   }
 
   /** Without `install()`, release 0.3 took a call that a task made after an `await` for one of the node's own. */

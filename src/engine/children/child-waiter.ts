@@ -239,6 +239,7 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
   async takeResult(key: string): Promise<Delivery> {
     const ready = this.#ready.splice(this.#indexOfResult(key), 1)[0]!;
     const result = await ready.result;
+    const turn = `child${ready.firstKey ?? ready.child.index}`;
     const deliver = () => {
       const usage = ready.child.end?.usage;
       if (usage) ready.options.onUsage?.(usage);
@@ -246,10 +247,13 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
       this.#wake();
       if ("output" in result) ready.promise.resolve(result.output);
       else {
+        const { failures, taskId } = this.#attempt;
+        failures.handling = `${ready.child.start.key}/${ready.child.retries}`;
+        failures.onFailure(`${taskId}/${turn}`, failures.handling, result.error);
         this.#failures.set(result.error, ready);
         ready.promise.reject(result.error);
       }
-      return `child${ready.firstKey ?? ready.child.index}`;
+      return turn;
     };
     return { deliver };
   }

@@ -1,7 +1,7 @@
 /** What is stored with a durable call, so that a replay can recognize it. */
 import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
 import { hash } from "../../util/string-hash.ts";
-import type { PrecedingFailure } from "./failure-tracker.ts";
+import type { PrecedingFailure } from "./calls-after-failures.ts";
 
 /** A `delayed` call followed plain I/O, an `overlapping` one began while another was running, and a `concurrent` one did both. */
 export type CallTiming = "delayed" | "overlapping" | "concurrent";

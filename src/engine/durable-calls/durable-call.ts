@@ -23,8 +23,9 @@ import {
   type StoredCall,
   type StoredSignatures,
 } from "./call-signature.ts";
+import { type PrecedingFailure, precedingFailure } from "./calls-after-failures.ts";
 import { FailureReplay, isRepeatedFailure, saveOrStopRun } from "./failure-replay.ts";
-import type { FailureTracker, PrecedingFailure } from "./failure-tracker.ts";
+import type { CallFailure, FailureTracker } from "./failure-tracker.ts";
 
 export interface DurableCallOptions {
   readonly scope: RunScope;
@@ -35,11 +36,15 @@ export interface DurableCallOptions {
   readonly trace: TraceContext | undefined;
 }
 
+type EarlierCall = Pick<CallFailure, "name" | "after">;
+
 /** A task that makes more calls than this is assumed to be in an endless loop. */
 const maxCallsPerTask = 10_000;
 
 /** The results of a superstep's durable calls, both stored ones and those from earlier retries in this process. */
 export class CallResults {
+  /** The calls that this process has started after a failure. One may still be running when a retry reaches its position. */
+  startedAfterFailure: Map<string, EarlierCall> | undefined;
   readonly #stored: ReadonlyMap<string, TaskWrites>;
   #recent: Map<string, () => StoredCall> | undefined;
   #signatures: Map<string, StoredSignatures> | undefined;
@@ -167,11 +172,11 @@ class DurableCall {
     this.#isStreamed = isStreamed(options.scope, options.location);
     // A label identifies the call whatever precedes it.
     const failed = typeof index === "string" ? undefined : parent.failures.lastId;
-    this.#after = failed === undefined ? undefined : [failed, hashArguments(args)];
+    this.#after = failed === undefined ? undefined : precedingFailure(failed, hashArguments(args), callOptions.code);
   }
 
   async run(work: () => unknown): Promise<unknown> {
-    const { scope, failureTracker } = this.#options;
+    const { scope, results, failureTracker } = this.#options;
     const { name } = this.#callOptions;
     if (++this.#parent.taskCount > maxCallsPerTask) {
       throw new AgentmaticError(
@@ -193,6 +198,10 @@ class DurableCall {
     const failure = failureReplay.replay();
     if (failure) throw tagCallError((await failure).thrown, name);
     if (stored) return this.#replay(stored);
+    if (this.#after) {
+      results.startedAfterFailure ??= new Map();
+      results.startedAfterFailure.set(this.#id, { name, after: this.#after });
+    }
     if (failureReplay.ready) await failureReplay.ready;
     const backpressure = scope.backpressure();
     if (backpressure) await this.#waitForSubscribers(backpressure);
@@ -222,13 +231,26 @@ class DurableCall {
    * which did not recur. This call then takes a suffixed ID, and so gets its own idempotency key.
    */
   #findStoredResult(): StoredCall | undefined {
+    while (this.#isTakenByOtherCall()) this.#id += "+";
+    return this.#options.results.find(this.#id);
+  }
+
+  #isTakenByOtherCall(): boolean {
     const { results, failureTracker } = this.#options;
-    for (; ; this.#id += "+") {
-      const result = results.find(this.#id);
-      const stored = failureTracker.findCaught(this.#id) ?? result;
-      if (!stored?.after || stored.after[0] === this.#after?.[0]) return result;
-      if (stored.name === this.#callOptions.name && stored.after[1] === hashArguments(this.#args)) return result;
-    }
+    const { name, code } = this.#callOptions;
+    const earlier =
+      failureTracker.findCaught(this.#id) ?? results.find(this.#id) ?? results.startedAfterFailure?.get(this.#id);
+    if (!earlier?.after) return false;
+    const [failed, args, path] = earlier.after;
+    const isEqual = earlier.name === name && args === hashArguments(this.#args);
+    const comparison = path && code?.compare(path, isEqual && this.#args.length > 0);
+    if (comparison === "replayed" && earlier.name === name) return false;
+    if (comparison === "other" || (!isEqual && failed !== this.#after?.[0])) return true;
+    if (comparison !== "unknown") return false;
+    // An execution before a deploy may have told the two apart.
+    if (earlier.name !== name || results.find(`${this.#id}+`)?.name === name) return true;
+    this.#parent.replay?.onUncertainRepeat(name);
+    return false;
   }
 
   /**

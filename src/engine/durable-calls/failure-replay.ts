@@ -10,7 +10,8 @@ import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
-import type { CallFailure, FailureTracker, PrecedingFailure } from "./failure-tracker.ts";
+import type { PrecedingFailure } from "./calls-after-failures.ts";
+import type { CallFailure, FailureTracker } from "./failure-tracker.ts";
 import { originalError } from "./stored-error.ts";
 
 /** The attempt of a node, durable call or tool that may catch a failure. */
@@ -21,8 +22,6 @@ export interface CatchingAttempt {
 }
 
 interface Failure {
-  /** The ID of the failed call or subgraph. */
-  readonly id: string;
   readonly thrown: unknown;
   /** Stores the failure, or retracts it when passed `false`. */
   readonly store: (keep: boolean) => Promise<void>;
@@ -34,6 +33,12 @@ interface Failure {
 export class FailureLog {
   /** The ID of the call or subgraph that failed last. It also covers the branches that continue after the attempt has failed. */
   lastId: string | undefined;
+  /** The `CallFailure.occurrence` of that failure. */
+  lastOccurrence: string | undefined;
+  /** The occurrence that has led to the current turn, directly or through other calls of its branch. */
+  handling: string | undefined;
+  #occurrences: Set<string> | undefined;
+  #occurrencesByError: Map<unknown, string> | undefined;
   #failures: Failure[] = [];
   /** How many of the failures the attempt has continued past. */
   #handled = 0;
@@ -46,8 +51,23 @@ export class FailureLog {
     return this.#persisting;
   }
 
+  hasOccurred(occurrence: string): boolean {
+    return this.#occurrences?.has(occurrence) === true;
+  }
+
+  occurrenceOf(thrown: unknown): string | undefined {
+    return this.#occurrencesByError?.get(thrown);
+  }
+
+  /** Notes the failure of a call, subgraph or child run. */
+  onFailure(id: string, occurrence: string, thrown: unknown): void {
+    this.lastId = id;
+    this.lastOccurrence = occurrence;
+    this.#occurrences = (this.#occurrences ?? new Set()).add(occurrence);
+    this.#occurrencesByError = (this.#occurrencesByError ?? new Map()).set(thrown, occurrence);
+  }
+
   add(failure: Failure): void {
-    this.lastId = failure.id;
     if (!this.#closed) this.#failures.push(failure);
   }
 
@@ -156,7 +176,7 @@ export class FailureReplay {
     if (failure?.name !== name) return undefined;
     // Deferred by a microtask, so that calls started concurrently do not count as following this failure.
     return Promise.resolve().then(() => {
-      this.#addToLog(failure.thrown, true);
+      this.#addToLog(failure.thrown, failure.occurrence ?? location.taskId, true);
       return failure;
     });
   }
@@ -164,16 +184,20 @@ export class FailureReplay {
   /** Records a failure, unless it was caused by cancellation of the enclosing attempt. */
   record(thrown: unknown): void {
     const { catcher, scope } = this.#options;
-    if (!scope.cancellation.stopped && !catcher.isAbandoned && !catcher.signal.aborted) this.#addToLog(thrown, false);
+    if (!scope.cancellation.stopped && !catcher.isAbandoned && !catcher.signal.aborted)
+      this.#addToLog(thrown, scope.ports.ids.next(), false);
   }
 
-  #addToLog(thrown: unknown, wasStored: boolean): void {
+  #addToLog(thrown: unknown, occurrence: string, wasStored: boolean): void {
     const { scope, failureTracker, catcher, location, name, after } = this.#options;
     const store = async (keep: boolean) => {
-      const write = failureTracker.recordCaught(location, keep ? { name, after, thrown } : undefined);
+      const write = failureTracker.recordCaught(location, keep ? { name, after, occurrence, thrown } : undefined);
       if (scope.journal.persists && !scope.cancellation.root.stopped) await saveOrStopRun(scope, [write]);
     };
-    catcher.failures.add({ id: location.taskId, thrown, store, wasStored });
+    catcher.failures.onFailure(location.taskId, occurrence, thrown);
+    // A run that is not stored has no turns.
+    if (!scope.openReplay) catcher.failures.handling = occurrence;
+    catcher.failures.add({ thrown, store, wasStored });
   }
 }
 

@@ -3,6 +3,7 @@
 import { AgentmaticError, type ErrorValue, errorValue, fromErrorValue } from "../../errors.ts";
 import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
+import type { PrecedingFailure } from "./calls-after-failures.ts";
 import { restoreError, type StoredError, storeError } from "./stored-error.ts";
 
 /** A task's stored error. If `attempts` is 0, the error is only informational and the node runs again. */
@@ -38,15 +39,12 @@ const countSuffix = "~tries";
 /** Appended to a call ID to key the write that holds its caught failure. */
 const caughtSuffix = "~caught";
 
-/**
- * Identifies a call made after a caught failure: the ID of the last failed call, and a hash of this call's arguments.
- */
-export type PrecedingFailure = readonly [failed: string, args: string];
-
 /** The failure of a durable call or subgraph. */
 export interface CallFailure {
   readonly name: string;
   readonly after?: PrecedingFailure | undefined;
+  /** Tells this failure from those of the same call in other attempts. Absent before release 0.4. */
+  readonly occurrence?: string;
   readonly thrown: unknown;
 }
 

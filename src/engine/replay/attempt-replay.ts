@@ -7,6 +7,7 @@
 import type { AgentmaticError } from "../../errors.ts";
 import type { QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hashArguments } from "../durable-calls/call-signature.ts";
+import type { CodePath } from "../durable-calls/calls-after-failures.ts";
 import { markRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { originalError, replaceByStoredForm } from "../durable-calls/stored-error.ts";
 import { type GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
@@ -27,7 +28,7 @@ import { QuestionCheck } from "./question-check.ts";
 import { type Call, ReplayProblems } from "./replay-problems.ts";
 import { RestartedCalls } from "./restarted-calls.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
-import { precedingFailure } from "./waits-after-failures.ts";
+import { describeFailureBefore } from "./waits-after-failures.ts";
 
 const question = { kind: "wait", name: "interrupt" } as const;
 const signalWait = { kind: "wait", name: "waitForSignal" } as const;
@@ -63,6 +64,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly blocked: BlockedCalls;
   /** The replay of the attempt that made this call, or that invoked this subgraph. */
   readonly outer: AttemptReplay | undefined;
+  /** For each graph with a new child, its earlier late children that this execution has not repeated. */
+  unrepeatedChildren: Map<string, ReadonlySet<unknown>> | undefined;
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
   readonly #identifier: CallIdentifier;
@@ -108,6 +111,17 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     return this.#identifier.borrowed.isLegacy;
   }
 
+  /** See `LateCalls.lateTurn`. */
+  get lateTurn(): string | undefined {
+    return this.#identifier.late.lateTurn;
+  }
+
+  /** Notes a child run with the same graph and input as an earlier one. Only their order tells them apart. */
+  onEqualChild(graph: string): void {
+    if (this.#attempt.timing.hasPlainIo)
+      this.#problems.failIfStrict("replay-after-plain-io", { kind: "child", name: graph });
+  }
+
   attachChildren(children: AwaitedChildRuns): void {
     this.sequencer.children = this.ending.children = children;
   }
@@ -133,13 +147,14 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       signature: call.kind === "wait" ? this.#describeWait(call) : undefined,
     };
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
+    if (call.code?.path?.isInFailedBranch) this.#checkBranch(result, call.code.path, call.code.trace);
     try {
       const startAs = (identity: Identity) => {
         this.#restarted?.onCall(call, identity);
         pending.point = this.#identifier.caches.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
         const run = () => this.#start(pending, identity, start);
-        const mayFollowCaughtQuestion = call.id === undefined && this.#identifier.late.isPastQuestion;
-        return mayFollowCaughtQuestion ? this.#startUnlessCaught(run) : run();
+        if (!this.#identifier.late.isPastQuestion) return run();
+        return call.id === undefined ? this.#startUnlessCaught(run) : this.#startOrRethrow(call, run);
       };
       this.#identifier.identify(call, startAs, (taskId) => this.#reuse(pending, taskId))?.catch(result.reject);
     } catch (thrown) {
@@ -174,6 +189,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       return start(identity);
     } catch (thrown) {
       if (isGraphInterrupt(thrown)) Object.assign(thrown.interrupts[0]!, { signature });
+      if (!isAnswered) this.ending.pauses.firstQuestion ??= thrown;
       throw thrown;
     }
   }
@@ -182,6 +198,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.#keyReader ??= taskId;
     if (this.#keyReader !== taskId)
       this.#problems.warnOncePerNode("replay-key-shared", { kind: "task", name: options.task.node.name });
+  }
+
+  onUncertainRepeat(name: string): void {
+    this.#problems.failOrWarn("replay-after-failure", { kind: "task", name });
   }
 
   onStart(): void {
@@ -196,6 +216,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const interrupt = this.#problems.error ? undefined : this.ending.findInterrupt(outcome);
     if (interrupt) {
       if (this.ending.keepsPossibleLoser) this.#problems.warn("replay-wait-kept", wait);
+      // The function has continued past its failed calls, which must not run again after the pause.
+      if ("thrown" in outcome && outcome.thrown === interrupt) this.#attempt.failures.persist()?.catch(() => undefined);
       this.#identifier.late.onInterrupted(interrupt.interrupts);
       return this.ending.pause(interrupt).then((thrown) => {
         this.#reportOutlastedWait(false);
@@ -210,8 +232,24 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     return this.ending.finish(final)?.then(() => final) ?? final;
   }
 
+  /** Sets `isInFailedBranch` once the code that awaits the call is known, and before the call is stored. */
+  #checkBranch<T>(result: ObservedPromise<T>, path: CodePath, trace: Error): void {
+    const attempt = this.#attempt;
+    const { promise, resolve } = Promise.withResolvers<void>();
+    attempt.failures.waitBeforeNextCall(promise);
+    this.sequencer.atTurnEnd(() =>
+      traceAwaiters(result.traceableResolve, attempt.functionEnd, (awaiters) => {
+        path.isInFailedBranch = awaiters.isInBranchOf(trace);
+        resolve();
+      }),
+    );
+  }
+
   #describeWait(call: Call): QuestionSignature {
-    return { ...(this.#isOutsideBranches() && { isOutsideBranches: true }), ...precedingFailure(this.#attempt, call) };
+    return {
+      ...(this.#isOutsideBranches() && { isOutsideBranches: true }),
+      ...describeFailureBefore(this.#attempt, call),
+    };
   }
 
   /** Only the matcher uses the answer, so an attempt without plain I/O saves the stack trace. */
@@ -242,6 +280,17 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       check();
       return start();
     });
+  }
+
+  /**
+   * Like `#startUnlessCaught`, for a call with an `id`. It throws the interrupt again, as after a wait. A `catch` block then
+   * compensates for nothing, and a `finally` block makes its call after the answer.
+   */
+  #startOrRethrow({ kind }: Call, start: () => Starting): Starting {
+    if (kind === "wait" || this.ending.isInterrupted) return start();
+    return new Promise<void>((resolve) => this.sequencer.atTurnEnd(resolve)).then(() =>
+      this.ending.isInterrupted ? start() : Promise.reject(this.ending.pauses.firstQuestion),
+    );
   }
 
   #start<T>(pending: PendingCall<T>, identity: Identity, start: (identity: Identity) => Promise<T>): undefined {
@@ -275,6 +324,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       (value) => {
         if (isNewTask || call.kind === "subgraph") this.ending.pauses.onWorkFinished();
         deliver(false, () => {
+          if (call.code?.path?.isInFailedBranch) attempt.failures.handling = call.code.path.occurrence;
           if (call.name === signalWait.name && value !== undefined && result.hasLostRace)
             this.#signalledLosers.push(result);
           pending.isFulfilled = true;
@@ -287,6 +337,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
           return this.#onStopped(pending, index, thrown);
         }
         deliver(true, () => {
+          attempt.failures.handling = attempt.failures.occurrenceOf(thrown);
           this.ending.onFailure(thrown);
           result.reject(this.#problems.isStrict ? replaceByStoredForm(thrown) : thrown);
         });
@@ -328,7 +379,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       interrupt: thrown,
       isAwaited: () => pending.awaitedAt !== undefined,
       rejectionHandler: () => result.rejectionHandler,
-      traceAwaiters: (report) => traceAwaiters(result.builtInResolve, attempt.functionEnd, report),
+      traceAwaiters: (report) =>
+        traceAwaiters(result.builtInResolve, attempt.functionEnd, (awaiters) => report(awaiters.reachesMarker)),
       hasLostRace: () => result.hasLostRace,
       isOvertaken: () => this.sequencer.deliveredCount > (pending.awaitedAt ?? 0),
       isReported: () => index < (attempt.reportedChildren ?? Number.POSITIVE_INFINITY),
@@ -374,6 +426,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** Reports the problems that show only when the function returns. */
   #checkReturn(): void {
     this.#identifier.late.onReturned();
+    for (const [name, children] of this.unrepeatedChildren ?? [])
+      if (children.size > 0) this.#problems.warn("replay-call-changed", { kind: "child", name });
     if (this.ending.hasIgnoredWait) this.#problems.warn("replay-wait-ignored", wait);
     try {
       this.#identifier.caches.checkReturn();

@@ -18,6 +18,7 @@ import { CallSite } from "./call-site.ts";
 import { DisplacedTasks, type FailedBranches } from "./displaced-tasks.ts";
 import { LateCalls } from "./late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
+import { SubgraphsAfterFailures } from "./subgraphs-after-failures.ts";
 import { skipWaitsAfterFailures } from "./waits-after-failures.ts";
 
 export type Identity = CallIdentity<TaskAttempt>;
@@ -37,6 +38,7 @@ export class CallIdentifier {
   readonly borrowed: BorrowedPositions;
   readonly #matchers: Partial<Record<CallKind, CallMatcher>> = {};
   #displaced: DisplacedTasks | undefined;
+  #subgraphs: SubgraphsAfterFailures | undefined;
   #callsThroughOuterContext = 0;
 
   constructor(attempt: TaskAttempt, problems: ReplayProblems, host: IdentifierHost) {
@@ -133,11 +135,16 @@ export class CallIdentifier {
 
   #takePosition(call: Call): Identity {
     if (call.kind === "wait") {
-      skipWaitsAfterFailures(this.#attempt, call);
+      skipWaitsAfterFailures(this.#attempt, call, this.#problems);
       this.borrowed.onOwnWait(call);
     }
     this.borrowed.nextPosition(call.kind);
-    return { owner: this.#attempt, slot: this.#attempt.takePosition(call) };
+    const owner = this.#attempt;
+    const position = owner.takePosition(call);
+    // The state of a subgraph with `checkpointer: true` belongs to its position.
+    if (call.kind !== "subgraph" || !call.code || call.sharesState) return { owner, slot: position };
+    this.#subgraphs ??= new SubgraphsAfterFailures(owner, this.#problems);
+    return { owner, slot: this.#subgraphs.slotFor(call, position) };
   }
 
   #checkLegacyTasks(call: Call): void {

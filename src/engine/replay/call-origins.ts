@@ -29,8 +29,8 @@ export interface OriginComparison {
   readonly hasOtherCallers?: boolean;
 }
 
-/** Every attempt with a call pays for this trace, so it ends a few frames beyond the nine or ten of the engine. */
-const firstSiteFrames = 14;
+/** Every attempt with a call pays for this trace, so it ends a few frames beyond the ten or eleven of the engine. */
+const firstSiteFrames = 15;
 
 export class CallOrigins {
   readonly #attempt: TaskAttempt;
@@ -48,7 +48,12 @@ export class CallOrigins {
   /** Call this synchronously for every call. A stack trace is taken only for the first one, and where `isNeeded` is set. */
   onCall(call: Call, isNeeded: boolean): void {
     this.#firstSite ??= new CallSite(firstSiteFrames);
-    if (isNeeded) this.#sites.set(call, { site: new CallSite(), isResumed: this.#justThrown === 0 });
+    if (isNeeded) this.#sites.set(call, { site: new CallSite(), isResumed: this.isResumed });
+  }
+
+  /** See `CallOrigin.isResumed`. */
+  get isResumed(): boolean {
+    return this.#justThrown === 0;
   }
 
   onUnansweredQuestion(): void {

@@ -3,58 +3,50 @@
  * decides between calls that are otherwise equal, and a runtime without such stack traces leaves them undecided.
  */
 import { hash } from "../../util/string-hash.ts";
+import { captureTrace, type RuntimeFrame, readFrames } from "../durable-calls/stack-trace.ts";
 
 /** A hash of the function's name and file, and a position. A frame that is suspended at an `await` has no column. */
 export type Frame = readonly [label: string, line: number, column?: number];
-
-/** The part of V8's stack trace API (https://v8.dev/docs/stack-trace-api) that is used here. */
-interface RuntimeFrame {
-  getFunctionName(): string | null;
-  getFileName(): string | null | undefined;
-  getLineNumber(): number | null;
-  getColumnNumber(): number | null;
-  isAsync?(): boolean;
-  getPromiseIndex?(): number | null;
-}
 
 const maxFrames = 48;
 
 export class CallSite {
   readonly #error: Error;
 
-  /** The runtime builds the frames only when they are first read, which is the expensive part. */
   constructor(frameLimit: number = maxFrames) {
-    this.#error = withErrorSetting("stackTraceLimit", frameLimit, () => new Error());
+    this.#error = captureTrace(frameLimit);
   }
 
   /** Whether `Promise.all`, `allSettled` or `any` awaits the calling code. This shows only after that code's first `await`. */
   get isInBranch(): boolean {
-    return this.#read().some((frame) => typeof frame.getPromiseIndex?.() === "number");
+    return readFrames(this.#error).some((frame) => typeof frame.getPromiseIndex?.() === "number");
   }
 
   /** Whether a chain of `await`s leads to a function that `traceAwaiters` has marked. `Promise.any` can end without any one member. */
   get reachesMarker(): boolean {
-    const names = this.#read().map((frame) => frame.getFunctionName());
+    const names = readFrames(this.#error).map((frame) => frame.getFunctionName());
     return names.includes(marker.awaitTracedFunction.name) && !names.includes("any");
+  }
+
+  /** Whether these awaiters show that the code of `trace`, or the branch that it runs in, waits for a call. */
+  isInBranchOf(trace: Error): boolean {
+    const [awaiters, callers] = [readFrames(this.#error), readFrames(trace)];
+    const outermost = callers.at(-1);
+    // The trace of a `catch` callback may not show its branch.
+    if (outermost && !outermost.isAsync?.() && awaiters.some((frame) => isSameFunction(frame, outermost))) return true;
+    const [branch, callerBranch] = [branchOf(awaiters), branchOf(callers)];
+    // A trace ends at a `Promise.all` that another member has already rejected.
+    return callerBranch
+      ? branch.endsWith(callerBranch)
+      : this.reachesMarker && (!branch || outermost?.isAsync?.() === true);
   }
 
   /** The frames from the call up to the start of the node or task. */
   get frames(): readonly Frame[] {
-    const frames = this.#read();
+    const frames = readFrames(this.#error);
     const engine = frames.findIndex((frame) => /^(runDurableCall|#invoke)$/.test(frame.getFunctionName() ?? ""));
     // The frame after that one is the method of `ctx`.
     return frames.slice(engine < 0 ? 0 : engine + 2).map(toFrame);
-  }
-
-  /** The text of a trace would not do, because source map tools leave out which frames are suspended. */
-  #read(): readonly RuntimeFrame[] {
-    const keepFrames = (_error: Error, frames: unknown) => frames;
-    const trace: unknown = withErrorSetting("prepareStackTrace", keepFrames, () => this.#error.stack);
-    const frames: RuntimeFrame[] = Array.isArray(trace) ? trace : [];
-    const start = frames.findIndex((frame) => frame.getFunctionName() === "runSuspendable");
-    return frames
-      .slice(0, start < 0 ? undefined : start)
-      .filter((frame) => !/^(node|ext):/.test(frame.getFileName() ?? ""));
   }
 }
 
@@ -68,7 +60,7 @@ const marker = {
 const markedEnds: WeakSet<object> = new WeakSet();
 
 /**
- * Reports in the next microtask whether a function awaits a pending promise. False means only that the runtime cannot show it.
+ * Reports in the next microtask which functions await a pending promise, as far as the runtime can show them.
  * A trace in a `then` callback lists the functions that await the callback's result, up to the first promise that has settled, such
  * as a decided race.
  *
@@ -78,14 +70,14 @@ const markedEnds: WeakSet<object> = new WeakSet();
 export function traceAwaiters(
   resolve: (value: never) => void,
   functionEnd: Promise<unknown> | undefined,
-  report: (isAwaited: boolean) => void,
+  report: (awaiters: CallSite) => void,
 ): void {
   if (functionEnd && !markedEnds.has(functionEnd)) {
     markedEnds.add(functionEnd);
     void marker.awaitTracedFunction(functionEnd);
   }
   const trace = (): Promise<never> => {
-    report(new CallSite().reachesMarker);
+    report(new CallSite());
     return new Promise(() => undefined);
   };
   void Promise.resolve().then(trace).then(resolve);
@@ -126,20 +118,24 @@ function compareCallers(a: readonly Frame[], b: readonly Frame[]): "other" | "un
   return index >= 0 && compareSites(suspended, running.slice(index)) === "other" ? "other" : "unknown";
 }
 
+/** Lists the members of `Promise.all`, `allSettled` or `any` that a trace passes through, innermost first. */
+function branchOf(frames: readonly RuntimeFrame[]): string {
+  return frames
+    .flatMap((frame) => frame.getPromiseIndex?.() ?? [])
+    .map((index) => `/${index}`)
+    .join("");
+}
+
+function isSameFunction(a: RuntimeFrame, b: RuntimeFrame): boolean {
+  const locate = (frame: RuntimeFrame) =>
+    `${frame.getFileName()}:${frame.getEnclosingLineNumber?.()}:${frame.getEnclosingColumnNumber?.()}`;
+  return locate(a) === locate(b);
+}
+
 function toFrame(frame: RuntimeFrame): Frame {
   // The folder is left out, because each worker may have the code in another one.
   const file = frame.getFileName()?.split(/[/\\]/).at(-1);
   const label = hash(`${frame.getFunctionName()}/${file}/${frame.getPromiseIndex?.()}`).slice(0, 6);
   const line = frame.getLineNumber() ?? 0;
   return frame.isAsync?.() ? [label, line] : [label, line, frame.getColumnNumber() ?? 0];
-}
-
-function withErrorSetting<T>(name: string, value: unknown, run: () => T): T {
-  const before: unknown = Reflect.get(Error, name);
-  Reflect.set(Error, name, value);
-  try {
-    return run();
-  } finally {
-    Reflect.set(Error, name, before);
-  }
 }

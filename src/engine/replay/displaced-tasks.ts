@@ -4,11 +4,12 @@
  * 1. Branch A's task fails, and A calls a cleanup task. Branch B then calls its next task, and A rethrows the error.
  * 2. In the retry, A's task is still running or has succeeded, so B's call arrives at the position of the cleanup.
  *
- * A call moves past stored tasks that followed another result, unless it has their name and arguments. That exception covers a
+ * A call moves past stored tasks that followed another result, unless it has their name, arguments and code. That exception covers a
  * limiter's next call and the calls after `Promise.allSettled`, which follow whichever result comes. A task that was passed keeps its
  * position for a later, equal call.
  */
 import { hashArguments } from "../durable-calls/call-signature.ts";
+import type { CodePath } from "../durable-calls/calls-after-failures.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
 import { StoredList } from "./stored-list.ts";
@@ -26,6 +27,7 @@ interface EarlierTask {
   /** A hash of the arguments, if it is known. */
   readonly args: string | undefined;
   readonly turn: string | undefined;
+  readonly path: CodePath | undefined;
 }
 
 export class DisplacedTasks {
@@ -51,7 +53,7 @@ export class DisplacedTasks {
     const args = hashArguments(call.args);
     const passed = this.#branches.hasRetriedBranch ? this.#find(call, args) : undefined;
     if (passed === undefined && this.#branches.isHandlingFailure && !this.#next && !isOver) {
-      const handler = { position: positions.task, name: call.name, args, turn: timing.turn };
+      const handler = { position: positions.task, name: call.name, args, turn: timing.turn, path: call.code?.path };
       failures.waitBeforeNextCall(
         Promise.resolve(failures.persist()).then(() => this.#storedHandlers.append([handler])),
       );
@@ -60,7 +62,10 @@ export class DisplacedTasks {
   }
 
   #find(call: Call, args: string): number | undefined {
-    const isEqual = (task: EarlierTask) => task.name === call.name && (task.args ?? args) === args;
+    const isEqual = (task: EarlierTask) =>
+      task.name === call.name &&
+      (task.args ?? args) === args &&
+      (task.path && call.code?.compare(task.path, call.args.length > 0)) !== "other";
     let next = this.#next;
     if (next && this.#isInTurn(next) && isEqual(next)) return undefined;
     for (const passed of this.#passed.values()) {
@@ -82,7 +87,7 @@ export class DisplacedTasks {
     const stored = options.calls.stored(`${taskId}/${position}`);
     return (
       this.#handlers.get(position) ??
-      (stored && { position, name: stored.name, args: stored.after?.[1], turn: stored.turn })
+      (stored && { position, name: stored.name, args: stored.after?.[1], turn: stored.turn, path: stored.after?.[2] })
     );
   }
 

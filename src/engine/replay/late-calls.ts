@@ -80,6 +80,8 @@ export class LateCalls {
   #unstored: LateCall[] = [];
   #undecided: UndecidedCall[] = [];
   #trail = "";
+  /** The turn of the latest unanswered question. */
+  #questionTurn: string | undefined;
   /** Whether equal sleeps have been restarted. Branches may then wake in a new order, so a call with new arguments is a new call. */
   #hasReplacedSleep: boolean;
 
@@ -99,6 +101,13 @@ export class LateCalls {
     return this.questionCount > 0;
   }
 
+  /** The turn of a late call that is made now. It is `pauseTurn` if a question's interrupt may have led to the call. */
+  get lateTurn(): string | undefined {
+    const { turn, hasPlainIo } = this.#attempt.timing;
+    if (!this.isPastQuestion || hasPlainIo) return undefined;
+    return turn === this.#questionTurn && this.#origins.isResumed ? pauseTurn : turn;
+  }
+
   /** The late calls that occupy a position, because an earlier release made them. */
   get withPositions(): readonly LateCall[] {
     return this.#stored.items.filter(({ slot }) => typeof slot === "number");
@@ -111,11 +120,14 @@ export class LateCalls {
     this.#origins.onCall(call, mayBeLate && call.kind !== "wait");
   }
 
-  /** Warns if the function has returned without an earlier call that one of its new calls may have been a changed version of. */
+  /** Warns if the function has returned without an earlier call, which has either changed or came from a `catch` block. */
   onReturned(): void {
     for (const [name, call] of this.#possibleRepeats)
       if (this.#earlier.get(name)!.some((late) => !this.#claimed.has(late)))
         this.#problems.warn("replay-call-changed", call);
+    for (const [name, [late]] of this.#earlier)
+      if (late!.isUnwinding && late!.kind !== "wait" && !this.#possibleRepeats.has(name))
+        this.#problems.warn("replay-pause-handled", late!);
   }
 
   /** Returns the slot of the earlier late call that a task, subgraph or wait repeats, or undefined if it repeats none. */
@@ -190,6 +202,7 @@ export class LateCalls {
     this.#trail = hash(`${this.#trail}/${isAnswered ? slot : ""}`);
     if (isAnswered) return;
     this.questionCount++;
+    this.#questionTurn = this.#attempt.timing.turn;
     this.#origins.onUnansweredQuestion();
   }
 

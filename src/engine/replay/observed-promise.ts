@@ -87,6 +87,12 @@ export class ObservedPromise<T> extends Promise<T> {
     return isBuiltInResolver(only.onRejected) ? only.onRejected : undefined;
   }
 
+  /** The function from which `traceAwaiters` can follow this promise, also if an async function has returned it. */
+  get traceableResolve(): (value: never) => unknown {
+    const [only, other] = this.#subscriptions;
+    return !other && isBuiltInResolver(only?.onFulfilled) ? only!.onFulfilled! : this.builtInResolve;
+  }
+
   /** Lets the engine follow the promise without counting as a waiter. */
   whenSettled(callback: () => void): void {
     void this.#derive(Promise, callback, callback);

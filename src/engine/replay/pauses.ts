@@ -36,6 +36,8 @@ export interface PausedCall {
 }
 
 export class Pauses {
+  /** What the first unanswered question has thrown at the function. */
+  firstQuestion: unknown;
   /** The interrupt that every further call throws. */
   barrier: GraphInterrupt | undefined;
   /** The waits that have been thrown at the function, with the questions of the same calls. */
@@ -59,6 +61,8 @@ export class Pauses {
   #probe: PausedCall | undefined;
   /** The wait that would have thrown first without the probe. */
   #firstNew: PausedCall | undefined;
+  /** The questions of late calls that an earlier execution has shown. The caller may be answering them. */
+  readonly #stillOpen: Interrupt[] = [];
   /** Whether the barrier outlasts the current turn. */
   #isFirm = false;
 
@@ -67,7 +71,10 @@ export class Pauses {
   }
 
   hold(paused: PausedCall): void {
+    const { questions } = this.#attempt.options.scope;
     this.#held.add(paused);
+    for (const interrupt of paused.isReported() ? [] : paused.interrupt.interrupts)
+      if (!interrupt.wait && questions?.get(interrupt.id)?.open) this.#stillOpen.push(interrupt);
     // Each pause replaces the stored interrupts, so earlier evidence has to be copied.
     if (hasWait(paused.interrupt) && this.#wasPassedOn(paused)) this.#markPassedOn(paused);
   }
@@ -140,6 +147,7 @@ export class Pauses {
     const released = reported.length > 0 ? reported : awaited;
     const waits = released.filter(({ interrupt }) => hasWait(interrupt));
     const hasQuestion = waits.length < released.length;
+    this.firstQuestion ??= released.find(({ interrupt }) => !hasWait(interrupt))?.interrupt;
     const newWaits = waits.filter((paused) => !paused.isOvertaken());
     this.wereOvertaken = waits.length > 0 && newWaits.length === 0;
     for (const paused of released) this.#held.delete(paused);
@@ -204,7 +212,12 @@ export class Pauses {
   /** Lists what the function pauses for. The order matters, because a signal goes to the first wait for its name. */
   listInterrupts(passedOn: GraphInterrupt | undefined): Interrupt[] {
     const first = passedOn === this.#probe?.interrupt ? this.#firstNew?.interrupt : passedOn;
-    const all = [...(first?.interrupts ?? []), ...this.waits, ...(passedOn === this.barrier ? this.#questions : [])];
+    const all = [
+      ...(first?.interrupts ?? []),
+      ...this.waits,
+      ...(passedOn === this.barrier ? this.#questions : []),
+      ...this.#stillOpen,
+    ];
     return [...new Map(all.map((interrupt) => [interrupt.id, interrupt])).values()];
   }
 

@@ -8,6 +8,7 @@ import type { TaskAttempt } from "../tasks/task-attempt.ts";
 
 export type Call = CallRequest<TaskAttempt>;
 export type CallName = Pick<Call, "kind" | "name">;
+type NamedCall = CallName | { readonly kind: "child"; readonly name: string };
 
 const bothFixes = "Give each call an id, or put each fetch, timer or other plain I/O in a task.";
 const questionFixes = "Give each call an id, or put each branch's question in a task.";
@@ -17,6 +18,7 @@ const cacheFixes =
 /** The `details.reason` of an error or warning. */
 export type ReplayProblem =
   | "replay-after-plain-io"
+  | "replay-after-failure"
   | "replay-after-upgrade"
   | "replay-order-changed"
   | "replay-ambiguous-call"
@@ -29,6 +31,7 @@ export type ReplayProblem =
   | "replay-wait-kept"
   | "replay-wait-outlasted"
   | "replay-call-changed"
+  | "replay-pause-handled"
   | "replay-task-skipped"
   | "replay-task-repeated"
   | "replay-retry-changed"
@@ -38,6 +41,8 @@ export type ReplayProblem =
 /** Each text follows the name of the call. */
 const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-after-plain-io": `follows plain I/O, so a replay could confuse it with another call. ${bothFixes}`,
+  "replay-after-failure":
+    "may be another call than the one that an earlier attempt made here after a failure, so this replay could confuse them. Give each call an id, or a name of its own.",
   "replay-after-upgrade":
     "got the answer of a task that a release before 0.4 had finished. The thread has been repaired: retry the run, or invoke the graph with null.",
   "replay-order-changed": `was reached in another order than before, so this replay could confuse it with another call. ${bothFixes}`,
@@ -55,6 +60,8 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-wait-outlasted":
     "cannot win a race against a running task, because the run pauses only after its tasks. Give the task a timeout, or race a child run instead.",
   "replay-call-changed": `ran while a question was open, and was then called with other arguments or from other code. A replay cannot be sure whether both are the same call. ${questionFixes}`,
+  "replay-pause-handled":
+    "ran only because a catch block took a question's pause for a failure. First rethrow the error if isGraphInterrupt(error) is true, or give the call an id.",
   "replay-task-skipped": `may not have been called here before. ${cacheFixes}`,
   "replay-task-repeated": `runs again, although a finished task has made an equal call. Ignore this unless the call is memoized. ${cacheFixes}`,
   "replay-retry-changed":
@@ -65,7 +72,7 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
     "was caught before it was answered, so no replay will return its answer. Rethrow the error if isGraphInterrupt(error) is true, and use Promise.all instead of Promise.allSettled.",
 };
 
-export function replayError(reason: ReplayProblem, call: CallName): AgentmaticError {
+export function replayError(reason: ReplayProblem, call: NamedCall): AgentmaticError {
   const details = { reason, call: call.name };
   return new AgentmaticError("FailedPrecondition", `Nondeterministic replay: ${describe(call)} ${problems[reason]}`, {
     details,
@@ -92,23 +99,23 @@ export class ReplayProblems {
     return this.#attempt.options.scope.isStrict === true;
   }
 
-  fail(reason: ReplayProblem, call: CallName): never {
+  fail(reason: ReplayProblem, call: NamedCall): never {
     this.#onError(replayError(reason, call));
     throw this.error;
   }
 
   /** For a call that may have been confused. */
-  failOrWarn(reason: ReplayProblem, call: CallName): void {
+  failOrWarn(reason: ReplayProblem, call: NamedCall): void {
     if (this.isStrict) this.fail(reason, call);
     if (this.#isNew(reason)) this.#report(reason, call, this.#attempt.options.scope.onStrictProblem);
   }
 
-  warn(reason: ReplayProblem, call: CallName): void {
+  warn(reason: ReplayProblem, call: NamedCall): void {
     if (this.#isNew(reason)) this.#report(reason, call, undefined);
   }
 
   /** For a pattern that correct programs also have, and would show in every run. */
-  warnOncePerNode(reason: ReplayProblem, call: CallName): void {
+  warnOncePerNode(reason: ReplayProblem, call: NamedCall): void {
     const { node } = this.#attempt.root.options.task;
     const warned = warnedByNode.get(node) ?? new Set<ReplayProblem>();
     if (!warned.has(reason)) this.warn(reason, call);
@@ -116,7 +123,7 @@ export class ReplayProblems {
   }
 
   /** For a call that could be confused in a later replay. Without `strict`, only `dev` and `checkCrashes` report it. */
-  failIfStrict(reason: ReplayProblem, call: CallName): void {
+  failIfStrict(reason: ReplayProblem, call: NamedCall): void {
     if (this.isStrict || this.#attempt.options.scope.onStrictProblem) this.failOrWarn(reason, call);
   }
 
@@ -125,7 +132,7 @@ export class ReplayProblems {
     return !this.#warned.has(reason) && Boolean(this.#warned.add(reason));
   }
 
-  #report(reason: ReplayProblem, call: CallName, listener: RunScope["onStrictProblem"]): void {
+  #report(reason: ReplayProblem, call: NamedCall, listener: RunScope["onStrictProblem"]): void {
     const text = `${describe(call)} ${problems[reason]}`;
     const fields = { reason, [call.kind === "subgraph" ? "subgraph" : "task"]: call.name };
     if (listener?.(`${locate(this.#attempt)}: ${text}`) !== "handled") warn(this.#attempt, text, fields);
@@ -144,6 +151,6 @@ function locate({ options: { location, task, within } }: TaskAttempt): string {
   return `graph "${location.plan.name}", ${within ? "task" : "node"} "${task.node.name}"`;
 }
 
-function describe({ kind, name }: CallName): string {
+function describe({ kind, name }: NamedCall): string {
   return kind === "wait" ? `${name}()` : `${kind} "${name}"`;
 }

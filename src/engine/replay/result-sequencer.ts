@@ -172,6 +172,7 @@ export class ResultSequencer {
   #deliver(delivery: Delivery, isChild = false): void {
     if (!isChild) this.#undelivered--;
     this.deliveredCount++;
+    this.#attempt.failures.handling = undefined;
     const turn = delivery.deliver();
     this.#attempt.timing.onResult(turn);
     this.#listener.onTurn(turn);

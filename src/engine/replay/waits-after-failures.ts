@@ -1,31 +1,39 @@
 /**
  * Keeps the answer to a question in a `catch` block from the next question, if a retry no longer enters that block. The same holds
- * for waits. Like a task, each is stored with the failure that it followed, and is then recognized by its name and arguments.
+ * for waits. Like a task, each is stored with the failure that it followed, and is then recognized by its arguments and code.
  */
 import type { QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hashArguments } from "../durable-calls/call-signature.ts";
+import { type CodePath, precedingFailure } from "../durable-calls/calls-after-failures.ts";
 import { resolveInterruptId } from "../interrupts/interrupt.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import type { Call } from "./replay-problems.ts";
+import type { Call, ReplayProblems } from "./replay-problems.ts";
 
 /** Returns what to add to the signature of a question or wait. */
-export function precedingFailure(
+export function describeFailureBefore(
   { failures: { lastId } }: TaskAttempt,
   call: Call,
 ): Pick<QuestionSignature, "after"> | undefined {
-  return lastId === undefined ? undefined : { after: [lastId, contentOf(call)] };
+  return lastId === undefined ? undefined : { after: precedingFailure(lastId, contentOf(call), call.code) };
 }
 
 /** Moves the attempt's next position past the other waits that followed a failure which has not recurred. */
-export function skipWaitsAfterFailures(attempt: TaskAttempt, call: Call): void {
+export function skipWaitsAfterFailures(attempt: TaskAttempt, call: Call, problems: ReplayProblems): void {
   const { options, positions, failures, taskId } = attempt;
   const { questions } = options.scope;
   for (; questions?.size; positions.wait++) {
     const id = resolveInterruptId(attempt.locateInterrupt(call, { owner: attempt, slot: positions.wait }));
-    const [failed, content] = questions.get(id)?.signature?.after ?? [];
+    const [failed, content, path] = questions.get(id)?.signature?.after ?? [];
     // A restarted subgraph has the answers of its first invocation, but failures of its own.
-    if (!failed?.startsWith(`${taskId}/`) || content === contentOf(call)) return;
-    if (failed === failures.lastId || options.calls.failureTracker.findCaught(failed)) return;
+    if (!failed?.startsWith(`${taskId}/`)) return;
+    const comparison = path && call.code?.compare(path as CodePath);
+    if (comparison === "other") continue;
+    const hasRecurred =
+      failed === failures.lastId ||
+      (path ? comparison === "replayed" : options.calls.failureTracker.findCaught(failed));
+    if (!hasRecurred && content !== contentOf(call)) continue;
+    if (comparison === "unknown") problems.failOrWarn("replay-after-failure", call);
+    return;
   }
 }
 

@@ -1,5 +1,6 @@
 /** What a task attempt and the replay layer (`src/engine/replay`) tell each other about a call. */
 import type { CallSignature, StoredCall } from "../durable-calls/call-signature.ts";
+import type { CallCode } from "../durable-calls/calls-after-failures.ts";
 
 /** Each kind has its own sequence of positions. Questions count as waits. */
 export type CallKind = "task" | "subgraph" | "wait";
@@ -13,6 +14,8 @@ export interface CallRequest<Attempt> {
   readonly id: string | undefined;
   /** The function of a task. */
   readonly run?: unknown;
+  /** Present if this or an earlier attempt may have made a call after a failure. */
+  readonly code?: CallCode | undefined;
   /** The attempt whose `ctx` was used. It encloses the calling attempt, or is that attempt. */
   readonly contextOwner: Attempt;
   /** The number of positions that the call takes. Default: 1. */
@@ -44,6 +47,8 @@ export interface Replay<Attempt> {
   ask<T>(request: CallRequest<Attempt>, start: (identity: CallIdentity<Attempt>) => T): T;
   /** Called when one of the attempt's tasks gets the attempt's idempotency key instead of its own. */
   onKeyRead(task: Attempt): void;
+  /** Called when a task gets the result of one that followed a failure, and may be another call. */
+  onUncertainRepeat(name: string): void;
   /** Called before a function of the attempt starts: the node, an edge or a tool. */
   onStart(): void;
   /** Takes what that function returned or threw, and returns what counts as its outcome. */

@@ -5,6 +5,7 @@ import { hashJson } from "../../run/request/metadata.ts";
 import type { TraceContext } from "../../run/run-record.ts";
 import type { StartedCall, StoredCall, StoredSignatures } from "../durable-calls/call-signature.ts";
 import { CallTimingTracker } from "../durable-calls/call-timing.ts";
+import { CallCode } from "../durable-calls/calls-after-failures.ts";
 import { FailureLog, FailureReplay, isRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";
@@ -33,7 +34,7 @@ export type ContextTask = Pick<Task, "id" | "index" | "path" | "isErrorHandler">
   readonly node: { readonly name: string };
 };
 
-export type IdentifiedCall = CallOptions & Pick<Identity, "sharedId" | "signature" | "verify">;
+export type IdentifiedCall = CallOptions & Pick<Identity, "sharedId" | "signature" | "verify"> & Pick<Call, "code">;
 
 type Call = CallRequest<TaskAttempt>;
 type Identity = CallIdentity<TaskAttempt>;
@@ -331,16 +332,19 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   ): Promise<unknown> {
     const id = typeof options.id === "function" ? options.id(...args) : options.id;
     if (id === undefined && options.id) throw invalid(`task "${options.name}": id`, "must return a non-empty string");
-    return this.caller.#call(
-      { ...this.#request("task", options.name, args, id), run },
-      ({ owner, slot, ...checks }) => {
-        // A retry may have reached the same call, which must not run twice.
-        if (owner.#abandoned || this.#abandoned) return Promise.reject(attemptEndedError());
-        return owner.options.calls.call(owner.options, owner, slot, { ...options, ...checks }, args, () =>
-          run(...args),
-        );
-      },
-    );
+    const call = this.#request("task", options.name, args, id, run);
+    return this.caller.#call(call, ({ owner, slot, ...checks }) => {
+      // A retry may have reached the same call, which must not run twice.
+      if (owner.#abandoned || this.#abandoned) return Promise.reject(attemptEndedError());
+      return owner.options.calls.call(
+        owner.options,
+        owner,
+        slot,
+        { ...options, ...checks, code: call.code },
+        args,
+        () => run(...args),
+      );
+    });
   }
 
   /** Implements `ctx.invoke`. */
@@ -352,10 +356,13 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     );
   }
 
-  #request(kind: CallKind, name: string, args: readonly unknown[], id: unknown): Call {
+  #request(kind: CallKind, name: string, args: readonly unknown[], id: unknown, run?: unknown): Call {
     if (id !== undefined && (typeof id !== "string" || id === ""))
       throw invalid(`${kind === "wait" ? name : `${kind} "${name}"`}: id`, "must be a non-empty string");
-    return { kind, name, args, id, contextOwner: this };
+    const { failures, options } = this.caller;
+    const mayFollowFailure = failures.lastId !== undefined || options.retryAttempt > 1 || !options.location.fresh;
+    const code = id === undefined && mayFollowFailure ? new CallCode(failures, run) : undefined;
+    return { kind, name, args, id, run, code, contextOwner: this };
   }
 
   #call<T>(call: Call, start: (identity: Identity) => Promise<T>): Promise<T> {

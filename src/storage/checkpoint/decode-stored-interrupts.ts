@@ -49,8 +49,8 @@ export interface QuestionSignature {
   readonly hash?: string;
   /** The result that the task was reacting to when it asked. */
   readonly turn?: string;
-  /** The ID of the call that had failed last, and a hash of this question or wait. */
-  readonly after?: readonly [failed: string, content: string];
+  /** The ID of the call that had failed last, a hash of this question or wait, and the code that made it. */
+  readonly after?: readonly [failed: string, content: string, path?: object];
   /** Set if the task paused after plain I/O in sequential code, and so cut off no concurrent branch. */
   readonly isOutsideBranches?: boolean;
   /** The nesting depths of the functions that have passed this wait's interrupt on at once. The root graph's node has depth 0. */

@@ -45,6 +45,9 @@ const plainCalls = {
   task: String,
   closure: String,
   withCleanup: String,
+  withCleanupClosure: String,
+  withCleanupGraph: String,
+  withCleanupOfChild: String,
   withFallback: String,
   nested: String,
   sleep: String,
@@ -70,10 +73,27 @@ async function check(seed: number): Promise<string | undefined> {
       throw new Error("Try again");
     };
     const effect = async (site: string) => effects.push(await work(site)) && site;
-    const graph = entrypoint({ name: "inner" }, work);
+    const sitesByKey = new Map<string, string>();
+    const graph = entrypoint({ name: "inner" }, (site: string, { idempotencyUuid }) => {
+      // Like a service that deduplicates requests.
+      if (!sitesByKey.has(idempotencyUuid)) sitesByKey.set(idempotencyUuid, site);
+      return work(sitesByKey.get(idempotencyUuid)!);
+    });
+    const withCleanup = async (site: string, call: (site: string) => Promise<unknown>, undo = call) => {
+      try {
+        return await call(site);
+      } catch (error) {
+        await undo(`undo ${site}`);
+        throw error;
+      }
+    };
+    const closure = (ctx: NodeRunContext) => (site: string) => ctx.task("work", () => effect(site));
     const callsOf = (ctx: NodeRunContext) => ({
       task: (site: string) => ctx.task("work", effect, site),
-      closure: (site: string) => ctx.task("work", () => effect(site)),
+      closure: closure(ctx),
+      withCleanupClosure: (site: string) => withCleanup(site, closure(ctx)),
+      withCleanupGraph: (site: string) => withCleanup(site, (input) => ctx.invoke(graph, input)),
+      withCleanupOfChild: (site: string) => withCleanup(site, (input) => ctx.runChild(graph, input), closure(ctx)),
       withCleanup: (site: string) =>
         ctx
           .task("work", effect, site)

@@ -70,6 +70,13 @@ beforeAll(async () => {
   for (let seed = 1; seed <= 20; seed++) await check(seed);
 });
 
+test.each([
+  ["a limiter's question stays open when a child wakes the run", 1481],
+  ["a limiter starts a child during a pause", 3451],
+])("%s", async (_title, seed) => {
+  expect(await check(seed)).toBeUndefined();
+});
+
 test("a program is right however it is spelled", { timeout: 120_000 + programCount * 500 }, async () => {
   const failures: string[] = [];
   for (let seed = firstSeed; seed < firstSeed + programCount; seed++) {

@@ -1,0 +1,73 @@
+/**
+ * A retry restarts a subgraph with its answers and idempotency keys. Those of a subgraph in a `catch` block must not go to another
+ * subgraph, which takes its position if the retry no longer enters that block.
+ */
+import { hashArguments } from "../durable-calls/call-signature.ts";
+import type { CodePath, Comparison } from "../durable-calls/calls-after-failures.ts";
+import type { Slot } from "../tasks/call-types.ts";
+import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import type { Call, ReplayProblems } from "./replay-problems.ts";
+import { StoredList } from "./stored-list.ts";
+
+/** A subgraph that followed a failure, or that took the position of such a subgraph. */
+interface EarlierSubgraph {
+  readonly slot: Slot;
+  readonly name: string;
+  /** A hash of the input. */
+  readonly input: string;
+  readonly path?: CodePath;
+}
+
+export class SubgraphsAfterFailures {
+  readonly #attempt: TaskAttempt;
+  readonly #problems: ReplayProblems;
+  readonly #stored: StoredList<EarlierSubgraph>;
+  /** The stored subgraphs that this execution has not repeated. */
+  readonly #unclaimed: Map<Slot, EarlierSubgraph>;
+  readonly #taken: Set<Slot> = new Set();
+
+  constructor(attempt: TaskAttempt, problems: ReplayProblems) {
+    this.#attempt = attempt;
+    this.#problems = problems;
+    this.#stored = StoredList.open(attempt, "after-failures");
+    this.#unclaimed = new Map(this.#stored.items.map((earlier) => [earlier.slot, earlier]));
+  }
+
+  /** Returns the slot of the subgraph that has taken this position. */
+  slotFor(call: Call, position: number): Slot {
+    const path = call.code?.path;
+    if (!path && this.#stored.items.length === 0) return position;
+    const input = hashArguments(call.args);
+    const slot = this.#findEqual(call, input) ?? this.#findAt(call, position);
+    const { failures, isOver } = this.#attempt;
+    this.#taken.add(slot);
+    if (!this.#unclaimed.delete(slot) && (path || slot !== position) && !isOver) {
+      const store = () => this.#stored.append([{ slot, name: call.name, input, ...(path && { path }) }]);
+      failures.waitBeforeNextCall(Promise.resolve(failures.persist()).then(store));
+    }
+    return slot;
+  }
+
+  /** The subgraphs of other branches and of `finally` blocks move if a `catch` block is left out. */
+  #findEqual(call: Call, input: string): Slot | undefined {
+    for (const earlier of this.#unclaimed.values())
+      if (earlier.input === input && ["replayed", "same"].includes(compare(call, earlier))) return earlier.slot;
+    return undefined;
+  }
+
+  #findAt(call: Call, position: number): Slot {
+    for (let slot: Slot = position; ; slot = `${slot}+`) {
+      if (this.#taken.has(slot)) continue;
+      const earlier = this.#unclaimed.get(slot);
+      const comparison = earlier && compare(call, earlier);
+      if (comparison === "other" || (comparison === "unknown" && this.#unclaimed.has(`${slot}+`))) continue;
+      if (comparison === "unknown") this.#problems.failOrWarn("replay-after-failure", call);
+      return slot;
+    }
+  }
+}
+
+function compare({ name, code }: Call, earlier: EarlierSubgraph): Comparison {
+  if (name !== earlier.name) return "other";
+  return (earlier.path && code?.compare(earlier.path)) ?? "replayed";
+}

@@ -1,0 +1,191 @@
+import { describe, expect, it } from "vitest";
+import { AgentmaticError, entrypoint, MemorySaver, type NodeRunContext } from "../../../../src/mod.ts";
+import { inBranches, type Outside, runProgram, setups } from "./program.ts";
+
+type Mail = (text: string) => Promise<unknown>;
+
+const payments: Record<string, (charge: () => unknown) => (ctx: NodeRunContext) => Promise<unknown>> = {
+  task: (charge) => (ctx) => ctx.task("pay", charge),
+  subgraph: (charge) => (ctx) => ctx.invoke(entrypoint({ name: "pay" }, charge), {}),
+  child: (charge) => {
+    const graph = entrypoint({ name: "pay" }, charge);
+    return (ctx) => ctx.runChild(graph, {});
+  },
+};
+
+const mailers: Record<string, (ctx: NodeRunContext, send: Outside["effect"]) => Mail> = {
+  closure: (ctx, send) => (text) => ctx.task("mail", () => send(text)),
+  argument: (ctx, send) => (text) => ctx.task("mail", send, text),
+  "async helper": (ctx, send) => async (text) => {
+    await ctx.task("look up", () => "Ada");
+    return ctx.task("mail", () => send(text));
+  },
+  "nested task": (ctx, send) => (text) => ctx.task("notify", () => ctx.task("mail", () => send(text))),
+};
+
+function failing(...messages: string[]) {
+  return () => (messages.length > 0 ? Promise.reject(new Error(messages.shift())) : "receipt");
+}
+
+async function checkOut(pay: () => Promise<unknown>, mail: Mail) {
+  try {
+    await pay();
+  } catch (error) {
+    if (String(error).includes("Declined")) return mail("declined");
+    await mail("failed");
+    throw error;
+  }
+  return mail("paid");
+}
+
+describe.each(setups)("a retry of $title", (given) => {
+  const setup = { ...given, maxAttempts: 3 };
+
+  describe.each(Object.entries(payments))("after a failed %s", (_payment, payment) => {
+    it.each(Object.entries(mailers))("tells the calls of a %s apart", async (_mailer, mailer) => {
+      for (const [errors, last] of [
+        [["Offline"], "paid"],
+        [["Offline", "Offline"], "paid"],
+        [["Offline", "Declined"], "declined"],
+      ] as const) {
+        const pay = payment(failing(...errors));
+        const report = await runProgram(
+          async (ctx, { effect }) => [await checkOut(() => pay(ctx), mailer(ctx, effect)), ctx.interrupt("Ada?")],
+          setup,
+        );
+        expect(report).toMatchObject({ output: [last, "yes"], effects: ["failed", last], warnings: [] });
+      }
+    });
+  });
+
+  it("tells them apart in branches", async () => {
+    const charges = [failing("Offline"), failing()];
+    const report = await runProgram(
+      (ctx, { effect }) =>
+        inBranches((name, index) =>
+          checkOut(
+            () => ctx.task("pay", charges[index]!),
+            (text) => ctx.task("mail", () => effect(`${name} ${text}`)),
+          ),
+        ),
+      setup,
+    );
+    expect(report.output).toEqual(["Ada paid", "Bo paid"]);
+    expect(report.effects.toSorted()).toEqual(["Ada failed", "Ada paid", "Bo paid"]);
+  });
+
+  it("does not take the result of a cleanup that is still running", async () => {
+    const charge = failing("Offline");
+    const report = await runProgram(async (ctx, { io }) => {
+      await ctx.task("pay", charge).catch((error) => {
+        void ctx.task("alert", () => io(5_000).then(() => "failed"));
+        throw error;
+      });
+      return ctx.task("mail", () => io(5_000).then(() => "paid"));
+    }, setup);
+    expect(report.output).toBe("paid");
+  });
+
+  it("gives a subgraph its own answer and key", async () => {
+    const charge = failing("Offline");
+    const keys = new Set();
+    const confirm = entrypoint({ name: "confirm" }, (text: string, ctx) => {
+      keys.add(ctx.idempotencyUuid);
+      return ctx.interrupt(text === "failed" ? "Tell Ada?" : "Tell Bo?");
+    });
+    const report = await runProgram(
+      (ctx) =>
+        checkOut(
+          () => ctx.task("pay", charge),
+          (text) => ctx.invoke(confirm, text),
+        ),
+      setup,
+    );
+    expect([report.output, keys.size]).toEqual(["no", 2]);
+  });
+
+  it("gives an equal wait its own signal", async () => {
+    const charge = failing("Offline");
+    const report = await runProgram(
+      (ctx) =>
+        checkOut(
+          () => ctx.task("pay", charge),
+          () => ctx.waitForSignal("go"),
+        ),
+      {
+        ...setup,
+        signals: [
+          ["go", 1],
+          ["go", 2],
+        ],
+      },
+    );
+    expect(report.output).toBe(2);
+  });
+
+  it("runs a finally block's task once", async () => {
+    const charge = failing("Offline");
+    const report = await runProgram(async (ctx, { effect }) => {
+      try {
+        return await ctx.task("pay", charge);
+      } finally {
+        await ctx.task("unlock", () => effect("unlock"));
+      }
+    }, setup);
+    expect(report).toMatchObject({ output: "receipt", effects: ["unlock"], warnings: [] });
+  });
+
+  it("reports one function with the same arguments on both paths", async () => {
+    const charge = failing("Offline");
+    const report = await runProgram(
+      (ctx, { effect }) =>
+        checkOut(
+          () => ctx.task("pay", charge),
+          () => ctx.task("unlock", effect, "order 1"),
+        ),
+      setup,
+    );
+    const reason = "replay-after-failure";
+    expect(report).toMatchObject(setup.isStrict ? { error: { details: { reason } } } : { warnings: [reason] });
+    expect(report.effects).toEqual(["order 1"]);
+  });
+});
+
+it.each(Object.entries(mailers))("tells the calls of a %s apart without a checkpointer", async (_title, mailer) => {
+  const charge = failing("Offline");
+  const graph = entrypoint(
+    { name: "main", retryPolicy: { initialInterval: 1, logWarning: false } },
+    (_: unknown, ctx) => checkOut(() => ctx.task("pay", charge), mailer(ctx, String)),
+  );
+  expect(await graph.invoke({})).toBe("paid");
+});
+
+describe("a strict run that is retried after a deploy", () => {
+  async function retryAfterEdit(body: string) {
+    const checkpointer = new MemorySaver();
+    const sent: string[] = [];
+    const deploy = (pay: string) =>
+      entrypoint(
+        { name: "main", checkpointer, replay: "strict" },
+        new Function("send", `${pay}\nreturn async (_, ctx) => { ${body} }`)((text: string) => sent.push(text)),
+      );
+    const thread = { threadId: "1" };
+    await expect(deploy("const pay = () => missing;").invoke({}, thread)).rejects.toThrow("missing");
+    const error = await deploy("function pay() {\n}")
+      .invoke(null, thread)
+      .catch((thrown) => thrown);
+    return { sent, reason: AgentmaticError.is(error) ? error.details.reason : undefined };
+  }
+
+  it("keeps a task whose code has only moved", async () => {
+    const body = `try { await ctx.task("pay", pay); } finally { await ctx.task("mail", () => send("done")); }`;
+    expect(await retryAfterEdit(body)).toEqual({ sent: ["done"] });
+  });
+
+  it("refuses a task that may be another one", async () => {
+    const body = `const mail = (text) => ctx.task("mail", () => send(text));
+      try { await ctx.task("pay", pay); } catch (error) { await mail("failed"); throw error; }
+      await mail("paid");`;
+    expect(await retryAfterEdit(body)).toEqual({ sent: ["failed"], reason: "replay-after-failure" });
+  });
+});
