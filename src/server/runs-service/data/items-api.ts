@@ -1,23 +1,28 @@
 /** Serves the long-term store under the caller's residency rule. */
 
 import type { DataRequest, ItemsApi } from "../../../run/api/thread-search-and-store-api.ts";
-import { DocumentBackedStore } from "../../../storage/long-term-store/document-backed-store.ts";
 import { mayRead, resolveWriter, type Writer } from "./check-access.ts";
 import type { DataOptions } from "./data-options.ts";
 
+let storeModule: Promise<typeof import("../../../storage/long-term-store/document-backed-store.ts")> | undefined;
+
 export function createItemsApi(options: DataOptions): ItemsApi {
   return {
-    getItem: (request) => openItems(options, request).getItem(request),
-    deleteItem: (request) => openItems(options, request).deleteItem(request),
-    searchItems: (request) => openItems(options, request).searchItems(request),
-    listNamespaces: (request) => openItems(options, request).listNamespaces(request),
+    getItem: async (request) => (await openItems(options, request)).getItem(request),
+    deleteItem: async (request) => (await openItems(options, request)).deleteItem(request),
+    searchItems: async (request) => (await openItems(options, request)).searchItems(request),
+    listNamespaces: async (request) => (await openItems(options, request)).listNamespaces(request),
     async putItem(request) {
-      await openItems(options, request, resolveWriter(options, request.context)).putItem(request);
+      const items = await openItems(options, request, resolveWriter(options, request.context));
+      await items.putItem(request);
     },
   };
 }
 
-function openItems(options: DataOptions, request: DataRequest, writer: Writer = {}): DocumentBackedStore {
+/** The store is loaded on first use, which keeps it out of an edge worker's startup. */
+async function openItems(options: DataOptions, request: DataRequest, writer: Writer = {}): Promise<ItemsApi> {
+  storeModule ??= import("../../../storage/long-term-store/document-backed-store.ts");
+  const { DocumentBackedStore } = await storeModule;
   return new DocumentBackedStore(options.saver, {
     ...writer,
     ports: options.ports,
