@@ -36,7 +36,7 @@ import { retryStoreCall } from "../persistence/store-retry.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
 import { applyStateUpdate, findLastWriter } from "../state/apply-state-update.ts";
 import { formatCheckpointId, type Snapshot } from "../state/in-memory-snapshot.ts";
-import { throwIfIncompleteCopy } from "../state/incomplete-copy.ts";
+import { checkIncompleteCopy } from "../state/incomplete-copy.ts";
 import { commandToInput, prepareCommandWrites } from "../state/prepare-input-command.ts";
 import { selectOutput } from "../state/select-graph-output.ts";
 import { parseStateUpdate } from "../state/state-update-request.ts";
@@ -301,7 +301,7 @@ export class NativeRuntime implements GraphRuntime {
         );
       return await this.#fork(waiting, answers);
     }
-    throwIfIncompleteCopy(stored);
+    checkIncompleteCopy(stored, this.#scope);
     const writes = [...mergePendingWrites(remapped, buildResumeWrites(waiting, answers, runId))];
     this.#waits.checkDeadlines(waiting, writes);
     await this.#waits.checkEarlierSignals(waiting, writes);

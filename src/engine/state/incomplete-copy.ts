@@ -1,14 +1,17 @@
-/** A copy that lacks finished work of its step can be read, updated and given input, but not continued. */
+/** A copy that lacks finished work of its step repeats that work when it is continued. A strict graph refuses to, and others warn. */
 
 import { AgentmaticError } from "../../errors.ts";
 import type { StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
+import type { RunScope } from "../execution/run-scope-types.ts";
 
 /** The path of the pending write that marks such a copy. */
 export const incompleteCopyPath = "~incomplete-copy";
 
-export function throwIfIncompleteCopy({ writes }: StoredCheckpoint): void {
+export function checkIncompleteCopy({ writes }: StoredCheckpoint, { isStrict, ports, runId }: RunScope): void {
   if (!writes.some(({ path }) => path === incompleteCopyPath)) return;
   const text =
-    "Continuing this copy would repeat finished work. Copy the thread after its current step, or call updateState with null values to run the step again.";
-  throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "incomplete-copy" } });
+    "Continuing this copy repeats finished work. Copy the thread after its current step, or call updateState with null values to run the step again.";
+  const details = { reason: "incomplete-copy" };
+  if (isStrict) throw new AgentmaticError("FailedPrecondition", text, { details });
+  ports.logger.log("warn", text, { runId, ...details });
 }

@@ -23,7 +23,7 @@ async function setUp(body: (ctx: NodeRunContext, effect: Effect) => Promise<stri
     .addNode("b", async (_, ctx) => ({ log: [await body(ctx, effect)] }))
     .addEdge(START, "a")
     .addEdge(START, "b")
-    .plan({ name: "steps" });
+    .plan({ name: "steps", replay: "strict" });
   const cluster = new TestCluster(plan);
   const saver = new MemorySaver({ store: cluster.world.store });
   Object.defineProperty(saver, "shared", { value: true });
