@@ -165,9 +165,11 @@ export class ChildCalls {
       id === undefined
         ? this.#nextKey("start", call.graph, call.input, context ? stringifyTagged(context, "context") : "")
         : hashJson([this.#taskKey, call.graph, id], 24);
-    if (id === undefined && !firstKey.endsWith(".0")) replayOf(this.#attempt).onEqualChild(call.graph);
+    if (id === undefined && !isFirstOfItsContent(firstKey)) replayOf(this.#attempt).onEqualChild(call.graph);
     const { turn } = this.#attempt.timing;
-    const site = this.#siteOf(call.graph, scope.isStrict ? undefined : replayOf(this.#attempt).lateTurn);
+    const { lastOccurrence } = this.#attempt.failures;
+    const lateTurn = scope.isStrict ? undefined : replayOf(this.#attempt).lateTurn;
+    const site = this.#siteOf(call.graph, lateTurn ?? lastOccurrence);
     // Without an async context, the call may come from inside a durable call, which a replay skips.
     const mustRepeat = id === undefined && this.#attempt.runningChildren === 0;
     if (call.plan) this.#writer.listener.onGraph?.(call.plan);
@@ -187,7 +189,8 @@ export class ChildCalls {
       return { log, child: known, firstKey };
     }
     // The replacement of a failed child repeats that child's input.
-    const checks = id === undefined && key === firstKey ? this.#checkNewChild(log, call.graph, turn) : [];
+    const checks =
+      id === undefined && key === firstKey ? this.#checkNewChild(log, call.graph, [turn, lastOccurrence]) : [];
     if (checks.length > 0) await Promise.all(checks);
     if (persisting) await persisting;
     scope.cancellation.throwIfStopped();
@@ -200,19 +203,22 @@ export class ChildCalls {
     return { log, firstKey, child };
   }
 
-  /** A child that follows an unanswered question need not be repeated before the answered branch's children, unless their turn is the same. */
-  #siteOf(graph: string, lateTurn?: string): string {
-    return this.#taskKey + graph + (lateTurn === undefined ? "" : `/${lateTurn}`);
+  /**
+   * A child that follows an unanswered question need only be repeated in its turn, and one that follows a failure only after that
+   * failure. `cause` names the turn or the failure.
+   */
+  #siteOf(graph: string, cause?: string): string {
+    return this.#taskKey + graph + (cause === undefined ? "" : `/${cause}`);
   }
 
   /** Returns the checks that a new child has to wait for. */
-  #checkNewChild(log: ChildLog, graph: string, turn: string): Promise<void>[] {
-    const unrepeatedIn = (lateTurn?: string) => this.#unrepeatedAt(log, this.#siteOf(graph, lateTurn));
+  #checkNewChild(log: ChildLog, graph: string, causes: readonly (string | undefined)[]): Promise<void>[] {
+    const unrepeatedIn = (cause?: string) => this.#unrepeatedAt(log, this.#siteOf(graph, cause));
     // An interrupt frees a limiter's slot, but after the answer the next child waits for this one.
     const replay = replayOf(this.#attempt);
     replay.unrepeatedChildren ??= new Map();
     replay.unrepeatedChildren.set(graph, unrepeatedIn(pauseTurn).children);
-    const due = turn === pauseTurn ? [unrepeatedIn()] : [unrepeatedIn(), unrepeatedIn(turn)];
+    const due = [undefined, ...causes.filter((cause) => cause !== pauseTurn)].map(unrepeatedIn);
     return due
       .filter(({ children }) => children.size > 0)
       .map((unrepeated) => (unrepeated.checked ??= this.#checkReplay(unrepeated, graph)));
@@ -293,6 +299,11 @@ export class ChildCalls {
     this.#occurrences.set(hash, occurrence + 1);
     return `${hash}.${occurrence}`;
   }
+}
+
+/** See `#nextKey`. */
+function isFirstOfItsContent(key: string): boolean {
+  return key.endsWith(".0");
 }
 
 function taskKeyOf({ firstTaskId, options }: TaskAttempt): string {

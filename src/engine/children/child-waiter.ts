@@ -7,6 +7,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { ChildLog } from "../../storage/waits/children/child-log.ts";
 import { currentTry } from "../../storage/waits/children/child-log-state.ts";
 import { readProperty } from "../../util/read-property.ts";
+import { childFailureSuffix } from "../durable-calls/calls-after-failures.ts";
 import { markRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import { GraphInterrupt, type Interrupt } from "../graph/nodes/node-context.ts";
@@ -60,7 +61,8 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
   /** The position up to which each log has been searched for results. */
   readonly #searched: Map<ChildLog, number> = new Map();
   readonly #operations: Set<Promise<unknown>> = new Set();
-  readonly #failures: Map<unknown, FoundChild> = new Map();
+  /** The delivered failures, each with the number of calls that the task had made by then. */
+  readonly #failures: Map<unknown, FoundChild & { readonly callCount: number }> = new Map();
   readonly #askedFor: Set<number> = new Set();
   /** The interrupts of the task's calls that have been suspended. */
   #deferred: Interrupt[] = [];
@@ -240,6 +242,7 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     const ready = this.#ready.splice(this.#indexOfResult(key), 1)[0]!;
     const result = await ready.result;
     const turn = `child${ready.firstKey ?? ready.child.index}`;
+    const occurrence = `${ready.child.start.key}/${ready.child.retries}`;
     const deliver = () => {
       const usage = ready.child.end?.usage;
       if (usage) ready.options.onUsage?.(usage);
@@ -247,15 +250,14 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
       this.#wake();
       if ("output" in result) ready.promise.resolve(result.output);
       else {
-        const { failures, taskId } = this.#attempt;
-        failures.handling = `${ready.child.start.key}/${ready.child.retries}`;
-        failures.onFailure(`${taskId}/${turn}`, failures.handling, result.error);
-        this.#failures.set(result.error, ready);
+        const { failures, taskId, timing } = this.#attempt;
+        failures.onFailure(`${taskId}/${turn}${childFailureSuffix}`, occurrence, result.error);
+        this.#failures.set(result.error, { ...ready, callCount: timing.callCount });
         ready.promise.reject(result.error);
       }
       return turn;
     };
-    return { deliver };
+    return { deliver, findOccurrence: () => ("error" in result ? occurrence : undefined) };
   }
 
   suspend(interrupts: readonly Interrupt[]): void {
@@ -357,7 +359,11 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     const { ticket } = this.#attempt.options.scope;
     const cause = this.#failures.get(thrown) ?? this.#failures.get(readProperty(thrown, "cause"));
     if (cause?.child.uncaughtTicket !== undefined) markRepeatedFailure(thrown);
-    const failures = [...this.#failures.values()];
+    // An error of the function's own may be about any child, but that of a later call is not.
+    const isCallError = !cause && this.#attempt.failures.isUnhandled(thrown);
+    const failures = [...this.#failures.values()].filter(
+      ({ callCount }) => !isCallError || callCount === this.#attempt.timing.callCount,
+    );
     const failed = [...failures.slice(cause ? failures.indexOf(cause) : 0), ...undelivered];
     for (const { child } of failed) this.#writer.uncaughtKeys.add(child.start.key);
     const uncaught = failed.filter(({ child }) => child.uncaughtTicket === undefined);

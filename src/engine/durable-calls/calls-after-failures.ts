@@ -8,125 +8,120 @@
  * Only the code shows the difference, so a call after a failure is stored with the statements that led to it.
  */
 import { hash } from "../../util/string-hash.ts";
+import {
+  decodeStatements,
+  encodeStatements,
+  isInSameFunction,
+  isSameStatement,
+  mayBeSameStatement,
+  type Statement,
+} from "./call-statements.ts";
 import type { FailureLog } from "./failure-replay.ts";
-import { captureTrace, type RuntimeFrame, readFrames } from "./stack-trace.ts";
-
-/** The strings are hashes. `enclosing` identifies a function in one version of its file, and lines count from its start. */
-type Statement = readonly [script: string, enclosing: string, line: string, column: number, isSuspended: boolean];
+import { captureTrace } from "./stack-trace.ts";
 
 export interface CodePath {
   /** See `CallFailure.occurrence`. */
   readonly occurrence: string;
   /**
-   * Whether the call belongs to the failed branch, as that of a `catch` block does. A failure also starts a limiter's next call,
-   * which a retry may rightly reach through other code.
+   * Set if that failure led to the call.
+   * - `failed`: the failed branch awaits the call, as a `catch` block does.
+   * - `callback`: the same, but a `then` or `catch` callback hides the callers.
+   * - `unknown`: it may be a limiter's next call, which a retry can rightly reach through other code.
    */
-  isInFailedBranch: boolean;
+  branch?: "failed" | "callback" | "unknown";
   /** A hash of the source of the task's function. */
   readonly source: string;
-  readonly statements: readonly Statement[];
+  /** See `encodeStatements`. */
+  readonly statements: string;
 }
 
 /** Identifies a call made after a failure: the ID of the last failed call, a hash of this call's arguments, and (from 0.4) its code. */
 export type PrecedingFailure = readonly [failed: string, args: string, path?: CodePath];
 
-/** A `replayed` call follows the same failure as the stored one, so its code does not matter. */
-export type Comparison = "replayed" | "same" | "other" | "unknown";
+/**
+ * A `replayed` call follows the same failure as the stored one, so its code does not matter. An `unproven` one looks the same, but
+ * its callers are hidden. An `unknown` one differs in a way that a repeated call may too.
+ */
+export type Comparison = "replayed" | "same" | "unproven" | "unknown" | "other";
 
-const maxFrames = 32;
-/** The frames from `captureTrace` to the method of `TaskAttempt`. */
-const engineFrames = 6;
-/** Where the runtime has no hash of a file, its code is known to be unchanged only within one process. */
-let processId: string | undefined;
+/** Ends the ID of a failed child run. */
+export const childFailureSuffix = "~child";
+
+const maxFrames = 40;
+/** A longer trace may have been cut off, since the frames of the engine and of `Promise.all` also count towards the limit. */
+const maxCompleteStatements = 24;
 
 /** The code that is making a call. */
 export class CallCode {
-  readonly trace: Error;
+  readonly trace: Error = captureTrace(maxFrames);
   /** Undefined unless the call follows a failure. */
   readonly path: CodePath | undefined;
   readonly #failures: FailureLog;
   readonly #run: unknown;
-  #cachedStatements: readonly Statement[] | undefined;
+  #encoded: string | undefined;
 
   constructor(failures: FailureLog, run: unknown) {
-    const { handling, lastOccurrence } = failures;
-    this.trace = captureTrace(engineFrames + maxFrames);
     this.#failures = failures;
     this.#run = run;
-    const occurrence = handling ?? lastOccurrence;
-    if (occurrence)
-      this.path = { occurrence, isInFailedBranch: !!handling, source: shortHash(run), statements: this.#statements };
+    const occurrence = failures.currentOccurrence ?? failures.lastOccurrence;
+    if (!occurrence) return;
+    this.path = {
+      occurrence,
+      ...(failures.currentOccurrence && { branch: "unknown" as const }),
+      source: hash(String(run)),
+      statements: this.#encode(),
+    };
   }
 
-  /**
-   * Compares this call with a stored one. It is `other` only if unchanged code shows that, so a deploy repeats no finished task.
-   *
-   * @param hasEqualArguments Whether both are tasks with the same arguments, and at least one.
-   */
-  compare({ occurrence, isInFailedBranch, source, statements }: CodePath, hasEqualArguments = false): Comparison {
-    if (this.#failures.hasOccurred(occurrence)) return "replayed";
-    const own = this.#statements;
-    const hasOtherSource = source !== shortHash(this.#run);
-    // A long trace may have been cut off.
-    const usesAllCallers = isInFailedBranch && own.length < maxFrames * 0.75;
-    const missing = statements.filter(
-      (stored) => (usesAllCallers || isRunning(stored)) && !own.some((each) => isSamePlace(each, stored)),
-    );
-    const isUnchanged = own.length > 0 && own.every((each) => hasScript(statements, each));
-    const isOther = missing.some((stored) =>
-      usesAllCallers || hasOtherSource
-        ? isUnchanged || hasScript(own, stored)
-        : own.some((each) => isRunning(each) && each[1] === stored[1]),
-    );
+  /** @param hasEqualArguments Whether both are tasks with the same arguments, and at least one. */
+  compare(stored: CodePath, hasEqualArguments = false): Comparison {
+    if (this.#failures.hasOccurred(stored.occurrence)) return "replayed";
+    const hasOtherSource = stored.source !== hash(String(this.#run));
+    const comparison = compareStatements(decodeStatements(this.#encode()), stored, hasOtherSource);
+    if (!hasEqualArguments) return comparison;
+    if (hasOtherSource) return comparison === "unproven" ? "same" : comparison;
     // A program may make one call on both paths, and rely on its running once.
-    if (hasEqualArguments && !hasOtherSource) return isOther ? "unknown" : "same";
-    if (isOther) return "other";
-    return missing.length > 0 || (hasOtherSource && isUnchanged && !hasEqualArguments) ? "unknown" : "same";
+    return comparison === "other" ? "unknown" : "same";
   }
 
-  get #statements(): readonly Statement[] {
-    this.#cachedStatements ??= readFrames(this.trace)
-      .slice(engineFrames)
-      .filter((frame) => frame.getLineNumber() && frame.getFunctionName() !== "awaitTracedFunction")
-      .map(toStatement);
-    return this.#cachedStatements;
+  #encode(): string {
+    this.#encoded ??= encodeStatements(this.trace);
+    return this.#encoded;
   }
+}
+
+/** The result is `other` only if unchanged code shows that, so a deploy repeats no finished task. */
+function compareStatements(own: readonly Statement[], path: CodePath, hasOtherSource: boolean): Comparison {
+  const stored = decodeStatements(path.statements);
+  const ownHas = (relation: (a: Statement, b: Statement) => boolean, statement: Statement) =>
+    own.some((each) => relation(each, statement));
+  const isInSameScript = (a: Statement, b: Statement) => a.script === b.script;
+  const isAlternative = (a: Statement, b: Statement) => isInSameFunction(a, b) && a.isSuspended === b.isSuspended;
+  const isUnchanged = own.length > 0 && own.every((each) => stored.some((other) => isInSameScript(each, other)));
+  const isHandler = (path.branch === "failed" || path.branch === "callback") && own.length <= maxCompleteStatements;
+  let isInDoubt = hasOtherSource && isUnchanged;
+  for (const missing of stored.filter((statement) => !ownHas(isSameStatement, statement))) {
+    // The code that awaits another branch may be anywhere.
+    const isCaller = isHandler || !missing.isSuspended;
+    const isLeftOut =
+      isHandler || hasOtherSource ? isUnchanged || ownHas(isInSameScript, missing) : ownHas(isAlternative, missing);
+    if (isCaller && isLeftOut && (hasOtherSource || !ownHas(mayBeSameStatement, missing))) return "other";
+    isInDoubt ||= isCaller || ownHas(isAlternative, missing);
+  }
+  if (isInDoubt) return "unknown";
+  return path.branch && path.branch !== "failed" ? "unproven" : "same";
+}
+
+/**
+ * Whether a call with the stored call's name but other arguments repeats it. A retry may replace a child whose failure was
+ * handled, which must not repeat the calls that used its outcome.
+ */
+export function ignoresArguments(failed: string, comparison: Comparison | undefined): boolean {
+  return comparison === "replayed" || (failed.endsWith(childFailureSuffix) && comparison !== "other");
 }
 
 /** Returns what to store with a call that follows a failure. */
 export function precedingFailure(failed: string, args: string, code: CallCode | undefined): PrecedingFailure {
   const path = code?.path;
   return path ? [failed, args, path] : [failed, args];
-}
-
-/** An edit elsewhere in the file leaves a place as it is. A suspended function is at its `await`, which has another column than its call. */
-function isSamePlace([script, enclosing, line, column, isSuspended]: Statement, other: Statement): boolean {
-  const isSameFunction = script !== other[0] || enclosing === other[1];
-  return isSameFunction && line === other[2] && (column === other[3] || (other[4] && !isSuspended));
-}
-
-function isRunning(statement: Statement): boolean {
-  return !statement[4];
-}
-
-function hasScript(statements: readonly Statement[], [script]: Statement): boolean {
-  return statements.some((each) => each[0] === script);
-}
-
-function toStatement(frame: RuntimeFrame): Statement {
-  processId ??= crypto.randomUUID();
-  const script = frame.getScriptHash?.() || processId + frame.getFileName();
-  const name = frame.getFunctionName();
-  const firstLine = frame.getEnclosingLineNumber?.() ?? 0;
-  return [
-    shortHash(script),
-    shortHash([script, name, firstLine, frame.getEnclosingColumnNumber?.()]),
-    shortHash([name, frame.getLineNumber()! - firstLine]),
-    frame.getColumnNumber()!,
-    frame.isAsync?.() === true,
-  ];
-}
-
-function shortHash(value: unknown): string {
-  return hash(String(value)).slice(0, 8);
 }

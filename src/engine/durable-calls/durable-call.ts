@@ -4,6 +4,7 @@ import { AgentmaticError, errorValue } from "../../errors.ts";
 import type { TraceContext } from "../../run/run-record.ts";
 import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
+import { emitWarning } from "../../util/optional-runtime-apis.ts";
 import { createEvent, isStreamed } from "../events/stream-events.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
@@ -23,7 +24,12 @@ import {
   type StoredCall,
   type StoredSignatures,
 } from "./call-signature.ts";
-import { type PrecedingFailure, precedingFailure } from "./calls-after-failures.ts";
+import {
+  childFailureSuffix,
+  ignoresArguments,
+  type PrecedingFailure,
+  precedingFailure,
+} from "./calls-after-failures.ts";
 import { FailureReplay, isRepeatedFailure, saveOrStopRun } from "./failure-replay.ts";
 import type { CallFailure, FailureTracker } from "./failure-tracker.ts";
 
@@ -242,15 +248,30 @@ class DurableCall {
       failureTracker.findCaught(this.#id) ?? results.find(this.#id) ?? results.startedAfterFailure?.get(this.#id);
     if (!earlier?.after) return false;
     const [failed, args, path] = earlier.after;
+    // The mismatch is then reported, because a new ID would repeat a finished task.
+    if (earlier.name !== name && failed.endsWith(childFailureSuffix) && this.#isStoredAhead()) return false;
     const isEqual = earlier.name === name && args === hashArguments(this.#args);
     const comparison = path && code?.compare(path, isEqual && this.#args.length > 0);
-    if (comparison === "replayed" && earlier.name === name) return false;
-    if (comparison === "other" || (!isEqual && failed !== this.#after?.[0])) return true;
-    if (comparison !== "unknown") return false;
+    const mayRepeat =
+      isEqual || failed === this.#after?.[0] || (earlier.name === name && ignoresArguments(failed, comparison));
+    if (comparison === "other" || !mayRepeat) return true;
+    if (comparison !== "unknown" && comparison !== "unproven") return false;
     // An execution before a deploy may have told the two apart.
     if (earlier.name !== name || results.find(`${this.#id}+`)?.name === name) return true;
-    this.#parent.replay?.onUncertainRepeat(name);
+    const { replay } = this.#parent;
+    if (replay) replay.onUncertainRepeat(name);
+    else emitWarning(`task "${name}": this retry may get another call's result. Give each call an id.`);
     return false;
+  }
+
+  #isStoredAhead(): boolean {
+    const { name, code } = this.#callOptions;
+    for (let index = Number(this.#index) + 1; ; index++) {
+      const stored = this.#options.results.find(`${this.#parent.taskId}/${index}`);
+      const path = stored?.after?.[2];
+      if (!path) return false;
+      if (stored.name === name && code?.compare(path) !== "other") return true;
+    }
   }
 
   /**

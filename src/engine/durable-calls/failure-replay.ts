@@ -35,8 +35,8 @@ export class FailureLog {
   lastId: string | undefined;
   /** The `CallFailure.occurrence` of that failure. */
   lastOccurrence: string | undefined;
-  /** The occurrence that has led to the current turn, directly or through other calls of its branch. */
-  handling: string | undefined;
+  /** The occurrence that has led to the current turn, directly or through other calls of its branch. The sequencer sets it. */
+  currentOccurrence: string | undefined;
   #occurrences: Set<string> | undefined;
   #occurrencesByError: Map<unknown, string> | undefined;
   #failures: Failure[] = [];
@@ -53,6 +53,11 @@ export class FailureLog {
 
   hasOccurred(occurrence: string): boolean {
     return this.#occurrences?.has(occurrence) === true;
+  }
+
+  /** Whether this is the error of a call or subgraph that no other call has followed. */
+  isUnhandled(thrown: unknown): boolean {
+    return this.#failures.slice(this.#handled).some((failure) => failure.thrown === thrown);
   }
 
   occurrenceOf(thrown: unknown): string | undefined {
@@ -195,8 +200,6 @@ export class FailureReplay {
       if (scope.journal.persists && !scope.cancellation.root.stopped) await saveOrStopRun(scope, [write]);
     };
     catcher.failures.onFailure(location.taskId, occurrence, thrown);
-    // A run that is not stored has no turns.
-    if (!scope.openReplay) catcher.failures.handling = occurrence;
     catcher.failures.add({ thrown, store, wasStored });
   }
 }

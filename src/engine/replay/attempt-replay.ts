@@ -24,6 +24,7 @@ import { CallIdentifier, type Identity } from "./call-identifier.ts";
 import type { Starting } from "./call-matcher.ts";
 import { CallSite, traceAwaiters } from "./call-site.ts";
 import { ObservedPromise } from "./observed-promise.ts";
+import { PauseHandlers } from "./pause-handlers.ts";
 import { QuestionCheck } from "./question-check.ts";
 import { type Call, ReplayProblems } from "./replay-problems.ts";
 import { RestartedCalls } from "./restarted-calls.ts";
@@ -70,6 +71,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly #problems: ReplayProblems;
   readonly #identifier: CallIdentifier;
   readonly #questions: QuestionCheck;
+  readonly #pauseHandlers: PauseHandlers;
   /** Present in a stored subgraph. */
   readonly #restarted: RestartedCalls | undefined;
   /** The signal waits that received a signal after they had lost a race. */
@@ -83,6 +85,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.outer = attempt.outer && replayOf(attempt.outer);
     this.blocked = new BlockedCalls(attempt, this.outer?.blocked);
     this.#problems = new ReplayProblems(attempt, (error) => this.#fail(error));
+    this.#pauseHandlers = new PauseHandlers(attempt);
     this.#questions = new QuestionCheck(attempt, this.#problems);
     if (attempt.root.outer && attempt.options.scope.journal.persists)
       this.#restarted = new RestartedCalls(attempt, this.#problems, () => this.sequencer.wake());
@@ -147,14 +150,15 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       signature: call.kind === "wait" ? this.#describeWait(call) : undefined,
     };
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
-    if (call.code?.path?.isInFailedBranch) this.#checkBranch(result, call.code.path, call.code.trace);
+    this.#pauseHandlers.onCall(call);
+    if (call.code?.path?.branch && call.id === undefined) this.#checkBranch(result, call.code.path, call.code.trace);
     try {
       const startAs = (identity: Identity) => {
         this.#restarted?.onCall(call, identity);
         pending.point = this.#identifier.caches.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
         const run = () => this.#start(pending, identity, start);
-        if (!this.#identifier.late.isPastQuestion) return run();
-        return call.id === undefined ? this.#startUnlessCaught(run) : this.#startOrRethrow(call, run);
+        const mayFollowCaughtQuestion = call.id === undefined && this.#identifier.late.isPastQuestion;
+        return mayFollowCaughtQuestion ? this.#startUnlessCaught(run) : run();
       };
       this.#identifier.identify(call, startAs, (taskId) => this.#reuse(pending, taskId))?.catch(result.reject);
     } catch (thrown) {
@@ -168,6 +172,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const refusal = this.#problems.error ?? this.ending.refuseQuestion();
     if (refusal) throw refusal;
     this.#onCall();
+    // A question returns to the code that asked it.
+    if (call.code?.path?.branch) call.code.path.branch = "failed";
     const identity = this.#identifier.identifyQuestion(call);
     this.#restarted?.onCall(call, identity);
     const signature = {
@@ -189,7 +195,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       return start(identity);
     } catch (thrown) {
       if (isGraphInterrupt(thrown)) Object.assign(thrown.interrupts[0]!, { signature });
-      if (!isAnswered) this.ending.pauses.firstQuestion ??= thrown;
       throw thrown;
     }
   }
@@ -218,6 +223,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       if (this.ending.keepsPossibleLoser) this.#problems.warn("replay-wait-kept", wait);
       // The function has continued past its failed calls, which must not run again after the pause.
       if ("thrown" in outcome && outcome.thrown === interrupt) this.#attempt.failures.persist()?.catch(() => undefined);
+      this.#pauseHandlers.onInterrupted();
       this.#identifier.late.onInterrupted(interrupt.interrupts);
       return this.ending.pause(interrupt).then((thrown) => {
         this.#reportOutlastedWait(false);
@@ -232,14 +238,14 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     return this.ending.finish(final)?.then(() => final) ?? final;
   }
 
-  /** Sets `isInFailedBranch` once the code that awaits the call is known, and before the call is stored. */
+  /** Sets `CodePath.branch` once the code that awaits the call is known, and before the call is stored. */
   #checkBranch<T>(result: ObservedPromise<T>, path: CodePath, trace: Error): void {
     const attempt = this.#attempt;
     const { promise, resolve } = Promise.withResolvers<void>();
     attempt.failures.waitBeforeNextCall(promise);
     this.sequencer.atTurnEnd(() =>
       traceAwaiters(result.traceableResolve, attempt.functionEnd, (awaiters) => {
-        path.isInFailedBranch = awaiters.isInBranchOf(trace);
+        path.branch = awaiters.findBranchOf(trace);
         resolve();
       }),
     );
@@ -282,17 +288,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     });
   }
 
-  /**
-   * Like `#startUnlessCaught`, for a call with an `id`. It throws the interrupt again, as after a wait. A `catch` block then
-   * compensates for nothing, and a `finally` block makes its call after the answer.
-   */
-  #startOrRethrow({ kind }: Call, start: () => Starting): Starting {
-    if (kind === "wait" || this.ending.isInterrupted) return start();
-    return new Promise<void>((resolve) => this.sequencer.atTurnEnd(resolve)).then(() =>
-      this.ending.isInterrupted ? start() : Promise.reject(this.ending.pauses.firstQuestion),
-    );
-  }
-
   #start<T>(pending: PendingCall<T>, identity: Identity, start: (identity: Identity) => Promise<T>): undefined {
     const attempt = this.#attempt;
     const { call, result } = pending;
@@ -309,8 +304,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const index = attempt.children?.length ?? 0;
     this.sequencer.onCalled(key);
     this.#restarted?.onStarted(call, identity.slot, key);
+    const isLate = this.#identifier.late.isPastQuestion;
+    let occurrence = call.code?.path?.branch && call.code.path.occurrence;
     const deliver = (hasFailed: boolean, pass: () => void) =>
       this.sequencer.onResult(key, hasFailed, {
+        findOccurrence: () => occurrence,
         deliver: () => {
           if (this.#problems.error) result.reject(this.#problems.error);
           else pass();
@@ -324,7 +322,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       (value) => {
         if (isNewTask || call.kind === "subgraph") this.ending.pauses.onWorkFinished();
         deliver(false, () => {
-          if (call.code?.path?.isInFailedBranch) attempt.failures.handling = call.code.path.occurrence;
+          if (isLate) this.#pauseHandlers.onLateResult(call);
           if (call.name === signalWait.name && value !== undefined && result.hasLostRace)
             this.#signalledLosers.push(result);
           pending.isFulfilled = true;
@@ -337,7 +335,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
           return this.#onStopped(pending, index, thrown);
         }
         deliver(true, () => {
-          attempt.failures.handling = attempt.failures.occurrenceOf(thrown);
+          occurrence = attempt.failures.occurrenceOf(thrown);
           this.ending.onFailure(thrown);
           result.reject(this.#problems.isStrict ? replaceByStoredForm(thrown) : thrown);
         });
@@ -426,6 +424,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** Reports the problems that show only when the function returns. */
   #checkReturn(): void {
     this.#identifier.late.onReturned();
+    this.#pauseHandlers.onReturned(this.#problems);
     for (const [name, children] of this.unrepeatedChildren ?? [])
       if (children.size > 0) this.#problems.warn("replay-call-changed", { kind: "child", name });
     if (this.ending.hasIgnoredWait) this.#problems.warn("replay-wait-ignored", wait);

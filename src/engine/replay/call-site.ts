@@ -3,6 +3,7 @@
  * decides between calls that are otherwise equal, and a runtime without such stack traces leaves them undecided.
  */
 import { hash } from "../../util/string-hash.ts";
+import type { CodePath } from "../durable-calls/calls-after-failures.ts";
 import { captureTrace, type RuntimeFrame, readFrames } from "../durable-calls/stack-trace.ts";
 
 /** A hash of the function's name and file, and a position. A frame that is suspended at an `await` has no column. */
@@ -28,17 +29,17 @@ export class CallSite {
     return names.includes(marker.awaitTracedFunction.name) && !names.includes("any");
   }
 
-  /** Whether these awaiters show that the code of `trace`, or the branch that it runs in, waits for a call. */
-  isInBranchOf(trace: Error): boolean {
+  /** Given the awaiters of a call and its own trace, finds out whether the code that made it waits for it. See `CodePath.branch`. */
+  findBranchOf(trace: Error): NonNullable<CodePath["branch"]> {
     const [awaiters, callers] = [readFrames(this.#error), readFrames(trace)];
-    const outermost = callers.at(-1);
-    // The trace of a `catch` callback may not show its branch.
-    if (outermost && !outermost.isAsync?.() && awaiters.some((frame) => isSameFunction(frame, outermost))) return true;
     const [branch, callerBranch] = [branchOf(awaiters), branchOf(callers)];
+    const outermost = callers.at(-1);
     // A trace ends at a `Promise.all` that another member has already rejected.
-    return callerBranch
-      ? branch.endsWith(callerBranch)
-      : this.reachesMarker && (!branch || outermost?.isAsync?.() === true);
+    if (outermost?.isAsync?.())
+      return (callerBranch ? branch.endsWith(callerBranch) : this.reachesMarker) ? "failed" : "unknown";
+    const index = outermost ? awaiters.findIndex((frame) => isSameFunction(frame, outermost)) : -1;
+    if (index >= 0 && awaiters[index + 1]?.getFunctionName() === marker.awaitTracedFunction.name) return "failed";
+    return index >= 0 || (this.reachesMarker && !branch) ? "callback" : "unknown";
   }
 
   /** The frames from the call up to the start of the node or task. */
@@ -129,7 +130,7 @@ function branchOf(frames: readonly RuntimeFrame[]): string {
 function isSameFunction(a: RuntimeFrame, b: RuntimeFrame): boolean {
   const locate = (frame: RuntimeFrame) =>
     `${frame.getFileName()}:${frame.getEnclosingLineNumber?.()}:${frame.getEnclosingColumnNumber?.()}`;
-  return locate(a) === locate(b);
+  return Boolean(a.getEnclosingLineNumber?.()) && locate(a) === locate(b);
 }
 
 function toFrame(frame: RuntimeFrame): Frame {

@@ -120,14 +120,11 @@ export class LateCalls {
     this.#origins.onCall(call, mayBeLate && call.kind !== "wait");
   }
 
-  /** Warns if the function has returned without an earlier call, which has either changed or came from a `catch` block. */
+  /** Warns if the function has returned without an earlier call that one of its new calls may have been a changed version of. */
   onReturned(): void {
     for (const [name, call] of this.#possibleRepeats)
       if (this.#earlier.get(name)!.some((late) => !this.#claimed.has(late)))
         this.#problems.warn("replay-call-changed", call);
-    for (const [name, [late]] of this.#earlier)
-      if (late!.isUnwinding && late!.kind !== "wait" && !this.#possibleRepeats.has(name))
-        this.#problems.warn("replay-pause-handled", late!);
   }
 
   /** Returns the slot of the earlier late call that a task, subgraph or wait repeats, or undefined if it repeats none. */

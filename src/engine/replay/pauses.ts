@@ -36,8 +36,6 @@ export interface PausedCall {
 }
 
 export class Pauses {
-  /** What the first unanswered question has thrown at the function. */
-  firstQuestion: unknown;
   /** The interrupt that every further call throws. */
   barrier: GraphInterrupt | undefined;
   /** The waits that have been thrown at the function, with the questions of the same calls. */
@@ -147,7 +145,6 @@ export class Pauses {
     const released = reported.length > 0 ? reported : awaited;
     const waits = released.filter(({ interrupt }) => hasWait(interrupt));
     const hasQuestion = waits.length < released.length;
-    this.firstQuestion ??= released.find(({ interrupt }) => !hasWait(interrupt))?.interrupt;
     const newWaits = waits.filter((paused) => !paused.isOvertaken());
     this.wereOvertaken = waits.length > 0 && newWaits.length === 0;
     for (const paused of released) this.#held.delete(paused);

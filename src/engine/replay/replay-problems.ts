@@ -42,7 +42,7 @@ export type ReplayProblem =
 const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-after-plain-io": `follows plain I/O, so a replay could confuse it with another call. ${bothFixes}`,
   "replay-after-failure":
-    "may be another call than the one that an earlier attempt made here after a failure, so this replay could confuse them. Give each call an id, or a name of its own.",
+    "may differ from the call that an earlier attempt made here after a failure, so this replay could confuse them. Give each call an id, or a name of its own.",
   "replay-after-upgrade":
     "got the answer of a task that a release before 0.4 had finished. The thread has been repaired: retry the run, or invoke the graph with null.",
   "replay-order-changed": `was reached in another order than before, so this replay could confuse it with another call. ${bothFixes}`,
@@ -61,7 +61,7 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
     "cannot win a race against a running task, because the run pauses only after its tasks. Give the task a timeout, or race a child run instead.",
   "replay-call-changed": `ran while a question was open, and was then called with other arguments or from other code. A replay cannot be sure whether both are the same call. ${questionFixes}`,
   "replay-pause-handled":
-    "ran only because a catch block took a question's pause for a failure. First rethrow the error if isGraphInterrupt(error) is true, or give the call an id.",
+    "ran in a catch block because a question paused the run. If the block is meant for failures, first rethrow the error if isGraphInterrupt(error) is true.",
   "replay-task-skipped": `may not have been called here before. ${cacheFixes}`,
   "replay-task-repeated": `runs again, although a finished task has made an equal call. Ignore this unless the call is memoized. ${cacheFixes}`,
   "replay-retry-changed":

@@ -10,6 +10,8 @@ import { childKey, failedSuffix, isChildKey, type PendingResults, ResultOrder } 
 export interface Delivery {
   /** Returns the name of the turn that the result starts. */
   deliver(): string;
+  /** Returns the failure that this result is, or that led to its call. Called after `deliver`. */
+  findOccurrence?(): string | undefined;
 }
 
 /** The results of the task's children. */
@@ -172,8 +174,8 @@ export class ResultSequencer {
   #deliver(delivery: Delivery, isChild = false): void {
     if (!isChild) this.#undelivered--;
     this.deliveredCount++;
-    this.#attempt.failures.handling = undefined;
     const turn = delivery.deliver();
+    this.#attempt.failures.currentOccurrence = delivery.findOccurrence?.();
     this.#attempt.timing.onResult(turn);
     this.#listener.onTurn(turn);
   }

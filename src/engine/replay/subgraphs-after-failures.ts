@@ -38,7 +38,9 @@ export class SubgraphsAfterFailures {
     const path = call.code?.path;
     if (!path && this.#stored.items.length === 0) return position;
     const input = hashArguments(call.args);
-    const slot = this.#findEqual(call, input) ?? this.#findAt(call, position);
+    // An equal subgraph may also precede the failure, as in a loop.
+    const followsFailure = position >= Number(this.#stored.items[0]?.slot);
+    const slot = (followsFailure ? this.#findEqual(call, input) : undefined) ?? this.#findAt(call, position);
     const { failures, isOver } = this.#attempt;
     this.#taken.add(slot);
     if (!this.#unclaimed.delete(slot) && (path || slot !== position) && !isOver) {
@@ -51,7 +53,8 @@ export class SubgraphsAfterFailures {
   /** The subgraphs of other branches and of `finally` blocks move if a `catch` block is left out. */
   #findEqual(call: Call, input: string): Slot | undefined {
     for (const earlier of this.#unclaimed.values())
-      if (earlier.input === input && ["replayed", "same"].includes(compare(call, earlier))) return earlier.slot;
+      if (earlier.input === input && ["replayed", "same", "unproven"].includes(compare(call, earlier)))
+        return earlier.slot;
     return undefined;
   }
 

@@ -4,7 +4,7 @@
  */
 import type { QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hashArguments } from "../durable-calls/call-signature.ts";
-import { type CodePath, precedingFailure } from "../durable-calls/calls-after-failures.ts";
+import { type CodePath, ignoresArguments, precedingFailure } from "../durable-calls/calls-after-failures.ts";
 import { resolveInterruptId } from "../interrupts/interrupt.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
@@ -28,10 +28,10 @@ export function skipWaitsAfterFailures(attempt: TaskAttempt, call: Call, problem
     if (!failed?.startsWith(`${taskId}/`)) return;
     const comparison = path && call.code?.compare(path as CodePath);
     if (comparison === "other") continue;
-    const hasRecurred =
+    const mayDiffer =
       failed === failures.lastId ||
-      (path ? comparison === "replayed" : options.calls.failureTracker.findCaught(failed));
-    if (!hasRecurred && content !== contentOf(call)) continue;
+      (path ? ignoresArguments(failed, comparison) : options.calls.failureTracker.findCaught(failed));
+    if (!mayDiffer && content !== contentOf(call)) continue;
     if (comparison === "unknown") problems.failOrWarn("replay-after-failure", call);
     return;
   }

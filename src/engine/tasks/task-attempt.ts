@@ -361,7 +361,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
       throw invalid(`${kind === "wait" ? name : `${kind} "${name}"`}: id`, "must be a non-empty string");
     const { failures, options } = this.caller;
     const mayFollowFailure = failures.lastId !== undefined || options.retryAttempt > 1 || !options.location.fresh;
-    const code = id === undefined && mayFollowFailure ? new CallCode(failures, run) : undefined;
+    const code = mayFollowFailure ? new CallCode(failures, run) : undefined;
     return { kind, name, args, id, run, code, contextOwner: this };
   }
 

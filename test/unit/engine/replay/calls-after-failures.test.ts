@@ -123,6 +123,41 @@ describe.each(setups)("a retry of $title", (given) => {
     expect(report.output).toBe(2);
   });
 
+  it("keeps equal subgraphs before and after a handled failure apart", async () => {
+    let seats = 0;
+    const reserve = entrypoint({ name: "reserve" }, () => ++seats);
+    const report = await runProgram(async (ctx) => {
+      const first = await ctx.invoke(reserve, {});
+      await ctx.task("upgrade", failing("Full")).catch(String);
+      return [first, await ctx.invoke(reserve, {}), ctx.interrupt("Ada?")];
+    }, setup);
+    expect(report.output).toEqual([1, 2, "yes"]);
+  });
+
+  it("keeps a child's handled failure when a later task fails", async () => {
+    const [upgrade, ship] = [payments.child!(failing("Full")), failing("Offline")];
+    const report = await runProgram(async (ctx, { effect }) => {
+      const seat = await upgrade(ctx).catch(() => ctx.task("fallback", () => "economy"));
+      await ctx.task("charge", effect, `charge ${seat}`);
+      return [seat, await ctx.task("ship", ship)];
+    }, setup);
+    expect(report).toMatchObject({ output: ["economy", "receipt"], effects: ["charge economy"] });
+  });
+
+  it("does not expect the child of a catch block", async () => {
+    const charge = failing("Offline");
+    const mail = entrypoint({ name: "mail" }, (text: string) => text);
+    const report = await runProgram(
+      (ctx) =>
+        checkOut(
+          () => ctx.task("pay", charge),
+          (text) => ctx.runChild(mail, text),
+        ),
+      setup,
+    );
+    expect(report.output).toBe("paid");
+  });
+
   it("runs a finally block's task once", async () => {
     const charge = failing("Offline");
     const report = await runProgram(async (ctx, { effect }) => {
@@ -151,14 +186,17 @@ describe.each(setups)("a retry of $title", (given) => {
   });
 });
 
-it.each(Object.entries(mailers))("tells the calls of a %s apart without a checkpointer", async (_title, mailer) => {
-  const charge = failing("Offline");
-  const graph = entrypoint(
-    { name: "main", retryPolicy: { initialInterval: 1, logWarning: false } },
-    (_: unknown, ctx) => checkOut(() => ctx.task("pay", charge), mailer(ctx, String)),
-  );
-  expect(await graph.invoke({})).toBe("paid");
-});
+it.each(["closure", "argument", "nested task"])(
+  "tells the calls of a %s apart without a checkpointer",
+  async (kind) => {
+    const charge = failing("Offline");
+    const graph = entrypoint(
+      { name: "main", retryPolicy: { initialInterval: 1, logWarning: false } },
+      (_: unknown, ctx) => checkOut(() => ctx.task("pay", charge), mailers[kind]!(ctx, String)),
+    );
+    expect(await graph.invoke({})).toBe("paid");
+  },
+);
 
 describe("a strict run that is retried after a deploy", () => {
   async function retryAfterEdit(body: string) {

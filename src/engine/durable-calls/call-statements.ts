@@ -1,0 +1,70 @@
+/** Describes the statements on a call's stack in a form that can be stored, and compared in another process. */
+import { hash } from "../../util/string-hash.ts";
+import { type RuntimeFrame, readFrames } from "./stack-trace.ts";
+
+export interface Statement {
+  /** A hash of the file's content. */
+  readonly script: string;
+  /** A hash of the function's name. */
+  readonly name: string;
+  /** Where the function starts. Empty if the runtime does not say. */
+  readonly start: string;
+  readonly line: string;
+  readonly column: string;
+  /** Whether the function is at an `await`, which has another column than the call that it awaits. */
+  readonly isSuspended: boolean;
+}
+
+/** Where the runtime has no hash of a file, its code is known to be unchanged only within one process. */
+let processId: string | undefined;
+
+export function encodeStatements(trace: Error): string {
+  const frames = readFrames(trace);
+  // Methods keep their names in a minified bundle.
+  const engine = frames.findIndex((frame) =>
+    /^(runDurableCall|invokeSubgraph|interrupt|wait)$/.test(frame.getFunctionName() ?? ""),
+  );
+  return frames
+    .slice(engine + 1)
+    .filter((frame) => frame.getLineNumber() && frame.getFunctionName() !== "awaitTracedFunction")
+    .map(encodeFrame)
+    .join(" ");
+}
+
+function encodeFrame(frame: RuntimeFrame): string {
+  processId ??= crypto.randomUUID();
+  const script = frame.getScriptHash?.() || hash(processId + frame.getFileName());
+  const name = frame.getFunctionName();
+  const firstLine = frame.getEnclosingLineNumber?.();
+  const start = firstLine && `${firstLine}:${frame.getEnclosingColumnNumber?.()}`;
+  const state = frame.isAsync?.() ? "s" : "";
+  return [
+    script.slice(0, 8),
+    name && hash(name).slice(0, 4),
+    start,
+    frame.getLineNumber(),
+    frame.getColumnNumber(),
+    state,
+  ].join();
+}
+
+export function decodeStatements(text: string): Statement[] {
+  return (text ? text.split(" ") : []).map((encoded) => {
+    const [script = "", name = "", start = "", line = "", column = "", state] = encoded.split(",");
+    return { script, name, start, line, column, isSuspended: state === "s" };
+  });
+}
+
+/** A deploy may move a statement to another line. */
+export function isSameStatement(a: Statement, b: Statement): boolean {
+  return a.column === b.column && (a.script === b.script ? a.line === b.line : a.name === b.name);
+}
+
+export function isInSameFunction(a: Statement, b: Statement): boolean {
+  return a.script === b.script && a.start === b.start && a.name === b.name && Boolean(a.start || a.name);
+}
+
+/** Whether one may be a call, and the other its `await`. */
+export function mayBeSameStatement(a: Statement, b: Statement): boolean {
+  return a.script === b.script && a.line === b.line && a.start === b.start && a.isSuspended !== b.isSuspended;
+}
