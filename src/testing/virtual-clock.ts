@@ -10,6 +10,7 @@ import { loadMessageTracker } from "../sdk/agent/stream-text.ts";
 import { loadStoredThreads } from "../sdk/state-graph/compiled-graph.ts";
 import { loadRefusals } from "../sdk/state-graph/nested-invoke-config.ts";
 import { loadRecordsApi } from "../server/runs-service/data/data-api.ts";
+import { loadItemStore } from "../server/runs-service/data/items-api.ts";
 import { loadCroner } from "../server/runs-service/next-tick.ts";
 
 interface Timer {
@@ -200,6 +201,7 @@ async function preloadLazyModules(): Promise<void> {
     loadCacheSupport(),
     loadRefusals(),
     loadCroner(),
+    loadItemStore(),
     loadInboxRestore(),
     loadRecordsApi(),
     loadMessageTracker(),

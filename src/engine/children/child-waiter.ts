@@ -39,6 +39,8 @@ export type WaiterLookup = (attempt: TaskAttempt) => ChildWaiter;
 interface Waiting extends FoundChild {
   readonly promise: ObservedPromise<unknown>;
   readonly options: UsageOptions;
+  /** The `FailureLog.currentOccurrence` at the call. */
+  readonly precedingOccurrence: string | undefined;
 }
 
 interface Ready extends Waiting {
@@ -174,9 +176,10 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
           .then(wake, wake);
       wake();
     });
+    const precedingOccurrence = this.#attempt.failures.currentOccurrence;
     const found = this.track(async () => {
       const child = await find();
-      this.#classify({ ...child, promise, options });
+      this.#classify({ ...child, promise, options, precedingOccurrence });
       return child;
     });
     found.catch(promise.reject);
@@ -257,7 +260,7 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
       }
       return turn;
     };
-    return { deliver, findOccurrence: () => ("error" in result ? occurrence : undefined) };
+    return { deliver, findOccurrence: () => ("error" in result ? occurrence : ready.precedingOccurrence) };
   }
 
   suspend(interrupts: readonly Interrupt[]): void {

@@ -64,7 +64,7 @@ export function isInSameFunction(a: Statement, b: Statement): boolean {
   return a.script === b.script && a.start === b.start && a.name === b.name && Boolean(a.start || a.name);
 }
 
-/** Whether one may be a call, and the other its `await`. */
-export function mayBeSameStatement(a: Statement, b: Statement): boolean {
-  return a.script === b.script && a.line === b.line && a.start === b.start && a.isSuspended !== b.isSuspended;
+/** Whether one function is running in one trace and suspended in the other, which may be the same statement. */
+export function isCallAndAwait(a: Statement, b: Statement): boolean {
+  return a.script === b.script && a.start === b.start && a.name === b.name && a.isSuspended !== b.isSuspended;
 }

@@ -11,9 +11,9 @@ import { hash } from "../../util/string-hash.ts";
 import {
   decodeStatements,
   encodeStatements,
+  isCallAndAwait,
   isInSameFunction,
   isSameStatement,
-  mayBeSameStatement,
   type Statement,
 } from "./call-statements.ts";
 import type { FailureLog } from "./failure-replay.ts";
@@ -100,12 +100,16 @@ function compareStatements(own: readonly Statement[], path: CodePath, hasOtherSo
   const isUnchanged = own.length > 0 && own.every((each) => stored.some((other) => isInSameScript(each, other)));
   const isHandler = (path.branch === "failed" || path.branch === "callback") && own.length <= maxCompleteStatements;
   let isInDoubt = hasOtherSource && isUnchanged;
-  for (const missing of stored.filter((statement) => !ownHas(isSameStatement, statement))) {
+  for (const [depth, missing] of stored.entries()) {
+    if (ownHas(isSameStatement, missing)) continue;
+    const mayBeAwaited = own.some(
+      (each, ownDepth) => isCallAndAwait(each, missing) && (ownDepth === depth || each.line === missing.line),
+    );
     // The code that awaits another branch may be anywhere.
     const isCaller = isHandler || !missing.isSuspended;
     const isLeftOut =
       isHandler || hasOtherSource ? isUnchanged || ownHas(isInSameScript, missing) : ownHas(isAlternative, missing);
-    if (isCaller && isLeftOut && (hasOtherSource || !ownHas(mayBeSameStatement, missing))) return "other";
+    if (isCaller && isLeftOut && (hasOtherSource || !mayBeAwaited)) return "other";
     isInDoubt ||= isCaller || ownHas(isAlternative, missing);
   }
   if (isInDoubt) return "unknown";

@@ -232,6 +232,9 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     }
     this.#reportOutlastedWait("value" in outcome);
     if ("value" in outcome) this.#checkReturn();
+    // Finished tasks may have used a completed subgraph's result, so a strict graph keeps it when another call has failed.
+    else if (this.#problems.isStrict && this.#attempt.failures.occurrenceOf(outcome.thrown))
+      markRepeatedFailure(outcome.thrown);
     this.#restarted?.onFinished();
     const { error } = this.#problems;
     const final = error ? { thrown: error } : outcome;

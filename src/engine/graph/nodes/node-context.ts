@@ -202,7 +202,8 @@ export interface NodeContext {
   limit(policy: LimitPolicy): Promise<LimitPass>;
   /**
    * Runs a subgraph with its own checkpoints and returns its output. Its errors and interrupts propagate to this task.
-   * After a crash it resumes from its checkpoint. If it completed and this task then failed, a retry restarts it.
+   * After a crash it resumes from its checkpoint. If it completed and this task then failed, a retry restarts it,
+   * unless the graph is strict and the error was another durable call's.
    */
   invoke(graph: Nestable, input: unknown, options?: CallIdOptions): Promise<unknown>;
   /**

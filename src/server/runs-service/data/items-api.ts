@@ -1,10 +1,13 @@
 /** Serves the long-term store under the caller's residency rule. */
 
 import type { DataRequest, ItemsApi } from "../../../run/api/thread-search-and-store-api.ts";
+import { type LazyModule, lazyImport } from "../../../util/lazy-import.ts";
 import { mayRead, resolveWriter, type Writer } from "./check-access.ts";
 import type { DataOptions } from "./data-options.ts";
 
-let storeModule: Promise<typeof import("../../../storage/long-term-store/document-backed-store.ts")> | undefined;
+/** Loaded on first use, which keeps it out of an edge worker's startup. */
+export const loadItemStore: LazyModule<typeof import("../../../storage/long-term-store/document-backed-store.ts")> =
+  lazyImport(() => import("../../../storage/long-term-store/document-backed-store.ts"));
 
 export function createItemsApi(options: DataOptions): ItemsApi {
   return {
@@ -19,10 +22,8 @@ export function createItemsApi(options: DataOptions): ItemsApi {
   };
 }
 
-/** The store is loaded on first use, which keeps it out of an edge worker's startup. */
 async function openItems(options: DataOptions, request: DataRequest, writer: Writer = {}): Promise<ItemsApi> {
-  storeModule ??= import("../../../storage/long-term-store/document-backed-store.ts");
-  const { DocumentBackedStore } = await storeModule;
+  const { DocumentBackedStore } = await loadItemStore();
   return new DocumentBackedStore(options.saver, {
     ...writer,
     ports: options.ports,

@@ -144,6 +144,17 @@ describe.each(setups)("a retry of $title", (given) => {
     expect(report).toMatchObject({ output: ["economy", "receipt"], effects: ["charge economy"] });
   });
 
+  it("restarts a completed subgraph after a task's failure only without strict", async () => {
+    let seats = 0;
+    const [reserve, mail] = [entrypoint({ name: "reserve" }, () => ++seats), failing("Offline")];
+    const report = await runProgram(async (ctx) => {
+      const seat = await ctx.invoke(reserve, {});
+      await ctx.task("mail", mail);
+      return seat;
+    }, setup);
+    expect(report.output).toBe(setup.isStrict ? 1 : 2);
+  });
+
   it("does not expect the child of a catch block", async () => {
     const charge = failing("Offline");
     const mail = entrypoint({ name: "mail" }, (text: string) => text);
