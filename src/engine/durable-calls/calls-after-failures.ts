@@ -16,7 +16,6 @@ import {
   isSameStatement,
   type Statement,
 } from "./call-statements.ts";
-import type { FailureLog } from "./failure-replay.ts";
 import { captureTrace } from "./stack-trace.ts";
 
 export interface CodePath {
@@ -44,6 +43,13 @@ export type PrecedingFailure = readonly [failed: string, args: string, path?: Co
  */
 export type Comparison = "replayed" | "same" | "unproven" | "unknown" | "other";
 
+/** See `FailureLog`. */
+interface AttemptFailures {
+  readonly currentOccurrence: string | undefined;
+  readonly lastOccurrence: string | undefined;
+  hasOccurred(occurrence: string): boolean;
+}
+
 /** Ends the ID of a failed child run. */
 export const childFailureSuffix = "~child";
 
@@ -56,11 +62,11 @@ export class CallCode {
   readonly trace: Error = captureTrace(maxFrames);
   /** Undefined unless the call follows a failure. */
   readonly path: CodePath | undefined;
-  readonly #failures: FailureLog;
+  readonly #failures: AttemptFailures;
   readonly #run: unknown;
   #encoded: string | undefined;
 
-  constructor(failures: FailureLog, run: unknown) {
+  constructor(failures: AttemptFailures, run: unknown) {
     this.#failures = failures;
     this.#run = run;
     const occurrence = failures.currentOccurrence ?? failures.lastOccurrence;

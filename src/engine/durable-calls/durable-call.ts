@@ -30,7 +30,7 @@ import {
   type PrecedingFailure,
   precedingFailure,
 } from "./calls-after-failures.ts";
-import { FailureReplay, isRepeatedFailure, saveOrStopRun } from "./failure-replay.ts";
+import { FailureReplay, restartsSubgraphs, saveOrStopRun } from "./failure-replay.ts";
 import type { CallFailure, FailureTracker } from "./failure-tracker.ts";
 
 export interface DurableCallOptions {
@@ -225,8 +225,8 @@ class DurableCall {
         : undefined;
       const error = interrupts ? null : errorValue(AgentmaticError.from(thrown));
       this.#emitTaskEvent({ result: {}, interrupts: interrupts ?? [], error });
-      const isNewFailure = !isControlFlowException(thrown) && !isRepeatedFailure(thrown);
-      if (isNewFailure && !scope.cancellation.stopped && !this.#parent.isAbandoned) await this.#countFailure();
+      const isCounted = !isControlFlowException(thrown) && restartsSubgraphs(thrown);
+      if (isCounted && !scope.cancellation.stopped && !this.#parent.isAbandoned) await this.#countFailure();
       if (!isControlFlowException(thrown)) failureReplay.record(thrown);
       throw interrupts ? thrown : tagCallError(thrown, name);
     }
@@ -306,7 +306,7 @@ class DurableCall {
       async (retryAttempt, timeout) => {
         if (lastAttempt) {
           await lastAttempt.abandon();
-          if (!lastAttempt.repeatsFailure) await this.#countFailure();
+          if (lastAttempt.restartsSubgraphs) await this.#countFailure();
         }
         const attempt = this.#startAttempt(retryAttempt);
         lastAttempt = attempt;

@@ -152,6 +152,19 @@ export function isRepeatedFailure(thrown: unknown): boolean {
   return [...collectCauses(thrown)].some((cause) => isObject(cause) && repeatedFailures.has(cause));
 }
 
+const subgraphKeepers: WeakSet<object> = new WeakSet();
+
+/** Marks a new failure whose retry must not restart completed subgraphs. */
+export function markKeepsSubgraphs(thrown: unknown): void {
+  if (isObject(thrown)) subgraphKeepers.add(thrown);
+}
+
+export function restartsSubgraphs(thrown: unknown): boolean {
+  return ![...collectCauses(thrown)].some(
+    (cause) => isObject(cause) && (repeatedFailures.has(cause) || subgraphKeepers.has(cause)),
+  );
+}
+
 export interface FailureReplayOptions {
   readonly scope: RunScope;
   readonly failureTracker: FailureTracker;

@@ -6,7 +6,7 @@ import { noSpan, noSpans, type Span } from "../../run/telemetry/tracing/tracing-
 import { compareCodePoints } from "../../storage/checkpoint/code-point-order.ts";
 import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import { CallResults, countFailure, createDurableCalls } from "../durable-calls/durable-call.ts";
-import { isRepeatedFailure } from "../durable-calls/failure-replay.ts";
+import { restartsSubgraphs } from "../durable-calls/failure-replay.ts";
 import { buildFailureWrite, FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { createEvent, emitEarlyUpdate, isStreamed, visibleInput, visibleResult } from "../events/stream-events.ts";
 import { nodeAttributes } from "../events/tracing-span-attributes.ts";
@@ -397,7 +397,7 @@ export class Superstep implements DurableCalls {
   #recordError(task: Task, error: AgentmaticError): void {
     const { scope, location } = this.#options;
     if (!scope.journal.persists || scope.cancellation.stopped) return;
-    if (this.#failureTracker && !isRepeatedFailure(error))
+    if (this.#failureTracker && restartsSubgraphs(error))
       this.#errors = [...this.#errors, ...this.#failureTracker.countTaskFailure(this.#writeLocation(task))];
     if (location.ns !== "" || task.node.onError) return;
     const failure = { error: errorValue(error), attempts: 0 };

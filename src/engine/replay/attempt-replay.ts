@@ -8,7 +8,7 @@ import type { AgentmaticError } from "../../errors.ts";
 import type { QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hashArguments } from "../durable-calls/call-signature.ts";
 import type { CodePath } from "../durable-calls/calls-after-failures.ts";
-import { markRepeatedFailure } from "../durable-calls/failure-replay.ts";
+import { markKeepsSubgraphs, markRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { originalError, replaceByStoredForm } from "../durable-calls/stored-error.ts";
 import { type GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { resolveInterruptId } from "../interrupts/interrupt.ts";
@@ -234,7 +234,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if ("value" in outcome) this.#checkReturn();
     // Finished tasks may have used a completed subgraph's result, so a strict graph keeps it when another call has failed.
     else if (this.#problems.isStrict && this.#attempt.failures.occurrenceOf(outcome.thrown))
-      markRepeatedFailure(outcome.thrown);
+      markKeepsSubgraphs(outcome.thrown);
     this.#restarted?.onFinished();
     const { error } = this.#problems;
     const final = error ? { thrown: error } : outcome;

@@ -6,7 +6,7 @@ import type { TraceContext } from "../../run/run-record.ts";
 import type { StartedCall, StoredCall, StoredSignatures } from "../durable-calls/call-signature.ts";
 import { CallTimingTracker } from "../durable-calls/call-timing.ts";
 import { CallCode } from "../durable-calls/calls-after-failures.ts";
-import { FailureLog, FailureReplay, isRepeatedFailure } from "../durable-calls/failure-replay.ts";
+import { FailureLog, FailureReplay, restartsSubgraphs } from "../durable-calls/failure-replay.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";
 import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
@@ -180,9 +180,9 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     return this.#children;
   }
 
-  /** Whether the attempt only replayed the failure of a child run, at any depth. */
-  get repeatsFailure(): boolean {
-    return isRepeatedFailure(this.#thrown);
+  /** Whether the attempt's error makes its retry restart completed subgraphs. */
+  get restartsSubgraphs(): boolean {
+    return restartsSubgraphs(this.#thrown);
   }
 
   /** True until the attempt's function reaches its first `await`. */
@@ -589,7 +589,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   /** Abandons the attempt and counts its failure, so that completed subgraphs run again in the retry. */
   async fail(thrown?: unknown): Promise<void> {
     await this.abandon(thrown);
-    if (!this.repeatsFailure) await this.options.calls.countFailure(this.options.task);
+    if (this.restartsSubgraphs) await this.options.calls.countFailure(this.options.task);
   }
 
   /** Returns a cancellation scope for child work that ends with this attempt. Pair it with `releaseChildScope`. */

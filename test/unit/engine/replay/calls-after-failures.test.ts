@@ -209,6 +209,15 @@ it.each(["closure", "argument", "nested task"])(
   },
 );
 
+it("counts a task's failure against a strict node's circuit breaker", async () => {
+  const circuitBreaker = { service: "strict-payments", failures: 1 };
+  const graph = entrypoint({ name: "main", replay: "strict", circuitBreaker }, (_: unknown, ctx) =>
+    ctx.task("pay", failing("Offline")),
+  );
+  await expect(graph.invoke({})).rejects.toThrow("Offline");
+  await expect(graph.invoke({})).rejects.toMatchObject({ code: "CircuitOpen" });
+});
+
 describe("a strict run that is retried after a deploy", () => {
   async function retryAfterEdit(body: string) {
     const checkpointer = new MemorySaver();
