@@ -68,12 +68,15 @@ export async function copyStepProgress(
     const root = { ...source, writes: loaded.writes };
     return {
       checkpointId: newId,
-      writes: restartCopiedStep({ root, tasks, subgraphs, childIds: [...children.keys()] }, newId),
+      writes: restartCopiedStep({ root, tasks, subgraphs, children }, newId),
     };
   }
   for (const subgraph of subgraphs) await commitSubgraph(subgraph, scope);
   // The copied state includes the Commands already.
-  return { checkpointId, writes: omitWaits(loaded.writes).filter((write) => !isCommandWrite(checkpointId, write)) };
+  return {
+    checkpointId,
+    writes: detachFromSource(loaded.writes).filter((write) => !isCommandWrite(checkpointId, write)),
+  };
 }
 
 /** Whether an unfinished node has not asked a question since its last answer. One approval would otherwise let every copy act. */
@@ -150,7 +153,7 @@ function isSame({ checkpoint, writes }: StoredCheckpoint, head: StoredCheckpoint
 /** Stores every channel in full, because the commits that held its deltas are not copied. */
 async function commitSubgraph(source: StoredCheckpoint, { journal, runId, ports }: RunScope): Promise<void> {
   const { ns, checkpointId, step, body } = source.checkpoint;
-  const writes = omitWaits(source.writes);
+  const writes = detachFromSource(source.writes);
   // An earlier attempt may have copied the checkpoint, when it had fewer writes.
   if (await journal.load(ns, checkpointId)) {
     if (writes.length > 0) await journal.save(writes);
@@ -161,6 +164,17 @@ async function commitSubgraph(source: StoredCheckpoint, { journal, runId, ports 
   const fields = { ns, checkpointId, parentId: null, runId, step, values, body, atMs: ports.clock.wallMs() };
   const versionsAt = (seq: number) => Object.fromEntries(channels.map(([name]) => [name, seq]));
   await journal.commit({ ns, build: (seq) => ({ checkpoint: { ...fields, versions: versionsAt(seq) }, writes }) });
+}
+
+function detachFromSource(writes: readonly TaskWrites[]): TaskWrites[] {
+  return omitWaits(writes).map(omitReceipts);
+}
+
+/** A receipt counts the signals of the source's inbox. A thread that is restored from the copy has the source's ID, but a new inbox. */
+function omitReceipts(write: TaskWrites): TaskWrites {
+  if (write.kind !== "resume") return write;
+  const values = readResumeValues(write).map(({ receipt: _receipt, ...value }) => value);
+  return { ...write, data: encodeValue(values, "resume") };
 }
 
 /** A stored wait names the source's run and timer. Without it, the task starts that wait again, as after a crash. */

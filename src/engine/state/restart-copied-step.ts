@@ -4,6 +4,7 @@ import { decodeBody } from "../../storage/checkpoint/checkpoint-body.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { isDone, seqBeforeSubgraphs } from "../../storage/checkpoint/commit-types.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
+import type { Child } from "../../storage/waits/children/child-log-state.ts";
 import { errorHandlerTaskId } from "../durable-calls/failure-tracker.ts";
 import { moveTaskId } from "../interrupts/resume-writes.ts";
 import { callNamespace, threadNamespace } from "../subgraphs/namespaces.ts";
@@ -14,13 +15,16 @@ interface SourceStep {
   readonly root: StoredCheckpoint;
   readonly tasks: readonly Task[];
   readonly subgraphs: readonly StoredCheckpoint[];
-  /** The run IDs of the children that the step has started. */
-  readonly childIds: readonly string[];
+  /** The children that the step has started, by run ID. */
+  readonly children: ReadonlyMap<string, Child>;
 }
 
-/** Returns the finished nodes' results under `newId`, and marks the copy as incomplete if another node has finished work. */
+/** Returns the finished nodes' results under `newId`, and marks the copy as incomplete if it drops any finished work. */
 export function restartCopiedStep(step: SourceStep, newId: string): TaskWrites[] {
-  const { root, tasks, childIds } = step;
+  const { root, tasks, children } = step;
+  const childIds = [...children.keys()];
+  // The child log does not name the node that started a child, so it may be any node that starts over.
+  const hasEndedChild = [...children.values()].some(({ end }) => end);
   const results = new Map(root.writes.filter(isDone).map((write) => [write.taskId, write]));
   const writes: TaskWrites[] = [];
   let isIncomplete = false;
@@ -28,7 +32,9 @@ export function restartCopiedStep(step: SourceStep, newId: string): TaskWrites[]
     const result = results.get(task.id);
     if (result && !hasHandle(result, childIds))
       writes.push({ ...result, checkpointId: newId, taskId: moveTaskId(task.id, root.checkpoint.checkpointId, newId) });
-    else isIncomplete ||= hasFinishedCalls(root, task) || hasAdvancedSubgraphs(step, task);
+    else
+      isIncomplete ||=
+        result !== undefined || hasEndedChild || hasFinishedCalls(root, task) || hasAdvancedSubgraphs(step, task);
   }
   if (!isIncomplete) return writes;
   const path = incompleteCopyPath;

@@ -6,20 +6,25 @@ import "../../../../src/engine/children/run-children.ts";
 import { readRunPosition } from "../../../../src/cluster/coordinator/graph-versions/read-run-position.ts";
 import { entrypoint, MemorySaver, type NodeRunContext, START, StateGraph } from "../../../../src/mod.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
+import { readResumeValues } from "../../../../src/storage/checkpoint/decode-stored-interrupts.ts";
+import { sendSignal } from "../../../../src/storage/waits/send-signal.ts";
 import { listChannel, TestCluster } from "../../cluster/test-cluster.ts";
 
 type Effect = (name: string) => { log: string[] };
 const child = entrypoint("child", (asks: unknown, ctx) => (asks ? ctx.interrupt<string>("Go on?") : "done"));
 
 /** Runs thread "t" until it stops or stalls, in a step with a finished sibling node. */
-async function setUp(body: (ctx: NodeRunContext, effect: Effect) => Promise<string>) {
+async function setUp(
+  body: (ctx: NodeRunContext, effect: Effect) => Promise<string>,
+  sibling?: (ctx: NodeRunContext) => Promise<unknown>,
+) {
   const effects: string[] = [];
   const effect: Effect = (name) => {
     effects.push(name);
     return { log: [name] };
   };
   const plan = new StateGraph({ log: listChannel() })
-    .addNode("a", () => effect("sibling"))
+    .addNode("a", async (_, ctx) => (sibling ? { log: [(await sibling(ctx)) as string] } : effect("sibling")))
     .addNode("b", async (_, ctx) => ({ log: [await body(ctx, effect)] }))
     .addEdge(START, "a")
     .addEdge(START, "b")
@@ -28,7 +33,8 @@ async function setUp(body: (ctx: NodeRunContext, effect: Effect) => Promise<stri
   const saver = new MemorySaver({ store: cluster.world.store });
   Object.defineProperty(saver, "shared", { value: true });
   await cluster.addWorker("w0", { saver, graphs: [plan, child.plan] });
-  const runs = new RunsService(cluster.addCoordinator().coordinator);
+  const { coordinator } = cluster.addCoordinator();
+  const runs = new RunsService(coordinator);
   runs.startBackgroundJobs();
   const finish = (run: Promise<{ runId: string }>) => cluster.settle(run.then(({ runId }) => runs.wait(runId)));
   await cluster.settle(runs.submit({ graph: "steps", threadId: "t", input: {} }));
@@ -37,6 +43,7 @@ async function setUp(body: (ctx: NodeRunContext, effect: Effect) => Promise<stri
   return {
     cluster,
     saver,
+    ports: coordinator.ports,
     effects,
     fork: (fields = {}) =>
       cluster.settle(runs.fork({ threadId: "t", newThreadId: "copy", keepProgress: true, ...fields })),
@@ -203,20 +210,54 @@ test("a copy asks again before it starts an approved child", async () => {
   expect((await state("copy")).interrupts).toMatchObject([{ value: "Delegate?" }]);
 });
 
-test.each([
-  ["startChild", false],
-  ["startChild", true],
-  ["runChild", false],
-  ["runChild", true],
-] as const)("a node starts over after %s has returned, unless it has finished a task: %s", async (method, hasTask) => {
+test.each([false, true])("a node with a handle starts over, unless it has finished a task: %s", async (hasTask) => {
   const { fork, resume, effects } = await setUp(async (ctx, effect) => {
-    const call = () => (method === "runChild" ? ctx.runChild(child, 0) : ctx.startChild(child, 0));
-    await Promise.all([call(), call()]);
+    await Promise.all([ctx.startChild(child, true), ctx.startChild(child, true)]);
     return hasTask ? await chargeAndAsk(ctx, effect) : ctx.interrupt<string>("Ship?");
   });
   await fork();
   expect((await resume("copy")).run).toMatchObject(hasTask ? { error: refusal } : { status: "interrupted" });
   expect(effects).toEqual([]);
+});
+
+test.each(["startChild", "runChild"])("a copy refuses to repeat a child that has ended: %s", async (method) => {
+  const { fork, resume } = await setUp(async (ctx) => {
+    await (method === "runChild" ? ctx.runChild(child, 0) : ctx.startChild(child, 0));
+    return ctx.interrupt<string>("Ship?");
+  });
+  await fork();
+  expect((await resume("copy")).run.error).toMatchObject(refusal);
+});
+
+test("a copy refuses to repeat a finished node that returned a handle", async () => {
+  const { fork, resume } = await setUp(
+    async (ctx) => ctx.interrupt<string>("Ship?"),
+    (ctx) => ctx.startChild(child, true),
+  );
+  await fork();
+  expect((await resume("copy")).run.error).toMatchObject(refusal);
+});
+
+test.each([false, true])("a copy keeps a signal without its receipt (in a subgraph: %s)", async (isNested) => {
+  const listen = async (ctx: NodeRunContext) => `${await ctx.waitForSignal("s")} ${ctx.interrupt("Ship?")}`;
+  const inner = entrypoint("inner", (_: number, ctx) => listen(ctx));
+  const { cluster, ports, saver, fork, resume, state } = await setUp(async (ctx) =>
+    isNested ? String(await inner.invoke(1, ctx)) : listen(ctx),
+  );
+  const readReceipts = async (threadId: string) => {
+    const namespaces = await saver.namespaces({ threadId, afterSeq: 0, after: "", limit: 9 });
+    const heads = await Promise.all(["", ...namespaces].map((ns) => saver.get(threadId, ns)));
+    const answers = heads.flatMap((head) => head!.writes).filter(({ kind }) => kind === "resume");
+    return answers.flatMap(readResumeValues).flatMap(({ receipt }) => receipt ?? []);
+  };
+  await cluster.settle(sendSignal(saver, { threadId: "t", name: "s", payload: "paid", options: {} }, ports));
+  await cluster.advance(20_000);
+  await fork();
+
+  expect(await readReceipts("t")).not.toEqual([]);
+  expect(await readReceipts("copy")).toEqual([]);
+  await resume("copy", "yes");
+  expect((await state("copy")).values).toEqual({ log: ["sibling", "paid yes"] });
 });
 
 test("a coordinator sees the finished tasks in a copy's subgraphs", async () => {
