@@ -323,7 +323,9 @@ export class DurableWaitManager {
       // If the failover took the thread back too, its next attempt needs these signals.
       await this.#journal.checkClaim?.();
       const { restoreInbox } = await loadInboxRestore();
-      const refusal = await this.#callStore(() => restoreInbox(this.#inbox, consumed, this.#saver, this.#spec));
+      const refusal = await this.#callStore(() =>
+        restoreInbox(this.#inbox, consumed, this.#saver, this.#spec, this.#ports.logger),
+      );
       if (refusal) throw refusal;
     }
     throw unstableInboxError();

@@ -69,6 +69,7 @@ test("an inbox that has lost 100 deliveries drops those signals, and gets their 
 
 test("an inbox that has lost more fails every wait until the failed run is continued", async () => {
   const { graph, ports, send, listen, consume, readInbox, replaceInbox } = setup();
+  await consume(["counted"]);
   await send("n0");
   await send("n1");
   const { value } = await readInbox();
@@ -81,7 +82,7 @@ test("an inbox that has lost more fails every wait until the failed run is conti
   await expect(listen()).rejects.toMatchObject(refusal);
   await ports.settle(graph.invoke(null, detached));
 
-  expect(await listen()).toEqual([...range(101), "n0", "new"]);
+  expect(await listen()).toEqual(["counted", ...range(101), "n0", "new"]);
 });
 
 test("a worker whose claim went back with the inbox leaves the signals there", async () => {
@@ -109,6 +110,20 @@ test("the erasure of a sender is not taken for a failover", async () => {
   await send("new");
 
   expect((await listen()).at(-1)).toBe("new");
+});
+
+test("an inbox that release 0.3 has erased gets one warning", async () => {
+  const { ports, send, listen, consume, replaceInbox } = setup();
+  const log = vi.spyOn(ports.logger, "log");
+  await consume(range(101));
+  await replaceInbox(undefined);
+
+  for (const text of ["new", "next"]) {
+    await send(text);
+    expect((await listen()).at(-1)).toBe(text);
+  }
+  const warnings = log.mock.calls.filter(([level]) => level === "warn");
+  expect(warnings).toMatchObject([["warn", expect.any(String), { reason: "signal-receipts-lost" }]]);
 });
 
 test("a copy without the inbox does not use the receipts of its source", async () => {
