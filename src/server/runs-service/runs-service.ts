@@ -74,6 +74,7 @@ import { FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { lostEventsError } from "../../storage/feed/lost-events-error.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";
 import {
+  expireUnscheduledMarkers,
   isDeletedTick,
   isStartedTickGone,
   readDeletionMarkers,
@@ -173,6 +174,7 @@ export class RunsService implements RunsApi {
           await this.#submit(request, { deletionMarkers: withAdmissionId(markers, tickId, ports) });
         };
       },
+      expireMarkers: () => expireUnscheduledMarkers(documents, ports.clock.wallMs()),
       beforePut: (view) => enforcer.checkSchedule(view),
     });
     const route = (webhook: Webhook) => this.#chainWebhooks.route(webhook);

@@ -120,3 +120,24 @@ describe.each([{ atMs: dueMs }, { cron: "* * * * *" }])("the tick of %o", (timin
     expect((await saver.getRun(runId))?.state.status).toBe("succeeded");
   });
 });
+
+test.each(["application", "recovery", "server"] as const)("markers expire in the role %s", async (role) => {
+  const cluster = new TestCluster(stepsGraph(() => {}));
+  await cluster.addWorker("w0");
+  const saver = new MemorySaver({ store: cluster.world.store });
+  const listMarkers = () => saver.listDocuments({ prefix: "unscheduled/", limit: 9 });
+  const first = cluster.addCoordinator();
+  const runs = new RunsService(first.coordinator);
+  await cluster.settle(runs.putSchedule({ scheduleId: "s", atMs: dueMs, run: { graph: "steps" } }));
+  await cluster.advance(dueMs + 5_000);
+  expect(await listMarkers()).toContainEqual(expect.objectContaining({ key: expect.stringMatching(/-started$/) }));
+
+  if (role !== "application") first.proc.kill();
+  const { coordinator } = role === "application" ? first : cluster.addCoordinator();
+  if (role !== "application") new RunsService(coordinator).startBackgroundJobs(role);
+  const { clock } = coordinator.ports;
+  const wallMs = clock.wallMs.bind(clock);
+  vi.spyOn(clock, "wallMs").mockImplementation(() => wallMs() + 86_400_000);
+  await cluster.advance(3_700_000);
+  expect(await listMarkers()).toEqual([]);
+});
