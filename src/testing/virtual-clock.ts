@@ -11,6 +11,7 @@ import { loadStoredThreads } from "../sdk/state-graph/compiled-graph.ts";
 import { loadRefusals } from "../sdk/state-graph/nested-invoke-config.ts";
 import { loadRecordsApi } from "../server/runs-service/data/data-api.ts";
 import { loadItemStore } from "../server/runs-service/data/items-api.ts";
+import { loadThreadHistory } from "../server/runs-service/load-thread-history.ts";
 import { loadCroner } from "../server/runs-service/next-tick.ts";
 
 interface Timer {
@@ -206,6 +207,7 @@ async function preloadLazyModules(): Promise<void> {
     loadRecordsApi(),
     loadMessageTracker(),
     loadStoredThreads(),
+    loadThreadHistory(),
   ]);
   await yieldToEventLoop();
 }
