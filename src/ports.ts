@@ -55,6 +55,8 @@ export interface AsyncContext {
   get(): unknown;
   /** Keeps `error` from ending the process as an unhandled rejection. It is thrown into code whose node has stopped. */
   allowUnhandled?(error: Error): void;
+  /** Whether the stack shows that `Promise.all` or its like awaits the running code, or the function that `functionEnd` follows. */
+  isAwaited?(functionEnd: Promise<unknown> | undefined): boolean;
 }
 
 /** A structured logger. Never pass it graph state or secrets. */

@@ -3,6 +3,7 @@
  * fail elsewhere.
  */
 import { asyncContext, installAsyncContext } from "../../src/engine/graph/nodes/node-context.ts";
+import { isAwaited } from "../../src/engine/tasks/is-awaited.ts";
 
 interface WithBuiltins {
   readonly process?: { getBuiltinModule?(name: string): typeof import("node:async_hooks") | undefined };
@@ -14,5 +15,5 @@ export function installAsyncContextIfSupported(): void {
   const hooks = (globalThis as WithBuiltins).process?.getBuiltinModule?.("node:async_hooks");
   if (!hooks) return;
   const storage = new hooks.AsyncLocalStorage<unknown>();
-  installAsyncContext({ run: (value, body) => storage.run(value, body), get: () => storage.getStore() });
+  installAsyncContext({ run: (value, body) => storage.run(value, body), get: () => storage.getStore(), isAwaited });
 }

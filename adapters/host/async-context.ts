@@ -1,6 +1,7 @@
 /** Implements the core's async context with AsyncLocalStorage, which Node, Deno and Bun all provide. */
 import { AsyncLocalStorage } from "node:async_hooks";
 import { asyncContext, installAsyncContext } from "../../src/engine/graph/nodes/node-context.ts";
+import { isAwaited } from "../../src/engine/tasks/is-awaited.ts";
 import type { AsyncContext } from "../../src/ports.ts";
 import { allowUnhandled } from "./liveness/allowed-rejections.ts";
 
@@ -15,6 +16,7 @@ export function install(): void {
     run: (value, body) => storage.run(value, body),
     get: () => storage.getStore(),
     allowUnhandled,
+    isAwaited,
   };
   installAsyncContext(context);
 }

@@ -9,9 +9,7 @@ import type { TaskAttempt } from "./task-attempt.ts";
 export function isCutOff(attempt: TaskAttempt): boolean {
   const { options, parent, outer } = attempt;
   if (attempt.isAbandoned || attempt.timeout?.signal.aborted) return true;
-  // While the task may still be running, its stored result may be that of the node's retry.
-  const isFinishedTask = options.within?.attempt.runningChildren === 0 && options.calls.stored(attempt.taskId);
-  if (isFinishedTask || (attempt.context as { readonly hasReturned?: boolean }).hasReturned) return false;
+  if (attempt.hasReturned) return false;
   // A task or subgraph that its caller did not await is repeated only if that caller is.
   return outer && (parent || options.scope.cancellation.reason === runEndedError) ? isCutOff(outer) : true;
 }

@@ -18,7 +18,6 @@ import { parseNodeReturn } from "./parse-node-return.ts";
 import type { Task } from "./plan-superstep-tasks.ts";
 import { isNodeTarget, resolveBranchTarget, validateSend } from "./routing-targets.ts";
 import type { TaskAttempt } from "./task-attempt.ts";
-import type { TaskContext } from "./task-context.ts";
 import { emptyResult, type NodeOutcome, type TaskResult } from "./task-result.ts";
 import { wrapNodeError } from "./wrap-node-errors.ts";
 
@@ -94,17 +93,17 @@ export async function callUserCode(
   input: unknown,
   attempt: TaskAttempt,
 ): Promise<unknown> {
-  const context = attempt.context as TaskContext;
+  const { context } = attempt;
   const scope = asyncContext();
   let result: unknown;
-  context.hasReturned = false;
+  attempt.hasReturned = false;
   try {
     const call = () => (scope ? scope.run(context, () => run(input, context)) : run(input, context));
     result = await attempt.runSuspendable(context.residency ? () => checkLangChainCalls(call) : call);
   } catch (thrown) {
     result = await handleThrown(plan, node, thrown, attempt);
   }
-  context.hasReturned = !attempt.options.scope.cancellation.stopped;
+  attempt.hasReturned = !attempt.options.scope.cancellation.stopped;
   return result;
 }
 

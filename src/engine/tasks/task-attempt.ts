@@ -104,6 +104,10 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   firstSlots: Map<string, Slot> | undefined;
   /** Resolves when the attempt's latest async function has returned or thrown. */
   functionEnd: Promise<void> | undefined;
+  /** Whether the attempt's function, or a node's latest edge, returned before its graph was stopped. Undefined until it is called. */
+  hasReturned: boolean | undefined;
+  /** On a node's attempt: the graphs that it and its tasks have invoked, or were refused. */
+  calledGraphs: Set<unknown> | undefined;
   onChildSettled: (() => void) | undefined;
   /** Set once the attempt is suspended to wait for children. Called if its function still makes a call or ends. */
   onContinued: (() => void) | undefined;
@@ -350,10 +354,17 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   /** Implements `ctx.invoke`. */
   invokeSubgraph({ plan: given, subgraphState, own }: Nestable, input: unknown, id?: string): Promise<unknown> {
     const plan = given as Plan;
+    this.noteCalledGraph(plan);
     const call = { ...this.#request("subgraph", plan.name, [input], id), sharesState: subgraphState === "thread" };
     return this.caller.#call(call, ({ owner, slot }) =>
       this.#abandoned ? Promise.reject(attemptEndedError()) : owner.runSubgraph(plan, subgraphState, input, own, slot),
     );
+  }
+
+  noteCalledGraph(plan: Plan): void {
+    const { root } = this;
+    root.calledGraphs ??= new Set();
+    root.calledGraphs.add(plan);
   }
 
   #request(kind: CallKind, name: string, args: readonly unknown[], id: unknown, run?: unknown): Call {
@@ -486,7 +497,14 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
 
   /** Calls user code in such a way that `suspend` can end the call from outside. */
   runSuspendable(run: () => unknown): unknown {
-    const { openReplay, waits } = this.options.scope;
+    const { openReplay, waits, cancellation } = this.options.scope;
+    // `callUserCode` tracks the functions of a node, and a part is finished only with its whole task.
+    const isTaskFunction = this.hasReturned === undefined && !this.options.whole;
+    this.hasReturned ??= false;
+    const noteReturn = (value: unknown) => {
+      if (isTaskFunction) this.hasReturned = !cancellation.stopped;
+      return value;
+    };
     let result: unknown;
     this.continueInOrder();
     // A parent may get stuck before its first call.
@@ -505,7 +523,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     // A thenable, such as a query builder, runs only once it is awaited.
     if (isThenable(result)) result = this.#execute(() => Promise.resolve(result));
     const early = result instanceof Promise ? undefined : settle({ value: result });
-    if (early && "value" in early) return early.value;
+    if (early && "value" in early) return noteReturn(early.value);
     return new Promise((resolve, reject) => {
       const enclosing = this.#reject;
       const finish = (outcome: Outcome | Promise<Outcome>): void => {
@@ -513,7 +531,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
         if (this.#reject === reject) this.#reject = enclosing;
         if ("thrown" in outcome) this.#thrown = outcome.thrown;
         if ("thrown" in outcome) reject(outcome.thrown);
-        else resolve(outcome.value);
+        else resolve(noteReturn(outcome.value));
       };
       const onSettled = (outcome: Outcome) => {
         if (this.#reject === reject) this.onContinued?.();

@@ -49,7 +49,6 @@ export class TaskContext implements NodeContext, ChildRunContext {
   /** The metadata of the messages that this attempt has streamed, by message ID. */
   #drafts: Map<string, Readonly<Record<string, unknown>>> | undefined;
   #tokenPacker: TokenEventPacker | undefined;
-  #hasReturned = false;
 
   constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
@@ -261,13 +260,6 @@ export class TaskContext implements NodeContext, ChildRunContext {
   }
   get isCutOff(): boolean {
     return this.isOver && isCutOff(this.#attempt);
-  }
-  /** Whether the node's latest function, which may be an edge, returned before its graph was stopped. */
-  get hasReturned(): boolean {
-    return this.#hasReturned;
-  }
-  set hasReturned(value: boolean) {
-    this.#hasReturned = value;
   }
   /** See `TaskAttempt.startPart`. */
   part(attempt: number): PartContext {

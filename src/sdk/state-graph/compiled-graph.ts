@@ -202,7 +202,7 @@ export class CompiledGraph<
     config: (InvokeConfig & { context?: Context }) | NodeContext = {},
   ): Promise<Result<S, Output>> {
     try {
-      const parent = findParentContext(config, this.#hasCheckpointer);
+      const parent = findParentContext(config, this.#hasCheckpointer, this.plan);
       const refusal = parent && refuseIfCutOff(parent, config, this.name);
       if (refusal) return refusal;
       const graph = parent && parent !== config ? withCallOverrides(this, config as InvokeConfig, parent) : this;
@@ -259,7 +259,7 @@ export class CompiledGraph<
   ): AsyncGenerator<unknown, void> {
     checkObject("config", config);
     const format = parseStreamFormat(config);
-    const parent = findParentContext(config, this.#hasCheckpointer);
+    const parent = findParentContext(config, this.#hasCheckpointer, this.plan);
     if (parent) {
       await refuseIfCutOff(parent, config, this.name);
       (await loadRefusals()).refuseSubgraphStream();

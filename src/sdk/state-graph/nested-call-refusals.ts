@@ -1,7 +1,9 @@
-/** Refuses graph calls that a node must not make. Few programs need this module, so it is loaded on first use. */
+/** Refuses or reports graph calls that a node should not make. Few programs need this module, so it is loaded on first use. */
 
 import { getWorkerAccess } from "../../engine/execution/worker-access-for-adapters.ts";
 import { asyncContext, currentContextOrNone, type NodeContext } from "../../engine/graph/nodes/node-context.ts";
+import { warn } from "../../engine/replay/replay-problems.ts";
+import type { TaskAttempt } from "../../engine/tasks/task-attempt.ts";
 import type { TaskContext } from "../../engine/tasks/task-context.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
@@ -45,4 +47,17 @@ export async function refuseCutOffCall(parent: NodeContext, graph: string): Prom
   const error = new AgentmaticError("Cancelled", text, { details: { reason: "caller-stopped", graph, node } });
   asyncContext()?.allowUnhandled?.(error);
   throw error;
+}
+
+/** The names of the nodes that have had the warning, by their graph's plan. */
+const warnedNodes: WeakMap<object, Set<string>> = new WeakMap();
+
+/** Warns, once per node, that a call from a cut-off attempt has started an independent run. */
+export function warnOfLateRun({ root }: TaskAttempt, graph: string): void {
+  const { location, task } = root.options;
+  const nodes = warnedNodes.get(location.plan) ?? new Set();
+  if (nodes.has(task.node.name)) return;
+  warnedNodes.set(location.plan, nodes.add(task.node.name));
+  const text = `graph "${graph}" started as an independent run, because its caller has paused, failed, timed out or been cancelled. A resume or retry may make the call again. Pass ctx if the call is the node's work, or a threadId if it is not.`;
+  warn(root, text, { reason: "caller-stopped" });
 }

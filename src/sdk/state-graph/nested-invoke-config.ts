@@ -2,12 +2,14 @@
 
 import type { Plan } from "../../engine/graph/execution-plan.ts";
 import {
+  asyncContext,
   currentContextOrNone,
   type Nestable,
   type NodeContext,
   originalContext,
   type SubgraphCallSettings,
 } from "../../engine/graph/nodes/node-context.ts";
+import type { TaskAttempt } from "../../engine/tasks/task-attempt.ts";
 import type { TaskContext } from "../../engine/tasks/task-context.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { ownerFields } from "../../run/owner.ts";
@@ -28,6 +30,7 @@ export const loadRefusals: LazyModule<typeof import("./nested-call-refusals.ts")
 export function findParentContext(
   config: InvokeConfig | NodeContext,
   hasCheckpointer: boolean,
+  plan: Plan,
 ): NodeContext | undefined {
   checkObject("config", config);
   if ("idempotencyKey" in config) return config;
@@ -35,8 +38,22 @@ export function findParentContext(
   const copied = (config as Partial<NodeContext>)[originalContext];
   if (copied || hasCheckpointer) return copied;
   const parent = currentContextOrNone() as TaskContext | undefined;
+  if (!parent?.isOver) return parent;
   // A call made after the node has returned, for example from a timer, starts an independent run.
-  return parent?.isOver && !parent.isCutOff ? undefined : parent;
+  if (!parent.isCutOff) return undefined;
+  const attempt = parent.taskAttempt;
+  if (attempt.options.scope.isStrict || isOwnCall(attempt, plan)) {
+    attempt.noteCalledGraph(plan);
+    return parent;
+  }
+  (async () => (await loadRefusals()).warnOfLateRun(attempt, plan.name))().catch(() => undefined);
+  return undefined;
+}
+
+/** Whether the current call is evidently the attempt's own work. A timer or a shared queue inherits its async context too. */
+function isOwnCall(attempt: TaskAttempt, plan: Plan): boolean {
+  if (attempt.isExecuting || attempt.root.calledGraphs?.has(plan)) return true;
+  return asyncContext()?.isAwaited?.(attempt.functionEnd) === true;
 }
 
 /** Returns a rejection if `parent` came from the async context and was cut off. The engine itself refuses calls that pass `ctx`. */

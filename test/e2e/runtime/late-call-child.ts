@@ -13,8 +13,9 @@ if (process.argv[2] === "worker") {
 
 let payments = 0;
 const lookup = Promise.withResolvers<void>();
-const pay = entrypoint("pay", (_: number) => ++payments);
+const pay = entrypoint("pay", (amount: number) => amount && ++payments);
 const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (_: number, ctx) => {
+  await pay.invoke(0);
   const plain = lookup.promise.then(() => pay.invoke(1));
   const wrapped = lookup.promise.then(() => pay.invoke(2)).catch((cause) => Promise.reject(new Error("no", { cause })));
   ctx.interrupt("Continue?");

@@ -1,6 +1,6 @@
 // @isolate a refused call adds a listener to the process
 /** Calls without `ctx` from code that has outlived its node. */
-import { beforeAll, describe, expect, it } from "vitest";
+import { beforeAll, describe, expect, it, vi } from "vitest";
 import { install } from "../../../adapters/node/mod.ts";
 import {
   Agent,
@@ -34,7 +34,12 @@ interface Scene {
 type Case = [name: string, node: (scene: Scene) => unknown, policies?: object];
 
 /** Runs a node, and after the end of its run makes the call that it left behind. */
-async function callLate([, node, policies]: Case, call: () => Promise<unknown>, isStored = true): Promise<unknown> {
+async function callLate(
+  [, node, policies]: Case,
+  call: () => Promise<unknown>,
+  isStored = true,
+  isStrict = true,
+): Promise<unknown> {
   const ended = Promise.withResolvers<void>();
   const abort = new AbortController();
   let late: Promise<unknown> | undefined;
@@ -44,7 +49,7 @@ async function callLate([, node, policies]: Case, call: () => Promise<unknown>, 
   await new StateGraph({ unused: Annotation() })
     .addNode("n", async (_, ctx) => void (await node({ ctx, leave, cancel: () => abort.abort() })), policies)
     .addEdge(START, "n")
-    .compile(isStored ? { checkpointer: new MemorySaver() } : {})
+    .compile({ ...(isStored && { checkpointer: new MemorySaver() }), ...(isStrict && { replay: "strict" }) })
     .invoke({}, { ...thread, signal: abort.signal })
     .catch(() => undefined);
   await settle();
@@ -80,6 +85,15 @@ const finished: Case[] = [
   ["a node that returned", ({ leave }) => leave(), { timeout: 60_000 }],
   ["a retry that returned", ({ ctx, leave }) => (ctx.retryAttempt === 1 ? fail() : leave()), { retryPolicy }],
   ["a finished task of a node that paused", ({ ctx, leave }) => ctx.task("t", leave).then(() => ctx.interrupt("Pay?"))],
+  [
+    "a finished task whose sibling is running when the node fails",
+    ({ ctx, leave }) => Promise.all([ctx.task("slow", never), ctx.task("t", leave).then(fail)]),
+  ],
+  [
+    "a finished task of a node that timed out",
+    ({ ctx, leave }) => ctx.task({ name: "t", timeout: 60_000 }, async () => leave()).then(never),
+    { timeout: 100 },
+  ],
   ["a finished subgraph of a node that failed", ({ leave }) => entrypoint("inner", leave).invoke(1).then(fail)],
   ["a task that was not awaited", (scene) => Promise.race([scene.ctx.task("t", () => hang(scene)), settle()])],
   [
@@ -92,13 +106,57 @@ const finished: Case[] = [
 ];
 
 describe.each([true, false])("with a store: %s", (isStored) => {
-  it.each(cutOff)("refuses a call from %s", async (...scenario) => {
+  it.each(cutOff)("under strict, refuses a call from %s", async (...scenario) => {
     await expect(callLate(scenario, () => echo.invoke("ran"), isStored)).rejects.toMatchObject(refused);
+  });
+
+  it.each(cutOff)("without strict, starts a call that nothing awaits from %s", async (...scenario) => {
+    expect(await callLate(scenario, () => echo.invoke("ran"), isStored, false)).toBe("ran");
+  });
+
+  it.each<Case>([
+    ["the node", leaveAnd(() => echo.invoke("first").then(fail))],
+    ["its task", leaveAnd(({ ctx }) => ctx.task("t", () => echo.invoke("first")).then(fail))],
+  ])("without strict, refuses a graph that %s has invoked", async (...scenario) => {
+    await expect(callLate(scenario, () => echo.invoke("ran"), isStored, false)).rejects.toMatchObject(refused);
+  });
+
+  it.each(["node", "branch"])("without strict, refuses a call that a %s awaits, and later ones", async (awaiter) => {
+    const lookup = Promise.withResolvers<void>();
+    const outcome = Promise.withResolvers<unknown>();
+    const work = async () => {
+      await lookup.promise;
+      outcome.resolve(await echo.invoke("ran").catch((error) => error));
+    };
+    const node = leaveAnd(() => (awaiter === "node" ? work() : Promise.all([work(), fail()])));
+    const later = () => {
+      lookup.resolve();
+      return outcome.promise.then(() => echo.invoke("ran"));
+    };
+    await expect(callLate(["", node, { timeout: 20 }], later, isStored, false)).rejects.toMatchObject(refused);
+    expect(await outcome.promise).toMatchObject(refused);
   });
 
   it.each(finished)("starts an independent run from %s", async (...scenario) => {
     expect(await callLate(scenario, () => echo.invoke("ran"), isStored)).toBe("ran");
   });
+});
+
+it("keeps serving a timer that a paused node started, and warns once for the node", async () => {
+  const log = vi.fn();
+  const tick = Promise.withResolvers<void>();
+  const results: Promise<unknown>[] = [];
+  const ports = { ...virtualPorts(), logger: { log } };
+  const graph = entrypoint({ name: "g", checkpointer: new MemorySaver(), ports }, (_: number, ctx) => {
+    for (const job of ["a", "b"])
+      results.push(new Promise((resolve) => void tick.promise.then(() => resolve(echo.invoke(job)))));
+    ctx.interrupt("Continue?");
+  });
+  for (const threadId of ["t", "u"]) await graph.invoke(1, { threadId });
+  tick.resolve();
+  expect(await Promise.all(results)).toEqual(["a", "b", "a", "b"]);
+  const warnings = () => log.mock.calls.filter(([level]) => level === "warn").map(([, text]) => text);
+  await expect.poll(warnings).toEqual([expect.stringMatching(/Pass ctx .* threadId/)]);
 });
 
 const agent = Agent.builder("agent").llm(scriptedModel([])).build();
@@ -141,6 +199,7 @@ it("pays each customer once, as the run's user, through a shared limiter and a p
   const lookup = Promise.withResolvers<void>();
   const pay = entrypoint("pay", (who: string, ctx) => paid.push(`${who} ${ctx.threadId} ${ctx.user}`));
   const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (_: number, ctx) => {
+    await pay.invoke("first");
     const payments = ["a", "b"].map((who) => limit(() => lookup.promise.then(() => pay.invoke(who))));
     ctx.interrupt("Continue?");
     await Promise.all(payments);
@@ -150,7 +209,7 @@ it("pays each customer once, as the run's user, through a shared limiter and a p
   lookup.resolve();
   await limit(settle);
   await graph.invoke(new Command({ resume: true }), config);
-  expect(paid).toEqual(["a t eve", "b t eve"]);
+  expect(paid).toEqual(["first t eve", "a t eve", "b t eve"]);
 });
 
 it("wakes a suspended parent for its call, and frees a shared limiter", async () => {
@@ -167,13 +226,14 @@ it("wakes a suspended parent for its call, and frees a shared limiter", async ()
   });
   const graph = entrypoint({ name: "g", checkpointer: new MemorySaver(), ports }, async (_: number, ctx) => {
     executions++;
+    await pay.invoke(0);
     await Promise.allSettled([ctx.runChild(child, 1), limit(() => delay(20_000).then(() => pay.invoke(1)))]);
   });
   const result = graph.invoke(1, { threadId: "t" });
   await started.promise;
   await ports.clock.advance(50_000);
-  expect({ paid, executions }).toEqual({ paid: ["t"], executions: 2 });
+  expect({ paid, executions }).toEqual({ paid: ["t", "t"], executions: 2 });
   await ports.clock.advance(60_000);
   await result;
-  expect(paid).toEqual(["t"]);
+  expect(paid).toEqual(["t", "t"]);
 });

@@ -23,5 +23,5 @@ export function createAmbientContext({ scope, plan }: RuntimeContext): NodeConte
     stateChanges: undefined,
   });
   // Code that outlives the run may belong to any finished LangGraph node, so its calls start independent runs.
-  return Object.assign(superstep.startAttempt(task, scope.trace).context, { hasReturned: true });
+  return Object.assign(superstep.startAttempt(task, scope.trace), { hasReturned: true }).context;
 }
