@@ -176,8 +176,8 @@ class DurableCall {
     this.#args = args;
     this.#id = callOptions.sharedId ?? `${parent.taskId}/${index}`;
     this.#isStreamed = isStreamed(options.scope, options.location);
-    // A label identifies the call whatever precedes it.
-    const failed = typeof index === "string" ? undefined : parent.failures.lastId;
+    // An ID identifies the call whatever precedes it.
+    const failed = (callOptions.id ?? callOptions.sharedId) ? undefined : parent.failures.lastId;
     this.#after = failed === undefined ? undefined : precedingFailure(failed, hashArguments(args), callOptions.code);
   }
 

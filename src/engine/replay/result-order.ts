@@ -79,18 +79,21 @@ export class ResultOrder {
       return { key: first, isStored: true };
     while (this.isReplaying) {
       const key = this.#stored.items[this.#cursor]!;
+      // A failure before the mark had no rivals, and its retry has given out positions accordingly.
+      const isFailedBranch =
+        key.endsWith(failedSuffix) && (this.#lastEntries.get(failedBranchMark) ?? this.#cursor) < this.#cursor;
       // Several calls may await one child.
       if (!isChildKey(key) && this.#lastEntries.get(key)! > this.#cursor) {
-        this.hasRetriedBranch ||= this.hasFailedBranch && key.endsWith(failedSuffix);
+        this.hasRetriedBranch ||= isFailedBranch;
         this.#cursor++;
         continue;
       }
       if (!results.has(key) && (results.expects(key) || (this.#isBehindPlainIo(key) && results.waitForPlainIo())))
         return undefined;
-      if (this.#mayFailAgain(key, results) && results.waitForRetry()) return undefined;
+      if (isFailedBranch && this.#mayFailAgain(key, results) && results.waitForRetry()) return undefined;
       this.#cursor += isChildKey(key) && key !== childKey ? 2 : 1;
       if (results.has(key)) return { key, isStored: true };
-      this.hasRetriedBranch ||= this.hasFailedBranch && key.endsWith(failedSuffix);
+      this.hasRetriedBranch ||= isFailedBranch;
       this.#skipped.add(key);
     }
     if (!this.hasFailedBranch && first.endsWith(failedSuffix) && results.hasRivals()) {
@@ -110,7 +113,7 @@ export class ResultOrder {
   #mayFailAgain(key: string, results: PendingResults): boolean {
     const { options, taskId, positions } = this.#attempt;
     const call = key.slice(0, -failedSuffix.length);
-    if (!this.hasFailedBranch || !key.endsWith(failedSuffix) || !results.expects(call)) return false;
+    if (!results.expects(call)) return false;
     return options.calls.stored(`${taskId}/${positions.task}`)?.turn === call;
   }
 

@@ -129,6 +129,13 @@ beforeAll(async () => {
   for (let seed = 1; seed <= 20; seed++) await check(seed);
 });
 
+test.each([
+  ["a cleanup that ran while a question was open keeps its result to itself", 1683],
+  ["a second retry keeps the positions of the first", 2195],
+])("%s", async (_title, seed) => {
+  expect(await check(seed)).toBeUndefined();
+});
+
 test("a retry gives each branch its own results", { timeout: 120_000 + programCount * 500 }, async () => {
   const failures: string[] = [];
   for (let seed = firstSeed; seed < firstSeed + programCount; seed++) {
