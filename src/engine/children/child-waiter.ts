@@ -363,7 +363,8 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     const cause = this.#failures.get(thrown) ?? this.#failures.get(readProperty(thrown, "cause"));
     if (cause?.child.uncaughtTicket !== undefined) markRepeatedFailure(thrown);
     // An error of the function's own may be about any child, but that of a later call is not.
-    const isCallError = !cause && this.#attempt.failures.isUnhandled(thrown);
+    const causes = this.#attempt.failures.causesOf(thrown);
+    const isCallError = causes.length > 0 && !causes.some((each) => this.#failures.has(each));
     const failures = [...this.#failures.values()].filter(
       ({ callCount }) => !isCallError || callCount === this.#attempt.timing.callCount,
     );

@@ -16,7 +16,7 @@ import {
   isSameStatement,
   type Statement,
 } from "./call-statements.ts";
-import { captureTrace } from "./stack-trace.ts";
+import { branchOf, captureTrace, readFrames } from "./stack-trace.ts";
 
 export interface CodePath {
   /** See `CallFailure.occurrence`. */
@@ -30,6 +30,8 @@ export interface CodePath {
   branch?: "failed" | "callback" | "unknown";
   /** A hash of the source of the task's function. */
   readonly source: string;
+  /** See `branchOf`. */
+  readonly members: string;
   /** See `encodeStatements`. */
   readonly statements: string;
 }
@@ -75,13 +77,17 @@ export class CallCode {
       occurrence,
       ...(failures.currentOccurrence && { branch: "unknown" as const }),
       source: hash(String(run)),
+      members: branchOf(readFrames(this.trace)),
       statements: this.#encode(),
     };
   }
 
   /** @param hasEqualArguments Whether both are tasks with the same arguments, and at least one. */
   compare(stored: CodePath, hasEqualArguments = false): Comparison {
-    if (this.#failures.hasOccurred(stored.occurrence)) return "replayed";
+    return this.#failures.hasOccurred(stored.occurrence) ? "replayed" : this.compareCode(stored, hasEqualArguments);
+  }
+
+  compareCode(stored: CodePath, hasEqualArguments: boolean): Comparison {
     const hasOtherSource = stored.source !== hash(String(this.#run));
     const comparison = compareStatements(decodeStatements(this.#encode()), stored, hasOtherSource);
     if (!hasEqualArguments) return comparison;

@@ -255,7 +255,8 @@ class DurableCall {
     const mayRepeat =
       isEqual || failed === this.#after?.[0] || (earlier.name === name && ignoresArguments(failed, comparison));
     if (comparison === "other" || !mayRepeat) return true;
-    if (comparison !== "unknown" && comparison !== "unproven") return false;
+    const hasChanged = !isEqual && comparison === "same" && failed !== this.#after?.[0];
+    if (comparison !== "unknown" && comparison !== "unproven" && !hasChanged) return false;
     // An execution before a deploy may have told the two apart.
     if (earlier.name !== name || results.find(`${this.#id}+`)?.name === name) return true;
     const { replay } = this.#parent;

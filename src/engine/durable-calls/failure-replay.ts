@@ -55,9 +55,9 @@ export class FailureLog {
     return this.#occurrences?.has(occurrence) === true;
   }
 
-  /** Whether this is the error of a call or subgraph that no other call has followed. */
-  isUnhandled(thrown: unknown): boolean {
-    return this.#failures.slice(this.#handled).some((failure) => failure.thrown === thrown);
+  /** Lists the errors of this attempt's calls, subgraphs and children that `thrown` is, or has among its causes. */
+  causesOf(thrown: unknown): unknown[] {
+    return [...collectCauses(thrown)].filter((cause) => this.occurrenceOf(cause));
   }
 
   occurrenceOf(thrown: unknown): string | undefined {

@@ -75,17 +75,19 @@ export class FailureTracker {
    * Counts a failed attempt and returns the write that persists the count. Returns no write if the task ran no
    * subgraph.
    */
-  countFailure({ taskId, ...location }: WriteLocation): readonly TaskWrites[] {
+  countFailure({ taskId, ...location }: WriteLocation, increment = 1): readonly TaskWrites[] {
     const before = this.#counts.get(taskId);
     if (before === undefined) return [];
-    this.#counts.set(taskId, before + 1);
-    return [{ ...location, taskId: taskId + countSuffix, kind: "error", data: encodeValue(before + 1, "tries") }];
+    this.#counts.set(taskId, before + increment);
+    return [
+      { ...location, taskId: taskId + countSuffix, kind: "error", data: encodeValue(before + increment, "tries") },
+    ];
   }
 
-  /** Counts a failure for both a task and its error handler. */
-  countTaskFailure(location: WriteLocation): readonly TaskWrites[] {
+  /** Counts a failure for both a task and its error handler. An unchanged count is stored too, since an error alone means 1. */
+  countTaskFailure(location: WriteLocation, increment = 1): readonly TaskWrites[] {
     return [location.taskId, errorHandlerTaskId(location.taskId)].flatMap((taskId) =>
-      this.countFailure({ ...location, taskId }),
+      this.countFailure({ ...location, taskId }, increment),
     );
   }
 

@@ -31,6 +31,14 @@ export function readFrames(trace: Error): readonly RuntimeFrame[] {
     .filter((frame) => !/^(node|ext):/.test(frame.getFileName() ?? ""));
 }
 
+/** Lists the members of `Promise.all`, `allSettled` or `any` that a trace passes through, innermost first. */
+export function branchOf(frames: readonly RuntimeFrame[]): string {
+  return frames
+    .flatMap((frame) => frame.getPromiseIndex?.() ?? [])
+    .map((index) => `/${index}`)
+    .join("");
+}
+
 function withErrorSetting<T>(name: string, value: unknown, run: () => T): T {
   const before: unknown = Reflect.get(Error, name);
   Reflect.set(Error, name, value);

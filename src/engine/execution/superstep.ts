@@ -397,8 +397,8 @@ export class Superstep implements DurableCalls {
   #recordError(task: Task, error: AgentmaticError): void {
     const { scope, location } = this.#options;
     if (!scope.journal.persists || scope.cancellation.stopped) return;
-    if (this.#failureTracker && restartsSubgraphs(error))
-      this.#errors = [...this.#errors, ...this.#failureTracker.countTaskFailure(this.#writeLocation(task))];
+    const counts = this.#failureTracker?.countTaskFailure(this.#writeLocation(task), restartsSubgraphs(error) ? 1 : 0);
+    if (counts) this.#errors = [...this.#errors, ...counts];
     if (location.ns !== "" || task.node.onError) return;
     const failure = { error: errorValue(error), attempts: 0 };
     this.#errors = [...this.#errors, buildFailureWrite(this.#writeLocation(task), failure, task.node.name)];

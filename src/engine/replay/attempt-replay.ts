@@ -222,10 +222,14 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (interrupt) {
       if (this.ending.keepsPossibleLoser) this.#problems.warn("replay-wait-kept", wait);
       // The function has continued past its failed calls, which must not run again after the pause.
-      if ("thrown" in outcome && outcome.thrown === interrupt) this.#attempt.failures.persist()?.catch(() => undefined);
+      const keepFailures = () =>
+        "thrown" in outcome && outcome.thrown === interrupt && this.#attempt.failures.persist()?.catch(() => undefined);
+      void keepFailures();
       this.#pauseHandlers.onInterrupted();
       this.#identifier.late.onInterrupted(interrupt.interrupts);
       return this.ending.pause(interrupt).then((thrown) => {
+        // A call that has failed since may not have been caught. Without strict it gets another try, as in release 0.3.
+        if (this.#problems.isStrict) void keepFailures();
         this.#reportOutlastedWait(false);
         return { thrown: this.#problems.error ?? thrown };
       });
@@ -233,7 +237,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.#reportOutlastedWait("value" in outcome);
     if ("value" in outcome) this.#checkReturn();
     // Finished tasks may have used a completed subgraph's result, so a strict graph keeps it when another call has failed.
-    else if (this.#problems.isStrict && this.#attempt.failures.occurrenceOf(outcome.thrown))
+    else if (this.#problems.isStrict && this.#attempt.failures.causesOf(outcome.thrown).length > 0)
       markKeepsSubgraphs(outcome.thrown);
     this.#restarted?.onFinished();
     const { error } = this.#problems;

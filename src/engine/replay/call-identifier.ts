@@ -37,6 +37,7 @@ export class CallIdentifier {
   readonly #host: IdentifierHost;
   readonly borrowed: BorrowedPositions;
   readonly #matchers: Partial<Record<CallKind, CallMatcher>> = {};
+  readonly #tasksBeforeFailure: Set<string> = new Set();
   #displaced: DisplacedTasks | undefined;
   #subgraphs: SubgraphsAfterFailures | undefined;
   #callsThroughOuterContext = 0;
@@ -128,8 +129,10 @@ export class CallIdentifier {
   #findDisplaced(call: Call): number | undefined {
     if (call.kind !== "task" || this.#attempt.timing.hasPlainIo) return undefined;
     const { branches } = this.#host;
+    if (!this.#displaced && !branches.hasRetriedBranch && !branches.isHandlingFailure)
+      this.#tasksBeforeFailure.add(call.name);
     if (!branches.hasRetriedBranch && !branches.isHandlingFailure) return undefined;
-    this.#displaced ??= new DisplacedTasks(this.#attempt, this.#problems, branches);
+    this.#displaced ??= new DisplacedTasks(this.#attempt, this.#problems, branches, this.#tasksBeforeFailure);
     return this.#displaced.align(call);
   }
 

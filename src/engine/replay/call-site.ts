@@ -4,7 +4,7 @@
  */
 import { hash } from "../../util/string-hash.ts";
 import type { CodePath } from "../durable-calls/calls-after-failures.ts";
-import { captureTrace, type RuntimeFrame, readFrames } from "../durable-calls/stack-trace.ts";
+import { branchOf, captureTrace, type RuntimeFrame, readFrames } from "../durable-calls/stack-trace.ts";
 
 /** A hash of the function's name and file, and a position. A frame that is suspended at an `await` has no column. */
 export type Frame = readonly [label: string, line: number, column?: number];
@@ -117,14 +117,6 @@ function compareCallers(a: readonly Frame[], b: readonly Frame[]): "other" | "un
   const [suspended, running] = a[0]![2] === undefined ? [a, b] : [b, a];
   const index = running.findIndex(([label]) => label === suspended[0]![0]);
   return index >= 0 && compareSites(suspended, running.slice(index)) === "other" ? "other" : "unknown";
-}
-
-/** Lists the members of `Promise.all`, `allSettled` or `any` that a trace passes through, innermost first. */
-function branchOf(frames: readonly RuntimeFrame[]): string {
-  return frames
-    .flatMap((frame) => frame.getPromiseIndex?.() ?? [])
-    .map((index) => `/${index}`)
-    .join("");
 }
 
 function isSameFunction(a: RuntimeFrame, b: RuntimeFrame): boolean {

@@ -10,6 +10,7 @@
  */
 import { hashArguments } from "../durable-calls/call-signature.ts";
 import type { CodePath } from "../durable-calls/calls-after-failures.ts";
+import { branchOf, readFrames } from "../durable-calls/stack-trace.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
 import { StoredList } from "./stored-list.ts";
@@ -34,12 +35,20 @@ export class DisplacedTasks {
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
   readonly #branches: FailedBranches;
+  /** The names of the tasks before the first failure. Only these may be the items of a queue, which any branch can take. */
+  readonly #queueNames: ReadonlySet<string>;
   /** The tasks that a failure led straight to. They are stored before they start, since a crash may leave them without a result. */
   readonly #storedHandlers: StoredList<EarlierTask>;
   readonly #handlers: ReadonlyMap<number, EarlierTask>;
   readonly #passed: Map<number, EarlierTask> = new Map();
 
-  constructor(attempt: TaskAttempt, problems: ReplayProblems, branches: FailedBranches) {
+  constructor(
+    attempt: TaskAttempt,
+    problems: ReplayProblems,
+    branches: FailedBranches,
+    queueNames: ReadonlySet<string>,
+  ) {
+    this.#queueNames = queueNames;
     this.#attempt = attempt;
     this.#problems = problems;
     this.#branches = branches;
@@ -63,9 +72,7 @@ export class DisplacedTasks {
 
   #find(call: Call, args: string): number | undefined {
     const isEqual = (task: EarlierTask) =>
-      task.name === call.name &&
-      (task.args ?? args) === args &&
-      (task.path && call.code?.compare(task.path, call.args.length > 0)) !== "other";
+      task.name === call.name && (task.args ?? args) === args && !this.#isOtherCall(call, task);
     let next = this.#next;
     if (next && this.#isInTurn(next) && isEqual(next)) return undefined;
     for (const passed of this.#passed.values()) {
@@ -78,6 +85,17 @@ export class DisplacedTasks {
       this.#passed.set(this.#attempt.positions.task++, next);
     if (next) this.#checkDistinct(call, next);
     return undefined;
+  }
+
+  #isOtherCall(call: Call, task: EarlierTask): boolean {
+    const { code, args, name } = call;
+    const { path } = task;
+    if (!path || !code) return false;
+    if (this.#isInTurn(task)) return code.compare(path, args.length > 0) === "other";
+    return (
+      code.compareCode(path, args.length > 0) === "other" ||
+      (!this.#queueNames.has(name) && isFromOtherBranch(call, task))
+    );
   }
 
   /** The task that an earlier execution called at the next position. */
@@ -97,8 +115,17 @@ export class DisplacedTasks {
   }
 
   /** Without arguments, nothing shows which branch now makes a call that followed a passed task. */
-  #checkDistinct(call: Call, { turn = "" }: EarlierTask): void {
+  #checkDistinct(call: Call, task: EarlierTask): void {
+    const { turn = "" } = task;
+    if (!this.#isInTurn(task) && isFromOtherBranch(call, task)) this.#problems.failOrWarn("replay-after-failure", call);
     const followsPassedTask = this.#passed.has(Number(/^task(\d+)$/.exec(turn)?.[1]));
     if (followsPassedTask && call.args.length === 0) this.#problems.fail("replay-order-changed", call);
   }
+}
+
+/** Whether a call without arguments comes from another member of `Promise.all` than a failed branch's task. Either trace may end early. */
+function isFromOtherBranch({ code, args }: Call, { path }: EarlierTask): boolean {
+  if (!code || args.length > 0 || path?.branch !== "failed") return false;
+  const [own, stored] = [`${branchOf(readFrames(code.trace))}/`, `${path.members}/`];
+  return !own.startsWith(stored) && !stored.startsWith(own);
 }

@@ -32,7 +32,8 @@ export function skipWaitsAfterFailures(attempt: TaskAttempt, call: Call, problem
       failed === failures.lastId ||
       (path ? ignoresArguments(failed, comparison) : options.calls.failureTracker.findCaught(failed));
     if (!mayDiffer && content !== contentOf(call)) continue;
-    if (comparison === "unknown") problems.failOrWarn("replay-after-failure", call);
+    const hasChanged = content !== contentOf(call) && comparison !== "replayed" && failed !== failures.lastId;
+    if (comparison === "unknown" || (comparison && hasChanged)) problems.failOrWarn("replay-after-failure", call);
     return;
   }
 }

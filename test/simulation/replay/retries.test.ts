@@ -14,7 +14,7 @@ const programCount = Number(process.env.AGENTMATIC_TEST_PROGRAMS || defaultCount
 
 const retryPolicy = { maxAttempts: 50, initialInterval: 10, backoffFactor: 1, logWarning: false };
 
-function generateSource(random: () => number): string {
+function generateSource(random: () => number, isMapped: boolean): string {
   const pick = <T>(choices: readonly T[]) => choices[Math.floor(random() * choices.length)]!;
   const task = pick(["task", "closure"]);
   const kinds = [task, task, task, pick(Object.keys(plainCalls)), pick(Object.keys(plainCalls))];
@@ -26,7 +26,14 @@ function generateSource(random: () => number): string {
       : call();
   const sequence = (depth: number) =>
     `(async () => [${Array.from({ length: pick(depth > 0 ? [1, 2, 3] : [1, 2]) }, () => `await ${step(depth)}`)}])()`;
-  return sequence(0);
+  if (!isMapped) return sequence(0);
+  // Branches that share their code.
+  const steps = Array.from(
+    { length: pick([1, 2, 3]) },
+    (_, index) => `await ${pick([...kinds, "withAlert", "withAlert"])}(item + ".${index}")`,
+  );
+  const items = Array.from({ length: pick([2, 3, 4]) }, () => `"${pick(["flaky", "s"])}${count++}"`);
+  return `${pick(["all", "settled"])}([${items}].map(async (item) => [${steps}]))`;
 }
 
 async function settled(branches: readonly Promise<unknown>[]): Promise<unknown> {
@@ -59,13 +66,14 @@ const plainCalls = {
 /** Returns a description of the program's failure, if it has one. */
 async function check(seed: number): Promise<string | undefined> {
   const random = generator(seed);
-  const text = generateSource(random);
-  const expected = { output: await run(text, plainCalls) };
+  const text = generateSource(random, seed % 4 === 0);
+  const expected = { output: await run(text, { ...plainCalls, withAlert: String }) };
   const isStrict = seed % 3 === 0;
   let crashes: Crash[] = [];
   for (let round = 0; round < 2; round++) {
     const world = new World(seed + round, crashes, { onStored() {} });
     const effects: string[] = [];
+    let hasSwappedAlerts = false;
     const work = async (site: string) => {
       if (random() < 0.6) await world.io();
       if (!site.startsWith("flaky") || world.failedOnce.has(site)) return site;
@@ -92,6 +100,10 @@ async function check(seed: number): Promise<string | undefined> {
       task: (site: string) => ctx.task("work", effect, site),
       closure: closure(ctx),
       withCleanupClosure: (site: string) => withCleanup(site, closure(ctx)),
+      withAlert: (site: string) =>
+        withCleanup(site, closure(ctx), async (text) => {
+          if ((await ctx.task("alert", () => effect(text))) !== text) hasSwappedAlerts = true;
+        }),
       withCleanupGraph: (site: string) => withCleanup(site, (input) => ctx.invoke(graph, input)),
       withCleanupOfChild: (site: string) => withCleanup(site, (input) => ctx.runChild(graph, input), closure(ctx)),
       withCleanup: (site: string) =>
@@ -116,8 +128,8 @@ async function check(seed: number): Promise<string | undefined> {
     const error = outcome && "error" in outcome ? String(outcome.error) : undefined;
     const hasRepeated = round === 0 && new Set(effects).size < effects.length;
     // A strict graph may refuse a cleanup that the retry leaves out, and a question under `allSettled`.
-    const isRefused = isStrict && /withCleanup|settled.*\bask/.test(text) && /replay/.test(error ?? "");
-    if (hasRepeated || !(isRefused || isDeepStrictEqual(outcome, expected)))
+    const isRefused = isStrict && /withAlert|withCleanup|settled.*\bask/.test(text) && /replay/.test(error ?? "");
+    if (hasRepeated || hasSwappedAlerts || !(isRefused || isDeepStrictEqual(outcome, expected)))
       return `AGENTMATIC_TEST_SEED=${seed}, round ${round}\n${text}\ngot ${error ?? JSON.stringify(outcome)} after ${effects}`;
     crashes = [{ write: 1 + Math.floor(random() * writes), when: "after" }];
   }

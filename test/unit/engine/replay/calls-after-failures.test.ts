@@ -139,7 +139,7 @@ describe.each(setups)("a retry of $title", (given) => {
     const report = await runProgram(async (ctx, { effect }) => {
       const seat = await upgrade(ctx).catch(() => ctx.task("fallback", () => "economy"));
       await ctx.task("charge", effect, `charge ${seat}`);
-      return [seat, await ctx.task("ship", ship)];
+      return [seat, await ctx.task("ship", ship).finally(() => ctx.task("unlock", String, seat))];
     }, setup);
     expect(report).toMatchObject({ output: ["economy", "receipt"], effects: ["charge economy"] });
   });
@@ -208,6 +208,21 @@ it.each(["closure", "argument", "nested task"])(
     expect(await graph.invoke({})).toBe("paid");
   },
 );
+
+it("keeps a strict graph's subgraph when the run is continued after a wrapped error", async () => {
+  let seats = 0;
+  const [reserve, mail] = [entrypoint({ name: "reserve" }, () => ++seats), failing("Offline")];
+  const graph = entrypoint(
+    { name: "main", replay: "strict", checkpointer: new MemorySaver() },
+    async (_: unknown, ctx) => {
+      const seat = await ctx.invoke(reserve, {});
+      await ctx.task("mail", mail).catch((cause) => Promise.reject(new Error("Not sent", { cause })));
+      return seat;
+    },
+  );
+  await expect(graph.invoke({}, { threadId: "1" })).rejects.toThrow("Not sent");
+  expect(await graph.invoke(null, { threadId: "1" })).toBe(1);
+});
 
 it("counts a task's failure against a strict node's circuit breaker", async () => {
   const circuitBreaker = { service: "strict-payments", failures: 1 };
