@@ -44,6 +44,8 @@ export class RestartedCalls {
   readonly #firstKeys: Map<string, string> = new Map();
   /** The latest turn of each name among the calls that follow concurrent results. */
   readonly #turnByName: Map<string, string> = new Map();
+  /** The position that a restart would give the next wait. */
+  #nextWait = 0;
   #hasOverlapped = false;
   #needsLog = false;
   #needsOrder = false;
@@ -60,7 +62,7 @@ export class RestartedCalls {
   }
 
   /** Call this before a call starts. */
-  onCall({ kind, name, id, args }: Call, { owner, slot, sharedId }: CallIdentity<TaskAttempt>): void {
+  onCall({ kind, name, id, args, width = 1 }: Call, { owner, slot, sharedId }: CallIdentity<TaskAttempt>): void {
     const attempt = this.#attempt;
     if (id !== undefined || owner !== attempt || sharedId) return;
     const made = { kind, name, slot, args: hashArguments(args) };
@@ -73,6 +75,10 @@ export class RestartedCalls {
     }
     const { turn, hasPlainIo } = attempt.timing;
     this.#needsLog ||= typeof slot === "string" || (this.#calls.size > 1 && (this.#hasOverlapped || hasPlainIo));
+    if (kind === "wait") {
+      this.#needsLog ||= slot !== this.#nextWait;
+      this.#nextWait += width;
+    }
     if (!this.#hasOverlapped) return;
     this.#needsOrder ||= (this.#turnByName.get(name) ?? turn) !== turn;
     this.#turnByName.set(name, turn);
@@ -115,10 +121,24 @@ export class RestartedCalls {
   onFinished(): void {
     const { taskId, failures, isOver } = this.#attempt;
     this.#stopTimer();
+    if (!this.#unclaimed) this.#addSuffixes();
     if (!this.#needsLog || isOver) return;
     this.#needsLog = false;
     const log = { taskId, calls: [...this.#calls.values()], order: this.#needsOrder ? [...this.#order] : [] };
     failures.waitBeforeNextCall(this.#logs.append([log]));
+  }
+
+  /** A task that took the position of a skipped `catch` block's task has a suffixed ID, which the restart cannot derive. */
+  #addSuffixes(): void {
+    const { taskId, options } = this.#attempt;
+    const findRecord = (id: string) => options.calls.failureTracker.findCaught(id) ?? options.calls.stored(id);
+    for (const [key, call] of this.#calls) {
+      if (call.kind !== "task") continue;
+      for (let slot = `${call.slot}+`; findRecord(`${taskId}/${slot}`); slot += "+") {
+        if (findRecord(`${taskId}/${slot}`)!.name === call.name) this.#calls.set(key, { ...call, slot });
+        this.#needsLog = true;
+      }
+    }
   }
 
   /** Later calls are now as unordered as after plain I/O, which a strict graph refuses. */

@@ -478,7 +478,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   #positionOf(kind: CallKind, slot: Slot, when: "now" | "first"): string {
     const { within, task } = this.options;
     const index = when === "now" ? slot : this.#firstSlot(kind, slot);
-    if (within) return `${within.attempt.#positionOf("task", within.slot, when)}.${index}`;
+    // The suffix of a task's ID is not part of its position.
+    if (within) return `${within.attempt.#positionOf("task", within.slot, when).replaceAll("+", "")}.${index}`;
     return task.isErrorHandler ? `~${index}` : String(index);
   }
 

@@ -25,6 +25,29 @@ describe.each(setups)("a subgraph that a retry restarts in $title", (setup) => {
     expect(await runTwice(subgraph, setup)).toEqual(Array(2).fill(["yes", "no"]));
   });
 
+  it("keeps the keys and answers of the calls that replaced a catch block's", async () => {
+    let payments = 0;
+    const outputs: unknown[] = [];
+    const inner = entrypoint({ name: "inner" }, (_input: unknown, ctx) => ctx.idempotencyUuid);
+    const graph = entrypoint({ name: "subgraph" }, async (_input: unknown, ctx) => {
+      try {
+        await ctx.task("pay", () => payments++ || Promise.reject(new Error("Offline")));
+      } catch (error) {
+        await ctx.task("alert", String, ctx.interrupt("Charge Ada again?"));
+        throw error;
+      }
+      return [
+        await ctx.task("ship", async () => [ctx.idempotencyUuid, await ctx.invoke(inner, {})]),
+        ctx.interrupt("Refund Bo?"),
+      ];
+    });
+    const program: Program = async (ctx) => {
+      if (outputs.push(await ctx.invoke(graph, {})) === 1) throw new Error("Try again");
+    };
+    expect((await runProgram(program, { ...setup, maxAttempts: 3 })).error).toBeUndefined();
+    expect(outputs).toEqual([[expect.anything(), "no"], outputs[0]]);
+  });
+
   it("keeps the answers of workers that share a queue", async () => {
     const subgraph: Program = async (ctx, { lookUp }) => {
       const queue = ["Ada", "Bo"];
