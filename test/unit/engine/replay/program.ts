@@ -60,6 +60,9 @@ export const setups: readonly (Setup & { readonly title: string })[] = [
   { title: "a strict node after install()", isStrict: true, isInstalledNode: true },
 ];
 
+/** Bun's stack traces show neither branches nor who awaits a call. docs/known-issues.md lists what follows from that. */
+export const lacksV8Traces = "Bun" in globalThis;
+
 const threadId = "thread";
 const maxQuestions = 20;
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { type Program, runProgram, setups } from "./program.ts";
+import { lacksV8Traces, type Program, runProgram, setups } from "./program.ts";
 
 describe.each(setups)("in $title", (setup) => {
   it.each(["first", "last"])("keeps a wait whose catch block does plain I/O, in the %s branch", async (place) => {
@@ -109,7 +109,7 @@ describe.each(setups)("in $title", (setup) => {
     expect(await runProgram(program, setup)).toMatchObject({ output: "fetched" });
   });
 
-  it.each(["alone", "in a branch", "in a task"])(
+  it.skipIf(lacksV8Traces).each(["alone", "in a branch", "in a task"])(
     "gives no trial to a caught wait that is awaited %s",
     async (place) => {
       const program: Program = async (ctx, { io, effect }) => {

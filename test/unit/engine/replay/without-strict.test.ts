@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { entrypoint } from "../../../../src/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
-import { inBranches, type Program, runProgram, setups } from "./program.ts";
+import { inBranches, lacksV8Traces, type Program, runProgram, setups } from "./program.ts";
 
 describe.each(setups.filter(({ isStrict }) => !isStrict))("in $title", (setup) => {
   describe.each<[string, Program]>([
@@ -111,28 +111,31 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("in $title", (setup) =
           return paid;
         });
 
-    it("gives tasks with distinct arguments their own results", async () => {
+    it.skipIf(lacksV8Traces)("gives tasks with distinct arguments their own results", async () => {
       expect(await runProgram(payAfter(100), setup)).toMatchObject({ output: ["Ada", "Bo"], effects: ["Ada", "Bo"] });
     });
 
-    it("fails if the stored call arrives only after its result was given away", async () => {
+    it.skipIf(lacksV8Traces)("fails if the stored call arrives only after its result was given away", async () => {
       const { error } = await runProgram(payAfter(5_000), setup);
       expect(error).toEqual(errorWith("FailedPrecondition", { reason: "replay-order-changed" }));
     });
   });
 
-  it("keeps the idempotency keys inside distinct subgraphs when the node is retried after plain I/O", async () => {
-    const program: Program = async (ctx, { lookUp, effect, execution }) => {
-      const pay = entrypoint("pay", (name: string, inner) => effect(`${name} ${inner.idempotencyKey}`));
-      await inBranches(async (name, branch) => {
-        await lookUp(branch);
-        await ctx.invoke(pay, name);
-      });
-      if (execution === 0) throw new Error("timeout");
-    };
-    const { effects } = await runProgram(program, { ...setup, maxAttempts: 2 });
-    expect(effects.slice(2).toSorted()).toEqual(effects.slice(0, 2));
-  });
+  it.skipIf(lacksV8Traces)(
+    "keeps the idempotency keys inside distinct subgraphs when the node is retried after plain I/O",
+    async () => {
+      const program: Program = async (ctx, { lookUp, effect, execution }) => {
+        const pay = entrypoint("pay", (name: string, inner) => effect(`${name} ${inner.idempotencyKey}`));
+        await inBranches(async (name, branch) => {
+          await lookUp(branch);
+          await ctx.invoke(pay, name);
+        });
+        if (execution === 0) throw new Error("timeout");
+      };
+      const { effects } = await runProgram(program, { ...setup, maxAttempts: 2 });
+      expect(effects.slice(2).toSorted()).toEqual(effects.slice(0, 2));
+    },
+  );
 
   describe("after a caught error, in branches that a stack trace does not show", () => {
     const payAfter =
@@ -174,18 +177,21 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("in $title", (setup) =
     expect(report.elapsedMs).toBeLessThan(3_000);
   });
 
-  it.each([20, 5_000])("keeps distinct tasks apart after a caught error and %i ms of plain I/O", async (slowMs) => {
-    const program: Program = async (ctx, { io, effect, execution }) => {
-      await ctx.task("try", () => Promise.reject(new Error("declined"))).catch(() => undefined);
-      const paid = await inBranches(async (name, branch) => {
-        await io(branch === Math.min(execution, 1) ? 10 : slowMs);
-        return await ctx.task("pay", effect, name);
-      });
-      ctx.interrupt("Done?");
-      return paid;
-    };
-    expect(await runProgram(program, setup)).toMatchObject({ output: ["Ada", "Bo"], effects: ["Ada", "Bo"] });
-  });
+  it.skipIf(lacksV8Traces).each([20, 5_000])(
+    "keeps distinct tasks apart after a caught error and %i ms of plain I/O",
+    async (slowMs) => {
+      const program: Program = async (ctx, { io, effect, execution }) => {
+        await ctx.task("try", () => Promise.reject(new Error("declined"))).catch(() => undefined);
+        const paid = await inBranches(async (name, branch) => {
+          await io(branch === Math.min(execution, 1) ? 10 : slowMs);
+          return await ctx.task("pay", effect, name);
+        });
+        ctx.interrupt("Done?");
+        return paid;
+      };
+      expect(await runProgram(program, setup)).toMatchObject({ output: ["Ada", "Bo"], effects: ["Ada", "Bo"] });
+    },
+  );
 });
 
 it.each([
@@ -200,16 +206,19 @@ it.each([
   expect(await runProgram(program, each)).toMatchObject({ output: each.keys, warnings: each.warnings });
 });
 
-it("gives the finally block of each branch its own result, whichever question is answered first", async () => {
-  const program: Program = (ctx, { effect }) =>
-    inBranches(async (name) => {
-      let released: string;
-      try {
-        await ctx.task("ask", () => ctx.interrupt(`Pay ${name}?`));
-      } finally {
-        released = await ctx.task("release", () => effect(name));
-      }
-      return released;
-    });
-  expect(await runProgram(program)).toMatchObject({ output: ["Ada", "Bo"], effects: ["Ada", "Bo"] });
-});
+it.skipIf(lacksV8Traces)(
+  "gives the finally block of each branch its own result, whichever question is answered first",
+  async () => {
+    const program: Program = (ctx, { effect }) =>
+      inBranches(async (name) => {
+        let released: string;
+        try {
+          await ctx.task("ask", () => ctx.interrupt(`Pay ${name}?`));
+        } finally {
+          released = await ctx.task("release", () => effect(name));
+        }
+        return released;
+      });
+    expect(await runProgram(program)).toMatchObject({ output: ["Ada", "Bo"], effects: ["Ada", "Bo"] });
+  },
+);
