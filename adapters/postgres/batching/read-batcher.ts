@@ -1,4 +1,5 @@
-/** Combines the reads that are requested together, as for a page of search results, into one statement. */
+/** Combines the reads of one event-loop turn, as for concurrent admissions or a page of search results, into one statement. */
+import { yieldToIo } from "../../host/server/yield-to-io.ts";
 import type { Parameter } from "../connection/retrying-client.ts";
 import { textArray } from "../sql/array-literals.ts";
 import type { Row } from "../sql/rows.ts";
@@ -29,7 +30,7 @@ export class ReadBatcher {
   async read(...parameters: readonly string[]): Promise<readonly Row[]> {
     if (!this.#open || this.#open.reads.length === maxReads) {
       const reads: string[][] = [];
-      this.#open = { reads, rows: Promise.resolve().then(() => this.#send(reads)) };
+      this.#open = { reads, rows: yieldToIo().then(() => this.#send(reads)) };
     }
     const batch = this.#open;
     const position = batch.reads.push(parameters);

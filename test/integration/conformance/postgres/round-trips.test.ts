@@ -69,6 +69,18 @@ test("P18, P19: a batch of commits, writes or renewals for 100 threads takes one
   ]);
 });
 
+test("P19: reads in different microtasks of one event-loop turn take one round trip", async () => {
+  const read = async () => {
+    const reads: Promise<unknown>[] = [];
+    for (let thread = 0; thread < 10; thread++) {
+      reads.push(saver.getDocument(`held/${thread}`));
+      await Promise.resolve();
+    }
+    await Promise.all(reads);
+  };
+  expect(await countRoundTrips(read)).toBe(1);
+});
+
 test("P19: a claim, an update and a read take one round trip each", async () => {
   const { runId, threadId } = await admitAndClaim(saver);
   const record = await requireRun(saver, runId);
