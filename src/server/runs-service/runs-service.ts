@@ -166,7 +166,9 @@ export class RunsService implements RunsApi {
       ports,
       zones: async () => [...(documents.zones?.keys() ?? new Set(["", (await documents.identity()).zone]))],
       prepareTick: async (schedule, tickId) => {
-        const markers = await readDeletionMarkers(documents, schedule, tickId, ports);
+        const markers = await readDeletionMarkers(documents, schedule, tickId, ports, () =>
+          this.#schedules.expireMarkersNow(),
+        );
         if (!markers) return undefined;
         return async (request) => {
           // The schedule only has to advance.

@@ -45,7 +45,7 @@ export interface SchedulesOptions {
   readonly zones?: () => Promise<readonly string[]>;
   /** Returns the function that submits a due run in place of `runs.submit`, or undefined to skip the tick. */
   readonly prepareTick?: (schedule: StoredDocument, tickId: string) => Promise<SubmitTick | undefined>;
-  /** Deletes the expired markers of ticks. It is called hourly, except on a server, whose cleanup job does that. */
+  /** Deletes the expired markers of ticks. It is called hourly. */
   readonly expireMarkers?: () => Promise<void>;
   /** May throw to reject a valid schedule before it is stored. */
   readonly beforePut?: (schedule: ScheduleView) => Promise<void>;
@@ -93,13 +93,19 @@ export class Schedules implements BackgroundJob {
   start(role: ProcessRole = "server"): void {
     this.#recordsRejections ||= role === "server";
     this.#due.start();
-    if (role === "server") void this.#markerExpiry.close();
-    else this.#markerExpiry.start(jobIntervalsMs.cleanup);
+    this.#markerExpiry.start(jobIntervalsMs.cleanup);
+  }
+
+  /** Starts the hourly sweep early, because this process may not live for an hour. */
+  expireMarkersNow(): void {
+    this.#markerExpiry.pollNow();
   }
 
   async close(): Promise<void> {
     this.#repair.close();
-    await Promise.all([this.#due.close(), this.#markerExpiry.close()]);
+    // A tick in progress may still start a sweep.
+    await this.#due.close();
+    await this.#markerExpiry.close();
   }
 
   /** Creates or replaces a schedule. Throws `InvalidArgument` for an invalid field. */

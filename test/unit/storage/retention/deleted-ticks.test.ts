@@ -141,3 +141,33 @@ test.each(["application", "recovery", "server"] as const)("markers expire in the
   await cluster.advance(3_700_000);
   expect(await listMarkers()).toEqual([]);
 });
+
+test.each(["recovery", "server"] as const)("markers expire if each %s process lives for seconds", async (role) => {
+  const cluster = new TestCluster(stepsGraph(() => {}));
+  await cluster.addWorker("w0");
+  const saver = new MemorySaver({ store: cluster.world.store });
+  const listMarkers = async () =>
+    (await saver.listDocuments({ prefix: "unscheduled/", limit: 9 })).filter(({ key }) => key.endsWith("-started"));
+  /** Fires one tick in a new process, and returns whether that process searched for expired markers. */
+  const fireAt = async (atMs: number) => {
+    const { coordinator, proc } = cluster.addCoordinator();
+    const { clock } = coordinator.ports;
+    const wallMs = clock.wallMs.bind(clock);
+    vi.spyOn(clock, "wallMs").mockImplementation(() => wallMs() + atMs);
+    const list = vi.spyOn(coordinator.saver, "listDocuments");
+    const runs = new RunsService(coordinator);
+    runs.startBackgroundJobs(role);
+    await cluster.settle(runs.putSchedule({ scheduleId: "s", atMs, run: { graph: "steps" } }));
+    await cluster.advance(5_000);
+    proc.kill();
+    return list.mock.calls.some(([{ prefix }]) => prefix === "unscheduled/");
+  };
+  await fireAt(0);
+  const old = await listMarkers();
+  expect(old).toHaveLength(1);
+
+  const laterMs = 2 * 86_400_000;
+  expect([await fireAt(laterMs), await fireAt(laterMs + 60_000)]).toEqual([true, false]);
+  expect(await listMarkers()).toHaveLength(2);
+  expect(await listMarkers()).not.toContainEqual(old[0]);
+});
