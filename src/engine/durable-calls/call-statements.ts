@@ -33,8 +33,7 @@ export function encodeStatements(trace: Error): string {
 
 function encodeFrame(frame: RuntimeFrame): string {
   processId ??= crypto.randomUUID();
-  // Evaluated code has no file, and may change at any time.
-  const script = frame.getScriptHash?.() || hash(processId + (frame.getFileName() || crypto.randomUUID()));
+  const script = frame.getScriptHash?.() || hash(processId + (frame.getScriptId?.() || crypto.randomUUID()));
   const name = frame.getFunctionName();
   const firstLine = frame.getEnclosingLineNumber?.();
   const start = firstLine && `${firstLine}:${frame.getEnclosingColumnNumber?.()}`;

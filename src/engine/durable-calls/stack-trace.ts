@@ -8,27 +8,46 @@ export interface RuntimeFrame {
   getEnclosingLineNumber?(): number | null;
   getEnclosingColumnNumber?(): number | null;
   getScriptHash?(): string | null;
+  /** Bun numbers the scripts of a process. */
+  getScriptId?(): number;
   isAsync?(): boolean;
   getPromiseIndex?(): number | null;
 }
 
-/** The runtime builds the frames only when they are first read, which is the expensive part. */
+let isV8: boolean | undefined;
+
+/** V8 builds the frames only when they are first read. Bun drops unread frames in a garbage collection. */
 export function captureTrace(frameLimit: number): Error {
-  return withErrorSetting("stackTraceLimit", frameLimit, () => new Error());
+  const limit = replaceErrorSetting("stackTraceLimit", frameLimit);
+  const trace = new Error();
+  replaceErrorSetting("stackTraceLimit", limit);
+  isV8 ||= readAllFrames(trace)[0]?.getEnclosingLineNumber !== undefined;
+  return trace;
 }
 
-/**
- * Returns the frames up to the start of the node or task. The text of a trace would not do, because source map tools leave out
- * which frames are suspended.
- */
+/** Whether traces show the members of `Promise.all` and who awaits a callback. Bun has V8's API, but shows neither. */
+export function tracesShowBranches(): boolean {
+  if (isV8 === undefined) captureTrace(1);
+  return isV8!;
+}
+
+/** The text of a trace would not do, because source map tools leave out which frames are suspended. */
+export function readAllFrames(trace: Error): readonly RuntimeFrame[] {
+  const prepare = replaceErrorSetting("prepareStackTrace", (_error: Error, frames: unknown) => frames);
+  const stack: unknown = trace.stack;
+  replaceErrorSetting("prepareStackTrace", prepare);
+  return Array.isArray(stack) ? stack : [];
+}
+
+/** Returns the frames up to the start of the node or task. */
 export function readFrames(trace: Error): readonly RuntimeFrame[] {
-  const keepFrames = (_error: Error, frames: unknown) => frames;
-  const stack: unknown = withErrorSetting("prepareStackTrace", keepFrames, () => trace.stack);
-  const frames: RuntimeFrame[] = Array.isArray(stack) ? stack : [];
-  const start = frames.findIndex((frame) => frame.getFunctionName() === "runSuspendable");
-  return frames
-    .slice(0, start < 0 ? undefined : start)
-    .filter((frame) => !/^(node|ext):/.test(frame.getFileName() ?? ""));
+  const frames: RuntimeFrame[] = [];
+  for (const frame of readAllFrames(trace)) {
+    const name = frame.getFunctionName();
+    if (name === "runSuspendable") break;
+    if (name !== "awaitAttemptFunction" && !/^(node|ext):/.test(frame.getFileName() ?? "")) frames.push(frame);
+  }
+  return frames;
 }
 
 /** Lists the members of `Promise.all`, `allSettled` or `any` that a trace passes through, innermost first. */
@@ -39,12 +58,9 @@ export function branchOf(frames: readonly RuntimeFrame[]): string {
     .join("");
 }
 
-function withErrorSetting<T>(name: string, value: unknown, run: () => T): T {
+/** Returns the previous value. */
+function replaceErrorSetting(name: string, value: unknown): unknown {
   const before: unknown = Reflect.get(Error, name);
   Reflect.set(Error, name, value);
-  try {
-    return run();
-  } finally {
-    Reflect.set(Error, name, before);
-  }
+  return before;
 }

@@ -206,7 +206,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   }
 
   onUncertainRepeat(name: string): void {
-    this.#problems.failOrWarn("replay-after-failure", { kind: "task", name });
+    if (!this.sequencer.isOver) this.#problems.failOrWarn("replay-after-failure", { kind: "task", name });
   }
 
   onStart(): void {
@@ -268,7 +268,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** Only the matcher uses the answer, so an attempt without plain I/O saves the stack trace. */
   #isOutsideBranches(): boolean {
     const { timing, runningChildren } = this.#attempt;
-    return timing.hasPlainIo && runningChildren === 0 && !new CallSite().isInBranch;
+    return timing.hasPlainIo && runningChildren === 0 && !new CallSite().mayBeInBranch;
   }
 
   #onCall(): void {

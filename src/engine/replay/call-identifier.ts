@@ -179,7 +179,7 @@ export class CallIdentifier {
     const { taskId, failureCount, options } = this.#attempt;
     const [first, current] = [`${taskId}/subgraphs-0`, `${taskId}/subgraphs-${failureCount}`];
     if (failureCount === 0 || options.calls.signaturesOf(current).indexByKey.size > 0) return current;
-    return this.#attempt.timing.hasPlainIo && new CallSite().isInBranch ? first : current;
+    return this.#attempt.timing.hasPlainIo && new CallSite().mayBeInBranch ? first : current;
   }
 
   #matcherFor({ kind }: Call): CallMatcher | undefined {

@@ -50,6 +50,8 @@ interface Call extends CallSignature {
   readonly batch: Batch;
   /** Whether the call comes from one of several concurrent branches. Checked only if it differs from the stored call. */
   readonly isInBranch: boolean;
+  /** Also set if the runtime does not show branches. That is enough to hold a call, but not to move or fail it. */
+  readonly mayBeInBranch: boolean;
 }
 
 /** Calls that were made synchronously, as by `items.map`. */
@@ -98,9 +100,11 @@ export class CallMatcher {
     const { key } = created;
     if (!key) this.#checkKeylessCall(name);
     const storedIndex = key ? this.#findIndex(key) : undefined;
-    const isInBranch = key !== undefined && this.#dependsOnBranch(storedIndex) && new CallSite().isInBranch;
+    const site = key !== undefined && this.#dependsOnBranch(storedIndex) ? new CallSite() : undefined;
+    const { isInBranch = false, mayBeInBranch = false } = site ?? {};
     const signature = { ...this.#toStoredSignature(created, isInBranch), turn };
-    const call = { ...created, name, storedIndex, isFirstAfterIo, isInBranch, batch: this.#joinBatch(storedIndex) };
+    const batch = this.#joinBatch(storedIndex);
+    const call = { ...created, name, storedIndex, isFirstAfterIo, isInBranch, mayBeInBranch, batch };
     // A first call that has waited for its position is no longer the first.
     const timed = () =>
       isFirstAfterIo && this.#sequence.nextIndex() > 0 ? { ...signature, timing: "delayed" as const } : signature;
@@ -307,7 +311,7 @@ export class CallMatcher {
     return this.#attempt.options.scope.waits?.hasAwaitedChildren === true;
   }
 
-  #isEarly({ key, storedIndex, isFirstAfterIo, isInBranch, batch }: Call): boolean {
+  #isEarly({ key, storedIndex, isFirstAfterIo, mayBeInBranch, batch }: Call): boolean {
     if (this.#hasTimedOut) return false;
     const mayHaveOvertaken = this.mayBeReordered || isFirstAfterIo;
     if (storedIndex === undefined) {
@@ -315,7 +319,7 @@ export class CallMatcher {
       const { scope, retryAttempt } = this.#attempt.options;
       const wasCutShort = this.#wasSuspended || scope.attempt > 1 || retryAttempt > 1;
       if (this.#expected?.key === undefined) return false;
-      if (isInBranch && this.#hasPlainIo && this.#mayHaveCutOffBranch) return true;
+      if (mayBeInBranch && this.#hasPlainIo && this.#mayHaveCutOffBranch) return true;
       return (wasCutShort && mayHaveOvertaken) || this.#hasUnfinishedAhead;
     }
     if (storedIndex <= this.#sequence.nextIndex() || this.#expected?.key === key) return false;
@@ -375,7 +379,9 @@ export class CallMatcher {
   #findNext(): Call | undefined {
     const held = [...this.#held.keys()];
     const expected = this.#expected;
-    const due = held.find(({ isInBranch, storedIndex }) => isInBranch && storedIndex === this.#sequence.nextIndex());
+    const due = held.find(
+      ({ mayBeInBranch, storedIndex }) => mayBeInBranch && storedIndex === this.#sequence.nextIndex(),
+    );
     if (due && (this.#hasTimedOut || held[0]!.storedIndex === undefined) && due.batch !== held[0]!.batch) return due;
     if (!this.mayBeReordered) return this.#isEarly(held[0]!) ? undefined : held[0];
     if (this.#hasTimedOut || !expected) return held.find((call) => !this.#isEarly(call));

@@ -29,8 +29,8 @@ export interface OriginComparison {
   readonly hasOtherCallers?: boolean;
 }
 
-/** Every attempt with a call pays for this trace, so it ends a few frames beyond the ten or eleven of the engine. */
-const firstSiteFrames = 15;
+/** Every attempt with a call pays for this trace, so it ends a few frames beyond the eight or nine of the engine. */
+const firstSiteFrames = 13;
 
 export class CallOrigins {
   readonly #attempt: TaskAttempt;

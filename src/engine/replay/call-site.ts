@@ -4,7 +4,14 @@
  */
 import { hash } from "../../util/string-hash.ts";
 import type { CodePath } from "../durable-calls/calls-after-failures.ts";
-import { branchOf, captureTrace, type RuntimeFrame, readFrames } from "../durable-calls/stack-trace.ts";
+import {
+  branchOf,
+  captureTrace,
+  type RuntimeFrame,
+  readAllFrames,
+  readFrames,
+  tracesShowBranches,
+} from "../durable-calls/stack-trace.ts";
 
 /** A hash of the function's name and file, and a position. A frame that is suspended at an `await` has no column. */
 export type Frame = readonly [label: string, line: number, column?: number];
@@ -23,6 +30,16 @@ export class CallSite {
     return readFrames(this.#error).some((frame) => typeof frame.getPromiseIndex?.() === "number");
   }
 
+  get mayBeInBranch(): boolean {
+    return !tracesShowBranches() || this.isInBranch;
+  }
+
+  /** Whether the trace ends at a `Promise.all`, as it does once another member has rejected it. */
+  get isInAbandonedBranch(): boolean {
+    const outermost = readAllFrames(this.#error).at(-1);
+    return typeof outermost?.getPromiseIndex?.() === "number" && outermost.getFunctionName() === "all";
+  }
+
   /** Whether a chain of `await`s leads to a function that `traceAwaiters` has marked. `Promise.any` can end without any one member. */
   get reachesMarker(): boolean {
     const names = readFrames(this.#error).map((frame) => frame.getFunctionName());
@@ -31,6 +48,10 @@ export class CallSite {
 
   /** Given the awaiters of a call and its own trace, finds out whether the code that made it waits for it. See `CodePath.branch`. */
   findBranchOf(trace: Error): NonNullable<CodePath["branch"]> {
+    if (!tracesShowBranches()) {
+      const isComplete = readAllFrames(trace).some((frame) => frame.getFunctionName() === "awaitAttemptFunction");
+      return isComplete ? "failed" : "unknown";
+    }
     const [awaiters, callers] = [readFrames(this.#error), readFrames(trace)];
     const [branch, callerBranch] = [branchOf(awaiters), branchOf(callers)];
     const outermost = callers.at(-1);

@@ -10,7 +10,7 @@
  */
 import { hashArguments } from "../durable-calls/call-signature.ts";
 import type { CodePath } from "../durable-calls/calls-after-failures.ts";
-import { branchOf, readFrames } from "../durable-calls/stack-trace.ts";
+import { branchOf, readFrames, tracesShowBranches } from "../durable-calls/stack-trace.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
 import { StoredList } from "./stored-list.ts";
@@ -117,7 +117,10 @@ export class DisplacedTasks {
   /** Without arguments, nothing shows which branch now makes a call that followed a passed task. */
   #checkDistinct(call: Call, task: EarlierTask): void {
     const { turn = "" } = task;
-    if (!this.#isInTurn(task) && isFromOtherBranch(call, task)) this.#problems.failOrWarn("replay-after-failure", call);
+    const mayBeOther = tracesShowBranches()
+      ? isFromOtherBranch(call, task)
+      : call.args.length === 0 && task.path?.branch === "failed";
+    if (!this.#isInTurn(task) && mayBeOther) this.#problems.failOrWarn("replay-after-failure", call);
     const followsPassedTask = this.#passed.has(Number(/^task(\d+)$/.exec(turn)?.[1]));
     if (followsPassedTask && call.args.length === 0) this.#problems.fail("replay-order-changed", call);
   }

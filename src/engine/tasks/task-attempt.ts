@@ -541,13 +541,19 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
       this.#reject = reject;
       if (early) return finish(early);
       // The function may have returned a nested call's own promise, which notes who waits for it.
-      this.functionEnd = this.#execute(() =>
-        (result as Promise<unknown>).then(
-          (value) => onSettled({ value }),
-          (thrown: unknown) => onSettled({ thrown }),
-        ),
-      );
+      this.functionEnd = this.#execute(() => this.awaitAttemptFunction(result, onSettled));
     });
+  }
+
+  /** Bun's stack traces follow an `await`, but not a `then`. Their readers know this method by its name. */
+  async awaitAttemptFunction(result: unknown, onSettled: (outcome: Outcome) => void): Promise<void> {
+    let outcome: Outcome;
+    try {
+      outcome = { value: await result };
+    } catch (thrown) {
+      outcome = { thrown };
+    }
+    onSettled(outcome);
   }
 
   #execute<T>(run: () => T): T {

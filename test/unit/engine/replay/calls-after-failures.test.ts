@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { AgentmaticError, entrypoint, MemorySaver, type NodeRunContext } from "../../../../src/mod.ts";
-import { inBranches, lacksV8Traces, type Outside, runProgram, setups } from "./program.ts";
+import { inBranches, type Outside, runProgram, setups } from "./program.ts";
 
 type Mail = (text: string) => Promise<unknown>;
 
@@ -42,7 +42,7 @@ describe.each(setups)("a retry of $title", (given) => {
   const setup = { ...given, maxAttempts: 3 };
 
   describe.each(Object.entries(payments))("after a failed %s", (_payment, payment) => {
-    it.skipIf(lacksV8Traces).each(Object.entries(mailers))("tells the calls of a %s apart", async (_mailer, mailer) => {
+    it.each(Object.entries(mailers))("tells the calls of a %s apart", async (_mailer, mailer) => {
       for (const [errors, last] of [
         [["Offline"], "paid"],
         [["Offline", "Offline"], "paid"],
@@ -169,7 +169,7 @@ describe.each(setups)("a retry of $title", (given) => {
     expect(report.output).toBe("paid");
   });
 
-  it.skipIf(lacksV8Traces)("runs a finally block's task once", async () => {
+  it("runs a finally block's task once", async () => {
     const charge = failing("Offline");
     const report = await runProgram(async (ctx, { effect }) => {
       try {
@@ -250,12 +250,12 @@ describe("a strict run that is retried after a deploy", () => {
     return { sent, reason: AgentmaticError.is(error) ? error.details.reason : undefined };
   }
 
-  it.skipIf(lacksV8Traces)("keeps a task whose code has only moved", async () => {
+  it("keeps a task whose code has only moved", async () => {
     const body = `try { await ctx.task("pay", pay); } finally { await ctx.task("mail", () => send("done")); }`;
     expect(await retryAfterEdit(body)).toEqual({ sent: ["done"] });
   });
 
-  it.skipIf(lacksV8Traces)("refuses a task that may be another one", async () => {
+  it("refuses a task that may be another one", async () => {
     const body = `const mail = (text) => ctx.task("mail", () => send(text));
       try { await ctx.task("pay", pay); } catch (error) { await mail("failed"); throw error; }
       await mail("paid");`;

@@ -111,31 +111,29 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("in $title", (setup) =
           return paid;
         });
 
-    it.skipIf(lacksV8Traces)("gives tasks with distinct arguments their own results", async () => {
+    it("gives tasks with distinct arguments their own results", async () => {
       expect(await runProgram(payAfter(100), setup)).toMatchObject({ output: ["Ada", "Bo"], effects: ["Ada", "Bo"] });
     });
 
-    it.skipIf(lacksV8Traces)("fails if the stored call arrives only after its result was given away", async () => {
-      const { error } = await runProgram(payAfter(5_000), setup);
-      expect(error).toEqual(errorWith("FailedPrecondition", { reason: "replay-order-changed" }));
+    it("reports a stored call that arrives only after its result was given away", async () => {
+      const { error, warnings } = await runProgram(payAfter(5_000), setup);
+      if (lacksV8Traces) expect(warnings).toContain("replay-order-changed");
+      else expect(error).toEqual(errorWith("FailedPrecondition", { reason: "replay-order-changed" }));
     });
   });
 
-  it.skipIf(lacksV8Traces)(
-    "keeps the idempotency keys inside distinct subgraphs when the node is retried after plain I/O",
-    async () => {
-      const program: Program = async (ctx, { lookUp, effect, execution }) => {
-        const pay = entrypoint("pay", (name: string, inner) => effect(`${name} ${inner.idempotencyKey}`));
-        await inBranches(async (name, branch) => {
-          await lookUp(branch);
-          await ctx.invoke(pay, name);
-        });
-        if (execution === 0) throw new Error("timeout");
-      };
-      const { effects } = await runProgram(program, { ...setup, maxAttempts: 2 });
-      expect(effects.slice(2).toSorted()).toEqual(effects.slice(0, 2));
-    },
-  );
+  it("keeps the idempotency keys inside distinct subgraphs when the node is retried after plain I/O", async () => {
+    const program: Program = async (ctx, { lookUp, effect, execution }) => {
+      const pay = entrypoint("pay", (name: string, inner) => effect(`${name} ${inner.idempotencyKey}`));
+      await inBranches(async (name, branch) => {
+        await lookUp(branch);
+        await ctx.invoke(pay, name);
+      });
+      if (execution === 0) throw new Error("timeout");
+    };
+    const { effects } = await runProgram(program, { ...setup, maxAttempts: 2 });
+    expect(effects.slice(2).toSorted()).toEqual(effects.slice(0, 2));
+  });
 
   describe("after a caught error, in branches that a stack trace does not show", () => {
     const payAfter =
@@ -177,7 +175,7 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("in $title", (setup) =
     expect(report.elapsedMs).toBeLessThan(3_000);
   });
 
-  it.skipIf(lacksV8Traces).each([20, 5_000])(
+  it.each(lacksV8Traces ? [20] : [20, 5_000])(
     "keeps distinct tasks apart after a caught error and %i ms of plain I/O",
     async (slowMs) => {
       const program: Program = async (ctx, { io, effect, execution }) => {
