@@ -55,7 +55,7 @@ export interface AsyncContext {
   get(): unknown;
   /** Keeps `error` from ending the process as an unhandled rejection. It is thrown into code whose node has stopped. */
   allowUnhandled?(error: Error): void;
-  /** Whether the stack shows that `Promise.all` or its like awaits the running code, or the function that `functionEnd` follows. */
+  /** Whether the stack shows that the function which `functionEnd` follows awaits the running code, or a rejected `Promise.all` did. */
   isAwaited?(functionEnd: Promise<unknown> | undefined): boolean;
 }
 

@@ -6,5 +6,5 @@ export function isAwaited(functionEnd: Promise<unknown> | undefined): boolean {
   // This marks the function, so that the trace below can reach it.
   traceAwaiters(ignore, functionEnd, ignore);
   const site = new CallSite();
-  return site.isInBranch || site.reachesMarker;
+  return site.isInAbandonedBranch || site.reachesMarker;
 }

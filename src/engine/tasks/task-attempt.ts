@@ -490,6 +490,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     this.runningChildren++;
     const onSettled = () => {
       this.runningChildren--;
+      // A limiter now starts its next job, which is still this attempt's work (`isOwnCall`).
+      if (this.root.calledGraphs && this.isOver) this.timing.extendTurn();
       this.onChildSettled?.();
     };
     work.then(onSettled, onSettled);

@@ -45,6 +45,8 @@ export async function refuseCutOffCall(parent: NodeContext, graph: string): Prom
   await new Promise<void>((resolve) => ports.timers.after(0, resolve));
   const text = `graph "${graph}": not started, because its caller "${node}" has paused, failed, timed out or been cancelled, and makes the call again if it is resumed or retried. For an independent run, pass a threadId; in a queue that runs share, pass ctx`;
   const error = new AgentmaticError("Cancelled", text, { details: { reason: "caller-stopped", graph, node } });
+  // A limiter's next job follows in this turn, and is refused too.
+  taskAttempt.timing.extendTurn();
   asyncContext()?.allowUnhandled?.(error);
   throw error;
 }

@@ -50,9 +50,12 @@ export function findParentContext(
   return undefined;
 }
 
-/** Whether the current call is evidently the attempt's own work. A timer or a shared queue inherits its async context too. */
+/**
+ * Whether the current call is evidently the attempt's own work. A timer or a shared queue inherits its async context too, but
+ * unlike a limiter's next job, it makes its call after plain I/O.
+ */
 function isOwnCall(attempt: TaskAttempt, plan: Plan): boolean {
-  if (attempt.isExecuting || attempt.root.calledGraphs?.has(plan)) return true;
+  if (attempt.isExecuting || (attempt.timing.turnEnd && attempt.root.calledGraphs?.has(plan))) return true;
   return asyncContext()?.isAwaited?.(attempt.functionEnd) === true;
 }
 

@@ -114,11 +114,25 @@ describe.each([true, false])("with a store: %s", (isStored) => {
     expect(await callLate(scenario, () => echo.invoke("ran"), isStored, false)).toBe("ran");
   });
 
-  it.each<Case>([
-    ["the node", leaveAnd(() => echo.invoke("first").then(fail))],
-    ["its task", leaveAnd(({ ctx }) => ctx.task("t", () => echo.invoke("first")).then(fail))],
-  ])("without strict, refuses a graph that %s has invoked", async (...scenario) => {
-    await expect(callLate(scenario, () => echo.invoke("ran"), isStored, false)).rejects.toMatchObject(refused);
+  it("without strict, keeps serving a queue that has run a job for the node", async () => {
+    const node = leaveAnd(() => echo.invoke("first").then(fail));
+    const runBatch = async () => await Promise.all(["a", "b"].map(async (job) => await echo.invoke(await job)));
+    expect(await callLate(["", node], runBatch, isStored, false)).toEqual(["a", "b"]);
+  });
+
+  it("without strict, refuses the remaining jobs of a limiter", async () => {
+    const limit = createLimiter();
+    const started: string[] = [];
+    const node = ({ cancel }: Scene) => {
+      const pay = entrypoint("pay", (who: string) => {
+        started.push(who);
+        cancel();
+      });
+      return Promise.all(["a", "b", "c"].map((who) => limit(() => pay.invoke(who))));
+    };
+    await callLate(["", node], never, isStored, false);
+    await limit(settle);
+    expect(started).toEqual(["a"]);
   });
 
   it.each(["node", "branch"])("without strict, refuses a call that a %s awaits, and later ones", async (awaiter) => {
@@ -193,12 +207,12 @@ function createLimiter() {
   };
 }
 
-it("pays each customer once, as the run's user, through a shared limiter and a pause", async () => {
+it("under strict, pays each customer once, as the run's user, through a shared limiter and a pause", async () => {
   const paid: string[] = [];
   const limit = createLimiter();
   const lookup = Promise.withResolvers<void>();
   const pay = entrypoint("pay", (who: string, ctx) => paid.push(`${who} ${ctx.threadId} ${ctx.user}`));
-  const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (_: number, ctx) => {
+  const graph = entrypoint({ name: "g", checkpointer: new MemorySaver(), replay: "strict" }, async (_: number, ctx) => {
     await pay.invoke("first");
     const payments = ["a", "b"].map((who) => limit(() => lookup.promise.then(() => pay.invoke(who))));
     ctx.interrupt("Continue?");
@@ -212,10 +226,9 @@ it("pays each customer once, as the run's user, through a shared limiter and a p
   expect(paid).toEqual(["first t eve", "a t eve", "b t eve"]);
 });
 
-it("wakes a suspended parent for its call, and frees a shared limiter", async () => {
+it("wakes a suspended parent for its call", async () => {
   const ports = virtualPorts();
   const delay = (ms: number) => new Promise<void>((resolve) => ports.timers.after(ms, resolve));
-  const limit = createLimiter();
   const paid: string[] = [];
   let executions = 0;
   const pay = entrypoint("pay", (_: number, ctx) => paid.push(ctx.threadId));
@@ -227,7 +240,7 @@ it("wakes a suspended parent for its call, and frees a shared limiter", async ()
   const graph = entrypoint({ name: "g", checkpointer: new MemorySaver(), ports }, async (_: number, ctx) => {
     executions++;
     await pay.invoke(0);
-    await Promise.allSettled([ctx.runChild(child, 1), limit(() => delay(20_000).then(() => pay.invoke(1)))]);
+    await Promise.allSettled([ctx.runChild(child, 1), delay(20_000).then(() => pay.invoke(1))]);
   });
   const result = graph.invoke(1, { threadId: "t" });
   await started.promise;
