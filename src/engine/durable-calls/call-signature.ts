@@ -1,12 +1,13 @@
 /** What is stored with a durable call, so that a replay can recognize it. */
 import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { CallHistory } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hash } from "../../util/string-hash.ts";
 import type { PrecedingFailure } from "./calls-after-failures.ts";
 
 /** A `delayed` call followed plain I/O, an `overlapping` one began while another was running, and a `concurrent` one did both. */
 export type CallTiming = "delayed" | "overlapping" | "concurrent";
 
-export interface CallSignature {
+export interface CallSignature extends CallHistory {
   /** A hash of the sequence, name and arguments, numbered among equal calls. Absent without serializable arguments. */
   readonly key?: string;
   /** The ID of a caught failure. If a retry does not repeat that failure, `key` no longer applies. */

@@ -18,7 +18,8 @@ export interface Statement {
 /** Where the runtime has no hash of a file, its code is known to be unchanged only within one process. */
 let processId: string | undefined;
 
-export function encodeStatements(trace: Error): string {
+/** Returns the frames of the code that made a call. */
+export function readCallerFrames(trace: Error): RuntimeFrame[] {
   const frames = readFrames(trace);
   // Methods keep their names in a minified bundle.
   const engine = frames.findIndex((frame) =>
@@ -26,26 +27,36 @@ export function encodeStatements(trace: Error): string {
   );
   return frames
     .slice(engine + 1)
-    .filter((frame) => frame.getLineNumber() && frame.getFunctionName() !== "awaitTracedFunction")
-    .map(encodeFrame)
-    .join(" ");
+    .filter((frame) => frame.getLineNumber() && frame.getFunctionName() !== "awaitTracedFunction");
 }
 
-function encodeFrame(frame: RuntimeFrame): string {
+export function describeFrame(frame: RuntimeFrame): Statement {
   processId ??= crypto.randomUUID();
   const script = frame.getScriptHash?.() || hash(processId + (frame.getScriptId?.() || crypto.randomUUID()));
   const name = frame.getFunctionName();
   const firstLine = frame.getEnclosingLineNumber?.();
-  const start = firstLine && `${firstLine}:${frame.getEnclosingColumnNumber?.()}`;
-  const state = frame.isAsync?.() ? "s" : "";
-  return [
-    script.slice(0, 8),
-    name && hash(name).slice(0, 4),
-    start,
-    frame.getLineNumber(),
-    frame.getColumnNumber(),
-    state,
-  ].join();
+  return {
+    script: script.slice(0, 8),
+    name: name ? hash(name).slice(0, 4) : "",
+    start: firstLine ? `${firstLine}:${frame.getEnclosingColumnNumber?.()}` : "",
+    line: String(frame.getLineNumber()),
+    column: String(frame.getColumnNumber()),
+    isSuspended: frame.isAsync?.() === true,
+  };
+}
+
+export function encodeStatements(trace: Error): string {
+  return readCallerFrames(trace)
+    .map(describeFrame)
+    .map(({ script, name, start, line, column, isSuspended }) => [
+      script,
+      name,
+      start,
+      line,
+      column,
+      isSuspended ? "s" : "",
+    ])
+    .join(" ");
 }
 
 export function decodeStatements(text: string): Statement[] {

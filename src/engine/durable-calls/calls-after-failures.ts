@@ -16,6 +16,7 @@ import {
   isSameStatement,
   type Statement,
 } from "./call-statements.ts";
+import { identifyFunction } from "./function-identity.ts";
 import { branchOf, captureTrace, readFrames } from "./stack-trace.ts";
 
 export interface CodePath {
@@ -30,6 +31,8 @@ export interface CodePath {
   branch?: "failed" | "callback" | "unknown";
   /** A hash of the source of the task's function. */
   readonly source: string;
+  /** See `identifyFunction`. */
+  readonly functionId?: string;
   /** See `branchOf`. */
   readonly members: string;
   /** See `encodeStatements`. */
@@ -73,8 +76,10 @@ export class CallCode {
     this.#run = run;
     const occurrence = failures.currentOccurrence ?? failures.lastOccurrence;
     if (!occurrence) return;
+    const functionId = identifyFunction(run);
     this.path = {
       occurrence,
+      ...(functionId && { functionId }),
       ...(failures.currentOccurrence && { branch: "unknown" as const }),
       source: hash(String(run)),
       members: branchOf(readFrames(this.trace)),
@@ -82,18 +87,27 @@ export class CallCode {
     };
   }
 
-  /** @param hasEqualArguments Whether both are tasks with the same arguments, and at least one. */
+  /** @param hasEqualArguments Whether both have the same arguments, and these are all that could tell them apart. */
   compare(stored: CodePath, hasEqualArguments = false): Comparison {
     return this.#failures.hasOccurred(stored.occurrence) ? "replayed" : this.compareCode(stored, hasEqualArguments);
   }
 
   compareCode(stored: CodePath, hasEqualArguments: boolean): Comparison {
-    const hasOtherSource = stored.source !== hash(String(this.#run));
+    const hasOtherSource = this.hasOtherSource(stored);
     const comparison = compareStatements(decodeStatements(this.#encode()), stored, hasOtherSource);
     if (!hasEqualArguments) return comparison;
     if (hasOtherSource) return comparison === "unproven" ? "same" : comparison;
     // A program may make one call on both paths, and rely on its running once.
     return comparison === "other" ? "unknown" : "same";
+  }
+
+  hasOtherSource(stored: CodePath): boolean {
+    return stored.source !== hash(String(this.#run));
+  }
+
+  /** Whether a task's arguments say what it does. Those of a closure without any do not. */
+  isDescribedBy(args: readonly unknown[], { functionId }: CodePath): boolean {
+    return args.length > 0 || (functionId !== undefined && functionId === identifyFunction(this.#run));
   }
 
   #encode(): string {

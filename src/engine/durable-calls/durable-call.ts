@@ -10,7 +10,7 @@ import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { applyPolicies } from "../tasks/apply-policies.ts";
-import type { Slot } from "../tasks/call-types.ts";
+import type { RetryProblem, Slot } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import { runInTaskContext } from "../tasks/current-attempt.ts";
 import type { ContextTask, DurableCalls, IdentifiedCall, TaskAttempt } from "../tasks/task-attempt.ts";
@@ -251,18 +251,24 @@ class DurableCall {
     // The mismatch is then reported, because a new ID would repeat a finished task.
     if (earlier.name !== name && failed.endsWith(childFailureSuffix) && this.#isStoredAhead()) return false;
     const isEqual = earlier.name === name && args === hashArguments(this.#args);
-    const comparison = path && code?.compare(path, isEqual && this.#args.length > 0);
+    const comparison = path && code?.compare(path, isEqual && code.isDescribedBy(this.#args, path));
     const mayRepeat =
       isEqual || failed === this.#after?.[0] || (earlier.name === name && ignoresArguments(failed, comparison));
+    if (comparison === "other" && isEqual && !code!.hasOtherSource(path!)) this.#report("replay-both-paths");
     if (comparison === "other" || !mayRepeat) return true;
     const hasChanged = !isEqual && comparison === "same" && failed !== this.#after?.[0];
     if (comparison !== "unknown" && comparison !== "unproven" && !hasChanged) return false;
     // An execution before a deploy may have told the two apart.
     if (earlier.name !== name || results.find(`${this.#id}+`)?.name === name) return true;
-    const { replay } = this.#parent;
-    if (replay) replay.onUncertainRepeat(name);
-    else emitWarning(`task "${name}": this retry may get another call's result. Give each call an id.`);
+    this.#report("replay-after-failure");
     return false;
+  }
+
+  #report(reason: RetryProblem): void {
+    const { replay } = this.#parent;
+    const { name } = this.#callOptions;
+    if (replay) replay.onRetryProblem(reason, name);
+    else emitWarning(`task "${name}": this retry cannot tell whether it repeats a call. Give each call an id.`);
   }
 
   #isStoredAhead(): boolean {

@@ -5,14 +5,14 @@
  */
 
 import type { AgentmaticError } from "../../errors.ts";
-import type { QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
-import { hashArguments } from "../durable-calls/call-signature.ts";
+import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import { type CallSignature, hashArguments } from "../durable-calls/call-signature.ts";
 import type { CodePath } from "../durable-calls/calls-after-failures.ts";
 import { markKeepsSubgraphs, markRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { originalError, replaceByStoredForm } from "../durable-calls/stored-error.ts";
 import { type GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { resolveInterruptId } from "../interrupts/interrupt.ts";
-import type { Outcome, Replay } from "../tasks/call-types.ts";
+import type { Outcome, Replay, RetryProblem } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import { hasAsyncContext } from "../tasks/current-attempt.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
@@ -23,6 +23,7 @@ import type { PausePoint } from "./caches/skipped-tasks.ts";
 import { CallIdentifier, type Identity } from "./call-identifier.ts";
 import type { Starting } from "./call-matcher.ts";
 import { CallSite, traceAwaiters } from "./call-site.ts";
+import { DivergenceCheck } from "./divergence-check.ts";
 import { ObservedPromise } from "./observed-promise.ts";
 import { PauseHandlers } from "./pause-handlers.ts";
 import { QuestionCheck } from "./question-check.ts";
@@ -41,6 +42,8 @@ interface PendingCall<T> {
   readonly result: ObservedPromise<T>;
   /** What a wait adds to the signatures of its interrupts. */
   readonly signature: QuestionSignature | undefined;
+  /** Set for a task. */
+  readonly history: CallHistory | undefined;
   /** Set once the call has started. */
   work?: Promise<T>;
   /** Set once a task has started. */
@@ -71,6 +74,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly #problems: ReplayProblems;
   readonly #identifier: CallIdentifier;
   readonly #questions: QuestionCheck;
+  readonly #divergence: DivergenceCheck;
   readonly #pauseHandlers: PauseHandlers;
   /** Present in a stored subgraph. */
   readonly #restarted: RestartedCalls | undefined;
@@ -87,6 +91,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.#problems = new ReplayProblems(attempt, (error) => this.#fail(error));
     this.#pauseHandlers = new PauseHandlers(attempt);
     this.#questions = new QuestionCheck(attempt, this.#problems);
+    this.#divergence = new DivergenceCheck(attempt, this.#problems);
     if (attempt.root.outer && attempt.options.scope.journal.persists)
       this.#restarted = new RestartedCalls(attempt, this.#problems, () => this.sequencer.wake());
     this.sequencer = new ResultSequencer(attempt, this.#restarted, {
@@ -147,6 +152,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       call,
       result,
       onStarted: [],
+      history: call.kind === "task" ? this.#divergence.describe(call) : undefined,
       signature: call.kind === "wait" ? this.#describeWait(call) : undefined,
     };
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
@@ -180,12 +186,15 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       hash: hashArguments(call.args),
       turn: attempt.timing.turn,
       ...this.#describeWait(call),
+      ...this.#divergence.describe(call),
     };
     const id = resolveInterruptId(attempt.locateInterrupt(call, identity));
     const { resumeValues, questions } = attempt.options.scope;
     const isAnswered = resumeValues.has(id);
     if (!isAnswered) this.#identifier.checkLegacyAnswer();
     if (typeof identity.slot === "number") this.#questions.check(call, id, signature);
+    const answered = isAnswered && questions?.get(id)?.signature;
+    if (answered) this.#divergence.check(call, identity.slot, signature, answered);
     const point = this.#identifier.caches.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
     if (!isAnswered) this.#identifier.caches.onPause(point);
     this.#identifier.late.onQuestion(identity.slot, isAnswered);
@@ -205,8 +214,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       this.#problems.warnOncePerNode("replay-key-shared", { kind: "task", name: options.task.node.name });
   }
 
-  onUncertainRepeat(name: string): void {
-    if (!this.sequencer.isOver) this.#problems.failOrWarn("replay-after-failure", { kind: "task", name });
+  onRetryProblem(reason: RetryProblem, name: string): void {
+    if (this.sequencer.isOver) return;
+    if (reason === "replay-after-failure") this.#problems.failOrWarn(reason, { kind: "task", name });
+    // Releases before 0.4 ran such a task once, which no strict graph can have relied on.
+    else if (!this.#problems.isStrict) this.#problems.warnOncePerNode(reason, { kind: "task", name });
   }
 
   onStart(): void {
@@ -236,13 +248,17 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     }
     this.#reportOutlastedWait("value" in outcome);
     if ("value" in outcome) this.#checkReturn();
-    // Finished tasks may have used a completed subgraph's result, so a strict graph keeps it when another call has failed.
-    else if (this.#problems.isStrict && this.#attempt.failures.causesOf(outcome.thrown).length > 0)
-      markKeepsSubgraphs(outcome.thrown);
+    else if (this.#keepsSubgraphs(outcome.thrown)) markKeepsSubgraphs(outcome.thrown);
     this.#restarted?.onFinished();
     const { error } = this.#problems;
     const final = error ? { thrown: error } : outcome;
     return this.ending.finish(final)?.then(() => final) ?? final;
+  }
+
+  /** A strict graph restarts completed subgraphs only if their output may have caused the error, and no stored call has used it. */
+  #keepsSubgraphs(thrown: unknown): boolean {
+    if (!this.#problems.isStrict) return false;
+    return this.#divergence.hasUsedSubgraph || this.#attempt.failures.causesOf(thrown).length > 0;
   }
 
   /** Sets `CodePath.branch` once the code that awaits the call is known, and before the call is stored. */
@@ -322,13 +338,12 @@ export class AttemptReplay implements Replay<TaskAttempt> {
           return this.#identifier.late.onDelivered(call.kind, identity.slot, key);
         },
       });
-    pending.work = attempt.trackChild(
-      start(checked ? { ...identity, signature: { ...identity.signature, ...checked } } : identity),
-    );
+    pending.work = attempt.trackChild(start(this.#withChecks(pending, identity, checked || undefined)));
     pending.work.then(
       (value) => {
         if (isNewTask || call.kind === "subgraph") this.ending.pauses.onWorkFinished();
         deliver(false, () => {
+          if (call.kind === "subgraph") this.#divergence.onSubgraphOutput(key, value);
           if (isLate) this.#pauseHandlers.onLateResult(call);
           if (call.name === signalWait.name && value !== undefined && result.hasLostRace)
             this.#signalledLosers.push(result);
@@ -349,6 +364,19 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       },
     );
     for (const step of pending.onStarted) step();
+  }
+
+  /** Adds what a later replay checks to a task's signature, and checks the stored task against it. */
+  #withChecks<T>({ call, history }: PendingCall<T>, identity: Identity, cache: CallSignature | undefined): Identity {
+    if (!history) return identity;
+    return {
+      ...identity,
+      signature: { ...identity.signature, ...cache, ...history },
+      verify: (stored) => {
+        identity.verify?.(stored);
+        if (stored.name === call.name) this.#divergence.check(call, identity.slot, history, stored);
+      },
+    };
   }
 
   /** Fulfills a call within the current turn, as the cache did. */
@@ -431,6 +459,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** Reports the problems that show only when the function returns. */
   #checkReturn(): void {
     this.#identifier.late.onReturned();
+    for (const name of this.#identifier.passedEqualTasks) this.onRetryProblem("replay-both-paths", name);
     this.#pauseHandlers.onReturned(this.#problems);
     for (const [name, children] of this.unrepeatedChildren ?? [])
       if (children.size > 0) this.#problems.warn("replay-call-changed", { kind: "child", name });

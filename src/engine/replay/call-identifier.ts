@@ -81,6 +81,11 @@ export class CallIdentifier {
     return matcher ? matcher.admit(call, startAtPosition) : startAtPosition();
   }
 
+  /** See `DisplacedTasks.passedEqualTasks`. */
+  get passedEqualTasks(): readonly string[] {
+    return this.#displaced?.passedEqualTasks ?? [];
+  }
+
   identifyQuestion(call: Call): Identity {
     const fixed = this.#findFixedIdentity(call);
     if (fixed) return fixed;

@@ -41,6 +41,8 @@ export class DisplacedTasks {
   readonly #storedHandlers: StoredList<EarlierTask>;
   readonly #handlers: ReadonlyMap<number, EarlierTask>;
   readonly #passed: Map<number, EarlierTask> = new Map();
+  /** The positions of the tasks that differed from a call only in their callers. */
+  readonly #equalPositions: Set<number> = new Set();
 
   constructor(
     attempt: TaskAttempt,
@@ -54,6 +56,11 @@ export class DisplacedTasks {
     this.#branches = branches;
     this.#storedHandlers = StoredList.open(attempt, "handlers");
     this.#handlers = new Map(this.#storedHandlers.items.map((task) => [task.position, task]));
+  }
+
+  /** The names of the stored tasks that no call has repeated, although one had their function and arguments. */
+  get passedEqualTasks(): readonly string[] {
+    return [...this.#equalPositions].flatMap((position) => this.#passed.get(position)?.name ?? []);
   }
 
   /** Returns the earlier position that a task repeats. Otherwise moves the attempt's next position to the task's own. */
@@ -91,10 +98,11 @@ export class DisplacedTasks {
     const { code, args, name } = call;
     const { path } = task;
     if (!path || !code) return false;
-    if (this.#isInTurn(task)) return code.compare(path, args.length > 0) === "other";
+    if (!code.hasOtherSource(path)) this.#equalPositions.add(task.position);
+    const isDescribed = code.isDescribedBy(args, path);
+    if (this.#isInTurn(task)) return code.compare(path, isDescribed) === "other";
     return (
-      code.compareCode(path, args.length > 0) === "other" ||
-      (!this.#queueNames.has(name) && isFromOtherBranch(call, task))
+      code.compareCode(path, isDescribed) === "other" || (!this.#queueNames.has(name) && isFromOtherBranch(call, task))
     );
   }
 

@@ -21,6 +21,9 @@ export type ReplayProblem =
   | "replay-after-failure"
   | "replay-after-upgrade"
   | "replay-order-changed"
+  | "replay-path-changed"
+  | "replay-subgraph-changed"
+  | "replay-both-paths"
   | "replay-ambiguous-call"
   | "replay-question-changed"
   | "replay-answer-swapped"
@@ -46,6 +49,12 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-after-upgrade":
     "got the answer of a task that a release before 0.4 had finished. The thread has been repaired: retry the run, or invoke the graph with null.",
   "replay-order-changed": `was reached in another order than before, so this replay could confuse it with another call. ${bothFixes}`,
+  "replay-path-changed":
+    "comes from another statement than the stored call at its position, so this replay could confuse them. The function has branched on something that is not stored, such as a clock, a cache or an error of plain code. Give each call an id, or put that code in a task.",
+  "replay-subgraph-changed":
+    "ran before a retry gave a subgraph another output, so its result in this replay may belong to the old one. Invoke the subgraph inside a task, or give the call an id if it does not use that output.",
+  "replay-both-paths":
+    "runs although an equal task ran after a failure, because other code calls it in this retry. If it must run only once, give both calls the same id.",
   "replay-ambiguous-call": `follows a question, and a replay cannot tell it from an earlier call of that name in another branch or a catch or finally block. ${questionFixes}`,
   "replay-question-changed": `asks another question than the one that was answered, so this replay may give it another's answer. ${bothFixes}`,
   "replay-answer-swapped": `was answered, but this replay reached another question in its place. ${bothFixes}`,

@@ -70,7 +70,9 @@ export class SubgraphsAfterFailures {
   }
 }
 
-function compare({ name, code }: Call, earlier: EarlierSubgraph): Comparison {
+function compare({ name, args, code }: Call, earlier: EarlierSubgraph): Comparison {
   if (name !== earlier.name) return "other";
-  return (earlier.path && code?.compare(earlier.path)) ?? "replayed";
+  const comparison = (earlier.path && code?.compare(earlier.path)) ?? "replayed";
+  // A program may invoke one graph with the same input on both paths, and rely on its idempotency keys.
+  return comparison === "other" && earlier.input === hashArguments(args) ? "unknown" : comparison;
 }

@@ -16,6 +16,8 @@ export interface CallRequest<Attempt> {
   readonly run?: unknown;
   /** Present if this or an earlier attempt may have made a call after a failure. */
   readonly code?: CallCode | undefined;
+  /** The innermost frames of a call without an `id`, if the run is stored or strict. */
+  readonly trace?: Error | undefined;
   /** The attempt whose `ctx` was used. It encloses the calling attempt, or is that attempt. */
   readonly contextOwner: Attempt;
   /** The number of positions that the call takes. Default: 1. */
@@ -38,6 +40,9 @@ export interface CallIdentity<Attempt> {
   readonly verify?: (stored: StoredCall) => void;
 }
 
+/** A task in doubt gets the stored result with the first reason, and runs as a new call with the second. */
+export type RetryProblem = "replay-after-failure" | "replay-both-paths";
+
 export type Outcome = { readonly value: unknown } | { readonly thrown: unknown };
 
 /** Makes one attempt's calls repeatable. Only stored runs and strict graphs load an implementation. */
@@ -47,8 +52,8 @@ export interface Replay<Attempt> {
   ask<T>(request: CallRequest<Attempt>, start: (identity: CallIdentity<Attempt>) => T): T;
   /** Called when one of the attempt's tasks gets the attempt's idempotency key instead of its own. */
   onKeyRead(task: Attempt): void;
-  /** Called when a task gets the result of one that followed a failure, and may be another call. */
-  onUncertainRepeat(name: string): void;
+  /** Called when a task may or may not repeat one that followed a failure. */
+  onRetryProblem(reason: RetryProblem, name: string): void;
   /** Called before a function of the attempt starts: the node, an edge or a tool. */
   onStart(): void;
   /** Takes what that function returned or threw, and returns what counts as its outcome. */

@@ -8,6 +8,7 @@ import { CallTimingTracker } from "../durable-calls/call-timing.ts";
 import { CallCode } from "../durable-calls/calls-after-failures.ts";
 import { FailureLog, FailureReplay, restartsSubgraphs } from "../durable-calls/failure-replay.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
+import { captureTrace } from "../durable-calls/stack-trace.ts";
 import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";
 import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import type { Plan } from "../graph/execution-plan.ts";
@@ -80,6 +81,9 @@ export interface TaskAttemptOptions {
   /** The state at the start of the superstep. It lets a tool call read the conversation without storing a copy. */
   readonly state?: Readonly<Record<string, unknown>>;
 }
+
+/** Three frames of the engine, and those that `divergence-check.ts` stores. */
+const siteFrames = 9;
 
 /** The attempt whose function is executing synchronously. */
 let executing: TaskAttempt | undefined;
@@ -371,9 +375,10 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     if (id !== undefined && (typeof id !== "string" || id === ""))
       throw invalid(`${kind === "wait" ? name : `${kind} "${name}"`}: id`, "must be a non-empty string");
     const { failures, options } = this.caller;
-    const mayFollowFailure = failures.lastId !== undefined || options.retryAttempt > 1 || !options.location.fresh;
-    const code = mayFollowFailure ? new CallCode(failures, run) : undefined;
-    return { kind, name, args, id, run, code, contextOwner: this };
+    const mayRepeatByPosition = !id && (options.retryAttempt > 1 || !options.location.fresh);
+    const code = failures.lastId || mayRepeatByPosition ? new CallCode(failures, run) : undefined;
+    const trace = !id && options.scope.openReplay ? (code?.trace ?? captureTrace(siteFrames)) : undefined;
+    return { kind, name, args, id, run, code, trace, contextOwner: this };
   }
 
   #call<T>(call: Call, start: (identity: Identity) => Promise<T>): Promise<T> {

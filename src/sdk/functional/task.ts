@@ -1,7 +1,8 @@
 /** Functional API helpers that find the current node through the async context instead of a `ctx` argument. */
 
+import { markStatic } from "../../engine/durable-calls/function-identity.ts";
 import { parseTaskOptions, type TaskOptions } from "../../engine/graph/nodes/durable-task-options.ts";
-import { currentContext, type NodeContext } from "../../engine/graph/nodes/node-context.ts";
+import { currentContext, currentContextOrNone, type NodeContext } from "../../engine/graph/nodes/node-context.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { checkFunction } from "./entrypoint-plan.ts";
 
@@ -23,6 +24,7 @@ export function task<Arguments extends unknown[], Result>(
 ): (...args: Arguments) => Promise<Result> {
   const { name } = parseTaskOptions(nameOrOptions);
   checkFunction("task", name, run);
+  if (!currentContextOrNone()) markStatic(run);
   return (...args) => {
     let context: NodeContext;
     try {

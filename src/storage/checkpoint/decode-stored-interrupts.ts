@@ -43,8 +43,16 @@ export interface OpenInterrupt {
   readonly wait?: Wait;
 }
 
+/** What led to a question or task. A replay checks that it has not changed. */
+export interface CallHistory {
+  /** The statements that made a call without an `id`. */
+  readonly site?: string;
+  /** The caller's number of failures, and digests of the subgraphs whose outputs it had received. */
+  readonly subgraphs?: readonly [failureCount: number, keys: number, outputs: number];
+}
+
 /** Lets a replay recognize an interrupt. Releases before 0.4 stored none. */
-export interface QuestionSignature {
+export interface QuestionSignature extends CallHistory {
   /** A hash of the question's value. Absent for waits. */
   readonly hash?: string;
   /** The result that the task was reacting to when it asked. */

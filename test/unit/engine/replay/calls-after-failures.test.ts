@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { AgentmaticError, entrypoint, MemorySaver, type NodeRunContext } from "../../../../src/mod.ts";
+import { AgentmaticError, entrypoint, MemorySaver, type NodeRunContext, task } from "../../../../src/mod.ts";
 import { inBranches, type Outside, runProgram, setups } from "./program.ts";
 
 type Mail = (text: string) => Promise<unknown>;
@@ -42,7 +42,7 @@ describe.each(setups)("a retry of $title", (given) => {
   const setup = { ...given, maxAttempts: 3 };
 
   describe.each(Object.entries(payments))("after a failed %s", (_payment, payment) => {
-    it.each(Object.entries(mailers))("tells the calls of a %s apart", async (_mailer, mailer) => {
+    it.each(Object.entries(mailers))("tells the calls of a %s apart", async (kind, mailer) => {
       for (const [errors, last] of [
         [["Offline"], "paid"],
         [["Offline", "Offline"], "paid"],
@@ -53,7 +53,9 @@ describe.each(setups)("a retry of $title", (given) => {
           async (ctx, { effect }) => [await checkOut(() => pay(ctx), mailer(ctx, effect)), ctx.interrupt("Ada?")],
           setup,
         );
-        expect(report).toMatchObject({ output: [last, "yes"], effects: ["failed", last], warnings: [] });
+        expect(report).toMatchObject({ output: [last, "yes"], effects: ["failed", last] });
+        const mayWarn = !setup.isStrict && kind !== "argument";
+        expect(report.warnings).toEqual(mayWarn ? ["replay-both-paths"] : []);
       }
     });
   });
@@ -195,6 +197,28 @@ describe.each(setups)("a retry of $title", (given) => {
     expect(report).toMatchObject(setup.isStrict ? { error: { details: { reason } } } : { warnings: [reason] });
     expect(report.effects).toEqual(["order 1"]);
   });
+
+  it.each(["function", "graph", ...(setup.isInstalledNode ? ["task"] : [])])(
+    "keeps the idempotency key of one %s on both paths",
+    async (kind) => {
+      const charge = failing("Offline");
+      const keys = new Set();
+      const unlock = () => void keys.add({});
+      const unlockTask = task("unlock", () => unlock());
+      const graph = entrypoint("unlock", (_: unknown, ctx) => void keys.add(ctx.idempotencyUuid));
+      const report = await runProgram((ctx) => {
+        const calls: Record<string, Mail> = {
+          function: () => ctx.task("unlock", unlock),
+          graph: () => ctx.invoke(graph, {}),
+          task: () => unlockTask(),
+        };
+        return checkOut(() => ctx.task("pay", charge), calls[kind]!);
+      }, setup);
+      const reason = "replay-after-failure";
+      expect(report).toMatchObject(setup.isStrict ? { error: { details: { reason } } } : { warnings: [reason] });
+      expect(keys.size).toBe(1);
+    },
+  );
 });
 
 it.each(["closure", "argument", "nested task"])(

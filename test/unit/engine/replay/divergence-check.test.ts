@@ -1,0 +1,104 @@
+import { describe, expect, it } from "vitest";
+import { entrypoint, MemorySaver, type NodeRunContext } from "../../../../src/mod.ts";
+import { runProgram, setups } from "./program.ts";
+
+const calls: Record<string, (ctx: NodeRunContext, text: string, id?: string) => unknown> = {
+  closure: (ctx, text, id) => ctx.task({ name: "mail", ...(id && { id }) }, () => text),
+  "task with an argument": (ctx, text, id) => ctx.task({ name: "mail", ...(id && { id }) }, String, text),
+  question: (ctx, text, id) => ctx.interrupt(text, id ? { id } : {}),
+};
+
+describe.each(setups)("in $title", (given) => {
+  const setup = { ...given, maxAttempts: 3 };
+  const reported = (reason: string) => (setup.isStrict ? { error: { details: { reason } } } : { warnings: [reason] });
+
+  describe.each(Object.entries(calls))("a %s", (kind, call) => {
+    function mailAfterParsing(hasIds: boolean) {
+      let reply = "broken";
+      return runProgram(async (ctx) => {
+        try {
+          JSON.parse(reply);
+        } catch {
+          await call(ctx, "Sorry, Bo", hasIds ? "sorry" : undefined);
+          reply = "{}";
+          throw new Error("Try again");
+        }
+        return await call(ctx, "Thanks, Ada", hasIds ? "thanks" : undefined);
+      }, setup);
+    }
+
+    it("is reported if plain code threw in the first attempt only", async () => {
+      expect(await mailAfterParsing(false)).toMatchObject(reported("replay-path-changed"));
+    });
+
+    it("is right there with an id", async () => {
+      const output = kind === "question" ? "yes" : "Thanks, Ada";
+      expect(await mailAfterParsing(true)).toMatchObject({ output, warnings: [] });
+    });
+
+    it("is reported if a replay takes another branch", async () => {
+      const report = await runProgram(async (ctx, { execution }) => {
+        if (execution === 0) await call(ctx, "Good morning");
+        else await call(ctx, "Good evening");
+        ctx.interrupt("Done?");
+      }, setup);
+      expect(report).toMatchObject(reported("replay-path-changed"));
+    });
+
+    it("may have a new timestamp", async () => {
+      const report = await runProgram(async (ctx, { execution }) => {
+        await call(ctx, `It is ${execution} o'clock`);
+        return ctx.interrupt("Ada?");
+      }, setup);
+      expect(report).toMatchObject({ output: "yes", warnings: [] });
+    });
+
+    it.each([true, false])("follows a subgraph before a retry (new output: %s)", async (changes) => {
+      let [drafts, sends] = [0, 0];
+      const write = entrypoint("write", () => `draft ${changes ? ++drafts : 1}`);
+      const report = await runProgram(async (ctx) => {
+        const draft = await ctx.invoke(write, {});
+        await call(ctx, String(draft));
+        if (sends++ === 0) throw new Error("Offline");
+        return draft;
+      }, setup);
+      const isStale = changes && !setup.isStrict;
+      expect(report).toMatchObject(isStale ? reported("replay-subgraph-changed") : { output: "draft 1", warnings: [] });
+    });
+  });
+
+  it("restarts a subgraph whose output the function itself has rejected", async () => {
+    let drafts = 0;
+    const write = entrypoint("write", () => ++drafts);
+    const report = await runProgram(async (ctx) => {
+      const draft = await ctx.invoke(write, {});
+      if (draft === 1) throw new Error("Too long");
+      return [await ctx.task("send", () => draft), ctx.interrupt("Ada?")];
+    }, setup);
+    expect(report).toMatchObject({ output: [2, "yes"], warnings: [] });
+  });
+});
+
+it("refuses a stale result under strict if no checkpointer keeps the subgraph", async () => {
+  let drafts = 0;
+  const write = entrypoint("write", () => ++drafts);
+  const retryPolicy = { initialInterval: 1, logWarning: false };
+  const graph = entrypoint({ name: "main", replay: "strict", retryPolicy }, async (_: unknown, ctx) => {
+    await ctx.task("review", String, await ctx.invoke(write, {}));
+    if (drafts === 1) throw new Error("Offline");
+  });
+  await expect(graph.invoke({})).rejects.toMatchObject({ details: { reason: "replay-subgraph-changed" } });
+});
+
+it("accepts a statement that a deploy has moved", async () => {
+  const checkpointer = new MemorySaver();
+  const deploy = (edit: string, value: number) =>
+    entrypoint(
+      { name: "main", checkpointer, replay: "strict" },
+      new Function(
+        `return async (_, ctx) => { ${edit} const n = await ctx.task("n", () => ${value}); return n + zero; }`,
+      )(),
+    );
+  await expect(deploy("", 1).invoke({}, { threadId: "1" })).rejects.toThrow("zero");
+  expect(await deploy("const zero = 0;\n", 2).invoke(null, { threadId: "1" })).toBe(1);
+});
