@@ -1,5 +1,6 @@
 /** Deterministic time, timers, randomness and IDs for tests. */
 
+import { loadCleanupSupport } from "../engine/cleanup/load-cleanup-support.ts";
 import { Breakers } from "../engine/policy/circuit-breaker.ts";
 import { loadCacheSupport } from "../engine/tasks/apply-policies.ts";
 import { loadInboxRestore } from "../engine/waits/durable-wait-manager.ts";
@@ -200,6 +201,7 @@ async function preloadLazyModules(): Promise<void> {
     import("../run/residency/langchain/check-langchain-model.ts"),
     prepareOutboundChecks(),
     loadCacheSupport(),
+    loadCleanupSupport(),
     loadRefusals(),
     loadCroner(),
     loadItemStore(),

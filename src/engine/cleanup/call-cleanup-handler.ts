@@ -7,12 +7,11 @@ import { CancellationScope, runEndedError } from "../execution/cancellation-scop
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import { Superstep } from "../execution/superstep.ts";
-import { type CleanupInfo, nodeIdentifiers, type Plan, START } from "../graph/execution-plan.ts";
+import { type CleanupInfo, cleanupNode, nodeIdentifiers, type Plan, START } from "../graph/execution-plan.ts";
 import type { NodeContext } from "../graph/nodes/node-context.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import { callUserCode } from "../tasks/run-task.ts";
 
-export const cleanupNode = "__cleanup__";
 export const cleanupTimeoutMs = 60_000;
 
 export interface CleanupCall {

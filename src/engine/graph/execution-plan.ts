@@ -221,3 +221,6 @@ export const defaultMaxSteps = 25;
 export const defaultMaxFanOut = 10_000;
 
 export type Target = string | Send;
+
+/** The node name under which a cleanup handler runs. */
+export const cleanupNode = "__cleanup__";
