@@ -27,12 +27,18 @@ export function readCallerFrames(trace: Error): RuntimeFrame[] {
   );
   return frames
     .slice(engine + 1)
-    .filter((frame) => frame.getLineNumber() && frame.getFunctionName() !== "awaitTracedFunction");
+    .filter((frame) => !isBuiltIn(frame) && frame.getFunctionName() !== "awaitTracedFunction");
+}
+
+function isBuiltIn(frame: RuntimeFrame): boolean {
+  return !frame.getLineNumber() || frame.getScriptId?.() === 0;
 }
 
 export function describeFrame(frame: RuntimeFrame): Statement {
   processId ??= crypto.randomUUID();
-  const script = frame.getScriptHash?.() || hash(processId + (frame.getScriptId?.() || crypto.randomUUID()));
+  // On Deno, evaluated code has no file, and may change at any time.
+  const script =
+    frame.getScriptHash?.() || hash(processId + (frame.getScriptId?.() || frame.getFileName() || crypto.randomUUID()));
   const name = frame.getFunctionName();
   const firstLine = frame.getEnclosingLineNumber?.();
   return {

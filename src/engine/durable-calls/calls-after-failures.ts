@@ -16,8 +16,8 @@ import {
   isSameStatement,
   type Statement,
 } from "./call-statements.ts";
-import { identifyFunction } from "./function-identity.ts";
-import { branchOf, captureTrace, readFrames } from "./stack-trace.ts";
+import { type Callee, identifyFunction } from "./function-identity.ts";
+import { branchOf, captureTrace, readFrames, tracesShowBranches } from "./stack-trace.ts";
 
 export interface CodePath {
   /** See `CallFailure.occurrence`. */
@@ -68,10 +68,10 @@ export class CallCode {
   /** Undefined unless the call follows a failure. */
   readonly path: CodePath | undefined;
   readonly #failures: AttemptFailures;
-  readonly #run: unknown;
+  readonly #run: Callee | undefined;
   #encoded: string | undefined;
 
-  constructor(failures: AttemptFailures, run: unknown) {
+  constructor(failures: AttemptFailures, run: Callee | undefined) {
     this.#failures = failures;
     this.#run = run;
     const occurrence = failures.currentOccurrence ?? failures.lastOccurrence;
@@ -87,15 +87,15 @@ export class CallCode {
     };
   }
 
-  /** @param hasEqualArguments Whether both have the same arguments, and these are all that could tell them apart. */
-  compare(stored: CodePath, hasEqualArguments = false): Comparison {
-    return this.#failures.hasOccurred(stored.occurrence) ? "replayed" : this.compareCode(stored, hasEqualArguments);
+  /** @param isEqualCall Whether both have the same arguments, and these are all that could tell them apart. */
+  compare(stored: CodePath, isEqualCall = false): Comparison {
+    return this.#failures.hasOccurred(stored.occurrence) ? "replayed" : this.compareCode(stored, isEqualCall);
   }
 
-  compareCode(stored: CodePath, hasEqualArguments: boolean): Comparison {
+  compareCode(stored: CodePath, isEqualCall: boolean): Comparison {
     const hasOtherSource = this.hasOtherSource(stored);
     const comparison = compareStatements(decodeStatements(this.#encode()), stored, hasOtherSource);
-    if (!hasEqualArguments) return comparison;
+    if (!isEqualCall) return comparison;
     if (hasOtherSource) return comparison === "unproven" ? "same" : comparison;
     // A program may make one call on both paths, and rely on its running once.
     return comparison === "other" ? "unknown" : "same";
@@ -106,8 +106,12 @@ export class CallCode {
   }
 
   /** Whether a task's arguments say what it does. Those of a closure without any do not. */
-  isDescribedBy(args: readonly unknown[], { functionId }: CodePath): boolean {
-    return args.length > 0 || (functionId !== undefined && functionId === identifyFunction(this.#run));
+  isDescribedBy(args: readonly unknown[], stored: CodePath): boolean {
+    return args.length > 0 || this.hasSameCallee(stored);
+  }
+
+  hasSameCallee({ functionId }: CodePath): boolean {
+    return functionId !== undefined && functionId === identifyFunction(this.#run);
   }
 
   #encode(): string {
@@ -133,8 +137,12 @@ function compareStatements(own: readonly Statement[], path: CodePath, hasOtherSo
     );
     // The code that awaits another branch may be anywhere.
     const isCaller = isHandler || !missing.isSuspended;
+    // Bun shows a function that has made a tail call only in optimized code.
+    const mayBeTailCall = !tracesShowBranches() && stored[depth + 1]?.isSuspended === false;
     const isLeftOut =
-      isHandler || hasOtherSource ? isUnchanged || ownHas(isInSameScript, missing) : ownHas(isAlternative, missing);
+      (isHandler && !mayBeTailCall) || hasOtherSource
+        ? isUnchanged || ownHas(isInSameScript, missing)
+        : ownHas(isAlternative, missing);
     if (isCaller && isLeftOut && (hasOtherSource || !mayBeAwaited)) return "other";
     isInDoubt ||= isCaller || ownHas(isAlternative, missing);
   }

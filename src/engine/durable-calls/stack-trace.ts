@@ -8,7 +8,7 @@ export interface RuntimeFrame {
   getEnclosingLineNumber?(): number | null;
   getEnclosingColumnNumber?(): number | null;
   getScriptHash?(): string | null;
-  /** Bun numbers the scripts of a process. */
+  /** Only Bun has this method. It numbers the scripts of a process, and gives built-in functions 0. */
   getScriptId?(): number;
   isAsync?(): boolean;
   getPromiseIndex?(): number | null;
@@ -21,7 +21,7 @@ export function captureTrace(frameLimit: number): Error {
   const limit = replaceErrorSetting("stackTraceLimit", frameLimit);
   const trace = new Error();
   replaceErrorSetting("stackTraceLimit", limit);
-  isV8 ||= readAllFrames(trace)[0]?.getEnclosingLineNumber !== undefined;
+  isV8 ||= readAllFrames(trace).some((frame) => !frame.getScriptId);
   return trace;
 }
 

@@ -91,7 +91,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.#problems = new ReplayProblems(attempt, (error) => this.#fail(error));
     this.#pauseHandlers = new PauseHandlers(attempt);
     this.#questions = new QuestionCheck(attempt, this.#problems);
-    this.#divergence = new DivergenceCheck(attempt, this.#problems);
+    this.#divergence = new DivergenceCheck(attempt, this.#problems, this.outer ? this.outer.#divergence : undefined);
     if (attempt.root.outer && attempt.options.scope.journal.persists)
       this.#restarted = new RestartedCalls(attempt, this.#problems, () => this.sequencer.wake());
     this.sequencer = new ResultSequencer(attempt, this.#restarted, {
@@ -217,8 +217,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   onRetryProblem(reason: RetryProblem, name: string): void {
     if (this.sequencer.isOver) return;
     if (reason === "replay-after-failure") this.#problems.failOrWarn(reason, { kind: "task", name });
-    // Releases before 0.4 ran such a task once, which no strict graph can have relied on.
-    else if (!this.#problems.isStrict) this.#problems.warnOncePerNode(reason, { kind: "task", name });
+    else this.#problems.warnOfBothPaths({ kind: "task", name });
   }
 
   onStart(): void {
@@ -255,10 +254,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     return this.ending.finish(final)?.then(() => final) ?? final;
   }
 
-  /** A strict graph restarts completed subgraphs only if their output may have caused the error, and no stored call has used it. */
+  /** A strict graph restarts completed subgraphs only if the last one's output may have caused the error, and nothing stored depends on it. */
   #keepsSubgraphs(thrown: unknown): boolean {
     if (!this.#problems.isStrict) return false;
-    return this.#divergence.hasUsedSubgraph || this.#attempt.failures.causesOf(thrown).length > 0;
+    return this.#divergence.dependsOnLastSubgraph || this.#attempt.failures.causesOf(thrown).length > 0;
   }
 
   /** Sets `CodePath.branch` once the code that awaits the call is known, and before the call is stored. */
@@ -325,6 +324,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       this.#identifier.caches.checkTask(call, pending.taskId, isRepeatable ? identity.slot : undefined);
     const key = this.#resultKey(call, identity);
     const index = attempt.children?.length ?? 0;
+    const { resumedCount } = attempt;
     this.sequencer.onCalled(key);
     this.#restarted?.onStarted(call, identity.slot, key);
     const isLate = this.#identifier.late.isPastQuestion;
@@ -343,7 +343,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       (value) => {
         if (isNewTask || call.kind === "subgraph") this.ending.pauses.onWorkFinished();
         deliver(false, () => {
-          if (call.kind === "subgraph") this.#divergence.onSubgraphOutput(key, value);
+          if (call.kind === "subgraph")
+            this.#divergence.onSubgraphOutput(key, value, attempt.resumedCount > resumedCount);
           if (isLate) this.#pauseHandlers.onLateResult(call);
           if (call.name === signalWait.name && value !== undefined && result.hasLostRace)
             this.#signalledLosers.push(result);

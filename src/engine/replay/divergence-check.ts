@@ -7,75 +7,99 @@
  *
  * The check never identifies a call. It fails a strict graph, and otherwise warns.
  */
-import type { CallHistory } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hash } from "../../util/string-hash.ts";
 import { hashArguments } from "../durable-calls/call-signature.ts";
 import { describeFrame, readCallerFrames } from "../durable-calls/call-statements.ts";
 import type { CodePath } from "../durable-calls/calls-after-failures.ts";
+import { tracesShowBranches } from "../durable-calls/stack-trace.ts";
 import type { Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
 
-/** Covers the method of `ctx` and several helpers around it. */
 const maxSiteFrames = 6;
 
-type StoredHistory = CallHistory & { readonly after?: readonly [failed: string, args: string, path?: object] };
+/**
+ * Marks a frame whose change proves nothing, and is therefore only a warning. The caller of a callback may be a wrapper, such as a
+ * tracer, that rightly reaches it in several ways. On Bun any caller may be one, since its traces omit tail calls.
+ */
+const inconclusive = "?";
+
+type Signature = Pick<QuestionSignature, keyof CallHistory | "after" | "hash">;
 
 export class DivergenceCheck {
-  /** Whether a task or question may have used a subgraph's output. */
-  hasUsedSubgraph = false;
+  /** Whether a stored result or answer may depend on the output of the latest subgraph. */
+  dependsOnLastSubgraph = false;
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
-  #subgraphs: CallHistory["subgraphs"];
+  readonly #outer: DivergenceCheck | undefined;
+  #ownSubgraphs: CallHistory["subgraphs"];
 
-  constructor(attempt: TaskAttempt, problems: ReplayProblems) {
+  constructor(attempt: TaskAttempt, problems: ReplayProblems, outer: DivergenceCheck | undefined) {
     this.#attempt = attempt;
     this.#problems = problems;
+    this.#outer = outer;
   }
 
-  onSubgraphOutput(key: string, output: unknown): void {
-    const [, keys = 0, outputs = 0] = this.#subgraphs ?? [];
-    this.#subgraphs = [
+  get #subgraphs(): CallHistory["subgraphs"] {
+    return this.#ownSubgraphs ?? (this.#outer ? this.#outer.#subgraphs : undefined);
+  }
+
+  onSubgraphOutput(key: string, output: unknown, hasUsedAnswer: boolean): void {
+    const [, keys = 0, outputs = 0] = this.#ownSubgraphs ?? [];
+    this.dependsOnLastSubgraph = hasUsedAnswer;
+    this.#ownSubgraphs = [
       this.#attempt.failureCount,
       addToDigest(keys, hash(key)),
       addToDigest(outputs, hashArguments([key, output])),
     ];
   }
 
-  /** Call this synchronously for each task and question. */
-  describe({ trace }: Call): CallHistory {
+  /** Call this for each task and question. */
+  describe(call: Call): CallHistory {
     const subgraphs = this.#subgraphs;
-    this.hasUsedSubgraph ||= subgraphs !== undefined;
-    const site = trace && encodeSite(trace);
+    const site = call.trace && encodeSite(call.trace);
+    if (this.#ownSubgraphs && !isKeyedTask(call)) this.dependsOnLastSubgraph = true;
     return { ...(site && { site }), ...(subgraphs && { subgraphs }) };
   }
 
   /** Call this before a call gets a stored result or answer. */
-  check(call: Call, slot: Slot, own: CallHistory, stored: StoredHistory): void {
+  check(call: Call, slot: Slot, own: Signature, stored: Signature): void {
     if (this.#attempt.isOver) return;
     if (typeof slot === "number") this.#checkSite(call, own, stored);
-    this.#checkSubgraphs(call, own, stored);
+    if (!this.#followsChangedSubgraph(own, stored) && !this.#isChangedQuestionOfRestart(own, stored)) return;
+    if (isKeyedTask(call)) this.#problems.warn("replay-subgraph-changed", call);
+    else this.#problems.failOrWarn("replay-subgraph-changed", call);
   }
 
-  #checkSite(call: Call, own: CallHistory, stored: StoredHistory): void {
+  #checkSite(call: Call, own: Signature, stored: Signature): void {
     const path = stored.after?.[2] as CodePath | undefined;
     // A retried failure rightly changes the code that follows it (`calls-after-failures.ts`).
     if (path && !this.#attempt.failures.hasOccurred(path.occurrence)) return;
-    if (own.site && stored.site && haveDiverged(own.site, stored.site))
-      this.#problems.failOrWarn("replay-path-changed", call);
+    const moved = own.site && stored.site && findMovedFrame(own.site, stored.site);
+    if (moved?.startsWith(inconclusive)) this.#problems.warn("replay-path-changed", call);
+    else if (moved) this.#problems.failOrWarn("replay-path-changed", call);
   }
 
-  #checkSubgraphs(call: Call, own: CallHistory, stored: CallHistory): void {
-    if (!own.subgraphs || !stored.subgraphs) return;
+  #followsChangedSubgraph(own: Signature, stored: Signature): boolean {
+    if (!own.subgraphs || !stored.subgraphs) return false;
     const [failureCount, keys, outputs] = own.subgraphs;
     const [storedFailureCount, storedKeys, storedOutputs] = stored.subgraphs;
     // A stored output may differ from the original one, since it lacks the untracked channels.
     const wasRestarted = failureCount !== storedFailureCount || !this.#attempt.options.scope.journal.persists;
-    if (!wasRestarted || keys !== storedKeys || outputs === storedOutputs) return;
-    // An `id` declares that the call is the same.
-    if (call.id === undefined) this.#problems.failOrWarn("replay-subgraph-changed", call);
-    else this.#problems.warn("replay-subgraph-changed", call);
+    return wasRestarted && keys === storedKeys && outputs !== storedOutputs;
   }
+
+  /** A restarted subgraph keeps its answers, although its earlier nodes may produce other data. */
+  #isChangedQuestionOfRestart(own: Signature, stored: Signature): boolean {
+    const { firstTaskId, taskId } = this.#attempt;
+    return firstTaskId !== taskId && stored.hash !== undefined && own.hash !== stored.hash;
+  }
+}
+
+/** A task's `id` says what its result depends on, and may be derived from a subgraph's output. */
+function isKeyedTask({ kind, id }: Call): boolean {
+  return kind === "task" && id !== undefined;
 }
 
 /** The digest does not depend on the order of its parts. */
@@ -85,27 +109,28 @@ function addToDigest(digest: number, hashed: string): number {
 
 /**
  * Lists the running functions as `function:position`. A function's hash covers its file's content, so a deploy changes it.
- * Suspended functions are left out, since they may await a branch from anywhere.
+ * Libraries are left out, and so are suspended functions, which may await a branch from anywhere.
  */
 function encodeSite(trace: Error): string {
-  const running = readCallerFrames(trace)
-    .slice(0, maxSiteFrames)
-    .filter((frame) => !frame.isAsync?.());
-  return running
-    .map(describeFrame)
-    .map(({ script, name, start, line, column }, depth) => {
-      // Bun tells anonymous functions apart only by their place in the stack.
-      const label = start || name || `${depth}/${running.length}`;
-      return `${hash(script + label).slice(0, 6)}:${line}.${column}`;
-    })
-    .join(" ");
+  const encoded: string[] = [];
+  let mayBeWrapper = !tracesShowBranches();
+  for (const [depth, frame] of readCallerFrames(trace).slice(0, maxSiteFrames).entries()) {
+    if (frame.isAsync?.() || frame.getFileName()?.includes("node_modules")) continue;
+    const { script, name, start, line, column } = describeFrame(frame);
+    // The first anonymous function is the method of `ctx`, and Bun does not tell the others apart.
+    if (!name && (depth === 0 || !tracesShowBranches())) continue;
+    // Deno does not say where a function starts.
+    const label = hash(script + (start || name || depth)).slice(0, 6);
+    encoded.push(`${mayBeWrapper ? inconclusive : ""}${label}:${line}.${column}`);
+    mayBeWrapper ||= !name;
+  }
+  return encoded.join(" ");
 }
 
-/** Whether a function is at different statements in two sites. */
-function haveDiverged(own: string, stored: string): boolean {
-  if (own === stored) return false;
+/** Returns a frame whose function is at another statement in the stored site. */
+function findMovedFrame(own: string, stored: string): string | undefined {
   const [ownFrames, storedFrames] = [own.split(" "), stored.split(" ")];
   const functionOf = (frame: string) => frame.split(":")[0];
   const moved = new Set(storedFrames.filter((frame) => !ownFrames.includes(frame)).map(functionOf));
-  return ownFrames.some((frame) => !storedFrames.includes(frame) && moved.has(functionOf(frame)));
+  return ownFrames.find((frame) => !storedFrames.includes(frame) && moved.has(functionOf(frame)));
 }

@@ -63,6 +63,8 @@ export class SubgraphsAfterFailures {
       if (this.#taken.has(slot)) continue;
       const earlier = this.#unclaimed.get(slot);
       const comparison = earlier && compare(call, earlier);
+      if (comparison === "other" && earlier!.name === call.name && earlier!.input === hashArguments(call.args))
+        this.#problems.warnOfBothPaths(call);
       if (comparison === "other" || (comparison === "unknown" && this.#unclaimed.has(`${slot}+`))) continue;
       if (comparison === "unknown") this.#problems.failOrWarn("replay-after-failure", call);
       return slot;
@@ -74,5 +76,6 @@ function compare({ name, args, code }: Call, earlier: EarlierSubgraph): Comparis
   if (name !== earlier.name) return "other";
   const comparison = (earlier.path && code?.compare(earlier.path)) ?? "replayed";
   // A program may invoke one graph with the same input on both paths, and rely on its idempotency keys.
-  return comparison === "other" && earlier.input === hashArguments(args) ? "unknown" : comparison;
+  const isEqual = comparison === "other" && code!.hasSameCallee(earlier.path!) && earlier.input === hashArguments(args);
+  return isEqual ? "unknown" : comparison;
 }

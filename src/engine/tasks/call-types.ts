@@ -12,7 +12,7 @@ export interface CallRequest<Attempt> {
   readonly name: string;
   readonly args: readonly unknown[];
   readonly id: string | undefined;
-  /** The function of a task. */
+  /** The function of a task, or the plan of a subgraph. */
   readonly run?: unknown;
   /** Present if this or an earlier attempt may have made a call after a failure. */
   readonly code?: CallCode | undefined;

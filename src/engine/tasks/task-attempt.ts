@@ -8,6 +8,7 @@ import { CallTimingTracker } from "../durable-calls/call-timing.ts";
 import { CallCode } from "../durable-calls/calls-after-failures.ts";
 import { FailureLog, FailureReplay, restartsSubgraphs } from "../durable-calls/failure-replay.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
+import type { Callee } from "../durable-calls/function-identity.ts";
 import { captureTrace } from "../durable-calls/stack-trace.ts";
 import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";
 import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
@@ -82,8 +83,8 @@ export interface TaskAttemptOptions {
   readonly state?: Readonly<Record<string, unknown>>;
 }
 
-/** Three frames of the engine, and those that `divergence-check.ts` stores. */
-const siteFrames = 9;
+/** The frames of the engine, and the few that `divergence-check.ts` stores. */
+const siteFrames = 10;
 
 /** The attempt whose function is executing synchronously. */
 let executing: TaskAttempt | undefined;
@@ -359,7 +360,10 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   invokeSubgraph({ plan: given, subgraphState, own }: Nestable, input: unknown, id?: string): Promise<unknown> {
     const plan = given as Plan;
     this.noteCalledGraph(plan);
-    const call = { ...this.#request("subgraph", plan.name, [input], id), sharesState: subgraphState === "thread" };
+    const call = {
+      ...this.#request("subgraph", plan.name, [input], id, plan),
+      sharesState: subgraphState === "thread",
+    };
     return this.caller.#call(call, ({ owner, slot }) =>
       this.#abandoned ? Promise.reject(attemptEndedError()) : owner.runSubgraph(plan, subgraphState, input, own, slot),
     );
@@ -371,7 +375,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     root.calledGraphs.add(plan);
   }
 
-  #request(kind: CallKind, name: string, args: readonly unknown[], id: unknown, run?: unknown): Call {
+  #request(kind: CallKind, name: string, args: readonly unknown[], id: unknown, run?: Callee): Call {
     if (id !== undefined && (typeof id !== "string" || id === ""))
       throw invalid(`${kind === "wait" ? name : `${kind} "${name}"`}: id`, "must be a non-empty string");
     const { failures, options } = this.caller;

@@ -25,7 +25,8 @@ export function task<Arguments extends unknown[], Result>(
   const { name } = parseTaskOptions(nameOrOptions);
   checkFunction("task", name, run);
   if (!currentContextOrNone()) markStatic(run);
-  return (...args) => {
+  // A replay would take an anonymous function for one of the program's callbacks.
+  return function callTask(...args) {
     let context: NodeContext;
     try {
       context = currentContext("task");

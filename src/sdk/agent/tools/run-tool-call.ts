@@ -116,7 +116,11 @@ async function resumeApproval(
   const first = context.taskAttempt.firstStoredCall;
   const fromFunction = typeof tool.approval === "function" || typeof first?.result === "boolean";
   // Replaying the approval function's stored result keeps the tool's own durable calls at their positions.
-  if (first?.name === approvalCall && fromFunction) await context.task(approvalCall, () => true);
+  if (first?.name === approvalCall && fromFunction) {
+    // This takes the callers off the stack. A replay would report them, since the stored call came through `needsApproval`.
+    await undefined;
+    await context.task(approvalCall, () => true);
+  }
   return await executeIfApproved(tool, rawInput, toolContext, context);
 }
 

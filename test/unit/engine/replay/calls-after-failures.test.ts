@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { AgentmaticError, entrypoint, MemorySaver, type NodeRunContext, task } from "../../../../src/mod.ts";
+import { AgentmaticError, entrypoint, interrupt, MemorySaver, type NodeRunContext, task } from "../../../../src/mod.ts";
 import { inBranches, type Outside, runProgram, setups } from "./program.ts";
 
 type Mail = (text: string) => Promise<unknown>;
@@ -196,6 +196,26 @@ describe.each(setups)("a retry of $title", (given) => {
     const reason = "replay-after-failure";
     expect(report).toMatchObject(setup.isStrict ? { error: { details: { reason } } } : { warnings: [reason] });
     expect(report.effects).toEqual(["order 1"]);
+  });
+
+  it.each(["graph", ...(setup.isInstalledNode ? ["task"] : [])])("tells each %s of a factory apart", async (kind) => {
+    const charge = failing("Offline");
+    const create = (text: string) => {
+      const ask = () => interrupt(text);
+      const graph = entrypoint("confirm", (_: unknown, ctx) => ctx.interrupt(text));
+      const askInTask = task("confirm", ask);
+      return (ctx: NodeRunContext) => (kind === "task" ? askInTask() : ctx.invoke(graph, {}));
+    };
+    const [refund, ship] = [create("Refund Ada?"), create("Ship to Bo?")];
+    const report = await runProgram(
+      (ctx) =>
+        checkOut(
+          () => ctx.task("pay", charge),
+          (text) => (text === "paid" ? ship : refund)(ctx),
+        ),
+      setup,
+    );
+    expect(report.output).toBe("no");
   });
 
   it.each(["function", "graph", ...(setup.isInstalledNode ? ["task"] : [])])(

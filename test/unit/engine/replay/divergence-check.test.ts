@@ -1,6 +1,8 @@
 import { describe, expect, it } from "vitest";
-import { entrypoint, MemorySaver, type NodeRunContext } from "../../../../src/mod.ts";
-import { runProgram, setups } from "./program.ts";
+import { z } from "zod";
+import { Agent, Command, entrypoint, MemorySaver, type NodeRunContext, tool } from "../../../../src/mod.ts";
+import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
+import { lacksV8Traces, runProgram, setups } from "./program.ts";
 
 const calls: Record<string, (ctx: NodeRunContext, text: string, id?: string) => unknown> = {
   closure: (ctx, text, id) => ctx.task({ name: "mail", ...(id && { id }) }, () => text),
@@ -11,11 +13,12 @@ const calls: Record<string, (ctx: NodeRunContext, text: string, id?: string) => 
 describe.each(setups)("in $title", (given) => {
   const setup = { ...given, maxAttempts: 3 };
   const reported = (reason: string) => (setup.isStrict ? { error: { details: { reason } } } : { warnings: [reason] });
+  const pathChanged = lacksV8Traces ? { warnings: ["replay-path-changed"] } : reported("replay-path-changed");
 
   describe.each(Object.entries(calls))("a %s", (kind, call) => {
     function mailAfterParsing(hasIds: boolean) {
       let reply = "broken";
-      return runProgram(async (ctx) => {
+      return runProgram(async function main(ctx) {
         try {
           JSON.parse(reply);
         } catch {
@@ -28,7 +31,7 @@ describe.each(setups)("in $title", (given) => {
     }
 
     it("is reported if plain code threw in the first attempt only", async () => {
-      expect(await mailAfterParsing(false)).toMatchObject(reported("replay-path-changed"));
+      expect(await mailAfterParsing(false)).toMatchObject(pathChanged);
     });
 
     it("is right there with an id", async () => {
@@ -37,12 +40,24 @@ describe.each(setups)("in $title", (given) => {
     });
 
     it("is reported if a replay takes another branch", async () => {
-      const report = await runProgram(async (ctx, { execution }) => {
+      const report = await runProgram(async function main(ctx, { execution }) {
         if (execution === 0) await call(ctx, "Good morning");
         else await call(ctx, "Good evening");
         ctx.interrupt("Done?");
       }, setup);
-      expect(report).toMatchObject(reported("replay-path-changed"));
+      expect(report).toMatchObject(pathChanged);
+    });
+
+    it("is not refused inside a tracer that samples", async () => {
+      const report = await runProgram(async (ctx, { execution }) => {
+        function trace(work: () => unknown) {
+          if (execution === 0) return [work()];
+          return [work(), "span"];
+        }
+        await trace(async () => await call(ctx, "Hello"))[0];
+        return ctx.interrupt("Ada?");
+      }, setup);
+      expect(report.output).toBe("yes");
     });
 
     it("may have a new timestamp", async () => {
@@ -67,12 +82,26 @@ describe.each(setups)("in $title", (given) => {
     });
   });
 
+  it("never silently gives a restarted subgraph's new draft the old approval", async () => {
+    let [drafts, sends] = [0, 0];
+    const write = entrypoint("write", async (_: unknown, ctx) => {
+      const draft = await ctx.task("draft", () => ++drafts);
+      return [draft, ctx.interrupt(`Send ${draft} to Ada?`)];
+    });
+    const report = await runProgram(async (ctx) => {
+      const approved = await ctx.invoke(write, {});
+      if (sends++ === 0) throw new Error("Offline");
+      return approved;
+    }, setup);
+    expect(report).toMatchObject(setup.isStrict ? { output: [1, "yes"] } : reported("replay-subgraph-changed"));
+  });
+
   it("restarts a subgraph whose output the function itself has rejected", async () => {
     let drafts = 0;
     const write = entrypoint("write", () => ++drafts);
     const report = await runProgram(async (ctx) => {
       const draft = await ctx.invoke(write, {});
-      if (draft === 1) throw new Error("Too long");
+      if (await ctx.task({ name: "judge", id: `${draft}` }, () => draft === 1)) throw new Error("Too long");
       return [await ctx.task("send", () => draft), ctx.interrupt("Ada?")];
     }, setup);
     expect(report).toMatchObject({ output: [2, "yes"], warnings: [] });
@@ -101,4 +130,24 @@ it("accepts a statement that a deploy has moved", async () => {
     );
   await expect(deploy("", 1).invoke({}, { threadId: "1" })).rejects.toThrow("zero");
   expect(await deploy("const zero = 0;\n", 2).invoke(null, { threadId: "1" })).toBe(1);
+});
+
+it("resumes a strict agent whose approval is a function", async () => {
+  let payments = 0;
+  const pay = tool({
+    name: "pay",
+    description: "Pays",
+    input: z.object({}),
+    approval: () => true,
+    execute: () => ++payments,
+  });
+  const agent = Agent.builder("agent")
+    .llm(scriptedModel([toolCall("pay", {}), "Done"]))
+    .tools([pay])
+    .replay("strict")
+    .checkpoint(new MemorySaver())
+    .build();
+  await agent.invoke("Pay", { threadId: "1" });
+  await agent.invoke(new Command({ resume: true }), { threadId: "1" });
+  expect(payments).toBe(1);
 });

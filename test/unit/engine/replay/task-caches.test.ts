@@ -18,7 +18,6 @@ function memoize(load: (item: string) => Promise<string>) {
 
 describe.each(setups)("in $title", (setup) => {
   const rightUnlessStrict = (output: unknown) => (setup.isStrict ? { error: refusal } : { output });
-  const shifted = setup.isStrict ? errorWith("FailedPrecondition", { reason: "replay-path-changed" }) : refusal;
 
   describe.each(pauses)("after %s", (_title, pause) => {
     it.each(["arguments", "closures"])("never lets a cache miss shift calls with %s", async (style) => {
@@ -29,7 +28,7 @@ describe.each(setups)("in $title", (setup) => {
         await ctx.task("quote", () => price("tea"));
         return [await price("tea"), await price("gold"), await pause(ctx)].slice(0, 2);
       };
-      const outcome = style === "arguments" ? rightUnlessStrict(["tea", "gold"]) : { error: shifted };
+      const outcome = style === "arguments" ? rightUnlessStrict(["tea", "gold"]) : { error: refusal };
       expect(await runProgram(program, setup)).toMatchObject({ ...outcome, effects: ["tea", "gold"] });
     });
 
@@ -107,7 +106,7 @@ describe.each(setups)("in $title", (setup) => {
       await ctx.task("notify", () => Promise.reject(new Error("Offline"))).catch(() => undefined);
       return [prices, ctx.interrupt("Pay Ada?")];
     };
-    expect(await runProgram(program, setup)).toMatchObject({ error: shifted, effects: ["tea", "gold"] });
+    expect(await runProgram(program, setup)).toMatchObject({ error: refusal, effects: ["tea", "gold"] });
   });
 
   it("never lets a cache miss shift calls in the node's retry", async () => {
@@ -162,7 +161,7 @@ describe.each(setups)("in $title", (setup) => {
         );
         return ctx.task({ name: "quote", retryPolicy: {} }, async () => [await price("tea"), await price("gold")]);
       };
-      const reason = style === "closures" ? "replay-path-changed" : "replay-retry-changed";
+      const reason = "replay-retry-changed";
       const report = await runProgram(program, setup);
       if (setup.isStrict) expect(report.error).toMatchObject(errorWith("FailedPrecondition", { reason }));
       else expect(report.warnings).toContain(reason);
