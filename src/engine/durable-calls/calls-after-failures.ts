@@ -8,6 +8,7 @@
  * Only the code shows the difference, so a call after a failure is stored with the statements that led to it.
  */
 import { hash } from "../../util/string-hash.ts";
+import { type Callee, identifyFunction } from "../graph/nodes/function-identity.ts";
 import {
   decodeStatements,
   encodeStatements,
@@ -16,7 +17,6 @@ import {
   isSameStatement,
   type Statement,
 } from "./call-statements.ts";
-import { type Callee, identifyFunction } from "./function-identity.ts";
 import { branchOf, captureTrace, readFrames, tracesShowBranches } from "./stack-trace.ts";
 
 export interface CodePath {

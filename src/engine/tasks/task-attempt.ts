@@ -8,12 +8,12 @@ import { CallTimingTracker } from "../durable-calls/call-timing.ts";
 import { CallCode } from "../durable-calls/calls-after-failures.ts";
 import { FailureLog, FailureReplay, restartsSubgraphs } from "../durable-calls/failure-replay.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
-import type { Callee } from "../durable-calls/function-identity.ts";
 import { captureTrace } from "../durable-calls/stack-trace.ts";
 import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";
 import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import type { CallOptions } from "../graph/nodes/durable-task-options.ts";
+import type { Callee } from "../graph/nodes/function-identity.ts";
 import type { InterruptOptions, Nestable, NodeContext } from "../graph/nodes/node-context.ts";
 import { isThenable } from "../graph/standard-schema.ts";
 import {

@@ -1,7 +1,7 @@
 /** Functional API helpers that find the current node through the async context instead of a `ctx` argument. */
 
-import { markStatic } from "../../engine/durable-calls/function-identity.ts";
 import { parseTaskOptions, type TaskOptions } from "../../engine/graph/nodes/durable-task-options.ts";
+import { markStatic } from "../../engine/graph/nodes/function-identity.ts";
 import { currentContext, currentContextOrNone, type NodeContext } from "../../engine/graph/nodes/node-context.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { checkFunction } from "./entrypoint-plan.ts";
