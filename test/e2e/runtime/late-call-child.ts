@@ -1,4 +1,4 @@
-/** Pauses a node before it awaits a helper, whose subgraph call is then refused. */
+/** Pauses a strict node before it awaits a helper, whose subgraph call is then refused. */
 import { once } from "node:events";
 import process from "node:process";
 import { install } from "../../../adapters/host/async-context.ts";
@@ -14,7 +14,8 @@ if (process.argv[2] === "worker") {
 let payments = 0;
 const lookup = Promise.withResolvers<void>();
 const pay = entrypoint("pay", (amount: number) => amount && ++payments);
-const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (_: number, ctx) => {
+const checkpointer = new MemorySaver();
+const graph = entrypoint({ name: "g", checkpointer, replay: "strict" }, async (_: number, ctx) => {
   await pay.invoke(0);
   const plain = lookup.promise.then(() => pay.invoke(1));
   const wrapped = lookup.promise.then(() => pay.invoke(2)).catch((cause) => Promise.reject(new Error("no", { cause })));
